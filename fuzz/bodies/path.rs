@@ -1,5 +1,8 @@
 //! The readings of a request's path, against a slow model that applies one step after the other.
 
+use std::path::Component;
+
+use cygnet_traffic::http::files::{Representation, Wanted};
 use cygnet_traffic::http::rules::path::{Reading, after, has_dot_segment, is_plain};
 
 pub fn path(path: &[u8]) {
@@ -25,6 +28,23 @@ pub fn path(path: &[u8]) {
     for cut in (0..literal.len()).filter(|at| literal[*at] == b'/').take(8) {
         assert_eq!(read(Reading::Literal, after(path, cut)), literal[cut..]);
     }
+    file(path);
+}
+
+/// No path names a file outside of its root, and no range a byte outside of its file.
+fn file(input: &[u8]) {
+    let path = Wanted::new(input, None, b"").path.unwrap_or_default();
+    assert!(path.components().all(|part| matches!(part, Component::Normal(_))));
+    let file = Representation {
+        length: 100,
+        modified: 1,
+        media_type: "a/b",
+        stored: None,
+        has_variants: false,
+        is_fallback: false,
+    };
+    let bytes = file.respond(&[b"GET / HTTP/1.1\r\nRange: bytes=", input].concat(), 2, &mut Vec::new()).bytes;
+    assert!(bytes.start <= bytes.end && bytes.end <= file.length);
 }
 
 fn decoded(text: &[u8]) -> Vec<u8> {

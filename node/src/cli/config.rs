@@ -4,6 +4,7 @@ mod change;
 mod explain;
 mod import;
 mod schema;
+mod stale;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -197,6 +198,7 @@ pub(super) fn lint_notes(cluster: &ClusterConfig) -> Vec<String> {
     warnings(cluster)
         .into_iter()
         .chain(guard_warnings(cluster))
+        .chain(cygnet_daemon::operations::configuration::guard::roots::warnings(cluster))
         .chain(cygnet_config::ineffective_settings(cluster))
         .chain(cygnet_config::spread_warnings(cluster))
         .chain(cygnet_daemon::features::acme::preflight::warnings(cluster))

@@ -4,7 +4,7 @@
 //!
 //! | module | |
 //! |---|---|
-//! | [`text_map`], [`challenges`], [`tls`] | tables of names and of ACME tokens; TLS as a state machine: bytes in, bytes out |
+//! | [`text_map`], [`challenges`], [`tls`] | tables of paths and of ACME tokens; TLS as a state machine: bytes in, bytes out |
 //! | [`hash`], [`access`], [`clients`] | access lists, countries and passwords; sticky clients and their rates |
 //! | [`http`] | HTTP/1 as a state machine, and the rules for requests |
 //! | [`http2`] | HTTP/2 as a state machine, with heads in the form of HTTP/1.1 |

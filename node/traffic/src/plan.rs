@@ -21,6 +21,7 @@ mod registry;
 mod renames;
 mod responses;
 mod results;
+pub mod roots;
 mod routes;
 mod rule_state;
 mod schedule;
@@ -108,6 +109,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// The files of rules, sorted by the services that read them.
     rule_files: Vec<(Arc<str>, Arc<rule_state::WatchedFile>)>,
+    /// The directories of `files`.
+    pub roots: roots::Roots,
 }
 
 /// An address to listen on, with its transport.
@@ -342,6 +345,9 @@ impl Plan {
                 "{} is missing or invalid, so requests that need it get status 503",
                 path.display()
             ));
+        }
+        if let Some(problem) = self.roots.problem(service) {
+            return Some(problem);
         }
         let service = self.service(service)?;
         if service.clients.as_ref().is_some_and(|list| list.lacks_countries()) {

@@ -185,6 +185,7 @@ fn open_traffic(
         workers: config.workers,
         events: events.clone(),
         inherited: sockets,
+        state_dir: Some(config.state_dir.clone()),
         ..proxy::Settings::default()
     };
     let workers = Workers::start(settings, &clients).context("cannot start the workers")?;

@@ -69,11 +69,18 @@ pub(super) fn run(args: &ExplainArgs, session: &mut Session<'_>) -> Outcome {
 }
 
 fn rows(found: Explanation) -> Vec<(&'static str, String)> {
-    let mut rows = vec![("site", found.site.unwrap_or_else(|| "none".to_owned()))];
+    let mut rows =
+        Vec::from_iter(found.client.map(|client| ("client", format!("{client}, behind a trusted proxy"))));
+    rows.push(("site", found.site.unwrap_or_else(|| "none".to_owned())));
     rows.push(match found.rule.zip(found.rule_text) {
         Some((number, text)) => ("rule", format!("{number}: {text}")),
         None => ("rule", "none".to_owned()),
     });
+    rows.extend(
+        found.auth.into_iter().map(|request| ("login", format!("{request}; the rest follows a 2xx"))),
+    );
+    rows.extend(found.files.into_iter().map(|file| ("file", format!("{file}, if it exists"))));
+    rows.extend(found.buffer.then(|| ("buffer", "the whole body, before a server is selected".to_owned())));
     rows.extend(found.status.map(|status| match found.reason {
         Some(reason) => ("response", format!("{status}: {reason}")),
         None => ("response", status.to_string()),
@@ -82,9 +89,14 @@ fn rows(found: Explanation) -> Vec<(&'static str, String)> {
         found.service.map(|service| ("forwarded to", format!("{service}: {}", FirstNames(&found.servers)))),
     );
     rows.extend(found.target.map(|target| ("as", target)));
+    let compression = found.compress.map(|is_accepted| match is_accepted {
+        true => "gzip, if the response's type and size fit".to_owned(),
+        false => "only with Accept-Encoding: gzip".to_owned(),
+    });
     let lists = [
         ("request header", found.request_headers),
         ("response header", found.response_headers),
+        ("compression", Vec::from_iter(compression)),
         ("note", found.notes),
     ];
     for (label, lines) in lists {

@@ -7,7 +7,7 @@ use cygnet_config::model::Forwarded;
 
 use super::output::Output;
 use super::request::RequestHead;
-use super::section::{Location, Name, elements, field, name_of};
+use super::section::{Location, Name, elements, field, is_forwarding, name_of};
 
 /// A complete head, and the output for it.
 pub(super) struct Head<'a> {
@@ -140,7 +140,7 @@ pub(super) fn request(
     let client: &[u8] = if adds(there_for) { own.client() } else { b"" };
     let touched = match rule {
         Forwarded::Keep | Forwarded::IfAbsent => false,
-        Forwarded::Replace => there_for || there_proto || parsed.forwarded_alias,
+        Forwarded::Replace => there_for || there_proto || parsed.forwarded_alias || parsed.forwarded_other,
         Forwarded::Append => there_for || parsed.forwarded_alias,
     };
     if touched || parsed.superfluous {
@@ -172,8 +172,8 @@ impl<'a> Editor<'a> {
             (Some((Name::Upgrade, false)), _) if self.parsed.superfluous && carries_http(value) => {
                 Action::Drop
             }
-            (Some((Name::XForwardedFor | Name::XForwardedProto, _)), Forwarded::Replace)
-            | (Some((Name::XForwardedFor | Name::XForwardedProto, true)), Forwarded::Append) => Action::Drop,
+            (_, Forwarded::Replace) if is_forwarding(name) => Action::Drop,
+            (Some((Name::XForwardedFor | Name::XForwardedProto, true)), Forwarded::Append) => Action::Drop,
             (Some((Name::XForwardedFor, false)), Forwarded::Append) => {
                 self.forwarded += 1;
                 let between: &[u8] = if value.is_empty() { b" " } else { b", " };

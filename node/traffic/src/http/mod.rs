@@ -12,10 +12,13 @@
 //! refused while others before it are unanswered is refused after their responses, so that these stay complete.
 
 mod body;
+pub mod compression;
 mod date;
 mod edit;
 mod exchange;
+pub mod files;
 mod filter;
+mod lines;
 pub mod message;
 mod output;
 mod pending;
@@ -26,6 +29,7 @@ mod response;
 mod response_parser;
 pub mod rules;
 mod section;
+mod wildcard;
 
 use cygnet_config::model::{Forwarded, Http};
 

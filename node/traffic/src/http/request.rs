@@ -4,7 +4,9 @@ use super::body::Body;
 use super::edit::carries_http;
 use super::pending::Kind;
 use super::refusal::{Fault, bad};
-use super::section::{Lines, Name, content_length, elements, field, has_control, is_host, is_token, name_of};
+use super::section::{
+    Lines, Name, content_length, elements, field, has_control, is_forwarding, is_host, is_token, name_of,
+};
 
 /// The longest head of a request, bytes. A Kerberos ticket alone may have 64 KiB, and cookies come on top.
 pub(super) const REQUEST_HEAD_MAX: usize = 128 * 1024;
@@ -34,6 +36,8 @@ pub(super) struct RequestHead {
     pub(super) forwarded_proto: bool,
     /// Whether the request has an `X-Forwarded-*` header with another character for a hyphen.
     pub(super) forwarded_alias: bool,
+    /// Whether it has another forwarding header, such as `X-Real-IP`.
+    pub(super) forwarded_other: bool,
     /// Whether there are lines to be dropped: a repeated Content-Length, or an Upgrade to HTTP/2.
     pub(super) superfluous: bool,
 }
@@ -128,7 +132,10 @@ impl RequestHead {
                 Ok(())
             }
             Some((name, false)) => self.known(name, value),
-            _ => Ok(()),
+            _ => {
+                self.forwarded_other |= is_forwarding(name);
+                Ok(())
+            }
         }
     }
 

@@ -209,6 +209,14 @@ pub(super) fn is_same_name(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(|(a, b)| canonical(*a) == canonical(*b))
 }
 
+/// Whether applications take a header for a proxy's description of the original request.
+pub(super) fn is_forwarding(name: &[u8]) -> bool {
+    const PREFIX: &[u8] = b"x-forwarded-";
+    is_same_name(name, b"forwarded")
+        || is_same_name(name, b"x-real-ip")
+        || name.get(..PREFIX.len()).is_some_and(|start| is_same_name(start, PREFIX))
+}
+
 /// Finds the field by its name in any spelling, and returns whether another character stands for a hyphen.
 pub(super) fn name_of(name: &[u8]) -> Option<(Name, bool)> {
     let (text, found): (&[u8], _) = match name.len() {

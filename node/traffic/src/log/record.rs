@@ -115,6 +115,8 @@ pub struct ClientText<'a> {
     pub host: &'a [u8],
     pub referer: &'a [u8],
     pub agent: &'a [u8],
+    /// The value of `{request_id}`, if a template has used it.
+    pub request_id: &'a [u8],
     /// The values of the service's `log_request_headers` and `log_response_headers`, one line for each.
     pub request_headers: &'a [u8],
     pub response_headers: &'a [u8],
@@ -124,18 +126,18 @@ pub struct ClientText<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TextRange {
     start: usize,
-    lengths: [u16; 7],
+    lengths: [u16; 8],
 }
 
 impl<'a> ClientText<'a> {
-    fn all(&self) -> [&'a [u8]; 7] {
+    fn all(&self) -> [&'a [u8]; 8] {
         let cut = |value: &'a [u8], max: usize| &value[..value.len().min(max)];
-        let [tls_name, request, host, referer, agent] =
-            [self.tls_name, self.request, self.host, self.referer, self.agent]
+        let [tls_name, request, host, referer, agent, request_id] =
+            [self.tls_name, self.request, self.host, self.referer, self.agent, self.request_id]
                 .map(|value| cut(value, LOGGED_VALUE_MAX));
         let [request_headers, response_headers] =
             [self.request_headers, self.response_headers].map(|lines| cut(lines, usize::from(u16::MAX)));
-        [tls_name, request, host, referer, agent, request_headers, response_headers]
+        [tls_name, request, host, referer, agent, request_id, request_headers, response_headers]
     }
 
     /// The total length of the values in bytes.
@@ -152,12 +154,12 @@ impl<'a> ClientText<'a> {
 
     pub(super) fn at(text: &'a [u8], range: &TextRange) -> Self {
         let mut at = range.start;
-        let [tls_name, request, host, referer, agent, request_headers, response_headers] =
+        let [tls_name, request, host, referer, agent, request_id, request_headers, response_headers] =
             range.lengths.map(|length| {
                 let start = at;
                 at += usize::from(length);
                 text.get(start..at).unwrap_or_default()
             });
-        Self { tls_name, request, host, referer, agent, request_headers, response_headers }
+        Self { tls_name, request, host, referer, agent, request_id, request_headers, response_headers }
     }
 }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use cygnet_config::model::Service;
+use cygnet_config::model::{Service, TlsListen};
 use cygnet_ha::time::Time;
 
 use super::ServicePlan;
 use super::admission::{Coverage, coverage_of, leads_elsewhere};
 use crate::access::may_pass;
-use crate::http::rules::{self, Denial, LocalResponse, Request, Rules, Scratch, Target, path};
+use crate::http::rules::{self, Denial, LocalResponse, Origin, Request, Rules, Scratch, Target, path};
 use crate::tls::ClientPolicy;
 
 /// The path of ACME's http-01 challenges (RFC 8555 section 8.3). Servers may obtain certificates of their own.
@@ -24,6 +24,7 @@ pub struct Decision<'a> {
     pub site: &'a Arc<ServicePlan>,
     /// The position of the site's rule that matched.
     pub rule: Option<usize>,
+    pub origin: Origin,
     pub action: Action<'a>,
 }
 
@@ -36,7 +37,7 @@ pub fn dispatch_routed<'a>(
     now: Time,
 ) -> Decision<'a> {
     // The access list may have changed since the handshake. A service's own list is applied with its rules.
-    if !Arc::ptr_eq(&front.state, &entry.state) && !may_pass(front.clients.as_ref(), request.client) {
+    if !Arc::ptr_eq(&front.state, &entry.state) && !may_pass(front.clients.as_ref(), request.origin.client) {
         return refuse(entry, Denial::ClientDenied, request, scratch);
     }
     if request.url().is_some_and(|url| leads_elsewhere(front, entry, url.name())) {
@@ -64,7 +65,12 @@ pub fn dispatch<'a>(
             body,
             reason: "",
         };
-        return Decision { site: entry, rule: None, action: Action::Respond(response) };
+        return Decision {
+            site: entry,
+            rule: None,
+            origin: request.origin,
+            action: Action::Respond(response),
+        };
     }
     let (site, redirect) = match entry.sites.as_ref().map(|sites| sites.host(url.name())) {
         None => (entry, None),
@@ -81,6 +87,14 @@ pub fn dispatch<'a>(
             (&found.site, found.redirect.as_ref().filter(|_| !is_challenge))
         }
     };
+    let origin = match site.rules.as_ref().map_or(Ok(request.origin), |rules| rules.origin(request)) {
+        Ok(origin) => origin,
+        Err(denial) => return refuse(site, denial, request, scratch),
+    };
+    let request = &Request { origin, ..*request };
+    // A client that uses HTTPS with the proxy in front would be redirected forever.
+    let verifies_clients = || site.settings.tls.as_ref().is_some_and(TlsListen::verifies_clients);
+    let redirect = redirect.filter(|_| !origin.is_https || verifies_clients());
     if redirect.is_none() && !site.covers(request) {
         return refuse(site, Denial::OtherHandshake, request, scratch);
     }
@@ -91,7 +105,7 @@ pub fn dispatch<'a>(
         }
         (None, _) => return refuse(site, Denial::NoRule, request, scratch),
     };
-    Decision { site, rule, action }
+    Decision { site, rule, origin, action }
 }
 
 /// Whether every server takes the path for that of a challenge, and none for a way out of that folder.
@@ -109,7 +123,7 @@ fn refuse<'a>(
         Some(rules) => rules.refuse(denial, request, scratch),
         None => LocalResponse::from(denial),
     };
-    Decision { site, rule: None, action: Action::Respond(response) }
+    Decision { site, rule: None, origin: request.origin, action: Action::Respond(response) }
 }
 
 impl Target for Arc<ServicePlan> {

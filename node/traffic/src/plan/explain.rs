@@ -12,7 +12,9 @@ use serde::Serialize;
 
 use super::{Action, Admin, Forward, Plan, Registry, ServicePlan, SourceAddress, check_rule_files, dispatch};
 use crate::clients::ClientTable;
-use crate::http::rules::{Request, ResponseEdits, Scratch};
+use crate::http::compression::Negotiation;
+use crate::http::message::fields as fields_of;
+use crate::http::rules::{AuthResponse, FileRequest, History, Origin, Request, Scratch};
 use crate::tls::{ClientFacts, ClientPolicy, Verification};
 
 /// A request to explain.
@@ -37,6 +39,16 @@ pub struct Explanation {
     /// The number of the rule that matches, from 1, and its keys.
     pub rule: Option<usize>,
     pub rule_text: Option<String>,
+    /// The client, if the request comes from a trusted proxy.
+    pub client: Option<IpAddr>,
+    /// The requests to authentication services. The other fields assume that these permit the request.
+    pub auth: Vec<String>,
+    /// Whether the body is buffered.
+    pub buffer: bool,
+    /// The files of which the first that exists is sent.
+    pub files: Vec<String>,
+    /// Whether the client accepts gzip; `None` if responses are not compressed.
+    pub compress: Option<bool>,
     /// The status, if Cygnet responds itself, and the reason if that is a refusal.
     pub status: Option<u16>,
     pub reason: Option<String>,
@@ -68,16 +80,6 @@ pub fn explain(config: &ClusterConfig, query: &Query<'_>) -> Result<Explanation,
     };
     let target = uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
     let (fields, content_length) = fields(host.as_str(), query.headers)?;
-    let mut request = Request {
-        method: query.method.as_bytes(),
-        target: target.as_bytes(),
-        host: host.as_str().as_bytes(),
-        fields: fields.as_bytes(),
-        content_length,
-        client: SocketAddr::new(query.client, 49152),
-        tls: None,
-        is_resumed: false,
-    };
     let plan = Registry::new(1)
         .plan(config, &ClientTable::new(1), &|_, _| Admin::Ready, &|_, _| Ok(SourceAddress::Kernel));
     let name = host.host().trim_matches(['[', ']']).trim_end_matches('.');
@@ -92,23 +94,59 @@ pub fn explain(config: &ClusterConfig, query: &Query<'_>) -> Result<Explanation,
             content: 0,
         },
     };
-    request.tls = is_tls.then_some(ClientFacts { verification, certificate: None });
+    let tls = is_tls.then_some(ClientFacts { verification, certificate: None });
 
     let mut scratch = Scratch::default();
     let mut found =
         Explanation { listen: listen.to_string(), notes: notes(config), ..Explanation::default() };
+    let mut history = History::default();
     loop {
+        let request = Request {
+            method: query.method.as_bytes(),
+            target: target.as_bytes(),
+            host: host.as_str().as_bytes(),
+            fields: fields.as_bytes(),
+            content_length,
+            origin: Origin::direct(SocketAddr::new(query.client, 49152), is_tls),
+            tls,
+            history: &history,
+        };
         let decision = dispatch(entry, &request, &mut scratch, Time(0));
         found.site = decision.site.sites.is_none().then(|| decision.site.name.to_string());
         found.rule = decision.rule.map(|position| position + 1);
         found.rule_text =
             decision.rule.map(|position| describe_rule(&decision.site.settings.rules[position]));
+        found.client = decision.origin.is_proxied.then(|| decision.origin.client.ip());
+        let compress = decision.site.rules.as_ref().and_then(|rules| rules.compress(decision.rule));
+        found.compress = compress.map(|types| Negotiation::new(types, request.fields, false).accepts_gzip());
+        history.is_resumed = true;
         match decision.action {
-            Action::Wait(time) => {
-                std::thread::sleep(time);
-                request.is_resumed = true;
+            Action::Wait(time) => std::thread::sleep(time),
+            Action::Authenticate(subrequest) => {
+                found.auth.push(format!("{}: GET {}", subrequest.service.name, subrequest.settings.path));
+                history.auth.push(AuthResponse {
+                    status: 200,
+                    ..AuthResponse::failed(Arc::clone(subrequest.settings))
+                });
             }
-            Action::Forward(forward) => return Ok(forwarded(&forward, &target, found)),
+            Action::Serve(FileRequest { root, wanted, has_servers }, response) => {
+                found.files = wanted
+                    .path
+                    .iter()
+                    .chain(&wanted.fallback)
+                    .map(|file| root.join(file).display().to_string())
+                    .collect();
+                if !has_servers {
+                    let status = found.files.is_empty().then_some(404);
+                    return Ok(Explanation {
+                        status,
+                        response_headers: response.edits.describe(response.values),
+                        ..found
+                    });
+                }
+                history.lacks_file = true;
+            }
+            Action::Forward(forward) => return Ok(forwarded(&forward, &target, &fields, found)),
             Action::Respond(response) => {
                 let reason = Some(response.reason.to_owned()).filter(|reason| !reason.is_empty());
                 let (status, response_headers) = (Some(response.status), lines(response.headers));
@@ -171,26 +209,20 @@ fn find_entry<'p>(
     }
 }
 
-fn forwarded(forward: &Forward<'_>, target: &str, found: Explanation) -> Explanation {
-    let (mut edits, mut response_lines) = (ResponseEdits::default(), Vec::new());
-    edits.prepare(forward.response_edits, forward.response_lines);
-    edits.write(&mut response_lines);
-    let with_removed = |mut set: Vec<String>, names: Vec<&[u8]>| {
-        for name in names.into_iter().map(String::from_utf8_lossy) {
-            if !set.iter().any(|line| line.starts_with(&format!("{name}:"))) {
-                set.push(format!("-{name}"));
-            }
-        }
-        set
-    };
+fn forwarded(forward: &Forward<'_>, target: &str, fields: &str, found: Explanation) -> Explanation {
+    let mut request_headers = forward.request_edits.describe(forward.request_values);
+    let filtered =
+        fields_of(fields.as_bytes()).filter(|field| !field.is("host") && forward.filters(field.name));
+    request_headers.extend(filtered.map(|field| format!("-{} (the client's)", field.name.escape_ascii())));
     Explanation {
+        buffer: forward.buffers,
         service: Some(forward.service.name.to_string()),
         servers: all_servers(&forward.service.settings).map(|server| server.name.clone()).collect(),
         target: Some(
             forward.target.map_or_else(|| target.to_owned(), |new| String::from_utf8_lossy(new).into_owned()),
         ),
-        request_headers: with_removed(lines(forward.request_lines), forward.request_edits.names().collect()),
-        response_headers: with_removed(lines(&response_lines), forward.response_edits.names().collect()),
+        request_headers,
+        response_headers: forward.response.edits.describe(forward.response.values),
         ..found
     }
 }

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use super::files::{Fault, Files, Refreshed};
 use super::lists::Lists;
 use super::renames::Identities;
+use super::roots::Roots;
 use super::routes::Routes;
 use super::rule_state::{self, RuleState};
 use super::sites::{self, Port};
@@ -64,6 +65,7 @@ struct Kept {
     cookie_key: cookie::Key,
     files: Files,
     rules: RuleState,
+    roots: Roots,
     /// The state of all ports that sites share. Their requests count for the sites.
     ports: Option<Arc<ServiceState>>,
     /// The errors in loading files for the plan in progress.
@@ -186,6 +188,8 @@ impl Registry {
         let mut found = contexts.refresh();
         let readers = self.kept.lock().unwrap_or_else(PoisonError::into_inner).rules.readers();
         rule_state::refresh(&readers, &mut found);
+        let roots = self.kept.lock().unwrap_or_else(PoisonError::into_inner).roots.clone();
+        found.faults.extend(roots.refresh());
         crate::tls::forget_parsed();
         found
     }
@@ -230,6 +234,7 @@ impl Registry {
         kept.follow_names(config);
         let Kept { rules, faults, .. } = &mut *kept;
         rules.load(config, faults);
+        kept.roots = kept.roots.updated(config);
         kept.files.load_new(config);
         let services = self.services(&mut kept, config, &inputs);
         let ports: Vec<_> =
@@ -258,6 +263,7 @@ impl Registry {
             is_passive: false,
             faults,
             rule_files: kept.rules.readers(),
+            roots: kept.roots.clone(),
         }
     }
 
@@ -273,7 +279,10 @@ impl Registry {
         inputs: &Inputs<'_>,
     ) -> Vec<Arc<ServicePlan>> {
         let mut in_order: Vec<&Service> = config.services.iter().collect();
-        in_order.sort_by_key(|service| (!service.routes.is_empty(), !service.rules.is_empty()));
+        let has_auth = |service: &Service| service.http.as_ref().is_some_and(|http| http.auth.is_some());
+        in_order.sort_by_key(|service| {
+            (!service.routes.is_empty(), !service.rules.is_empty(), has_auth(service))
+        });
         let mut made: HashMap<&str, Arc<ServicePlan>> = HashMap::new();
         let before = std::mem::take(&mut kept.built);
         for service in in_order {

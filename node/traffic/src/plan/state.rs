@@ -501,6 +501,8 @@ pub struct ServiceState {
     /// When a client was last refused because of a connection limit, and because of an error on this node.
     pub refused_full: super::LastTime,
     pub refused_locally: super::LastTime,
+    /// When a request was last refused because the disk did not take its body.
+    pub refused_body: super::LastTime,
     /// The cause and the client of the latest failure.
     pub results: ServiceResults,
     /// The process that has taken over has a usable server that this one cannot select.
@@ -531,6 +533,7 @@ impl ServiceState {
             current: AtomicUsize::new(0),
             refusals: EventLimiter::default(),
             refused_full: super::LastTime::default(),
+            refused_body: super::LastTime::default(),
             refused_locally: super::LastTime::default(),
             results: ServiceResults::default(),
             is_outdated: AtomicBool::new(false),

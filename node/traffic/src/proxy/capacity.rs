@@ -17,17 +17,17 @@ const REACHED_FOR: Duration = Duration::from_secs(2);
 pub(super) struct Capacity {
     used: AtomicUsize,
     max: AtomicUsize,
-    /// The open sockets of UDP flows.
-    flow_sockets: AtomicUsize,
+    /// The open sockets of UDP flows, and the open files of requests.
+    singles: AtomicUsize,
     /// The descriptors that connections and flows share.
     descriptors: usize,
     /// When a client last had to wait for a permit or a descriptor.
     pub(super) exhausted: LastTime,
 }
 
-/// The right to hold the socket of one UDP flow, given back on drop.
+/// The right to hold the socket of one UDP flow or the file of one request, given back on drop.
 #[derive(Debug)]
-pub(super) struct FlowPermit(Arc<Capacity>);
+pub(super) struct DescriptorPermit(Arc<Capacity>);
 
 /// The right to hold one connection, given back on drop.
 #[derive(Debug)]
@@ -36,11 +36,11 @@ pub(super) struct Permit(Arc<Capacity>);
 impl Capacity {
     /// `max` is at least one, or no client would ever be served.
     pub(super) fn new(max: usize) -> Self {
-        let (used, flow_sockets) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let (used, singles) = (AtomicUsize::new(0), AtomicUsize::new(0));
         Self {
             used,
             max: AtomicUsize::new(max.max(1)),
-            flow_sockets,
+            singles,
             descriptors: usize::MAX,
             exhausted: LastTime::default(),
         }
@@ -67,10 +67,10 @@ impl Capacity {
         self.admits_after(before).then_some(permit)
     }
 
-    /// A permit for a flow's socket, if a descriptor is free.
-    pub(super) fn acquire_for_flow(self: &Arc<Self>) -> Option<FlowPermit> {
-        self.flow_sockets.fetch_add(1, Ordering::Relaxed);
-        let permit = FlowPermit(Arc::clone(self));
+    /// A permit for a flow's socket or a file, if a descriptor is free.
+    pub(super) fn acquire_descriptor(self: &Arc<Self>) -> Option<DescriptorPermit> {
+        self.singles.fetch_add(1, Ordering::Relaxed);
+        let permit = DescriptorPermit(Arc::clone(self));
         self.fits(self.used.load(Ordering::Relaxed)).then_some(permit)
     }
 
@@ -81,7 +81,7 @@ impl Capacity {
 
     /// Whether the descriptors suffice for the flows and these connections, which take two each.
     fn fits(&self, connections: usize) -> bool {
-        2 * connections + self.flow_sockets.load(Ordering::Relaxed) <= self.descriptors
+        2 * connections + self.singles.load(Ordering::Relaxed) <= self.descriptors
     }
 
     /// The number of connections, while new clients have to wait.
@@ -102,9 +102,9 @@ impl Drop for Permit {
     }
 }
 
-impl Drop for FlowPermit {
+impl Drop for DescriptorPermit {
     fn drop(&mut self) {
-        self.0.flow_sockets.fetch_sub(1, Ordering::Relaxed);
+        self.0.singles.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -116,11 +116,11 @@ mod tests {
     fn connections_and_flows_share_the_descriptors() {
         let capacity = Arc::new(Capacity::new(2).within(4));
         let (flow, _connection) =
-            (capacity.acquire_for_flow().expect("free"), capacity.acquire().expect("free"));
+            (capacity.acquire_descriptor().expect("free"), capacity.acquire().expect("free"));
         assert!(!capacity.has_room() && capacity.acquire().is_none());
         drop(flow);
         let _second = capacity.acquire().expect("free again");
-        assert!(capacity.acquire_for_flow().is_none());
+        assert!(capacity.acquire_descriptor().is_none());
     }
 
     #[test]

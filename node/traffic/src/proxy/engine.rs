@@ -137,7 +137,7 @@ impl Engine {
         }
         self.local.now = self.local.worker.clock.now();
         self.local.worker.counters.last_turn.store(self.local.now.0, Ordering::Relaxed);
-        let (mut has_commands, has_ticked) = (false, self.local.reactor.has_ticked());
+        let (mut was_woken, has_ticked) = (false, self.local.reactor.has_ticked());
         if has_ticked {
             self.local.timeouts.tick();
             self.local.requests.timeouts.tick();
@@ -160,7 +160,7 @@ impl Engine {
                 Some((Token::Session(key), ready)) => Sessions::on_event(key, ready, &mut self.local),
                 Some((Token::Datagrams(number), _)) => self.datagrams(number),
                 Some((Token::Idler(key), ready)) => self.idlers.on_event(key, ready, &self.local),
-                Some((Token::Wake, _)) => has_commands = true,
+                Some((Token::Wake, _)) => was_woken = true,
                 Some((Token::Tick, _)) | None => {}
             }
         }
@@ -171,7 +171,8 @@ impl Engine {
             self.connection(key, |connection, local| connection.on_rescheduled(key, local));
         }
         self.turns = again;
-        if has_commands {
+        if was_woken {
+            self.local.disk.collect(&self.local.wakeups);
             self.run_commands();
         }
         if has_ticked {
@@ -192,6 +193,7 @@ impl Engine {
         self.end_datagrams();
         self.resume();
         self.drain_closing_listeners();
+        self.local.disk.dispatch(self.local.now);
         self.should_continue()
     }
 

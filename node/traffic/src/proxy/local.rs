@@ -7,6 +7,7 @@ use cygnet_ha::time::Time;
 use super::accept::Plans;
 use super::access_log::AccessLog;
 use super::buffers::Buffers;
+use super::disk::Disk;
 use super::handshake::limit::HandshakeLimit;
 use super::head_budget::HeadBudget;
 use super::reactor::Reactor;
@@ -46,6 +47,7 @@ pub(super) struct Local {
     pub(super) handshakes: HandshakeLimit,
     pub(super) queues: LocalQueues,
     pub(super) requests: Requests,
+    pub(super) disk: Disk,
     pub(super) reconnects: Reconnects,
     pub(super) log: AccessLog,
     /// The number of connects in progress.
@@ -71,6 +73,7 @@ impl Local {
             head_budget: HeadBudget::per_worker(worker.count),
             worker,
             queues: LocalQueues::new(reactor.waker()),
+            disk: Disk::new(reactor.waker()),
             reactor,
             buffer: vec![0; BUFFER].into_boxed_slice(),
             timeouts: Timeouts::default(),

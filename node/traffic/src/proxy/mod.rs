@@ -32,6 +32,7 @@ mod closing;
 mod connecting;
 mod connection;
 mod cursor;
+mod disk;
 pub mod dsr;
 mod engine;
 mod events;

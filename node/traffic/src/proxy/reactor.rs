@@ -32,7 +32,7 @@ const ALL: EventFlags = EventFlags::IN
 /// Identifies a registered descriptor in its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Token {
-    /// The worker has commands.
+    /// The worker has commands, or results from the disk.
     Wake,
     /// A tick has passed.
     Tick,

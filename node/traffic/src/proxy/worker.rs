@@ -17,6 +17,7 @@ use super::body_budget::BodyBudget;
 use super::capacity::Capacity;
 use super::connection::ConnectionInfo;
 use super::open::{ConnectionFilter, OpenConnection};
+use super::requests::{DirectoryId, SpoolSpace};
 use super::sweep::Sweep;
 use super::udp::Receiver;
 use crate::clients::ClientTable;
@@ -119,6 +120,8 @@ pub(super) struct Worker {
     /// The limit on connections, over all workers.
     pub(super) capacity: Arc<Capacity>,
     pub(super) body_budget: Arc<BodyBudget>,
+    pub(super) spool: Arc<SpoolSpace>,
+    pub(super) state_dir: Option<DirectoryId>,
     pub(super) bounds: Bounds,
     pub(super) counters: WorkerCounters,
     /// When the worker has to have stopped, in nanoseconds of the clock.
@@ -150,11 +153,24 @@ impl Worker {
         clients: Arc<ClientTable>,
         events: EventLog,
         capacity: Arc<Capacity>,
-        body_budget: Arc<BodyBudget>,
+        (body_budget, spool, state_dir): (Arc<BodyBudget>, Arc<SpoolSpace>, Option<DirectoryId>),
         bounds: Bounds,
     ) -> Self {
         let (counters, deadline) = (WorkerCounters::default(), AtomicU64::new(NEVER));
-        Self { index, count, clock, clients, events, capacity, body_budget, bounds, counters, deadline }
+        Self {
+            index,
+            count,
+            clock,
+            clients,
+            events,
+            capacity,
+            body_budget,
+            spool,
+            state_dir,
+            bounds,
+            counters,
+            deadline,
+        }
     }
 
     /// Makes the worker stop accepting, and end when its connections have ended, at the latest at `deadline`.

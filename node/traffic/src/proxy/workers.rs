@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,6 +27,7 @@ use super::inherited::InheritedSockets;
 use super::open::{ConnectionFilter, OpenConnection};
 use super::reactor::{Reactor, Waker};
 use super::relay::splice::PIPES_MAX;
+use super::requests::{DirectoryId, SpoolSpace};
 use super::stats::{self, ServiceTimings, Stats};
 use super::sweep::Sweep;
 use super::timeouts::TICK;
@@ -74,6 +76,8 @@ pub struct Settings {
     pub backlog: Option<i32>,
     /// The bytes of request bodies that HTTP/2 clients may hold together, beyond the allowance of each. `None`: 256 MiB.
     pub body_memory: Option<usize>,
+    /// The node's own directory, which takes buffered bodies, and whose files are never served.
+    pub state_dir: Option<PathBuf>,
     /// Sockets are bound, but do not listen before [`Workers::open`]: for a caller that may still fail in
     /// between.
     pub closed: bool,
@@ -162,6 +166,8 @@ impl Workers {
         });
         let plans = Arc::new(Plans::new(Arc::new(Plan::default())));
         let body_budget = Arc::new(BodyBudget::new(settings.body_memory));
+        let private = settings.state_dir.as_deref().map(DirectoryId::at).transpose()?;
+        let spool = Arc::new(SpoolSpace::new(settings.state_dir.unwrap_or_else(std::env::temp_dir)));
         let count = settings.workers.clamp(1, WORKERS_MAX);
         let (pending, accepts) = (
             pending_per_worker(settings.pending_max, count),
@@ -179,8 +185,8 @@ impl Workers {
             .map(|(index, queue)| {
                 let (clients, events) = (Arc::clone(clients), settings.events.clone());
                 let (capacity, bounds) = (Arc::clone(&capacity), Bounds::new(pending, accepts));
-                let budget = Arc::clone(&body_budget);
-                let worker = Worker::new((index, count), clock, clients, events, capacity, budget, bounds);
+                let storage = (Arc::clone(&body_budget), Arc::clone(&spool), private);
+                let worker = Worker::new((index, count), clock, clients, events, capacity, storage, bounds);
                 spawn(Arc::new(worker), &plans, &limits, queue)
             })
             .collect::<io::Result<Vec<_>>>()?;

@@ -244,6 +244,7 @@ impl Reloader {
 /// `  localhost: http on 127.0.0.1:8080 -> 127.0.0.1:3000`.
 fn describe(service: &Service) -> String {
     let protocol = match (service.site.is_some() || service.http.is_some(), service.tls.is_some()) {
+        _ if service.refuses_tls() => "refuses tls",
         (true, true) => "https",
         (true, false) => "http",
         (false, true) => "tls",

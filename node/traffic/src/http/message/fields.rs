@@ -33,7 +33,7 @@ impl Field<'_> {
     }
 
     /// Whether the field concerns only one connection, whatever `Connection` lists (RFC 9110 section 7.6.1).
-    pub(super) fn is_hop_by_hop(&self) -> bool {
+    pub(in crate::http) fn is_hop_by_hop(&self) -> bool {
         match self.name.len() {
             2 => self.is("te"),
             7 => self.is("upgrade"),
@@ -44,7 +44,7 @@ impl Field<'_> {
         }
     }
 
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    pub(in crate::http) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(self.line);
         out.extend_from_slice(b"\r\n");
     }

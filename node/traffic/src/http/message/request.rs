@@ -10,6 +10,7 @@ use super::checked::CheckedHeaders;
 use super::fields::{Field, ListedHeaders, fields, listed_headers, split_line};
 use crate::http::edit::carries_http;
 use crate::http::filter::check_beginning;
+use crate::http::lines;
 use crate::http::pending::Kind;
 use crate::http::refusal::{Fault, bad};
 use crate::http::request::{RequestHead, hosts_agree};
@@ -51,11 +52,15 @@ pub struct ParsedRequest<'a> {
 pub struct RequestChanges<'a> {
     /// Replaces the request target.
     pub target: Option<&'a [u8]>,
-    /// Whether a header is dropped, by its name.
+    /// Whether a header is dropped, by its name. The proxy does not add its own line of that name either.
     pub removes: &'a dyn Fn(&[u8]) -> bool,
+    /// Whether the client's header is dropped, unless the message needs it.
+    pub filters: &'a dyn Fn(&[u8]) -> bool,
     pub checked: &'a CheckedHeaders,
-    /// Field lines to append.
-    pub lines: &'a [u8],
+    /// Makes further changes to the head, which lacks its empty line.
+    pub edit: &'a dyn Fn(&mut Vec<u8>),
+    /// The length of a body that the proxy has read completely.
+    pub buffered: Option<u64>,
     pub forwarded: Forwarded,
     pub client: IpAddr,
     pub is_https: bool,
@@ -234,11 +239,13 @@ impl<'a> ParsedRequest<'a> {
             out.extend_from_slice(b"\r\n");
         }
         self.write_fields(changes, out);
-        out.extend_from_slice(changes.lines);
+        (changes.edit)(out);
         if self.facts.is_upgrade {
             out.extend_from_slice(b"Connection: Upgrade\r\n");
         }
-        if self.facts.body == BodyLength::Unknown {
+        if let Some(length) = changes.buffered {
+            let _ = write!(out, "Content-Length: {length}\r\n");
+        } else if self.facts.body == BodyLength::Unknown {
             out.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
         }
         out.extend_from_slice(b"\r\n");
@@ -246,11 +253,17 @@ impl<'a> ParsedRequest<'a> {
 
     fn write_fields(&self, changes: &RequestChanges<'_>, out: &mut Vec<u8>) {
         let listed = self.facts.lists_headers.then(|| ListedHeaders::of(self.lines()));
-        let (mut has_length, mut has_client, mut has_scheme) = (false, false, false);
+        let (mut has_length, mut has_client, mut has_scheme, mut has_host) = (false, false, false, false);
         for field in fields(self.lines()) {
             let keeps = match (name_of(field.name), changes.forwarded) {
+                (Some((Name::ContentLength | Name::Expect, _)), _) if changes.buffered.is_some() => false,
                 (Some((Name::ContentLength, _)), _) => !std::mem::replace(&mut has_length, true),
                 _ if (changes.removes)(field.name) => false,
+                (None | Some((Name::XForwardedFor | Name::XForwardedProto, _)), _)
+                    if (changes.filters)(field.name) =>
+                {
+                    false
+                }
                 (Some((Name::Upgrade, _)), _) => self.facts.is_upgrade && !carries_http(field.value),
                 (Some((Name::Expect, _)), _) => !self.facts.is_http10,
                 (Some((Name::XForwardedFor | Name::XForwardedProto, _)), Forwarded::Replace)
@@ -277,11 +290,18 @@ impl<'a> ParsedRequest<'a> {
                 _ => true,
             };
             if keeps {
+                has_host |= field.is("x-forwarded-host");
                 field.write(out);
             }
         }
         if changes.forwarded == Forwarded::Keep {
             return;
+        }
+        if changes.forwarded == Forwarded::Replace && !has_host && !(changes.removes)(b"x-forwarded-host") {
+            let host = self.host();
+            if !host.is_empty() {
+                lines::append(b"X-Forwarded-Host", host, out);
+            }
         }
         if !has_scheme && !(changes.removes)(b"x-forwarded-proto") {
             let scheme: &[u8] = if changes.is_https { b"https\r\n" } else { b"http\r\n" };

@@ -9,7 +9,9 @@ fn for_server(head: &str, forwarded: Forwarded, removed: &str) -> String {
         target: None,
         removes: &|name| name.eq_ignore_ascii_case(removed.as_bytes()),
         checked: &CheckedHeaders::new(["X-Role"]),
-        lines: b"",
+        filters: &|_| false,
+        edit: &|_| {},
+        buffered: None,
         forwarded,
         client: IpAddr::from([192, 0, 2, 7]),
         is_https: true,
@@ -28,15 +30,19 @@ fn forwarded_headers_follow_the_setting() {
     let sent = "X-Forwarded-For: 1.1.1.1\r\nX_Forwarded_For: 3\r\nx-forwarded-for: 2.2.2.2\r\nX-Forwarded-Proto: http\r\n";
     let unchanged = sent.replace("\r\n", "|");
     let own = "X-Forwarded-Proto: https|X-Forwarded-For: 192.0.2.7|";
+    let replaced = format!("X-Forwarded-Host: h|{own}");
     for (forwarded, with_headers, without) in [
         (Forwarded::Keep, unchanged.as_str(), ""),
         (Forwarded::IfAbsent, unchanged.as_str(), own),
-        (Forwarded::Replace, own, own),
+        (Forwarded::Replace, &replaced, &replaced),
         (Forwarded::Append, "X-Forwarded-Proto: http|X-Forwarded-For: 1.1.1.1, 2.2.2.2, 192.0.2.7|", own),
     ] {
         assert_eq!([for_server(sent, forwarded, ""), for_server("", forwarded, "")], [with_headers, without]);
     }
-    assert_eq!(for_server(sent, Forwarded::Replace, "x-forwarded-for"), "X-Forwarded-Proto: https|");
+    assert_eq!(
+        for_server(sent, Forwarded::Replace, "x-forwarded-for"),
+        "X-Forwarded-Host: h|X-Forwarded-Proto: https|"
+    );
 }
 
 #[test]
@@ -69,7 +75,7 @@ fn a_checked_header_has_one_spelling_and_cannot_be_removed_by_the_client() {
         assert_eq!(for_server(sent, Forwarded::Keep, ""), passed);
     }
     let passed = for_server("X.Forwarded~For: 6.6.6.6\r\n", Forwarded::Replace, "");
-    assert_eq!(passed, "X-Forwarded-Proto: https|X-Forwarded-For: 192.0.2.7|");
+    assert_eq!(passed, "X-Forwarded-Host: h|X-Forwarded-Proto: https|X-Forwarded-For: 192.0.2.7|");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use cygnet_config::is_narrower;
 use cygnet_config::model::{Clients, Conditions, Listed, Rule, Service};
 
 use super::conditions::{Matcher, Subject};
-use super::{Request, Resources};
+use super::{History, Origin, Request, Resources};
 use crate::access::leaks::STRANGERS;
 
 /// How many entries of a condition are tried.
@@ -47,12 +47,12 @@ pub(crate) fn find(service: &Service, resources: &mut impl Resources) -> Option<
 /// Whether `rule` forwards requests without what `guard` demands, and is no evident exception to it.
 fn is_suspect(rule: &Rule, guard: &Rule) -> bool {
     let forwards = rule.redirect.is_none() && rule.respond.is_none() && rule.health.is_none();
-    let only_limits = guard.respond.is_none() && guard.basic_auth.is_none();
+    let only_limits = guard.respond.is_none() && !has_login(guard);
     if !forwards || !guard.restricts() || (only_limits && rule.request_rate.is_some()) {
         return false;
     }
     // Such a rule says by itself whom it admits.
-    if rule.basic_auth.is_some() || !rule.when.clients.is_empty() {
+    if has_login(rule) || !rule.when.clients.is_empty() {
         return false;
     }
     if !is_narrower(&rule.when, &guard.when) {
@@ -61,11 +61,18 @@ fn is_suspect(rule: &Rule, guard: &Rule) -> bool {
     // A narrower rule is an exception, unless all that it was written for is a limit or a header.
     let adds = rule.request_rate.is_some()
         || rule.max_body.is_some()
+        || rule.buffer.is_some()
+        || rule.compress.is_some()
         || !rule.request_headers.is_empty()
         || !rule.response_headers.is_empty();
-    let only_adds = adds && rule.service.is_none() && rule.rewrite.is_none();
+    let only_adds = adds && rule.service.is_none() && rule.rewrite.is_none() && rule.files.is_none();
     let has_path_or_host = rule.when.has_path() || !rule.when.host.is_empty();
-    only_adds && (!guard.unless_clients.is_empty() || (guard.basic_auth.is_some() && !has_path_or_host))
+    only_adds && (!guard.unless_clients.is_empty() || (has_login(guard) && !has_path_or_host))
+}
+
+/// Whether a rule requires a login, or waives one.
+fn has_login(rule: &Rule) -> bool {
+    rule.basic_auth.is_some() || rule.auth.is_some()
 }
 
 struct Example {
@@ -85,9 +92,9 @@ impl Example {
             host,
             fields: b"",
             content_length: None,
-            client,
+            origin: Origin::direct(client, false),
             tls: None,
-            is_resumed: false,
+            history: &History::default(),
         };
         matches!(matcher.find(&Subject { request: &request, host, path }), Ok(Some(_)))
     }

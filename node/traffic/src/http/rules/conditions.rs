@@ -1,5 +1,6 @@
 //! Matches a request against the conditions of a rule.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cygnet_config::compile_regex;
@@ -10,13 +11,10 @@ use regex::bytes::Regex;
 
 use super::Resources;
 use super::content::{Content, SharedContent};
-use super::request::Request;
+use super::request::{Request, Url, decode_parameter};
+use super::{Denial, path};
 use crate::access::{Permits, is_unix};
 use crate::text_map::TextMap;
-
-/// A list that could decide the match has never been loaded. Skipping the rule could let the wrong client in.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Unavailable;
 
 /// The request, with one reading of its path.
 pub(super) struct Subject<'a> {
@@ -41,8 +39,23 @@ impl Matcher {
         Self { when: AllOf::new(&rule.when, rule.ignore_case || rule.restricts(), resources), unless }
     }
 
-    /// If the rule matches, returns the length of the path's prefix that `path` or `path_is` matched.
-    pub(super) fn find(&self, subject: &Subject<'_>) -> Result<Option<usize>, Unavailable> {
+    /// The groups of the first expression that matches, as parts of the `original` path. `literal` is overwritten.
+    pub(super) fn captures<'p>(&self, original: &'p [u8], literal: &mut Vec<u8>) -> Vec<&'p [u8]> {
+        path::Reading::Literal.read(original, literal);
+        let found = self.when.conditions.iter().find_map(|condition| match condition {
+            Condition::PathRegex(all) => all.iter().find_map(|regex| regex.captures(literal)),
+            _ => None,
+        });
+        let offset = |length| original.len() - path::after(original, length).len();
+        let groups = found.iter().flat_map(|groups| groups.iter().skip(1).take(9));
+        groups
+            .map(|group| &original[group.map_or(0..0, |group| offset(group.start())..offset(group.end()))])
+            .collect()
+    }
+
+    /// If the rule matches, returns the length of the path's prefix that `path` or `path_is` matched. Fails if that cannot be
+    /// decided, because skipping the rule could let the wrong client in.
+    pub(super) fn find(&self, subject: &Subject<'_>) -> Result<Option<usize>, Denial> {
         let mut found = self.when.find(subject);
         for unless in &self.unless {
             if matches!(found, Ok(None)) {
@@ -51,7 +64,7 @@ impl Matcher {
             found = match unless.find(subject) {
                 Ok(Some(_)) => Ok(None),
                 Ok(None) => found,
-                Err(unavailable) => Err(unavailable),
+                Err(denial) => Err(denial),
             };
         }
         found
@@ -72,8 +85,9 @@ enum Condition {
     PathIs(List),
     Path(List),
     PathEnds(List),
-    Clients(List, Vec<Arc<dyn Permits>>),
-    Header(HeaderCondition, Option<Regex>),
+    Clients(ClientSet),
+    Header(ValueTest),
+    Query(ValueTest),
     PathRegex(Vec<Regex>),
 }
 
@@ -90,24 +104,10 @@ impl AllOf {
         conditions.extend(texts(ListOf::Paths, &when.path).map(Condition::Path));
         conditions.extend(texts(ListOf::Suffixes, &when.path_ends).map(Condition::PathEnds));
         if !when.clients.is_empty() {
-            let (mut networks, mut acls) = (Vec::new(), Vec::new());
-            for clients in when.clients.iter().filter_map(Listed::value) {
-                match clients {
-                    Clients::Network(network) => networks.push(*network),
-                    Clients::Acl(name) => acls.push(resources.acl(name)),
-                }
-            }
-            let own = Content::networks(networks.into_iter());
-            conditions
-                .push(Condition::Clients(List::new(ListOf::Networks, own, &when.clients, resources), acls));
+            conditions.push(Condition::Clients(ClientSet::new(&when.clients, resources)));
         }
-        // The parser of the configuration has compiled each expression already, so none fails here.
-        conditions.extend(when.header.iter().map(|header| match &header.test {
-            HeaderTest::Regex(pattern) => {
-                Condition::Header(header.clone(), compile_regex(pattern, false).ok())
-            }
-            _ => Condition::Header(header.clone(), None),
-        }));
+        conditions.extend(when.header.iter().map(ValueTest::new).map(Condition::Header));
+        conditions.extend(when.query.iter().map(ValueTest::new).map(Condition::Query));
         if !when.path_regex.is_empty() {
             let compiled = when.path_regex.iter().flat_map(|pattern| compile_regex(pattern, ignore_case));
             conditions.push(Condition::PathRegex(compiled.collect()));
@@ -115,13 +115,13 @@ impl AllOf {
         Self { conditions: conditions.into(), ignore_case }
     }
 
-    fn find(&self, subject: &Subject<'_>) -> Result<Option<usize>, Unavailable> {
+    fn find(&self, subject: &Subject<'_>) -> Result<Option<usize>, Denial> {
         let mut prefix = Ok(0);
         for condition in &self.conditions {
             match condition.find(subject, self.ignore_case) {
                 Ok(None) => return Ok(None),
                 Ok(Some(length)) => prefix = prefix.map(|longest: usize| longest.max(length)),
-                Err(unavailable) => prefix = Err(unavailable),
+                Err(denial) => prefix = Err(denial),
             }
         }
         prefix.map(Some)
@@ -130,10 +130,15 @@ impl AllOf {
 
 impl Condition {
     /// Like [`Matcher::find`].
-    fn find(&self, subject: &Subject<'_>, ignore_case: bool) -> Result<Option<usize>, Unavailable> {
+    fn find(&self, subject: &Subject<'_>, ignore_case: bool) -> Result<Option<usize>, Denial> {
         let Subject { request, host, path } = *subject;
         let holds = match self {
-            Self::Host(list) => return list.find_text(|hosts| hosts.host(host).map(|()| 0)),
+            Self::Host(list) => {
+                return list.find(|content| match content {
+                    Content::Hosts(hosts) => hosts.host(host).map(|()| 0),
+                    _ => None,
+                });
+            }
             Self::PathIs(list) => {
                 return list.find_text(|paths| paths.get(path, ignore_case).map(|()| path.len()));
             }
@@ -141,39 +146,95 @@ impl Condition {
             Self::PathEnds(list) => {
                 return list.find_text(|ends| ends.has_suffix_of(path, ignore_case).then_some(0));
             }
-            // A client of a Unix socket has no address, and so is in no list.
-            Self::Clients(..) if is_unix(request.client) => false,
-            Self::Clients(list, acls) => {
-                let client = request.client.ip().to_canonical();
-                let has_client =
-                    |content: &Content| matches!(content, Content::Networks(all) if all.permits(client));
-                let is_listed = acls.iter().any(|acl| acl.permits(client))
-                    || list.find(|content| has_client(content).then_some(0))?.is_some();
-                if !is_listed && acls.iter().any(|acl| acl.lacks_countries() && acl.verdict(client).is_none())
-                {
-                    return Err(Unavailable);
-                }
-                is_listed
-            }
+            Self::Clients(clients) => clients.contains(request.origin.client)?,
             // Some servers accept a method in lower case.
             Self::Method(methods) => {
                 methods.iter().any(|method| method.as_bytes().eq_ignore_ascii_case(request.method))
             }
-            Self::Header(HeaderCondition { name, test }, regex) => {
-                let mut values = request.header(name.as_bytes());
-                match test {
-                    HeaderTest::Present(is_wanted) => values.next().is_some() == *is_wanted,
-                    HeaderTest::OneOf(wanted) => {
-                        values.any(|value| wanted.iter().any(|one| one.as_bytes() == value))
-                    }
-                    HeaderTest::Regex(_) => {
-                        values.any(|value| regex.as_ref().is_some_and(|regex| regex.is_match(value)))
-                    }
-                }
-            }
+            Self::Header(test) => test.on_header(request),
+            Self::Query(test) => test.on_query(request.url().unwrap_or_default())?,
             Self::PathRegex(all) => all.iter().any(|regex| regex.is_match(path)),
         };
         Ok(holds.then_some(0))
+    }
+}
+
+/// A condition on a header, or on a parameter of the query.
+#[derive(Debug)]
+struct ValueTest {
+    condition: HeaderCondition,
+    regex: Option<Regex>,
+}
+
+impl ValueTest {
+    fn new(condition: &HeaderCondition) -> Self {
+        // The parser of the configuration has compiled each expression already, so none fails here.
+        let regex = match &condition.test {
+            HeaderTest::Regex(pattern) => compile_regex(pattern, false).ok(),
+            _ => None,
+        };
+        Self { condition: condition.clone(), regex }
+    }
+
+    fn on_header(&self, request: &Request<'_>) -> bool {
+        let results = request.header(self.condition.name.as_bytes()).map(|value| self.holds_for(value));
+        results.reduce(|one, other| one || other).unwrap_or_else(|| self.holds_if_absent())
+    }
+
+    /// Servers differ in which value of a repeated parameter they take, so all must agree.
+    fn on_query(&self, url: Url<'_>) -> Result<bool, Denial> {
+        let mut results =
+            url.parameter(&self.condition.name).map(|value| self.holds_for(&decode_parameter(value)));
+        let Some(first) = results.next() else { return Ok(self.holds_if_absent()) };
+        if results.all(|other| other == first) { Ok(first) } else { Err(Denial::AmbiguousQuery) }
+    }
+
+    fn holds_for(&self, value: &[u8]) -> bool {
+        match &self.condition.test {
+            HeaderTest::Present(is_wanted) => *is_wanted,
+            HeaderTest::OneOf(wanted) => wanted.iter().any(|one| one.as_bytes() == value),
+            HeaderTest::Regex(_) => self.regex.as_ref().is_some_and(|regex| regex.is_match(value)),
+        }
+    }
+
+    fn holds_if_absent(&self) -> bool {
+        self.condition.test == HeaderTest::Present(false)
+    }
+}
+
+/// Networks, files of networks, and access lists.
+#[derive(Debug)]
+pub(super) struct ClientSet {
+    networks: List,
+    acls: Vec<Arc<dyn Permits>>,
+}
+
+impl ClientSet {
+    pub(super) fn new(entries: &[Listed<Clients>], resources: &mut impl Resources) -> Self {
+        let (mut networks, mut acls) = (Vec::new(), Vec::new());
+        for clients in entries.iter().filter_map(Listed::value) {
+            match clients {
+                Clients::Network(network) => networks.push(*network),
+                Clients::Acl(name) => acls.push(resources.acl(name)),
+            }
+        }
+        let own = Content::networks(networks.into_iter());
+        Self { networks: List::new(ListOf::Networks, own, entries, resources), acls }
+    }
+
+    pub(super) fn contains(&self, client: SocketAddr) -> Result<bool, Denial> {
+        // A client of a Unix socket has no address, and so is in no list.
+        if is_unix(client) {
+            return Ok(false);
+        }
+        let client = client.ip().to_canonical();
+        let has_client = |content: &Content| matches!(content, Content::Networks(all) if all.permits(client));
+        let is_listed = self.acls.iter().any(|acl| acl.permits(client))
+            || self.networks.find(|content| has_client(content).then_some(0))?.is_some();
+        if !is_listed && self.acls.iter().any(|acl| acl.lacks_countries() && acl.verdict(client).is_none()) {
+            return Err(Denial::FileMissing);
+        }
+        Ok(is_listed)
     }
 }
 
@@ -192,7 +253,7 @@ impl List {
     }
 
     /// The largest result of `find` over all parts of the list.
-    fn find(&self, find: impl Fn(&Content) -> Option<usize>) -> Result<Option<usize>, Unavailable> {
+    fn find(&self, find: impl Fn(&Content) -> Option<usize>) -> Result<Option<usize>, Denial> {
         let (mut found, mut is_complete) = (find(&self.own), true);
         for file in &self.files {
             match file.load().as_deref() {
@@ -200,10 +261,10 @@ impl List {
                 None => is_complete = false,
             }
         }
-        if found.is_some() || is_complete { Ok(found) } else { Err(Unavailable) }
+        if found.is_some() || is_complete { Ok(found) } else { Err(Denial::FileMissing) }
     }
 
-    fn find_text(&self, find: impl Fn(&TextMap<()>) -> Option<usize>) -> Result<Option<usize>, Unavailable> {
+    fn find_text(&self, find: impl Fn(&TextMap<()>) -> Option<usize>) -> Result<Option<usize>, Denial> {
         self.find(|content| match content {
             Content::Texts(texts) => find(texts),
             _ => None,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use cygnet_config::host_patterns::HostMap;
 use cygnet_config::model::{Acl, AclEntry, AclMatch, HttpFile, ListOf};
 use cygnet_config::{list_entry, text_of};
 use ipnet::IpNet;
@@ -22,6 +23,7 @@ pub type SharedContent = Arc<ArcSwapOption<Content>>;
 pub enum Content {
     Page(Page),
     Passwords(Arc<Passwords>),
+    Hosts(HostMap<()>),
     Texts(TextMap<()>),
     Networks(AccessList),
 }
@@ -62,7 +64,11 @@ impl Content {
 
     pub(super) fn texts<'t>(of: ListOf, entries: impl IntoIterator<Item = &'t String>) -> Self {
         let entries = entries.into_iter().map(|entry| (entry.as_str(), ()));
-        Self::Texts(if of == ListOf::Hosts { TextMap::of_hosts(entries) } else { TextMap::new(entries) })
+        if of == ListOf::Hosts {
+            Self::Hosts(HostMap::new(entries))
+        } else {
+            Self::Texts(TextMap::new(entries))
+        }
     }
 
     pub(super) fn networks(networks: impl Iterator<Item = IpNet>) -> Self {

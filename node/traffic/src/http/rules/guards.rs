@@ -21,8 +21,8 @@ pub(super) struct RateLimit {
 
 /// Counts a request against a limit, if there is one.
 pub(super) fn count(limit: Option<&RateLimit>, request: &Request<'_>, now: Time) -> Result<(), Denial> {
-    match limit.filter(|_| !request.is_resumed && !is_unix(request.client)) {
-        Some(RateLimit { rate, counters }) if !counters.admit(request.client.ip(), *rate, now) => {
+    match limit.filter(|_| !request.history.is_resumed && !is_unix(request.origin.client)) {
+        Some(RateLimit { rate, counters }) if !counters.admit(request.origin.client.ip(), *rate, now) => {
             Err(Denial::TooManyRequests(rate.within))
         }
         _ => Ok(()),

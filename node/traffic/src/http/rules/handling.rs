@@ -1,16 +1,23 @@
-//! What happens to the requests of one rule, with the settings of its service and of its target merged in.
+//! The handling of the requests of one rule, with the settings of its service and of its target merged in.
 
+use std::path::Path;
 use std::sync::Arc;
 
-use cygnet_config::model::{Algorithm, BasicAuth, HashOf, Http, HttpFile, Rule, Service, Template, Variable};
+use cygnet_config::model::{
+    Algorithm, BasicAuth, Compress, Fallback, Forwarded, HashOf, HeaderEdit, Http, HttpFile, Rule, Service,
+    Template, Variable,
+};
 use http::StatusCode;
 
+use super::authentication::Authenticator;
 use super::content::{PLAIN_TEXT, Page, SharedContent};
-use super::edits::HeaderEdits;
+use super::edits::{ExpandedEdits, HeaderEdits, Relocation, Reserved};
 use super::guards::RateLimit;
-use super::request::Variables;
-use super::{Forward, Resources, Target};
+use super::rewrite::Rewrite;
+use super::variables::Variables;
+use super::{Denial, FileRequest, Forward, Output, Request, Resources, Target};
 use crate::hash::hash_of_bytes;
+use crate::http::files::Wanted;
 use crate::http::message::CheckedHeaders;
 
 #[derive(Debug)]
@@ -20,7 +27,14 @@ pub(super) struct Handling<T> {
     /// The limit of the rule alone.
     pub(super) rate: Option<RateLimit>,
     pub(super) passwords: Option<SharedContent>,
+    /// That of the rule or its service, and then that of the target.
+    pub(super) authenticators: Box<[Authenticator<T>]>,
     pub(super) max_body: Option<u64>,
+    buffers: bool,
+    pub(super) compress: Option<Arc<Compress>>,
+    pub(super) forwarded: Forwarded,
+    pub(super) uses_captures: bool,
+    rewrite: Option<Rewrite>,
     pub(super) request_edits: HeaderEdits,
     /// Without and with TLS.
     response_edits: [Arc<HeaderEdits>; 2],
@@ -30,10 +44,19 @@ pub(super) struct Handling<T> {
 /// The action of a rule.
 #[derive(Debug)]
 pub(super) enum Step {
-    Forward { rewrite: Option<String> },
+    Forward,
+    Files(Files),
     Redirect { location: Template, status: Option<u16> },
     Respond { status: u16, body: Body },
     Health { servers: usize },
+}
+
+#[derive(Debug)]
+pub(super) struct Files {
+    root: Arc<Path>,
+    fallback: Option<Fallback>,
+    /// Whether the root stands for the prefix that `path` has matched.
+    removes_prefix: bool,
 }
 
 /// The body of a fixed response.
@@ -46,16 +69,26 @@ pub(super) enum Body {
 }
 
 impl<T: Target> Handling<T> {
-    /// `http` has the settings of the rule's own service.
-    pub(super) fn new(rule: &Rule, http: &Http, target: Option<T>, resources: &mut impl Resources) -> Self {
+    /// `http` has the settings of `service`, the rule's own. `targets` finds the services that they name.
+    pub(super) fn new(
+        rule: &Rule,
+        (service, http): (&Service, &Http),
+        targets: impl Fn(&str) -> Option<T>,
+        resources: &mut impl Resources,
+    ) -> Self {
+        let target = rule.service.as_deref().and_then(&targets);
         let of_target = target.as_ref().and_then(|target| target.settings().http.as_ref());
         let services: Vec<&Http> =
             std::iter::once(http).chain(of_target.filter(|_| rule.health.is_none())).collect();
-        let request_edits =
-            services.iter().flat_map(|http| &http.request_headers).chain(&rule.request_headers);
+        let request_edits: Vec<&HeaderEdit> =
+            services.iter().flat_map(|http| &http.request_headers).chain(&rule.request_headers).collect();
+        let relocation =
+            Relocation::new(&request_edits, rule, service, target.as_ref().map_or(service, Target::settings));
         let response_edits = [false, true].map(|is_tls| {
             let edits = services.iter().flat_map(|http| &http.response_headers).chain(&rule.response_headers);
-            Arc::new(HeaderEdits::new(edits).with_defaults(&services, is_tls))
+            Arc::new(
+                HeaderEdits::new(edits).with_defaults(&services, is_tls).with_relocation(relocation.clone()),
+            )
         });
         let passwords = match &rule.basic_auth {
             Some(BasicAuth::Off) => None,
@@ -63,7 +96,23 @@ impl<T: Target> Handling<T> {
             None => http.basic_auth.as_ref(),
         };
         let max_body = rule.max_body.or_else(|| services.iter().filter_map(|http| http.max_body).min());
+        let own_auth = if rule.auth.is_some() { rule.own_auth() } else { http.auth.as_ref() };
+        let auths = own_auth.into_iter().chain(services[1..].iter().filter_map(|http| http.auth.as_ref()));
+        let is_on = |compress: &&Compress| **compress != Compress::Off;
+        let compress =
+            rule.compress.as_ref().or_else(|| services.iter().map(|http| &http.compress).find(is_on));
         Self {
+            authenticators: auths
+                .map(|auth| Authenticator {
+                    settings: Arc::new(auth.clone()),
+                    service: targets(&auth.service),
+                })
+                .collect(),
+            buffers: rule.buffer.unwrap_or_else(|| services.iter().any(|http| http.buffer)),
+            compress: compress.filter(is_on).cloned().map(Arc::new),
+            forwarded: forwarded(http, of_target.unwrap_or(http)),
+            uses_captures: rule.last_capture() > 0,
+            rewrite: Rewrite::of(rule),
             rate: rule
                 .request_rate
                 .map(|rate| RateLimit { rate, counters: resources.rates(Some(rule), rate) }),
@@ -76,68 +125,143 @@ impl<T: Target> Handling<T> {
         }
     }
 
-    pub(super) fn response_edits(&self, is_tls: bool) -> &Arc<HeaderEdits> {
-        &self.response_edits[usize::from(is_tls)]
+    pub(super) fn response_edits(&self, request: &Request<'_>) -> &Arc<HeaderEdits> {
+        &self.response_edits[usize::from(request.origin.is_https)]
     }
 
-    /// Writes the changes to a request for `service` into `out`, which is empty.
+    /// Whether the request goes to a server.
+    pub(super) fn forwards(&self, request: &Request<'_>) -> bool {
+        match &self.step {
+            Step::Forward => true,
+            Step::Files(Files { fallback: Some(Fallback::Servers), .. }) => {
+                request.history.lacks_file || !is_read(request)
+            }
+            _ => false,
+        }
+    }
+
+    /// Writes the target for a server into `out`, which is empty, if `rewrite` changes it.
+    pub(super) fn rewrite(&self, variables: &Variables<'_>, out: &mut Output) -> Result<(), Denial> {
+        match (&self.step, &self.rewrite) {
+            (Step::Forward, Some(rewrite)) => rewrite.write(variables, &mut out.text).map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes the changes to a request for `service` into `out`, which has at most the new target.
     pub(super) fn forward<'a>(
         &'a self,
         service: &'a T,
-        rewrite: Option<&str>,
-        checked: &'a CheckedHeaders,
+        (checked, reserved): (&'a CheckedHeaders, &'a Reserved),
         variables: &Variables<'_>,
-        out: &'a mut Vec<u8>,
+        out: &'a mut Output,
     ) -> Forward<'a, T> {
-        let request = variables.request;
-        if let Some(rewrite) = rewrite {
-            out.extend_from_slice(rewrite.as_bytes());
-            variables.write(Variable::Rest, out);
-        } else if !matches!(request.target, [b'/' | b'*', ..]) && !request.host.is_empty() {
+        let (request, Output { text, values }) = (variables.request, out);
+        if text.is_empty() && !matches!(request.target, [b'/' | b'*', ..]) && !request.host.is_empty() {
             // The host in an absolute target would override an edited `Host`.
-            variables.write(Variable::Uri, out);
+            variables.write(Variable::Uri, text);
         }
-        let target = out.len();
-        self.request_edits.write_fixed(0, out);
-        self.request_edits.write_variable(variables, out);
-        let request_lines = out.len();
-        let response_edits = self.response_edits(request.tls.is_some());
-        response_edits.write_variable(variables, out);
-        let out: &'a [u8] = out;
+        let hash = hash(service.settings(), variables, values);
+        let target_length = text.len();
+        self.request_edits.expand(variables, text);
+        let (target, request_values) = text.split_at(target_length);
         Forward {
             service,
-            target: (target > 0).then(|| &out[..target]),
+            target: (!target.is_empty()).then_some(target),
             request_edits: &self.request_edits,
+            request_values,
             checked,
-            request_lines: &out[target..request_lines],
-            response_edits,
-            response_lines: &out[request_lines..],
+            reserved,
+            is_proxied: request.origin.is_proxied,
+            forwarded: self.forwarded,
+            response: self.expand_response_edits(variables, values),
             max_body: self.max_body,
-            hash: hash(service.settings(), variables),
+            buffers: self.buffers,
+            hash,
         }
+    }
+
+    pub(super) fn expand_response_edits<'a>(
+        &'a self,
+        variables: &Variables<'_>,
+        values: &'a mut Vec<u8>,
+    ) -> ExpandedEdits<'a> {
+        let edits = self.response_edits(variables.request);
+        values.clear();
+        edits.expand(variables, values);
+        ExpandedEdits { edits, values }
+    }
+
+    /// `scratch` is empty.
+    pub(super) fn file_request(
+        &self,
+        files: &Files,
+        variables: &Variables<'_>,
+        scratch: &mut Vec<u8>,
+    ) -> Result<FileRequest, Denial> {
+        if !is_read(variables.request) {
+            return Err(Denial::NotReadOnly);
+        }
+        let path = match &self.rewrite {
+            Some(rewrite) => {
+                let length = rewrite.write(variables, scratch)?;
+                &scratch[..length]
+            }
+            None if files.removes_prefix => variables.rest,
+            None => variables.url.path,
+        };
+        let fallback = match &files.fallback {
+            Some(Fallback::File(file)) => Some(file.as_str()),
+            _ => None,
+        };
+        Ok(FileRequest {
+            root: Arc::clone(&files.root),
+            wanted: Wanted::new(path, fallback, variables.request.fields),
+            has_servers: files.fallback == Some(Fallback::Servers),
+        })
     }
 }
 
-/// The hash by which a service selects the server for a request; `None` if it has another algorithm, or the header is missing.
-fn hash(service: &Service, Variables { request, url, .. }: &Variables<'_>) -> Option<u64> {
-    let Algorithm::RequestHash(of) = service.algorithm else { return None };
-    Some(match of {
-        HashOf::Path => hash_of_bytes(url.path),
-        HashOf::Uri => hash_of_bytes(url.path.iter().chain(url.query)),
-        HashOf::Header => {
-            let name = service.http.as_ref()?.hash_header.as_ref()?;
-            hash_of_bytes(request.header(name.as_bytes()).next()?)
-        }
-    })
+fn is_read(request: &Request<'_>) -> bool {
+    matches!(request.method, b"GET" | b"HEAD")
+}
+
+/// The site's `forwarded`, unless it has none, or the servers of the rule's `target` rely on a replaced header.
+fn forwarded(site: &Http, target: &Http) -> Forwarded {
+    match (site.forwarded, target.forwarded) {
+        (Forwarded::Keep, of_target) | (_, of_target @ Forwarded::Replace) => of_target,
+        (of_site, _) => of_site,
+    }
+}
+
+/// The hash by which a service selects the server for a request; `None` if it has another algorithm, or the value is missing.
+/// `scratch` is empty.
+fn hash(service: &Service, variables: &Variables<'_>, scratch: &mut Vec<u8>) -> Option<u64> {
+    let (Algorithm::RequestHash(of), url) = (service.algorithm, variables.url) else { return None };
+    match of {
+        HashOf::Path => Some(hash_of_bytes(url.path)),
+        HashOf::Uri => Some(hash_of_bytes(url.path.iter().chain(url.query))),
+        HashOf::Header => variables
+            .expand(service.http.as_ref()?.hash_header.as_ref()?, scratch)
+            .then(|| hash_of_bytes(scratch.as_slice())),
+    }
 }
 
 impl Step {
     fn new(rule: &Rule, resources: &mut impl Resources) -> Self {
+        if let Some(root) = &rule.files {
+            let removes_prefix = rule.when.path_is.is_empty();
+            return Self::Files(Files {
+                root: root.as_path().into(),
+                fallback: rule.fallback.clone(),
+                removes_prefix,
+            });
+        }
         match (&rule.redirect, rule.respond, rule.health) {
             (Some(location), ..) => Self::Redirect { location: location.clone(), status: rule.status },
             (_, Some(status), _) => Self::Respond { status, body: Body::new(rule, status, resources) },
             (.., Some(servers)) => Self::Health { servers: servers as usize },
-            _ => Self::Forward { rewrite: rule.rewrite.clone() },
+            _ => Self::Forward,
         }
     }
 }

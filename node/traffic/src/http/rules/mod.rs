@@ -7,42 +7,58 @@
 //! 2. the first rule that matches, which must be the same for all readings of the [`path`];
 //! 3. the rule's request rate, and the client certificates, the access list and request rate of the service that it names;
 //! 4. the passwords, after the rates so that guessing is limited too;
-//! 5. the size of the body, and the rule's action.
+//! 5. the size of the body;
+//! 6. the authentication services;
+//! 7. the rule's action.
 //!
-//! A decision borrows from the rules and from the worker's [`Scratch`], and allocates nothing.
+//! A step that has to wait returns its [`Action`], and the request is decided again with the result in its [`History`].
+//! A decision borrows from the rules and from the worker's [`Scratch`]. Only captures, files and encoded values allocate.
 
+mod action;
+mod authentication;
 pub(crate) mod bypass;
 mod conditions;
 mod content;
 mod edits;
 mod guards;
 mod handling;
+mod history;
 pub mod path;
+mod proxies;
 mod request;
 mod response;
+mod rewrite;
+mod variables;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::all_servers;
-use cygnet_config::model::{ClientRate, Conditions, Http, HttpFile, Rule, Service, Template};
+use cygnet_config::model::{
+    ClientRate, Compress, Conditions, Http, HttpFile, Lookup, Rule, Service, Template,
+};
 use cygnet_ha::time::Time;
 
 use crate::access::{Permits, may_pass};
 use crate::clients::Rates;
 use crate::http::message::CheckedHeaders;
-use conditions::{Matcher, Subject, Unavailable};
+use conditions::{Matcher, Subject};
 use content::page_in;
+use edits::Reserved;
 use guards::RateLimit;
 use handling::{Body, Handling, Step};
 use path::Reading;
-use request::Variables;
+use proxies::TrustedProxies;
 use response::Responder;
+use variables::Variables;
 
+pub use action::{Action, FileRequest, Forward};
+pub use authentication::{AuthResponse, Subrequest};
 pub use content::{Content, Page, SharedContent};
-pub use edits::{HeaderEdits, ResponseEdits};
-pub use request::{Request, Url, host_in};
+pub use edits::{ExpandedEdits, HeaderEdits, ResponseEdits};
+pub use history::History;
+pub use request::{Origin, Request, Url, host_in};
 pub use response::{Denial, LocalResponse};
 
 /// How long a request waits before it checks again whether its password has been hashed.
@@ -71,36 +87,22 @@ pub trait Resources {
 #[derive(Debug, Default)]
 pub struct Scratch {
     path: Vec<u8>,
-    out: Vec<u8>,
+    out: Output,
 }
 
-#[derive(Debug)]
-pub enum Action<'a, T> {
-    Forward(Forward<'a, T>),
-    Respond(LocalResponse<'a>),
-    /// The request's password is being hashed. Decide again after this time, with [`Request::is_resumed`].
-    Wait(Duration),
+#[derive(Debug, Default)]
+struct Output {
+    /// A request target or header lines.
+    text: Vec<u8>,
+    /// The expanded values of edits.
+    values: Vec<u8>,
 }
 
-/// How a request is sent to a server.
-#[derive(Debug)]
-pub struct Forward<'a, T> {
-    /// The service whose servers get the request.
-    pub service: &'a T,
-    /// The new request target; `None` keeps the original bytes.
-    pub target: Option<&'a [u8]>,
-    /// Decides which of the request's headers are dropped.
-    pub request_edits: &'a HeaderEdits,
-    pub checked: &'a CheckedHeaders,
-    /// The header lines that are added to the request.
-    pub request_lines: &'a [u8],
-    /// With `response_lines`, the input of [`ResponseEdits::prepare`].
-    pub response_edits: &'a Arc<HeaderEdits>,
-    pub response_lines: &'a [u8],
-    /// The limit for a body without a length. A larger `Content-Length` has been refused.
-    pub max_body: Option<u64>,
-    /// The hash of the request, if the service selects its servers by one.
-    pub hash: Option<u64>,
+impl Output {
+    fn clear(&mut self) {
+        self.text.clear();
+        self.values.clear();
+    }
 }
 
 /// The compiled rules and HTTP settings of a service.
@@ -111,7 +113,9 @@ pub struct Rules<T> {
     default: Handling<T>,
     /// The headers that the conditions compare, and those that select a server.
     checked: CheckedHeaders,
-    /// Whether a rule has a condition on the path. If none does, its meaning is the server's business.
+    reserved: Reserved,
+    proxies: Option<Box<TrustedProxies>>,
+    /// Whether a condition, a file or a login depends on the path. Otherwise its meaning is the server's business.
     reads_path: bool,
     clients: Option<Arc<dyn Permits>>,
     rate: Option<RateLimit>,
@@ -129,25 +133,32 @@ impl<T: Target> Rules<T> {
         resources: &mut impl Resources,
     ) -> Self {
         let rules = service.rules.iter().map(|rule| {
-            let target = rule.service.as_deref().and_then(&targets);
-            (Matcher::new(rule, resources), Handling::new(rule, http, target, resources))
+            (Matcher::new(rule, resources), Handling::new(rule, (service, http), &targets, resources))
         });
         let rules: Box<[(Matcher, Handling<T>)]> = rules.collect();
+        let others = || rules.iter().filter_map(|(_, handling)| Some(handling.target.as_ref()?.settings()));
+        let settings: Vec<&Http> = others().filter_map(|other| other.http.as_ref()).chain([http]).collect();
         let conditions = service.rules.iter().flat_map(|rule| rule.unless.iter().chain([&rule.when]));
-        let reads_path = conditions.clone().any(Conditions::has_path);
+        let reads_path = conditions.clone().any(Conditions::has_path)
+            || service.rules.iter().any(|rule| rule.files.is_some() || rule.own_auth().is_some())
+            || settings.iter().any(|http| http.auth.is_some());
         let compared = conditions.flat_map(|when| &when.header).map(|header| header.name.as_str());
-        let others =
-            rules.iter().filter_map(|(_, handling)| handling.target.as_ref()?.settings().http.as_ref());
-        let hashed = others.chain([http]).filter_map(|http| http.hash_header.as_deref());
+        let hashed = settings
+            .iter()
+            .flat_map(|http| &http.hash_header)
+            .flat_map(|hashed| hashed.names(Lookup::Header));
         let checked = CheckedHeaders::new(compared.chain(hashed));
+        let reserved = Reserved::new(service, &settings, others().any(|other| other.clients.is_some()));
         Self {
+            reserved,
+            proxies: TrustedProxies::new(http, resources).map(Box::new),
             rules,
             checked,
             reads_path,
             sends_host: all_servers(service)
                 .filter_map(|server| server.tls.as_ref())
                 .any(|tls| tls.name_from_host),
-            default: Handling::new(&Rule::default(), http, None, resources),
+            default: Handling::new(&Rule::default(), (service, http), &targets, resources),
             clients: service.clients.as_deref().map(|name| resources.acl(name)),
             rate: http.request_rate.map(|rate| RateLimit { rate, counters: resources.rates(None, rate) }),
             pages: http
@@ -167,7 +178,24 @@ impl<T: Target> Rules<T> {
     /// Whether a field is dropped from the trailer of a request that has matched the rule at `position`, or none.
     #[must_use]
     pub fn removes_trailer(&self, position: Option<usize>, name: &[u8]) -> bool {
-        self.handling(position).request_edits.removes(name) || self.checked.contains(name)
+        let Handling { request_edits, forwarded, .. } = self.handling(position);
+        request_edits.removes_trailer(name)
+            || self.checked.contains(name)
+            || self.reserved.filters(name, request_edits, *forwarded, false)
+    }
+
+    /// The responses that are compressed under the rule at `position`, or under none.
+    #[must_use]
+    pub fn compress(&self, position: Option<usize>) -> Option<&Arc<Compress>> {
+        self.handling(position).compress.as_ref()
+    }
+
+    /// The client of a request, which a trusted proxy may have named.
+    ///
+    /// # Errors
+    /// The client is unknown.
+    pub fn origin(&self, request: &Request<'_>) -> Result<Origin, Denial> {
+        self.proxies.as_ref().map_or(Ok(request.origin), |proxies| proxies.origin(request))
     }
 
     fn handling(&self, position: Option<usize>) -> &Handling<T> {
@@ -188,50 +216,101 @@ impl<T: Target> Rules<T> {
         };
         let (position, prefix) = matched.ok().flatten().unzip();
         let handling = self.handling(position);
-        let variables = Variables { request, url, rest: path::after(url.path, prefix.unwrap_or(0)) };
-        let target = handling.target.as_ref().unwrap_or(own);
-        let checked = matched.and_then(|_| check(handling, target, request, now));
-        scratch.out.clear();
-        let out = &mut scratch.out;
-        let edits = handling.response_edits(request.tls.is_some());
-        let responder = |out| Responder { edits, variables, out };
-        let deny = |denial: Denial, out| {
-            let status = denial.describe().0;
-            let page = target.rules().and_then(|rules| rules.page(status)).or_else(|| self.page(status));
-            responder(out).deny(denial, page, &own.settings().name)
+        let captures = match position.filter(|_| handling.uses_captures) {
+            Some(position) => self.rules[position].0.captures(url.path, &mut scratch.path),
+            None => Vec::new(),
         };
-        let response = match (checked, &handling.step) {
-            (Err(Denial::PasswordPending), _) => return (position, Action::Wait(PASSWORD_POLL)),
+        let variables =
+            Variables { request, url, rest: path::after(url.path, prefix.unwrap_or(0)), captures: &captures };
+        let target = handling.target.as_ref().unwrap_or(own);
+        let out = &mut scratch.out;
+        out.clear();
+        let action = match matched.and_then(|_| check(handling, target, request, now)) {
+            Ok(()) => self.act(own, handling, &variables, out, now),
+            Err(Denial::PasswordPending) => Action::Wait(PASSWORD_POLL),
             // The choice of a server applies the access list again, and selects the abuse server.
-            (Err(Denial::ClientDenied), _) if target.settings().abuse.is_some() => {
-                return (
-                    position,
-                    Action::Forward(handling.forward(target, None, &self.checked, &variables, out)),
-                );
+            Err(Denial::ClientDenied) if target.settings().abuse.is_some() => {
+                Action::Forward(handling.forward(target, (&self.checked, &self.reserved), &variables, out))
             }
-            (Err(denial), _) => deny(denial, out),
-            (Ok(()), Step::Forward { rewrite }) => {
-                return (
-                    position,
-                    Action::Forward(handling.forward(
-                        target,
-                        rewrite.as_deref(),
-                        &self.checked,
-                        &variables,
-                        out,
-                    )),
-                );
+            Err(denial) => self.deny(denial, own, handling, &variables, out),
+        };
+        (position, action)
+    }
+
+    /// Continues with a request that has passed the proxy's own guards.
+    fn act<'a>(
+        &'a self,
+        own: &'a T,
+        handling: &'a Handling<T>,
+        variables: &Variables<'_>,
+        out: &'a mut Output,
+        now: Time,
+    ) -> Action<'a, T> {
+        let (request, target) = (variables.request, handling.target.as_ref().unwrap_or(own));
+        let responder = |out| Responder::new(handling.response_edits(request), *variables, out);
+        let deny = |denial, out| self.deny(denial, own, handling, variables, out);
+        for authenticator in &handling.authenticators {
+            let service =
+                authenticator.service.as_ref().and_then(|service| Some((service, service.rules()?)));
+            return match (authenticator.response(request.history), service) {
+                (Some(response), _) if response.permits() => continue,
+                (Some(response), _) if response.refuses() => Action::Respond(responder(out).relay(response)),
+                (None, Some((service, rules))) => {
+                    let edits = [&handling.request_edits, &rules.default.request_edits];
+                    authenticator.write_request(variables, &self.reserved, edits, out);
+                    Action::Authenticate(Subrequest {
+                        service,
+                        settings: &authenticator.settings,
+                        head: &out.text,
+                    })
+                }
+                _ => deny(Denial::AuthFailed, out),
+            };
+        }
+        match &handling.step {
+            Step::Files(files) if !handling.forwards(request) => {
+                match handling.file_request(files, variables, &mut out.text) {
+                    Ok(file) => {
+                        Action::Serve(file, handling.expand_response_edits(variables, &mut out.values))
+                    }
+                    Err(denial) => deny(denial, out),
+                }
             }
-            (Ok(()), Step::Redirect { location, status }) => responder(out).redirect(location, *status),
-            (Ok(()), Step::Health { servers }) => {
-                responder(out).report_health(target.usable_servers(now) >= *servers)
+            Step::Forward | Step::Files(_) => match handling.rewrite(variables, out) {
+                Ok(()) => {
+                    Action::Forward(handling.forward(target, (&self.checked, &self.reserved), variables, out))
+                }
+                Err(denial) => deny(denial, out),
+            },
+            Step::Redirect { location, status } => {
+                Action::Respond(responder(out).redirect(location, *status))
             }
-            (Ok(()), Step::Respond { status, body }) => match self.body(*status, body) {
-                Some(page) => responder(out).respond(*status, page),
+            Step::Health { servers } => {
+                Action::Respond(responder(out).report_health(target.usable_servers(now) >= *servers))
+            }
+            Step::Respond { status, body } => match self.body(*status, body) {
+                Some(page) => Action::Respond(responder(out).respond(*status, page)),
                 None => deny(Denial::FileMissing, out),
             },
-        };
-        (position, Action::Respond(response))
+        }
+    }
+
+    fn deny<'a>(
+        &self,
+        denial: Denial,
+        own: &T,
+        handling: &Handling<T>,
+        variables: &Variables<'_>,
+        out: &'a mut Output,
+    ) -> Action<'a, T> {
+        let status = denial.describe().0;
+        let page = handling
+            .target
+            .as_ref()
+            .and_then(|target| target.rules()?.page(status))
+            .or_else(|| self.page(status));
+        let responder = Responder::new(handling.response_edits(variables.request), *variables, out);
+        Action::Respond(responder.deny(denial, page, &own.settings().name))
     }
 
     /// Refuses a request before any rule, with the service's page and response headers.
@@ -260,14 +339,12 @@ impl<T: Target> Rules<T> {
         (request, url): (&'r Request<'r>, Url<'r>),
         scratch: &'a mut Scratch,
     ) -> Responder<'a, 'r> {
-        scratch.out.clear();
-        let edits = self.default.response_edits(request.tls.is_some());
-        Responder { edits, variables: Variables { request, url, rest: url.path }, out: &mut scratch.out }
+        Responder::new(self.default.response_edits(request), Variables::new(request, url), &mut scratch.out)
     }
 
     /// Applies the access list and the request rate of the service.
     fn admit(&self, request: &Request<'_>, now: Time) -> Result<(), Denial> {
-        if !may_pass(self.clients.as_ref(), request.client) {
+        if !may_pass(self.clients.as_ref(), request.origin.client) {
             return Err(Denial::ClientDenied);
         }
         guards::count(self.rate.as_ref(), request, now)
@@ -283,7 +360,7 @@ impl<T: Target> Rules<T> {
         let first_match = |path: &[u8]| {
             let subject = Subject { request, host: url.name(), path };
             for (position, (matcher, _)) in self.rules.iter().enumerate() {
-                if let Some(prefix) = matcher.find(&subject).map_err(|Unavailable| Denial::FileMissing)? {
+                if let Some(prefix) = matcher.find(&subject)? {
                     return Ok(Some((position, prefix - usize::from(path[..prefix].ends_with(b"/")))));
                 }
             }
@@ -318,8 +395,10 @@ fn check<T: Target>(
     request: &Request<'_>,
     now: Time,
 ) -> Result<(), Denial> {
-    let forwards = matches!(handling.step, Step::Forward { .. });
-    let other = handling.target.as_ref().filter(|_| forwards).and_then(Target::rules);
+    let forwards = handling.forwards(request);
+    // A request counts only in its first decision, so the guards of a fallback's servers apply to the files too.
+    let may_forward = matches!(handling.step, Step::Forward | Step::Files(_));
+    let other = handling.target.as_ref().filter(|_| may_forward).and_then(Target::rules);
     if other.is_some() && !target.covers(request) {
         return Err(Denial::OtherHandshake);
     }

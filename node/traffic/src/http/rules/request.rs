@@ -1,11 +1,12 @@
 //! A request, as rules see it.
 
-use std::io::Write;
+use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use cygnet_config::model::{Piece, Template, Variable};
+use percent_encoding::percent_decode;
 
-use crate::http::section::field;
+use super::history::History;
+use crate::http::lines;
 use crate::tls::ClientFacts;
 
 /// A request whose head has passed the checks against smuggling.
@@ -19,11 +20,27 @@ pub struct Request<'a> {
     /// The header lines, each with its CRLF.
     pub fields: &'a [u8],
     pub content_length: Option<u64>,
-    pub client: SocketAddr,
+    pub origin: Origin,
     /// `None` without TLS.
     pub tls: Option<ClientFacts<'a>>,
-    /// Whether the request has waited for a password check, and so has been counted already.
-    pub is_resumed: bool,
+    pub history: &'a History,
+}
+
+/// The client of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin {
+    pub client: SocketAddr,
+    pub is_https: bool,
+    /// Whether the connection is that of a trusted proxy.
+    pub is_proxied: bool,
+}
+
+impl Origin {
+    /// The peer of the connection.
+    #[must_use]
+    pub fn direct(client: SocketAddr, is_https: bool) -> Self {
+        Self { client, is_https, is_proxied: false }
+    }
 }
 
 /// The parts of a request's URL.
@@ -31,7 +48,9 @@ pub struct Request<'a> {
 pub struct Url<'a> {
     /// The host without a final dot. An IPv6 address is in brackets.
     pub host: &'a [u8],
-    port: &'a [u8],
+    pub(super) port: &'a [u8],
+    /// The host and the port, as the client has sent them.
+    pub(super) authority: &'a [u8],
     pub path: &'a [u8],
     /// The query with its `?`, or nothing.
     pub query: &'a [u8],
@@ -45,17 +64,9 @@ impl<'a> Request<'a> {
     }
 
     /// The values of the header lines with this name.
-    pub(super) fn header(&self, name: &[u8]) -> impl Iterator<Item = &'a [u8]> {
-        header_in(self.fields, name)
+    pub(super) fn header(&self, name: &[u8]) -> impl DoubleEndedIterator<Item = &'a [u8]> {
+        lines::values(self.fields, name)
     }
-}
-
-fn header_in<'a>(fields: &'a [u8], name: &[u8]) -> impl Iterator<Item = &'a [u8]> {
-    let lines = fields.split(|byte| *byte == b'\n');
-    let named = lines.filter(move |line| {
-        line.get(name.len()) == Some(&b':') && line[..name.len()].eq_ignore_ascii_case(name)
-    });
-    named.filter_map(|line| field(line.strip_suffix(b"\r").unwrap_or(line))).map(|(_, value)| value)
 }
 
 /// The host in a complete head of HTTP/1, as [`Url::name`] has it. An absolute target overrides `Host`.
@@ -63,7 +74,7 @@ fn header_in<'a>(fields: &'a [u8], name: &[u8]) -> impl Iterator<Item = &'a [u8]
 pub fn host_in(head: &[u8]) -> &[u8] {
     let mut words = head.trim_ascii_start().split(|byte| *byte == b' ');
     let target = words.nth(1).unwrap_or_default();
-    let host = header_in(head, b"host").next().unwrap_or_default();
+    let host = lines::values(head, b"host").next().unwrap_or_default();
     Url::parse(b"", target, host).or_else(|| Url::parse(b"", b"/", host)).unwrap_or_default().name()
 }
 
@@ -92,6 +103,15 @@ impl<'a> Url<'a> {
                 .unwrap_or_default(),
             path: if path.is_empty() { b"/" } else { path },
             query,
+            authority,
+        })
+    }
+
+    /// The values of the query's parameters with this name, still encoded.
+    pub(super) fn parameter(self, name: &str) -> impl Iterator<Item = &'a [u8]> {
+        self.query.get(1..).unwrap_or_default().split(|byte| *byte == b'&').filter_map(move |pair| {
+            let mut parts = pair.splitn(2, |byte| *byte == b'=');
+            (*decode_parameter(parts.next()?) == *name.as_bytes()).then(|| parts.next().unwrap_or_default())
         })
     }
 
@@ -102,60 +122,11 @@ impl<'a> Url<'a> {
     }
 }
 
-/// The values of the variables for one request. None of them has a control character.
-#[derive(Clone, Copy)]
-pub(super) struct Variables<'a> {
-    pub(super) request: &'a Request<'a>,
-    pub(super) url: Url<'a>,
-    /// What follows the matched prefix of the path: nothing, or a text that begins with `/`.
-    pub(super) rest: &'a [u8],
-}
-
-impl Variables<'_> {
-    /// Appends a template with its variables replaced.
-    pub(super) fn expand(&self, template: &Template, out: &mut Vec<u8>) {
-        for piece in &template.0 {
-            match piece {
-                Piece::Text(text) => out.extend_from_slice(text.as_bytes()),
-                Piece::Variable(variable) => self.write(*variable, out),
-            }
-        }
+/// Decodes a name or a value of a query.
+pub(super) fn decode_parameter(text: &[u8]) -> Cow<'_, [u8]> {
+    if !text.contains(&b'+') {
+        return percent_decode(text).into();
     }
-
-    /// Appends the value of a variable.
-    pub(super) fn write(&self, variable: Variable, out: &mut Vec<u8>) {
-        let Self { request, url, mut rest } = *self;
-        let certificate = request.tls.and_then(|tls| tls.certificate);
-        let (scheme, default_port): (&[u8], &[u8]) =
-            if request.tls.is_some() { (b"https", b"443") } else { (b"http", b"80") };
-        let value = match (variable, certificate) {
-            // Writing to a vector cannot fail.
-            (Variable::Client, _) => return drop(write!(out, "{}", request.client.ip().to_canonical())),
-            (Variable::ClientPort, _) => return drop(write!(out, "{}", request.client.port())),
-            (Variable::Host, _) => return out.extend(url.host.iter().map(u8::to_ascii_lowercase)),
-            (Variable::Scheme, _) => scheme,
-            (Variable::Port, _) if url.port.is_empty() => default_port,
-            (Variable::Port, _) => url.port,
-            (Variable::Path, _) => url.path,
-            (Variable::Query, _) => url.query,
-            (Variable::Uri, _) => {
-                out.extend_from_slice(url.path);
-                url.query
-            }
-            (Variable::Rest, _) => {
-                while let ([b'/', more @ ..], Some(b'/')) = (rest, out.last()) {
-                    rest = more;
-                }
-                out.extend_from_slice(rest);
-                url.query
-            }
-            (_, None) => b"",
-            (Variable::ClientSubject, Some(certificate)) => certificate.subject.as_bytes(),
-            (Variable::ClientIssuer, Some(certificate)) => certificate.issuer.as_bytes(),
-            (Variable::ClientSerial, Some(certificate)) => certificate.serial.as_bytes(),
-            (Variable::ClientFingerprint, Some(certificate)) => certificate.fingerprint.as_bytes(),
-            (Variable::ClientCertificate, Some(certificate)) => certificate.der_base64.as_bytes(),
-        };
-        out.extend_from_slice(value);
-    }
+    let spaced: Vec<u8> = text.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
+    percent_decode(&spaced).collect()
 }

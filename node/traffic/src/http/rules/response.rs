@@ -9,7 +9,8 @@ use cygnet_config::model::{Piece, Template};
 
 use super::content::{PLAIN_TEXT, Page};
 use super::edits::HeaderEdits;
-use super::request::Variables;
+use super::variables::Variables;
+use super::{AuthResponse, Output};
 use crate::http::redirect::status_for;
 
 /// A response of Cygnet itself.
@@ -31,6 +32,10 @@ pub enum Denial {
     InvalidTarget,
     DotSegment,
     AmbiguousPath,
+    AmbiguousQuery,
+    InvalidClient,
+    NotReadOnly,
+    AuthFailed,
     Unauthorized,
     ClientDenied,
     NoRule,
@@ -57,6 +62,12 @@ impl Denial {
             Self::AmbiguousPath => {
                 (400, "the path is ambiguous: it matches another rule once it is normalised\n")
             }
+            Self::AmbiguousQuery => {
+                (400, "the query is ambiguous: the values of a parameter match different rules\n")
+            }
+            Self::InvalidClient => (400, "the proxy in front has sent an invalid client address\n"),
+            Self::NotReadOnly => (405, "files allow only GET and HEAD\n"),
+            Self::AuthFailed => (503, "the authentication service is unavailable\n"),
             Self::Unauthorized => (401, "a valid user and password are required\n"),
             Self::ClientDenied => (403, "the access list of the service denies the client\n"),
             Self::NoRule => (404, "no rule matches the request\n"),
@@ -89,13 +100,29 @@ impl From<Denial> for LocalResponse<'_> {
 
 /// Writes the headers of one response.
 pub(super) struct Responder<'a, 'r> {
-    pub(super) edits: &'r HeaderEdits,
-    pub(super) variables: Variables<'r>,
-    /// Empty at first.
-    pub(super) out: &'a mut Vec<u8>,
+    edits: &'r HeaderEdits,
+    variables: Variables<'r>,
+    out: &'a mut Vec<u8>,
+    values: &'a mut Vec<u8>,
 }
 
-impl<'a> Responder<'a, '_> {
+impl<'a, 'r> Responder<'a, 'r> {
+    pub(super) fn new(edits: &'r HeaderEdits, variables: Variables<'r>, out: &'a mut Output) -> Self {
+        out.clear();
+        Self { edits, variables, out: &mut out.text, values: &mut out.values }
+    }
+
+    /// Passes on the refusal of an authentication service, or sends a browser to its login.
+    pub(super) fn relay(mut self, response: &AuthResponse) -> LocalResponse<'a> {
+        let reason = "the authentication service refuses the request";
+        if let Some(login) = response.login(self.variables.request) {
+            self.header("Cache-Control", "no-store");
+            return LocalResponse { reason, ..self.redirect(login, Some(302)) };
+        }
+        response.write_refusal(self.edits, self.out);
+        LocalResponse { reason, ..self.finish(response.status, response.body.clone()) }
+    }
+
     /// `page` is the operator's page for the denial's status. `realm` is a service's name, which needs no escaping.
     pub(super) fn deny(mut self, denial: Denial, page: Option<Page>, realm: &str) -> LocalResponse<'a> {
         match denial {
@@ -103,6 +130,7 @@ impl<'a> Responder<'a, '_> {
                 self.header("WWW-Authenticate", format_args!("Basic realm=\"{realm}\", charset=\"UTF-8\""));
             }
             Denial::TooManyRequests(period) => self.header("Retry-After", period.as_secs()),
+            Denial::NotReadOnly => self.header("Allow", "GET, HEAD"),
             _ => {}
         }
         let (status, line) = denial.describe();
@@ -122,11 +150,14 @@ impl<'a> Responder<'a, '_> {
     pub(super) fn redirect(self, location: &Template, status: Option<u16>) -> LocalResponse<'a> {
         self.out.extend_from_slice(b"Location: ");
         let start = self.out.len();
-        self.variables.expand(location, self.out);
+        self.variables.expand_url(location, self.out);
         // A path must not become `//host`, which would let a link send clients to any host.
         let names_host = matches!(location.0.first(), Some(Piece::Text(text)) if text.starts_with("//"));
         let slashes = self.out[start..].iter().take_while(|byte| matches!(byte, b'/' | b'\\')).count();
-        if !names_host && (slashes > 1 || matches!(self.out.get(start), None | Some(b'?'))) {
+        let begins_with_capture = matches!(location.0.first(), Some(Piece::Capture(_)));
+        if !names_host
+            && (begins_with_capture || slashes > 1 || matches!(self.out.get(start), None | Some(b'?')))
+        {
             self.out.splice(start..start + slashes, [b'/']);
         }
         self.out.extend_from_slice(b"\r\n");
@@ -138,23 +169,24 @@ impl<'a> Responder<'a, '_> {
         if !page.body.is_empty() {
             self.header("Content-Type", page.content_type);
         }
-        self.edits.write_fixed(0, self.out);
-        self.edits.write_variable(&self.variables, self.out);
+        self.finish(status, page.body)
+    }
+
+    fn finish(self, status: u16, body: Bytes) -> LocalResponse<'a> {
+        self.edits.expand(&self.variables, self.values);
+        self.edits.apply_to_own(self.values, status, self.out);
         LocalResponse {
             status,
             headers: self.out,
             needs_date: !self.edits.removes(b"date"),
-            body: page.body,
+            body,
             reason: "",
         }
     }
 
-    /// Adds a header, unless an edit replaces or removes it.
     fn header(&mut self, name: &str, value: impl fmt::Display) {
-        if !self.edits.removes(name.as_bytes()) {
-            // Writing to a vector cannot fail.
-            let _ = write!(self.out, "{name}: {value}\r\n");
-        }
+        // Writing to a vector cannot fail.
+        let _ = write!(self.out, "{name}: {value}\r\n");
     }
 }
 

@@ -60,6 +60,7 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
         if record.status > 0 {
             let _ = write!(out, ",\"status\":{}", record.status);
         }
+        write_string("request_id", client_text.request_id, out);
         write_string("host", client_text.host, out);
         write_string("referer", client_text.referer, out);
         write_string("user_agent", client_text.agent, out);

@@ -7,7 +7,7 @@ use cygnet_config::model::ClusterConfig;
 
 use super::*;
 use crate::clients::ClientTable;
-use crate::http::rules::ResponseEdits;
+use crate::http::rules::History;
 use crate::plan::tests::plan_of;
 use crate::plan::{Admission, Plan, Registry, check_rule_files};
 use crate::tls::{ClientCertificate, ClientFacts, Verification};
@@ -61,12 +61,12 @@ impl Node {
             host: value("Host: ").unwrap_or("www.test").as_bytes(),
             fields: fields.as_bytes(),
             content_length: value("Content-Length: ").map(|length| length.parse().unwrap()),
-            client: self.client,
+            origin: Origin::direct(self.client, self.tls.is_some()),
             tls: self.tls.as_ref().map(|(policy, it)| ClientFacts {
                 verification: Verification { policy: *policy, content: 0 },
                 certificate: it.as_ref(),
             }),
-            is_resumed: false,
+            history: &History::default(),
         };
         let on_port = |port: &&Arc<ServicePlan>| port.settings.listen[0].inet().unwrap().port() == self.port;
         let entry = self.plan.ports.iter().find(on_port).unwrap();
@@ -84,6 +84,10 @@ impl Node {
                     utf8(response.headers).lines().find_map(|line| line.strip_prefix("Location: "));
                 format!("{} {}", response.status, location.unwrap_or_default())
             }
+            Action::Serve(file, _) => {
+                file.root.join(file.wanted.path.unwrap_or_default()).display().to_string()
+            }
+            Action::Authenticate(subrequest) => format!("auth {}", subrequest.service.name),
             Action::Wait(_) => "wait".to_owned(),
         });
         outcome.trim_end().to_owned()
@@ -259,15 +263,17 @@ fn header_edits_of_site_target_and_rule_are_merged() {
     );
     let node = Node::new(&format!("{text}http.request_headers = {{ X-A = 'api', X-B = 'api' }}"));
     node.forward("GET /api?x", |forward| {
-        assert_eq!(utf8(forward.request_lines), "X-A: api\r\nx-b: rule\r\nX-From: 198.51.100.7 /api?x\r\n");
+        assert_eq!(added(&forward), "X-From: 198.51.100.7 /api?x\r\nX-A: api\r\nx-b: rule\r\n");
         let removed =
             ["x-a", "X_USER", "X-From", "Accept"].map(|name| forward.request_edits.removes(name.as_bytes()));
         assert_eq!(removed, [true, true, true, false]);
-        let (mut edits, mut added) = (ResponseEdits::default(), Vec::new());
-        edits.prepare(forward.response_edits, forward.response_lines);
-        assert!(!edits.keeps(b"server") && edits.keeps(b"x-frame-options"));
-        edits.write(&mut added);
-        assert_eq!(utf8(&added), "X-Content-Type-Options: nosniff\r\nX-Host: www.test\r\n");
+        let mut head = b"x-frame-options: DENY\r\n".to_vec();
+        forward.response.edits.apply(forward.response.values, 200, &mut head);
+        assert!(forward.response.edits.removes(b"server"));
+        assert_eq!(
+            utf8(&head),
+            "x-frame-options: DENY\r\nX-Host: www.test\r\nX-Content-Type-Options: nosniff\r\n"
+        );
     });
 }
 
@@ -315,8 +321,39 @@ fn the_host_selects_the_site_and_port_80_redirects() {
     for (certificate, lines) in [(None, ""), (Some(certificate), "X-Subject: CN=anna\r\n")] {
         node.tls = Some((staff, certificate));
         node.forward("GET /|Host: staff.test", |forward| {
-            assert!(utf8(forward.request_lines) == lines && forward.request_edits.removes(b"X-Subject"));
+            assert!(added(&forward) == lines && forward.request_edits.removes(b"X-Subject"));
         });
+    }
+}
+
+#[test]
+fn the_default_site_gets_no_host_of_another_site() {
+    let site = |name: &str, more: &str| {
+        format!(
+            "[[site]]\nnames = ['{name}']\nservers = ['127.0.0.1:1']\ntls.certificate = '/none'\n{more}\n"
+        )
+    };
+    let text = [
+        "[[site]]\nnames = ['old.test']\ntls = 'refuse'\n".to_owned(),
+        site("*", "rule = [{ host = ['ftp.*', '**.invalid'], respond = 403 }]"),
+        site("mail.*", ""),
+        site("**.shop.test", ""),
+        site("staff.test", "tls.client_authorities = '/ca'"),
+    ];
+    let mut node = Node::new(&text.concat());
+    node.expect(&[("GET /|Host: a.test", "301 https://a.test/"), ("GET /|Host: ", "421")]);
+    node.port = 443;
+    node.tls = Some((ClientPolicy::default(), None));
+    for (outcome, hosts) in [
+        ("default", &["shop.test", "", "192.0.2.1", "[::1]:443"][..]),
+        ("mail._", &["mail.a.test"]),
+        ("__.shop.test", &["mail.shop.test", "a.b.shop.test"]),
+        ("403", &["ftp.a.test", "a.b.invalid"]),
+        ("421", &["old.test", "Staff.test.:443", "staff.test..", "staff.test,a", "%73taff.test"]),
+    ] {
+        for host in hosts {
+            node.expect(&[(&format!("GET /|Host: {host}"), outcome)]);
+        }
     }
 }
 
@@ -427,4 +464,112 @@ fn a_request_waits_for_its_password_and_a_rule_can_exempt_a_path() {
         std::iter::repeat_with(|| (std::thread::sleep(Duration::from_millis(5)), node.outcome(anna)).1);
     assert_eq!(retries.take(6000).find(|outcome| outcome != "wait").as_deref(), Some("www.test"));
     node.expect(&[(&format!("{anna}|Authorization: Basic cm9vdDo="), "401")]);
+}
+
+/// The lines that the edits add to a request.
+fn added(forward: &Forward<'_>) -> String {
+    let mut head = Vec::new();
+    forward.edit(&History::default(), &mut head);
+    utf8(&head).to_owned()
+}
+
+#[test]
+fn captures_keep_their_bytes_and_cannot_leave_their_prefix() {
+    let node = Node::new(&site(
+        r"rule = [
+            { path_regex = '^/v(\d+)/(.*)', rewrite = '/api/{1}/{2}' },
+            { path_regex = '^/img(.*)', rewrite = '/images/{1}' },
+            { path_regex = '^/find/(.*)', rewrite = '/?q={1}' },
+            { path_regex = '^/go/(.*)', redirect = '{1}' },
+            { path = '/login', redirect = '/sso?rd={url}&u={cookie.u}&q={query.q}' },
+            { path_regex = '^/assets/\w+/(.*)', rewrite = '/{1}', files = '/srv' },
+            { path = '/static', files = '/srv' },
+            { path_is = '/a/robots.txt', files = '/srv' },
+        ]",
+    ));
+    node.expect(&[
+        ("GET /v2/@a%2Fb/%C3%A9%20x?y", "www.test /api/2/@a%2Fb/%C3%A9%20x?y"),
+        ("GET /img../secret", "400"),
+        ("GET /img%2e%2e/secret", "400"),
+        ("GET /find/a%20b&admin=1?page=2", "www.test /?q=a%20b%26admin%3D1&page=2"),
+        ("GET /go/https://evil.test", "301 /https://evil.test"),
+        ("GET /go//evil.test", "301 /evil.test"),
+        (
+            "GET /login?a&q=%26|Cookie: xu=1; u=a b",
+            "301 /sso?rd=http%3A%2F%2Fwww.test%2Flogin%3Fa%26q%3D%2526&u=a%20b&q=%26",
+        ),
+        ("GET /assets/f00/a%20b.js?v", "/srv/a b.js"),
+        ("GET /static/x/y", "/srv/x/y"),
+        ("GET /static../y", "www.test"),
+        ("GET /static/%2e%2e/y", "400"),
+        ("GET /a/robots.txt", "/srv/a/robots.txt"),
+    ]);
+}
+
+#[test]
+fn a_condition_on_the_query_sees_every_spelling_and_refuses_ambiguity() {
+    let node =
+        Node::new(&site("rule = [{ path = '/a', query = { do = 'drop all', dry = false }, respond = 403 }]"));
+    node.expect(&[
+        ("GET /a?do=drop+all", "403"),
+        ("GET /a?x&%64o=dr%6fp%20all&do=drop+all", "403"),
+        ("GET /a?do=drop+all&dry", "www.test"),
+        ("GET /a?undo=drop+all", "www.test"),
+        ("GET /a?do=list&do=drop+all", "400"),
+        ("GET /b?do=list&do=drop+all", "www.test"),
+    ]);
+}
+
+#[test]
+fn only_a_trusted_proxy_names_the_client() {
+    let keys = "http.trusted_proxies = '10.0.0.0/8'\nrule = [{ redirect = '{scheme}://{client}' }]";
+    let mut node = Node::new(&site(keys));
+    node.expect(&[("GET /|X-Forwarded-For: 10.0.0.1|X-Forwarded-Proto: https", "301 http://198.51.100.7")]);
+    node.client = INSIDE.parse().unwrap();
+    node.expect(&[
+        ("GET /", "301 http://10.1.2.3"),
+        (
+            "GET /|X-Forwarded-For: junk, 10.0.0.1, 192.0.2.1:99|X-Forwarded-For: 10.0.0.2",
+            "301 http://192.0.2.1",
+        ),
+        ("GET /|X-Forwarded-For: 10.0.0.1, 10.0.0.2|X-Forwarded-Proto: http, HTTPS", "301 https://10.0.0.1"),
+        ("GET /|X-Forwarded-For: [2001:db8::1]|X_Forwarded_For: 192.0.2.9", "301 http://2001:db8::1"),
+        ("GET /|X-Forwarded-For: 10.0.0.1, unknown", "400"),
+        ("GET /|X-Forwarded-For: ::ffff:0.0.0.0", "400"),
+        ("GET /|X-Forwarded-For:", "400"),
+    ]);
+    node.apply(&site(&format!("{keys}\nhttp.client_header = 'X-Ip'\nhttp.request_rate = '1/1h'")));
+    node.expect(&[
+        ("GET /|X-Ip: 192.0.2.1|X-Forwarded-For: 192.0.2.9", "301 http://192.0.2.1"),
+        ("GET /|X-Ip: 192.0.2.2", "301 http://192.0.2.2"),
+        ("GET /|X-Ip: 192.0.2.1", "429"),
+        ("GET /|X-Ip: 192.0.2.3|X-Ip: 192.0.2.4", "400"),
+    ]);
+}
+
+#[test]
+fn a_client_that_uses_https_with_a_trusted_proxy_is_not_redirected() {
+    for (tls, outcome) in [("", "www.test"), ("tls.client_authorities = '/ca'", "301 https://www.test/")] {
+        let mut node = Node::new(&format!(
+            "[[site]]\nnames = 'www.test'\nservers = ['127.0.0.1:1']\nhttp.trusted_proxies = '10.0.0.0/8'\ntls.certificate = '/none'\n{tls}"
+        ));
+        node.expect(&[("GET /|X-Forwarded-Proto: https", "301 https://www.test/")]);
+        node.client = INSIDE.parse().unwrap();
+        node.expect(&[("GET /|X-Forwarded-Proto: https", outcome), ("GET /", "301 https://www.test/")]);
+    }
+}
+
+#[test]
+fn defaults_apply_once_and_a_site_overrides_them_for_its_targets_too() {
+    let text = site(
+        "http.request_headers = { b = 'site' }\nrule = [{ path = '/a', service = 'api' }, { path = '/b', service = 'inner' }]",
+    );
+    let node = Node::new(&format!(
+        "[defaults.http]\nrequest_headers = {{ A = {{ add = '1' }}, B = 'default' }}\n{text}\
+         [[service]]\nname = 'inner'\nservers = ['127.0.0.1:4']\nhttp.balance = 'request'"
+    ));
+    for request in ["GET /", "GET /b"] {
+        assert_eq!(node.forward(request, |forward| added(&forward)), "A: 1\r\nb: site\r\n");
+    }
+    assert_eq!(node.forward("GET /a", |forward| added(&forward)).matches("A: 1").count(), 1);
 }

@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use cygnet_config::model::Service;
 
+use crate::http::Fault;
 use crate::http::message::RequestFacts;
+
+pub(super) const BODY_TIMED_OUT: Fault =
+    Fault { status: 408, reason: "the request's body did not arrive in time" };
 
 /// The default of `body_timeout`, unless `idle_timeout` is shorter.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);

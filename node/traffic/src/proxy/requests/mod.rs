@@ -8,7 +8,10 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | exchange.rs | one request with its response, whatever the protocols: its states |
+//! | exchange.rs | one request with its response, whatever the protocols: the order of its stages |
+//! | transaction.rs | the data that the stages share |
+//! | authentication/, buffering/, files/, compression/ | the optional stages |
+//! | forwarding.rs | the stage with a server |
 //! | awaited.rs | what it waits for, and the timeout of that |
 //! | selection.rs | the choice of its server, over all attempts |
 //! | attempt.rs, retries.rs | the request at one server, and whether it may be sent again |
@@ -25,11 +28,16 @@
 //! it, and then calls the driver, so all work happens in [`ExchangeId::advance`].
 //!
 //! Neither side is read while the other has output pending. Exchanges are reused with their buffers, so a request
-//! allocates nothing.
+//! without optional stages allocates nothing.
 
 mod attempt;
+mod authentication;
 mod awaited;
+mod buffering;
+mod compression;
 mod exchange;
+mod files;
+mod forwarding;
 mod host;
 pub(super) mod http1;
 pub(super) mod http2;
@@ -43,13 +51,16 @@ mod route;
 mod selection;
 mod sides;
 mod trace;
+mod transaction;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use cygnet_ha::time::Time;
 
+pub(super) use self::buffering::SpoolSpace;
 use self::exchange::Exchange;
+pub(super) use self::files::DirectoryId;
 use self::pool::Pool;
 use self::route::Router;
 pub(super) use self::sides::{Progress, ResponseSink};
@@ -65,6 +76,7 @@ use super::timeouts::Timeouts;
 use super::upstream::ServerConnection;
 use crate::ending::{By, End, Phase};
 use crate::http::Fault;
+use crate::http::compression::Encoders;
 use crate::http::message::ParsedRequest;
 use crate::http2::Wakeups;
 use crate::plan::{ServerPlan, ServerState, ServicePlan};
@@ -83,6 +95,9 @@ pub(super) struct Requests {
     /// Exchanges that are to be woken at the next tick.
     sleeping: HashSet<Key>,
     router: Router,
+    encoders: Encoders,
+    /// The memory of the bodies that are being buffered, bytes.
+    buffered: usize,
     pub(super) pool: Pool,
 }
 
@@ -121,6 +136,8 @@ impl Requests {
             timeouts: Timeouts::default(),
             sleeping: HashSet::new(),
             router: Router::new(plans),
+            encoders: Encoders::default(),
+            buffered: 0,
             pool: Pool::new(wakeups),
         }
     }
@@ -203,6 +220,8 @@ fn log_refusal(connection: Key, reason: &str, by: By, client: &Client, local: &m
         let end = Some(End::new(by, Phase::Request));
         let finished = Finished {
             owner: Owner { connection, stream: 0, is_http2: true },
+            peer: client.peer,
+            request_id: None,
             logged_by: &site,
             service: &site,
             head: b"",

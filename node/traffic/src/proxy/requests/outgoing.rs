@@ -64,6 +64,17 @@ impl Outgoing {
         (self.has_raw_trailers, self.has_ended) = (!trailers.is_empty(), true);
     }
 
+    /// Removes the data that has arrived, before any attempt.
+    pub(super) fn take_data(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.body)
+    }
+
+    /// Begins the body again with `data`, and without the client's trailers, before any attempt.
+    pub(super) fn restart(&mut self, data: Vec<u8>, has_ended: bool) {
+        let head = std::mem::take(&mut self.head);
+        *self = Self { head, received: data.len() as u64, body: data, has_ended, ..Self::default() };
+    }
+
     /// Drops the trailer's fields that `removes` names. Call it before each send. `scratch` is overwritten.
     pub(super) fn filter_trailers(&mut self, removes: impl Fn(&[u8]) -> bool, scratch: &mut Vec<u8>) {
         if std::mem::take(&mut self.has_raw_trailers) {

@@ -1,23 +1,21 @@
 //! A response on its way to the client: a server's with its edits and the cookie, or the proxy's own.
 
 use std::io::Write;
-use std::sync::Arc;
 
 use cygnet_config::model::Http;
 
 use super::outgoing::recycle;
-use super::own_response::Addressee;
 use super::sides::{ClientReuse, ResponseHead, ResponseSink};
 use super::trace::capture;
 use crate::http::message::{BodyLength, ParsedResponse, Part, cookie, write_trailers};
-use crate::http::rules::{HeaderEdits, ResponseEdits};
+use crate::http::rules::ResponseEdits;
 use crate::http::write_date;
 
 #[derive(Default)]
 pub(super) struct Responder {
-    edits: ResponseEdits,
-    /// Whether `edits` are for this request, and not left from an earlier one.
-    has_edits: bool,
+    pub(super) edits: ResponseEdits,
+    /// The header lines with the cookies of authentication services, which any response gets.
+    pub(super) auth_cookies: Vec<u8>,
     /// The head or trailer that is being written.
     lines: Vec<u8>,
     /// The values of `log_response_headers`.
@@ -25,8 +23,6 @@ pub(super) struct Responder {
     pub(super) reuse: ClientReuse,
     /// The status of the proxy's own response, while its head is being written.
     own_status: u16,
-    /// Whether that response gets `Date`, because no edit sets or removes it.
-    needs_date: bool,
     /// The status of the final head that the client has got; 0 before.
     pub(super) status: u16,
     /// Whether the server has sent an interim response.
@@ -49,9 +45,17 @@ pub(super) struct Context<'a> {
     pub(super) is_pinned: bool,
 }
 
+/// The request that the proxy responds to by itself.
+#[derive(Clone, Copy)]
+pub(super) struct Addressee<'a> {
+    pub(super) logged_by: Option<&'a Http>,
+    pub(super) is_head: bool,
+}
+
 impl Responder {
     /// A new responder that uses this one's memory.
-    pub(super) fn recycle(self) -> Self {
+    pub(super) fn recycle(mut self) -> Self {
+        self.edits.clear();
         Self {
             edits: self.edits,
             lines: recycle(self.lines),
@@ -64,18 +68,13 @@ impl Responder {
         self.status != 0
     }
 
-    pub(super) fn prepare_edits(&mut self, edits: &Arc<HeaderEdits>, lines: &[u8]) {
-        self.edits.prepare(edits, lines);
-        self.has_edits = !self.edits.is_empty();
-    }
-
     /// Passes a part of the server's response on.
     pub(super) fn forward(&mut self, part: Part<'_>, context: &Context<'_>, sink: &mut impl ResponseSink) {
         match part {
             Part::Head(response) if response.facts.is_interim() => {
-                let Self { edits, has_edits, lines, .. } = self;
+                let Self { edits, lines, .. } = self;
                 lines.clear();
-                response.write(|name| !*has_edits || !edits.removes(name), lines);
+                response.write(|name| edits.keeps(name), lines);
                 self.has_interim = true;
                 self.bytes += self.lines.len() as u64 + 2;
                 sink.interim(&self.lines);
@@ -92,12 +91,10 @@ impl Responder {
         context: &Context<'_>,
         sink: &mut impl ResponseSink,
     ) {
-        let Self { edits, has_edits, lines, .. } = self;
+        let Self { edits, lines, .. } = self;
         lines.clear();
-        response.write(|name| !*has_edits || edits.keeps(name), lines);
-        if *has_edits {
-            edits.write(lines);
-        }
+        response.write(|name| edits.keeps(name), lines);
+        edits.apply(response.facts.status, lines);
         if let Some((name, token)) = context.cookie {
             cookie::write(name, token, context.request, context.is_https, lines);
         }
@@ -113,50 +110,43 @@ impl Responder {
         self.send_head(facts.status, facts.body, None, sink);
     }
 
-    /// Begins the head of the proxy's own response. `headers` are complete lines.
-    pub(super) fn prepare_own(&mut self, status: u16, headers: &[u8], needs_date: bool) {
+    /// Begins the head of the proxy's own response. `headers` are complete lines, and `date` is in seconds since 1970.
+    pub(super) fn prepare_own(&mut self, status: u16, headers: &[u8], date: Option<u32>) {
         let phrase = ::http::StatusCode::from_u16(status).ok().and_then(|status| status.canonical_reason());
-        (self.own_status, self.needs_date) = (status, needs_date);
+        self.own_status = status;
         self.lines.clear();
         // Writing to memory cannot fail.
         let _ = write!(self.lines, "HTTP/1.1 {status} {}\r\n", phrase.unwrap_or_default());
         self.lines.extend_from_slice(headers);
+        if let Some(date) = date {
+            write_date(date, &mut self.lines);
+        }
     }
 
-    /// Begins the head of an error response, which gets the same edits as a server's response would.
-    pub(super) fn prepare_error(&mut self, status: u16, content_type: &str) {
-        let [needs_date, needs_type] =
-            ["date", "content-type"].map(|name| !self.has_edits || !self.edits.removes(name.as_bytes()));
-        self.prepare_own(status, b"", needs_date);
-        if needs_type {
-            let _ = write!(self.lines, "Content-Type: {content_type}\r\n");
-        }
-        if self.has_edits {
-            self.edits.write(&mut self.lines);
-        }
+    /// Like [`Self::prepare_own`], with the same edits as a server's response would get.
+    pub(super) fn prepare_edited(&mut self, status: u16, headers: &[u8], date: u32) {
+        self.prepare_own(status, headers, Some(date));
+        self.edits.apply_to_own(status, &mut self.lines);
     }
 
     /// Sends the prepared head for a body of `length` bytes. Returns whether that body is to follow.
     pub(super) fn send_own_head(
         &mut self,
-        length: usize,
+        length: u64,
         reason: &'static str,
         to: Addressee<'_>,
         sink: &mut impl ResponseSink,
     ) -> bool {
         let (status, has_length) = (self.own_status, !matches!(self.own_status, 204 | 304));
-        if self.needs_date {
-            write_date(to.unix, &mut self.lines);
-        }
         if has_length {
             let _ = write!(self.lines, "Content-Length: {length}\r\n");
         }
-        if let Some(http) = to.route.logged_http() {
+        if let Some(http) = to.logged_by {
             let status_line = memchr::memchr(b'\n', &self.lines).map_or(0, |end| end + 1);
             capture(&http.log_response_headers, &self.lines[status_line..], &mut self.logged);
         }
         let has_body = has_length && length > 0 && !to.is_head;
-        let body = if has_body { BodyLength::Known(length as u64) } else { BodyLength::None };
+        let body = if has_body { BodyLength::Known(length) } else { BodyLength::None };
         self.send_head(status, body, Some(reason).filter(|reason| !reason.is_empty()), sink);
         has_body
     }
@@ -169,6 +159,7 @@ impl Responder {
         sink: &mut impl ResponseSink,
     ) {
         self.status = status;
+        self.lines.extend_from_slice(&self.auth_cookies);
         self.bytes += self.lines.len() as u64 + 2;
         sink.head(&ResponseHead { status, lines: &self.lines, body, reuse: self.reuse, own_error });
     }
@@ -179,10 +170,10 @@ impl Responder {
     }
 
     pub(super) fn send_end(&mut self, trailers: &[u8], sink: &mut impl ResponseSink) {
-        let Self { edits, has_edits, lines, .. } = self;
+        let Self { edits, lines, .. } = self;
         lines.clear();
         if !trailers.is_empty() {
-            write_trailers(trailers, |name| *has_edits && edits.removes_trailer(name), lines);
+            write_trailers(trailers, |name| edits.removes_trailer(name), lines);
         }
         self.bytes += self.lines.len() as u64;
         self.is_complete = true;

@@ -1,10 +1,10 @@
 //! Decides where a request goes, by the newest plan, and writes its head for the server.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cygnet_config::model::{Forwarded, Http};
+use cygnet_config::model::{Auth, Compress, Forwarded, Http};
 use cygnet_ha::time::Time;
 use rustix::net::getsockname;
 
@@ -16,7 +16,7 @@ use crate::access::is_unix;
 use crate::balance::NoServer;
 use crate::http::Fault;
 use crate::http::message::{BodyLength, ParsedRequest, RequestChanges};
-use crate::http::rules::{self, Scratch};
+use crate::http::rules::{self, FileRequest, History, Origin, Scratch};
 use crate::plan::admission::{Coverage, coverage_of, leads_elsewhere};
 use crate::plan::{Action, Forward, Plan, ServicePlan, ServiceState, dispatch, dispatch_routed};
 use crate::proxy::accept::Plans;
@@ -64,6 +64,7 @@ pub(super) struct Route {
     pub(super) service: Arc<ServicePlan>,
     /// The generation of the plan that `service` is from.
     pub(super) generation: u64,
+    pub(super) origin: Origin,
     pub(super) max_body: Option<u64>,
     /// Set if a server of the service has `name_from_host`.
     pub(super) host: Option<Host>,
@@ -79,6 +80,11 @@ pub(super) enum Verdict {
         body: Bytes,
         reason: &'static str,
     },
+    /// The head is that of a request to the authentication service with this route.
+    Authenticate(Box<Route>, Arc<Auth>),
+    Buffer,
+    /// The head is a copy of the client's.
+    Serve(FileRequest),
     Refuse(Fault),
     /// A password is being verified on another thread.
     Wait,
@@ -88,16 +94,16 @@ pub(super) enum Verdict {
 pub(super) struct Routing<'a> {
     pub(super) request: ParsedRequest<'a>,
     pub(super) connection: Key,
-    /// Whether the request has had [`Verdict::Wait`].
-    pub(super) is_resumed: bool,
+    pub(super) history: &'a History,
     pub(super) head: &'a mut Vec<u8>,
     pub(super) responder: &'a mut Responder,
 }
 
 impl Route {
     /// The route of a request that is refused before its host is known.
-    pub(super) fn unknown(site: &Arc<ServicePlan>) -> Self {
+    pub(super) fn unknown(site: &Arc<ServicePlan>, client: &Client) -> Self {
         Self {
+            origin: direct(client),
             site: Arc::clone(site),
             rule: None,
             service: Arc::clone(site),
@@ -114,6 +120,14 @@ impl Route {
 
     pub(super) fn host_id(&self) -> Option<HostId> {
         self.host.as_ref().map(|host| host.id)
+    }
+
+    pub(super) fn compress(&self) -> Option<&Arc<Compress>> {
+        self.site.rules.as_ref()?.compress(self.rule)
+    }
+
+    pub(super) fn sticky_key(&self, client: &Client) -> IpAddr {
+        if self.origin.is_proxied { self.origin.client.ip() } else { client.sticky_key() }
     }
 
     pub(super) fn has_other_service(&self) -> bool {
@@ -161,23 +175,11 @@ impl Router {
         worker: &Worker,
         now: Time,
     ) -> (Route, Verdict) {
-        let Routing { request, connection, is_resumed, head, responder } = routing;
+        let Routing { request, connection, history, head, responder } = routing;
+        head.clear();
         let entry = entry(&mut self.clients, connection);
         if entry.generation != self.plan.generation {
-            if let Some(front) = client.routed_by().and_then(|front| self.plan.version_of(front)) {
-                // A route that has changed must not fail the request: the client reconnects after it.
-                let name = client.stream.tls().map_or("", |tls| tls.version_and_name().1);
-                if leads_elsewhere(front, &client.service, name.as_bytes()) {
-                    responder.reuse = ClientReuse::Forbidden;
-                } else {
-                    client.set_routed_by(Arc::clone(front));
-                }
-            }
-            match self.plan.successor(&client.service) {
-                Some(newer) => (client.service, entry.generation) = (Arc::clone(newer), self.plan.generation),
-                // The service is gone. The client gets this response from its former servers, and has to reconnect.
-                None => responder.reuse = ClientReuse::Forbidden,
-            }
+            entry.follow(&self.plan, client, responder);
         }
         let view = rules::Request {
             method: request.method(),
@@ -189,9 +191,9 @@ impl Router {
             } else {
                 None
             },
-            client: client.peer,
+            origin: direct(client),
             tls: client.stream.tls().map(Session::client_facts),
-            is_resumed,
+            history,
         };
         let decision = match client.routed_by() {
             Some(front) => dispatch_routed(front, &client.service, &view, &mut self.scratch, now),
@@ -201,11 +203,12 @@ impl Router {
         entry.visit(site, client, worker);
         let (service, max_body) = match &decision.action {
             Action::Forward(forward) => (forward.service, forward.max_body),
-            Action::Respond(_) | Action::Wait(_) => (site, None),
+            _ => (site, None),
         };
         let mut route = Route {
             site: Arc::clone(site),
             rule: decision.rule,
+            origin: decision.origin,
             service: Arc::clone(service),
             generation: entry.generation,
             max_body,
@@ -214,8 +217,9 @@ impl Router {
         if coverage_of(site, &view) == Coverage::Outdated {
             responder.reuse = ClientReuse::Forbidden;
         }
-        let is_rate_limited = entry.is_rate_limited(site, client, now)
-            || (route.has_other_service() && entry.is_rate_limited(service, client, now));
+        let is_rate_limited = !route.origin.is_proxied
+            && (entry.is_rate_limited(site, client, now)
+                || (route.has_other_service() && entry.is_rate_limited(service, client, now)));
         let has_abuse_server = matches!(decision.action, Action::Forward(_)) && service.abuse.is_some();
         let verdict = match decision.action {
             _ if is_rate_limited && !has_abuse_server => {
@@ -224,19 +228,40 @@ impl Router {
                 responder.reuse = ClientReuse::Forbidden;
                 Verdict::Refuse(TOO_MANY_CONNECTIONS)
             }
+            Action::Forward(forward)
+                if forward.buffers && history.buffered.is_none() && may_buffer(&request) =>
+            {
+                responder.edits.prepare(forward.response);
+                Verdict::Buffer
+            }
             Action::Forward(forward) => {
                 if route.has_other_service() {
                     entry.count_for_target(service, worker);
                 }
-                write_head(&request, &forward, site, client, head);
-                if service.rules.as_ref().is_some_and(|rules| rules.sends_host) {
-                    route.host = Host::of(head, &mut entry.host);
-                }
-                responder.prepare_edits(forward.response_edits, forward.response_lines);
+                write_head(&request, &forward, (route.origin, history), client, head);
+                route.host = entry.host_for(service, head);
+                responder.edits.prepare(forward.response);
                 Verdict::Forward { hash: forward.hash, is_rate_limited }
             }
+            Action::Authenticate(subrequest) => {
+                entry.count_for_target(subrequest.service, worker);
+                head.extend_from_slice(subrequest.head);
+                let (generation, origin, host) =
+                    (route.generation, route.origin, entry.host_for(subrequest.service, head));
+                let route = Route { generation, origin, host, ..Route::unknown(subrequest.service, client) };
+                Verdict::Authenticate(Box::new(route), Arc::clone(subrequest.settings))
+            }
+            Action::Serve(file, edits) => {
+                head.extend_from_slice(request.head);
+                responder.edits.prepare(edits);
+                Verdict::Serve(file)
+            }
             Action::Respond(response) => {
-                responder.prepare_own(response.status, response.headers, response.needs_date);
+                responder.prepare_own(
+                    response.status,
+                    response.headers,
+                    response.needs_date.then(|| worker.clock.unix()),
+                );
                 Verdict::Respond { body: response.body, reason: response.reason }
             }
             Action::Wait(_) => Verdict::Wait,
@@ -267,6 +292,29 @@ fn entry(clients: &mut Vec<ClientEntry>, connection: Key) -> &mut ClientEntry {
 }
 
 impl ClientEntry {
+    /// Gives the client its service of a newer plan.
+    fn follow(&mut self, plan: &Plan, client: &mut Client, responder: &mut Responder) {
+        if let Some(front) = client.routed_by().and_then(|front| plan.version_of(front)) {
+            // A route that has changed must not fail the request: the client reconnects after it.
+            let name = client.stream.tls().map_or("", |tls| tls.version_and_name().1);
+            if leads_elsewhere(front, &client.service, name.as_bytes()) {
+                responder.reuse = ClientReuse::Forbidden;
+            } else {
+                client.set_routed_by(Arc::clone(front));
+            }
+        }
+        match plan.successor(&client.service) {
+            Some(newer) => (client.service, self.generation) = (Arc::clone(newer), plan.generation),
+            // The service is gone. The client gets this response from its former servers, and has to reconnect.
+            None => responder.reuse = ClientReuse::Forbidden,
+        }
+    }
+
+    /// The host in a `head` for the servers of `service`, if they get it as their server name.
+    fn host_for(&mut self, service: &ServicePlan, head: &[u8]) -> Option<Host> {
+        service.rules.as_ref().filter(|rules| rules.sends_host).and_then(|_| Host::of(head, &mut self.host))
+    }
+
     /// Records the site of a request. The first one counts the connection: a shared port cannot know the site earlier.
     fn visit(&mut self, site: &Arc<ServicePlan>, client: &Client, worker: &Worker) {
         if site.sites.is_some() || self.site.as_ref().is_some_and(|last| Arc::ptr_eq(last, site)) {
@@ -297,32 +345,34 @@ impl ClientEntry {
     }
 }
 
-/// The site's `forwarded`, unless it has none, or the servers of the rule's `target` rely on a replaced header.
-fn forwarded(site: &ServicePlan, target: &ServicePlan) -> Forwarded {
-    let of =
-        |service: &ServicePlan| service.settings.http.as_ref().map_or(Forwarded::Keep, |http| http.forwarded);
-    match (of(site), of(target)) {
-        (Forwarded::Keep, of_target) | (_, of_target @ Forwarded::Replace) => of_target,
-        (of_site, _) => of_site,
-    }
+fn direct(client: &Client) -> Origin {
+    Origin::direct(client.peer, client.stream.tls().is_some())
+}
+
+/// Whether a request has a body that ends without the server's response.
+fn may_buffer(ParsedRequest { facts, .. }: &ParsedRequest<'_>) -> bool {
+    facts.body != BodyLength::None && !facts.is_upgrade && !facts.is_streaming
 }
 
 fn write_head(
     request: &ParsedRequest<'_>,
     forward: &Forward<'_>,
-    site: &ServicePlan,
+    (origin, history): (Origin, &History),
     client: &Client,
     out: &mut Vec<u8>,
 ) {
     let edits = forward.request_edits;
     let changes = RequestChanges {
         target: forward.target,
-        removes: &|name| !edits.is_empty() && edits.removes(name),
+        removes: &|name| edits.removes(name),
+        filters: &|name| forward.filters(name),
         checked: forward.checked,
-        lines: forward.request_lines,
-        forwarded: forwarded(site, forward.service),
-        client: client.peer.ip(),
-        is_https: client.stream.tls().is_some(),
+        edit: &|head| forward.edit(history, head),
+        buffered: history.buffered,
+        forwarded: forward.forwarded,
+        // The list of a proxy has the client already.
+        client: if forward.forwarded == Forwarded::Append { client.peer.ip() } else { origin.client.ip() },
+        is_https: origin.is_https,
         destination: &|| {
             let own = || SocketAddr::try_from(getsockname(client.stream.socket.fd()).ok()?).ok();
             client.original_destination().or_else(own)

@@ -53,7 +53,7 @@ impl Selection {
         });
         self.cookie = by_cookie.map(|position| service.servers[position].cookie);
         let bound = local.requests.pool.pinned_server(connection, service).or(by_cookie);
-        let (clients, addresses) = (&local.worker.clients, (client.peer, client.sticky_key()));
+        let (clients, addresses) = (&local.worker.clients, (route.origin.client, route.sticky_key(client)));
         let mut choice =
             Choice::for_request(service, clients, addresses, bound, is_rate_limited, local.unix(service));
         choice.set_hash(hash);
@@ -112,7 +112,7 @@ impl Selection {
             requester: Requester::Exchange(request.exchange),
             service: &request.route.service,
             peer: client.peer,
-            sticky_key: client.sticky_key(),
+            sticky_key: request.route.sticky_key(client),
             original_destination: client.original_destination(),
             stream: &client.stream,
             host: request.route.host.as_ref().map(Host::name),
@@ -144,16 +144,10 @@ impl Selection {
     }
 
     /// Reports a request that no server takes. Returns the error for the client, and the end for the log.
-    pub(super) fn refuse(
-        &mut self,
-        unavailable: &Unavailable,
-        service: &ServicePlan,
-        client: &Client,
-        local: &Local,
-    ) -> (Fault, End) {
+    pub(super) fn refuse(&mut self, unavailable: &Unavailable, route: &Route, local: &Local) -> (Fault, End) {
         let Unavailable { why, local_error } = unavailable;
         let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
-        events::no_server(service, &local.worker, local.now, client.peer, why, local_error);
+        events::no_server(&route.service, &local.worker, local.now, route.origin.client, why, local_error);
         self.lifecycle.blame_refusal(why, local_error.is_some());
         let fault = match why {
             _ if why.rate_limited.is_some() => TOO_MANY_CONNECTIONS,

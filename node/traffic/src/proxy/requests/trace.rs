@@ -1,5 +1,7 @@
 //! The times of a request, and its record in the access log.
 
+use std::io::Write;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cygnet_ha::time::Time;
@@ -34,6 +36,8 @@ pub(super) struct Trace {
 /// A request that has ended.
 pub(super) struct Finished<'a> {
     pub(super) owner: Owner,
+    pub(super) peer: SocketAddr,
+    pub(super) request_id: Option<u128>,
     /// The service whose log gets the line.
     pub(super) logged_by: &'a Arc<ServicePlan>,
     /// The service whose servers got the request.
@@ -60,7 +64,7 @@ impl Trace {
         let record = Record {
             kind: Kind::Request,
             id: finished.owner.connection.name(local.worker.index),
-            client: client.peer,
+            client: finished.peer,
             begun: self.begun,
             ended: local.now,
             spans: Spans {
@@ -87,6 +91,12 @@ impl Trace {
         if let Some(http) = &finished.logged_by.settings.http {
             capture(&http.log_request_headers, finished.head.get(line.len() + 2..).unwrap_or_default(), text);
         }
+        let id_start = text.len();
+        if let Some(id) = finished.request_id {
+            // Writing to memory cannot fail.
+            let _ = write!(text, "{id:032x}");
+        }
+        let (text, request_id) = text.split_at(id_start);
         let (request, request_headers) = text.split_at(line_length);
         let client_text = ClientText {
             tls_name: tls_name.as_bytes(),
@@ -94,6 +104,7 @@ impl Trace {
             host,
             referer,
             agent,
+            request_id,
             request_headers,
             response_headers: finished.response_headers,
         };

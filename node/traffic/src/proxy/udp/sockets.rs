@@ -16,7 +16,7 @@ use rustix::io::Errno;
 pub(super) use super::quarantine::{Peer, SocketId};
 use super::quarantine::{Quarantine, Quarantined};
 use super::table::FlowId;
-use crate::proxy::capacity::{Capacity, FlowPermit};
+use crate::proxy::capacity::{Capacity, DescriptorPermit};
 
 /// How long a socket is reused for successive flows. A new socket picks up changed routes.
 pub(super) const SERVE: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ pub(super) enum AfterFlow {
 #[derive(Debug)]
 struct Slot {
     upstream: Upstream,
-    _permit: FlowPermit,
+    _permit: DescriptorPermit,
     peer: Peer,
     opened: Time,
     owner: Option<Owner>,
@@ -203,7 +203,7 @@ impl Sockets {
     }
 
     fn open_new(&mut self, peer: Peer, now: Time) -> io::Result<SocketId> {
-        let permit = self.capacity.acquire_for_flow().ok_or(Errno::MFILE)?;
+        let permit = self.capacity.acquire_descriptor().ok_or(Errno::MFILE)?;
         let upstream = Upstream::connect(peer.target, peer.origin)?;
         upstream.report_unreachable(peer.target)?;
         let slot = Some(Slot {

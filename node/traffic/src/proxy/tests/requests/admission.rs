@@ -13,12 +13,17 @@ use crate::http2::{ClientSession, Wakeups};
 use crate::tls::tests::pki::{Pair, Pki};
 
 /// The settings of each guard, and whether `[defaults]` can have it. `@` is the folder of the files.
-const GUARDS: [(&str, bool); 14] = [
+const GUARDS: [(&str, bool); 19] = [
     ("clients = 'office'", true),
     ("client_rate = '1/1h'", true),
     ("http.request_rate = '1/1h'", false),
     ("http.basic_auth = '@/users'", false),
     ("http.basic_auth = '@/missing'", false),
+    ("http.auth = { service = 'sso', path = '/deny' }", false),
+    ("http.auth = { service = 'sso', path = '/fail' }", false),
+    ("http.auth = { service = 'dead', path = '/' }", false),
+    ("rule = [{ path = '/', auth = { service = 'sso', path = '/deny' } }]", false),
+    ("clients = 'office'\nhttp.trusted_proxies = '192.0.2.0/24'", false),
     ("http.max_body = '1B'", false),
     ("http.forwarded = 'replace'", false),
     ("rule = [{ unless_clients = ['10.0.0.0/8'], respond = 403 }]", false),
@@ -56,7 +61,7 @@ const OTHER_KEYS: [(&str, &str); 6] = [
     (
         "service.http",
         "hsts lenient redirect head_timeout cookie retry response_timeout body_timeout keep_alive max_streams pool_timeout \
-         request_headers response_headers protect pages hash_header log_request_headers log_response_headers",
+         request_headers response_headers protect pages client_header buffer compress hash_header log_request_headers log_response_headers",
     ),
     (
         "service.tls",
@@ -64,8 +69,8 @@ const OTHER_KEYS: [(&str, &str); 6] = [
     ),
     (
         "service.rule",
-        "host path_is path_ends path_regex method header unless ignore_case rewrite redirect status text file health \
-         request_headers response_headers",
+        "host path_is path_ends path_regex method header query unless ignore_case rewrite redirect status text file health \
+         servers files fallback buffer compress request_headers response_headers",
     ),
     ("service.route", ""),
     ("site", "redirect_listen all_addresses"),
@@ -108,11 +113,20 @@ impl Bench {
             self.origin,
             defaults.concat()
         );
-        let text = format!("[[acl]]\nname = 'office'\nentries = ['permit 10.0.0.0/8', 'deny all']\n{way}")
-            .replace("GUARDED", &guarded)
-            .replace("HANDSHAKE", if guard.starts_with("tls.") { guard } else { "" })
-            .replace("LISTEN", &format!("'{}'", self.stand.listen))
-            .replace("@/", self.pki.path("").to_str().unwrap());
+        let mut deciders = String::new();
+        for (name, server) in [("'sso'", self.origin), ("'dead'", SocketAddr::from(([127, 0, 0, 1], 1)))] {
+            if guard.contains(name) {
+                deciders += &format!(
+                    "[[service]]\nname = {name}\nservers = ['{server}']\nconnect_retry = '0s'\nhttp.balance = 'request'\n"
+                );
+            }
+        }
+        let text =
+            format!("{deciders}[[acl]]\nname = 'office'\nentries = ['permit 10.0.0.0/8', 'deny all']\n{way}")
+                .replace("GUARDED", &guarded)
+                .replace("HANDSHAKE", if guard.starts_with("tls.") { guard } else { "" })
+                .replace("LISTEN", &format!("'{}'", self.stand.listen))
+                .replace("@/", self.pki.path("").to_str().unwrap());
         self.stand.config = cygnet_config::parse_cluster(&text, "c").unwrap();
         drop(self.stand.registry.refresh_files());
         self.stand.apply();
@@ -166,13 +180,19 @@ impl Bench {
     }
 }
 
-/// A server that responds with 200 if it gets the address that the client has forged, and otherwise with 204.
+/// A server that responds with 200 if it gets the address that the client has forged, and otherwise with 204. As an
+/// authentication service, it refuses or fails.
 fn origin() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let serve = |mut peer: Peer| {
         if uninterrupted(|| peer.0.fill_buf().map(<[u8]>::len)).is_ok_and(|count| count > 0) {
-            let status = if peer.message().head.contains("10.0.0.1") { 200 } else { 204 };
+            let status = match peer.message().head {
+                head if head.starts_with("GET /deny") => 403,
+                head if head.starts_with("GET /fail") => 500,
+                head if head.contains("10.0.0.1") => 200,
+                _ => 204,
+            };
             peer.send(&format!("HTTP/1.1 {status} OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"));
         }
     };

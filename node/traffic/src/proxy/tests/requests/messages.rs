@@ -24,7 +24,7 @@ fn headers_keep_their_case_and_hop_by_hop_headers_are_dropped() {
     );
     assert_eq!(
         request.head,
-        "GET /p/a%2Fb//q?x HTTP/1.1\r\nHost: h\r\nSOAPAction: a\r\nTE: trailers\r\nX-Forwarded-Proto: http\r\n\
+        "GET /p/a%2Fb//q?x HTTP/1.1\r\nHost: h\r\nSOAPAction: a\r\nTE: trailers\r\nX-Forwarded-Host: h\r\nX-Forwarded-Proto: http\r\n\
          X-Forwarded-For: 127.0.0.1\r\n"
     );
     assert_eq!(client.message().head, "HTTP/1.1 200 \r\nETag: x\r\nContent-Length: 0\r\n");
@@ -273,4 +273,13 @@ fn an_invalid_response_gives_502_without_a_retry() {
         server.expect_end();
     }
     assert!(origin.has_no_connection());
+}
+
+#[test]
+fn balancing_by_connection_removes_forged_forwarding_headers_too() {
+    let (stand, [origin]) =
+        running(|http| (http.balance, http.forwarded) = (Balance::Connection, Forwarded::Replace));
+    let _client =
+        stand.client("GET / HTTP/1.1\r\nHost: h\r\nX_Real_IP: forged\r\nX-Forwarded-Host: forged\r\n\r\n");
+    assert!(!origin.accept().head().head.contains("forged"));
 }

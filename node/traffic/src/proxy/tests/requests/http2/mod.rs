@@ -3,6 +3,7 @@
 mod clients;
 mod pairs;
 mod servers;
+mod stages;
 mod uploads;
 mod versions;
 

@@ -13,6 +13,8 @@ use super::*;
 pub(super) struct Pair {
     pub(super) stand: Stand,
     pub(super) origin: Origin,
+    /// The server of the service `sso`, which exists if the keys name it.
+    pub(super) sso: Origin,
     pub(super) is_client_http2: bool,
     pub(super) is_server_http2: bool,
     log: (TempDir, PathBuf),
@@ -33,17 +35,23 @@ pub(super) fn for_each_pair(keys: &str, situation: impl Fn(&Pair) + Sync) {
 
 impl Pair {
     pub(super) fn new(keys: &str, is_client_http2: bool, is_server_http2: bool) -> Self {
-        let ((mut stand, [origin]), folder) = (balancer(), tempfile::tempdir().unwrap());
+        let ((mut stand, [origin, sso]), folder) = (balancer(), tempfile::tempdir().unwrap());
         let file = folder.path().join("log");
-        let text = format!(
+        let mut text = format!(
             "[[site]]\nnames = ['h']\nlisten = ['{}']\ntls = false\nlog = {file:?}\n{keys}\n\
              server = [{{ name = 's', address = '{}', http2 = {is_server_http2} }}]",
             stand.listen,
             origin.address()
         );
+        if keys.contains("'sso'") {
+            text += &format!(
+                "\n[[service]]\nname = 'sso'\nservers = ['{}']\nhttp.balance = 'request'",
+                sso.address()
+            );
+        }
         stand.config = parse_cluster(&text, "cluster.toml").unwrap();
         stand.apply();
-        Self { stand, origin, is_client_http2, is_server_http2, log: (folder, file) }
+        Self { stand, origin, sso, is_client_http2, is_server_http2, log: (folder, file) }
     }
 
     /// A new client that has sent this head. Only a POST has a body.

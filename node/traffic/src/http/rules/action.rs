@@ -1,0 +1,71 @@
+//! The results of a decision on a request.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::Forwarded;
+
+use super::edits::{ExpandedEdits, HeaderEdits, Reserved};
+use super::{History, LocalResponse, Subrequest};
+use crate::http::files::Wanted;
+use crate::http::message::CheckedHeaders;
+
+#[derive(Debug)]
+pub enum Action<'a, T> {
+    Forward(Forward<'a, T>),
+    Respond(LocalResponse<'a>),
+    Serve(FileRequest, ExpandedEdits<'a>),
+    /// Send this request, and decide again with its response in the [`History`].
+    Authenticate(Subrequest<'a, T>),
+    /// The request's password is being hashed. Decide again after this time.
+    Wait(Duration),
+}
+
+/// A request for a static file.
+#[derive(Debug)]
+pub struct FileRequest {
+    pub root: Arc<Path>,
+    pub wanted: Wanted,
+    /// Whether the rules decide again if there is no such file, with [`History::lacks_file`].
+    pub has_servers: bool,
+}
+
+/// How a request is sent to a server.
+#[derive(Debug)]
+pub struct Forward<'a, T> {
+    /// The service whose servers get the request.
+    pub service: &'a T,
+    /// The new request target; `None` keeps the original bytes.
+    pub target: Option<&'a [u8]>,
+    pub request_edits: &'a HeaderEdits,
+    /// The expanded values of these edits.
+    pub request_values: &'a [u8],
+    pub checked: &'a CheckedHeaders,
+    pub(super) reserved: &'a Reserved,
+    pub(super) is_proxied: bool,
+    pub forwarded: Forwarded,
+    pub response: ExpandedEdits<'a>,
+    /// The limit for a body without a length. A larger `Content-Length` has been refused.
+    pub max_body: Option<u64>,
+    /// Whether a body is read completely before a server is selected.
+    pub buffers: bool,
+    /// The hash of the request, if the service selects its servers by one.
+    pub hash: Option<u64>,
+}
+
+impl<T> Forward<'_, T> {
+    /// Whether the client's header is dropped because it is reserved, or matches a pattern.
+    #[must_use]
+    pub fn filters(&self, name: &[u8]) -> bool {
+        self.reserved.filters(name, self.request_edits, self.forwarded, self.is_proxied)
+    }
+
+    /// Adds the user's identity to a head that lacks its empty line, and applies the edits.
+    pub fn edit(&self, history: &History, head: &mut Vec<u8>) {
+        for response in history.auth.iter().filter(|response| response.permits()) {
+            response.write_identity(self.request_edits, head);
+        }
+        self.request_edits.apply(self.request_values, 0, head);
+    }
+}

@@ -1,0 +1,98 @@
+//! Reads a part of a file block by block, without blocking the worker.
+
+use std::fs::File;
+use std::io::{self, IoSliceMut};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::io::{ReadWriteFlags, preadv2};
+
+use super::{Disk, Task};
+use crate::proxy::capacity::DescriptorPermit;
+use crate::proxy::slots::Key;
+
+/// The most that is read at a time, and so the memory of a slow receiver.
+const BLOCK: usize = 64 * 1024;
+
+/// A file that counts against the descriptors for clients.
+pub(in crate::proxy) struct OpenFile {
+    pub(in crate::proxy) file: File,
+    _permit: DescriptorPermit,
+}
+
+impl OpenFile {
+    pub(in crate::proxy) fn new(file: File, permit: DescriptorPermit) -> Self {
+        Self { file, _permit: permit }
+    }
+}
+
+/// Its owner calls [`Reader::close`].
+pub(in crate::proxy) struct Reader {
+    directory: Arc<Path>,
+    open: Arc<OpenFile>,
+    rest: Range<u64>,
+    task: Option<Task<io::Result<Vec<u8>>>>,
+}
+
+impl Reader {
+    pub(in crate::proxy) fn new(directory: Arc<Path>, file: OpenFile, bytes: Range<u64>) -> Self {
+        Self { directory, open: Arc::new(file), rest: bytes, task: None }
+    }
+
+    pub(in crate::proxy) fn is_done(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    pub(in crate::proxy) fn is_waiting(&self) -> bool {
+        self.task.is_some()
+    }
+
+    /// Reads about `limit` bytes into `buffer`, which has room for a block. After `None`, `exchange` will be woken.
+    pub(in crate::proxy) fn read<'b>(
+        &mut self,
+        limit: usize,
+        buffer: &'b mut [u8],
+        exchange: Key,
+        disk: &mut Disk,
+    ) -> io::Result<Option<&'b [u8]>> {
+        let count = match &self.task {
+            Some(task) => {
+                let Some(block) = task.take().transpose()? else { return Ok(None) };
+                self.task = None;
+                buffer[..block.len()].copy_from_slice(&block);
+                block.len()
+            }
+            None => {
+                let length = (self.rest.end - self.rest.start).min(limit.min(BLOCK) as u64) as usize;
+                let Some(count) = self.read_cached(&mut buffer[..length]) else {
+                    self.start_read(length, exchange, disk);
+                    return Ok(None);
+                };
+                count
+            }
+        };
+        self.rest.start += count as u64;
+        Ok(Some(&buffer[..count]))
+    }
+
+    pub(in crate::proxy) fn close(self, disk: &mut Disk) {
+        disk.discard(&self.directory, self.open);
+    }
+
+    /// Reads from the page cache. File systems that cannot do so without blocking, such as NFS and FUSE, refuse.
+    fn read_cached(&self, buffer: &mut [u8]) -> Option<usize> {
+        let read =
+            preadv2(&self.open.file, &mut [IoSliceMut::new(buffer)], self.rest.start, ReadWriteFlags::NOWAIT);
+        read.ok().filter(|count| *count > 0)
+    }
+
+    fn start_read(&mut self, length: usize, exchange: Key, disk: &mut Disk) {
+        let (open, offset) = (Arc::clone(&self.open), self.rest.start);
+        self.task = Some(disk.run(&self.directory, exchange, move || {
+            let mut block = vec![0; length];
+            open.file.read_exact_at(&mut block, offset).map(|()| block)
+        }));
+    }
+}

@@ -1,0 +1,125 @@
+//! The stage in which an authentication service decides on a request. The client's body waits meanwhile.
+//!
+//! The subrequest is forwarded like any other, with retries and pooled connections, under the key of its exchange.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::Auth;
+
+use super::forwarding::Forwarding;
+use super::route::Route;
+use super::sides::{Progress, ResponseHead, ResponseSink};
+use super::transaction::{Memory, Step, Transaction};
+use crate::ending::{By, End, Phase};
+use crate::http::message::ParsedRequest;
+use crate::http::rules::AuthResponse;
+use crate::proxy::buffers::Buffers;
+use crate::proxy::client::Client;
+use crate::proxy::local::Local;
+
+/// How long a server may be silent.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The largest body of a response, such as a login form.
+const BODY_MAX: usize = 256 * 1024;
+
+pub(super) struct Authentication {
+    /// The subrequest.
+    pub(super) tx: Transaction,
+    pub(super) forwarding: Forwarding,
+    settings: Arc<Auth>,
+    response: Collected,
+}
+
+#[derive(Default)]
+struct Collected {
+    status: u16,
+    lines: Vec<u8>,
+    body: Vec<u8>,
+}
+
+impl Authentication {
+    /// The outgoing head of `protected` is that of the subrequest.
+    pub(super) fn begin(
+        route: Route,
+        settings: Arc<Auth>,
+        protected: &Transaction,
+        client: &Client,
+        local: &mut Local,
+    ) -> Box<Self> {
+        let tx = Transaction::new(protected.key, protected.owner, Memory::default(), local.now);
+        let mut stage = Box::new(Self {
+            tx,
+            forwarding: Forwarding::default(),
+            settings,
+            response: Collected::default(),
+        });
+        let Self { tx, forwarding, .. } = &mut *stage;
+        (tx.route, tx.timeout_max) = (Some(route), Some(TIMEOUT));
+        match ParsedRequest::parse(&protected.outgoing.head) {
+            Ok(ParsedRequest { head, facts }) => {
+                (tx.head, tx.outgoing.head, tx.facts) = (head.to_vec(), head.to_vec(), facts);
+                tx.outgoing.begin(facts.body);
+                forwarding.begin(tx, (None, false), client, local);
+            }
+            // The added lines have made the head too long.
+            Err(fault) => forwarding.fail(tx, fault, End::new(By::Proxy, Phase::Request), local),
+        }
+        stage
+    }
+
+    pub(super) fn advance(
+        &mut self,
+        protected: &mut Transaction,
+        client: &Client,
+        buffers: &mut Buffers,
+        local: &mut Local,
+    ) -> Step {
+        let failure = match self.forwarding.advance(&mut self.tx, &mut self.response, client, buffers, local)
+        {
+            _ if self.response.body.len() > BODY_MAX => {
+                format!("its response has more than {} KiB", BODY_MAX / 1024)
+            }
+            step @ Step::Yield(_) => return step,
+            Step::End(Progress::Complete) if self.response.status >= 500 => {
+                format!("it responds with status {}", self.response.status)
+            }
+            Step::End(Progress::Complete) => {
+                let Collected { status, lines, body } = std::mem::take(&mut self.response);
+                let response =
+                    AuthResponse { settings: Arc::clone(&self.settings), status, lines, body: body.into() };
+                response.write_cookies(&mut protected.responder.auth_cookies);
+                protected.history.auth.push(response);
+                return Step::Decide;
+            }
+            Step::Fail(fault) => fault.reason.to_owned(),
+            // The client has left, or is to retry with the process that has taken over.
+            step @ (Step::End(_) | Step::Decide) => {
+                protected.trace.end = self.tx.trace.end;
+                return step;
+            }
+        };
+        protected.report(&format!("authentication service {}: {failure}", self.settings.service), local);
+        protected.history.auth.push(AuthResponse::failed(Arc::clone(&self.settings)));
+        Step::Decide
+    }
+}
+
+impl ResponseSink for Collected {
+    fn capacity(&self) -> usize {
+        BODY_MAX
+    }
+
+    fn interim(&mut self, _: &[u8]) {}
+
+    fn head(&mut self, head: &ResponseHead<'_>) {
+        let status_line = memchr::memchr(b'\n', head.lines).map_or(0, |end| end + 1);
+        (self.status, self.lines) = (head.status, head.lines[status_line..].to_vec());
+    }
+
+    fn data(&mut self, data: &[u8]) {
+        self.body.extend_from_slice(data);
+    }
+
+    fn end(&mut self, _: &[u8]) {}
+}

@@ -1,0 +1,202 @@
+//! The stage that reads a request's whole body before a server is selected: into memory, and beyond that onto the disk.
+
+mod spool;
+
+use std::io;
+use std::sync::Arc;
+
+pub(in crate::proxy) use self::spool::SpoolSpace;
+use self::spool::{Share, Spool};
+use super::awaited::{Awaited, BODY_TIMED_OUT};
+use super::sides::{Progress, ResponseSink};
+use super::transaction::{Step, Transaction};
+use crate::ending::{By, End, Phase};
+use crate::http::Fault;
+use crate::http::message::BodyLength;
+use crate::proxy::buffers::Buffers;
+use crate::proxy::disk::{Reader, Task};
+use crate::proxy::local::Local;
+
+/// The longest body that stays in memory.
+const MEMORY_MAX: usize = 256 * 1024;
+/// The memory for incomplete bodies over all workers. Beyond it, shorter ones go to the disk too.
+const ALL_MEMORY_MAX: usize = 64 * 1024 * 1024;
+
+const NO_ROOM: Fault = Fault { status: 503, reason: "the request's body cannot be stored; try again later" };
+
+pub(super) struct Buffering {
+    store: Store,
+    /// The share of the worker's memory that the body takes.
+    charged: usize,
+}
+
+enum Store {
+    Memory(Vec<u8>),
+    /// This many bytes are being written.
+    Writing(Task<io::Result<Spool>>, usize),
+    Written(Spool),
+}
+
+/// A complete body on the disk, on its way to a server.
+pub(super) struct SpooledBody {
+    reader: Reader,
+    _share: Share,
+}
+
+impl Buffering {
+    pub(super) fn begin(tx: &mut Transaction, local: &mut Local) -> Box<Self> {
+        restart_timeout(tx, local);
+        Box::new(Self { store: Store::Memory(Vec::new()), charged: 0 })
+    }
+
+    /// The bytes that wait for the disk. The client is not read meanwhile.
+    pub(super) fn unwritten(&self) -> usize {
+        if let Store::Writing(_, length) = self.store { length } else { 0 }
+    }
+
+    /// A complete body is left in `tx`, or in `spooled`.
+    pub(super) fn advance(
+        &mut self,
+        tx: &mut Transaction,
+        spooled: &mut Option<Box<SpooledBody>>,
+        sink: &mut impl ResponseSink,
+        local: &mut Local,
+    ) -> Step {
+        if std::mem::take(&mut tx.facts.expects_continue) && !tx.outgoing.has_ended() {
+            sink.interim(b"HTTP/1.1 100 Continue\r\n");
+        }
+        if let Err(error) = self.store(tx, local) {
+            return tx.fail(report(&error, tx, local), End::new(By::Exhausted, Phase::Request));
+        }
+        if tx.signals.has_timed_out {
+            return tx.fail(BODY_TIMED_OUT, End::new(By::ClientTimeout, Phase::Request));
+        }
+        if !tx.outgoing.has_ended() || self.unwritten() > 0 {
+            return Step::Yield(Progress::Pending);
+        }
+        let length = tx.outgoing.received();
+        tx.history.buffered = Some(length);
+        tx.facts.body = if length == 0 { BodyLength::None } else { BodyLength::Known(length) };
+        if let Store::Memory(body) = &mut self.store {
+            tx.outgoing.restart(std::mem::take(body), true);
+        } else if let Store::Written(Spool { open, share }) = self.take_store() {
+            let reader = Reader::new(Arc::clone(&local.worker.spool.directory), open, 0..length);
+            *spooled = Some(Box::new(SpooledBody { reader, _share: share }));
+            tx.outgoing.restart(Vec::new(), false);
+        }
+        Step::Decide
+    }
+
+    pub(super) fn close(mut self, local: &mut Local) {
+        self.charge(0, local);
+        if !matches!(self.store, Store::Memory(_)) {
+            local.disk.discard(&local.worker.spool.directory, self.store);
+        }
+    }
+
+    /// Stores the data that has arrived, once the last write has ended.
+    fn store(&mut self, tx: &mut Transaction, local: &mut Local) -> io::Result<()> {
+        if let Store::Writing(task, _) = &self.store {
+            match task.take() {
+                Some(spool) => self.store = Store::Written(spool?),
+                None if tx.signals.has_timed_out => return Err(no_response()),
+                None => return Ok(()),
+            }
+            restart_timeout(tx, local);
+        }
+        if tx.outgoing.unsent_data().is_empty() {
+            return Ok(());
+        }
+        restart_timeout(tx, local);
+        let data = tx.outgoing.take_data();
+        self.store = match self.take_store() {
+            Store::Memory(mut body) => {
+                body.extend_from_slice(&data);
+                self.keep_or_spill(body, tx, local)?
+            }
+            Store::Written(spool) => write(move || Ok(spool), data, tx, local),
+            writing @ Store::Writing(..) => writing,
+        };
+        Ok(())
+    }
+
+    fn keep_or_spill(&mut self, body: Vec<u8>, tx: &Transaction, local: &mut Local) -> io::Result<Store> {
+        let expected = if let BodyLength::Known(length) = tx.facts.body { length } else { body.len() as u64 };
+        self.charge(body.capacity(), local);
+        let has_room = local.requests.buffered <= ALL_MEMORY_MAX / local.worker.count;
+        if expected <= MEMORY_MAX as u64 && (has_room || tx.outgoing.has_ended()) {
+            return Ok(Store::Memory(body));
+        }
+        self.charge(0, local);
+        let space = Arc::clone(&local.worker.spool);
+        if !local.disk.admits(&space.directory, local.now) {
+            return Err(no_response());
+        }
+        let permit = local.worker.capacity.acquire_descriptor().ok_or(rustix::io::Errno::MFILE)?;
+        Ok(write(move || Spool::create(space, permit), body, tx, local))
+    }
+
+    fn take_store(&mut self) -> Store {
+        std::mem::replace(&mut self.store, Store::Memory(Vec::new()))
+    }
+
+    fn charge(&mut self, bytes: usize, local: &mut Local) {
+        local.requests.buffered =
+            local.requests.buffered - std::mem::replace(&mut self.charged, bytes) + bytes;
+    }
+}
+
+impl SpooledBody {
+    /// Passes the next block on. Returns false if the disk is awaited.
+    pub(super) fn feed(
+        &mut self,
+        tx: &mut Transaction,
+        buffers: &mut Buffers,
+        local: &mut Local,
+    ) -> Result<bool, Fault> {
+        let block = self.reader.read(usize::MAX, &mut buffers.plain, tx.key, &mut local.disk);
+        let Some(block) = block.map_err(|error| report(&error, tx, local))? else { return Ok(false) };
+        tx.outgoing.push(block);
+        if self.reader.is_done() {
+            tx.outgoing.push_end(b"");
+        }
+        Ok(true)
+    }
+
+    pub(super) fn close(self, local: &mut Local) {
+        self.reader.close(&mut local.disk);
+    }
+}
+
+fn write(
+    spool: impl FnOnce() -> io::Result<Spool> + Send + 'static,
+    data: Vec<u8>,
+    tx: &Transaction,
+    local: &mut Local,
+) -> Store {
+    let length = data.len();
+    Store::Writing(
+        local.disk.run(&local.worker.spool.directory, tx.key, move || spool()?.append(&data)),
+        length,
+    )
+}
+
+fn restart_timeout(tx: &mut Transaction, local: &mut Local) {
+    let timeout = tx.service().and_then(|service| Awaited::RequestBody.timeout(&tx.facts, &service.settings));
+    tx.set_timeout(timeout, local);
+}
+
+fn no_response() -> io::Error {
+    io::Error::other("the disk does not respond")
+}
+
+fn report(error: &io::Error, tx: &Transaction, local: &Local) -> Fault {
+    tx.report(
+        &format!("its body cannot be buffered in {}: {error}", local.worker.spool.directory.display()),
+        local,
+    );
+    if let Some(route) = &tx.route {
+        route.site.state.refused_body.set(local.now);
+    }
+    NO_ROOM
+}

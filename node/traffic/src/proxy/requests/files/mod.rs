@@ -1,0 +1,191 @@
+//! The stage that responds with a static file.
+
+mod lookup;
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(in crate::proxy) use self::lookup::DirectoryId;
+use self::lookup::{Content, Failure, Found};
+use super::own_response::OwnResponse;
+use super::sides::{Progress, ResponseSink};
+use super::transaction::{Step, Transaction};
+use crate::ending::{By, End, Phase};
+use crate::http::Fault;
+use crate::http::files::{Selected, directory_redirect};
+use crate::http::rules::FileRequest;
+use crate::proxy::buffers::Buffers;
+use crate::proxy::disk::{OpenFile, Reader, STALL_TIMEOUT, Task};
+use crate::proxy::local::Local;
+
+/// How long a response that has begun waits for the disk.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+const NOT_FOUND: Fault = Fault { status: 404, reason: "there is no such file" };
+const FORBIDDEN: Fault = Fault { status: 403, reason: "the file is not readable" };
+const UNAVAILABLE: Fault = Fault { status: 503, reason: "the files are unavailable" };
+
+pub(super) struct Serving {
+    root: Arc<Path>,
+    has_servers: bool,
+    state: State,
+}
+
+enum State {
+    Opening(Task<Result<Option<Found>, Failure>>),
+    /// The directory has taken no job.
+    Stalled,
+    FromMemory(OwnResponse),
+    FromDisk(Reader),
+}
+
+impl Serving {
+    pub(super) fn begin(request: FileRequest, tx: &mut Transaction, local: &mut Local) -> Box<Self> {
+        let FileRequest { root, wanted, has_servers } = request;
+        let mut state = State::Stalled;
+        if local.disk.admits(&root, local.now) {
+            let (path, state_dir) = (Arc::clone(&root), local.worker.state_dir);
+            state = State::Opening(
+                local.disk.run(&root, tx.key, move || lookup::find(&path, &wanted, state_dir)),
+            );
+            tx.set_timeout(Some(STALL_TIMEOUT), local);
+        }
+        Box::new(Self { root, has_servers, state })
+    }
+
+    pub(super) fn advance(
+        &mut self,
+        tx: &mut Transaction,
+        sink: &mut impl ResponseSink,
+        buffers: &mut Buffers,
+        local: &mut Local,
+    ) -> Step {
+        let result = match &mut self.state {
+            State::Opening(task) => match task.take() {
+                Some(Ok(Some(found))) => {
+                    self.respond(found, tx, sink, local).map(|()| self.advance(tx, sink, buffers, local))
+                }
+                Some(Ok(None)) => Ok(self.lack(NOT_FOUND, By::LocalResponse, tx)),
+                Some(Err(failure)) => Err(failure),
+                None if tx.signals.has_timed_out => Err(no_response()),
+                None => Ok(Step::Yield(Progress::Pending)),
+            },
+            State::Stalled => Err(no_response()),
+            State::FromMemory(response) => Ok(response.advance(tx, sink, local)),
+            State::FromDisk(reader) => send_block(reader, tx, sink, buffers, local),
+        };
+        if tx.responder.is_complete {
+            tx.trace.end = Some(End::new(By::LocalResponse, Phase::Request));
+        }
+        result.unwrap_or_else(|failure| self.fail(&failure, tx, local))
+    }
+
+    pub(super) fn close(self, local: &mut Local) {
+        match self.state {
+            State::Opening(task) => local.disk.discard(&self.root, task),
+            State::FromDisk(reader) => reader.close(&mut local.disk),
+            State::Stalled | State::FromMemory(_) => {}
+        }
+    }
+
+    /// Begins the response with a file.
+    fn respond(
+        &mut self,
+        found: Found,
+        tx: &mut Transaction,
+        sink: &mut impl ResponseSink,
+        local: &mut Local,
+    ) -> Result<(), Failure> {
+        tx.set_timeout(None, local);
+        let (mut lines, now) = (Vec::with_capacity(256), local.worker.clock.unix());
+        // Without the slash, the relative links of an index would lead to the directory above.
+        let Selected { status, bytes } =
+            match found.is_index.then(|| directory_redirect(tx.request().target())).flatten() {
+                Some(location) => {
+                    lines = location;
+                    Selected { status: 301, bytes: 0..0 }
+                }
+                None => found.representation.respond(&tx.outgoing.head, now, &mut lines),
+            };
+        tx.responder.prepare_edited(status, &lines, now);
+        self.state = match found.content {
+            Content::Small(all) => {
+                State::FromMemory(OwnResponse::new(all.slice(bytes.start as usize..bytes.end as usize), ""))
+            }
+            Content::Large(file) => {
+                let Some(permit) = local.worker.capacity.acquire_descriptor() else {
+                    local.disk.discard(&self.root, file);
+                    return Err(Failure::File(rustix::io::Errno::MFILE.into()));
+                };
+                let body =
+                    if tx.send_own_head(bytes.end - bytes.start, "", sink, local) { bytes } else { 0..0 };
+                State::FromDisk(Reader::new(Arc::clone(&self.root), OpenFile::new(file, permit), body))
+            }
+        };
+        Ok(())
+    }
+
+    fn fail(&self, failure: &Failure, tx: &mut Transaction, local: &Local) -> Step {
+        let (Failure::Root(error) | Failure::File(error)) = failure;
+        if !self.has_servers || tx.responder.has_begun() {
+            let path = tx.request().target().split(|byte| *byte == b'?').next().unwrap_or_default();
+            let path = cygnet_config::shortened(&String::from_utf8_lossy(path));
+            tx.report(&format!("cannot read the file for {path} in {}: {error}", self.root.display()), local);
+        }
+        match failure {
+            _ if tx.responder.has_begun() => tx.fail(UNAVAILABLE, End::new(By::Exhausted, Phase::Data)),
+            Failure::File(_) if error.kind() == ErrorKind::PermissionDenied => {
+                self.lack(FORBIDDEN, By::Proxy, tx)
+            }
+            _ => self.lack(UNAVAILABLE, By::Exhausted, tx),
+        }
+    }
+
+    /// Continues without a file. A broken directory must not take down an application that needs none.
+    fn lack(&self, fault: Fault, by: By, tx: &mut Transaction) -> Step {
+        tx.history.lacks_file = true;
+        if self.has_servers { Step::Decide } else { tx.fail(fault, End::new(by, Phase::Request)) }
+    }
+}
+
+fn send_block(
+    reader: &mut Reader,
+    tx: &mut Transaction,
+    sink: &mut impl ResponseSink,
+    buffers: &mut Buffers,
+    local: &mut Local,
+) -> Result<Step, Failure> {
+    if !reader.is_done() {
+        let (limit, was_waiting) = (sink.capacity(), reader.is_waiting());
+        if limit == 0 {
+            return Ok(Step::Yield(Progress::Pending));
+        }
+        let Some(block) =
+            reader.read(limit, &mut buffers.plain, tx.key, &mut local.disk).map_err(Failure::File)?
+        else {
+            if !was_waiting {
+                tx.set_timeout(Some(READ_TIMEOUT), local);
+            }
+            return if tx.signals.has_timed_out {
+                Err(no_response())
+            } else {
+                Ok(Step::Yield(Progress::Pending))
+            };
+        };
+        tx.responder.send_data(block, sink);
+    }
+    if !reader.is_done() {
+        return Ok(Step::Yield(Progress::Again));
+    }
+    tx.responder.send_end(b"", sink);
+    Ok(Step::End(Progress::Complete))
+}
+
+fn no_response() -> Failure {
+    Failure::Root(io::Error::other("the disk does not respond"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use proptest::prelude::*;
+
+use super::lookup::{Content, DirectoryId, find};
+use crate::http::files::Wanted;
+
+/// A root whose public files read `public`, with links of all kinds to files that read `secret`.
+fn tree() -> tempfile::TempDir {
+    let top = tempfile::tempdir().unwrap();
+    let at = |path: &str| top.path().join(path);
+    for directory in ["root/d", "root/e", "root/.git", "root2"] {
+        fs::create_dir_all(at(directory)).unwrap();
+    }
+    for file in ["f", "index.html", "root2/f", "root/.f", "root/.git/f"] {
+        fs::write(at(file), "secret").unwrap();
+    }
+    for file in ["root/f", "root/d/f", "root/d/index.html"] {
+        fs::write(at(file), "public").unwrap();
+    }
+    let links = [
+        ("up", ".."),
+        ("out", "../f"),
+        ("twin", "../root2"),
+        ("f.gz", "../f"),
+        ("e/index.html", "../../f"),
+        ("loop", "loop"),
+        ("in", "d"),
+    ];
+    for (link, target) in links {
+        symlink(target, at("root").join(link)).unwrap();
+    }
+    symlink(at("f"), at("root/abs")).unwrap();
+    symlink(at("root/f"), at("root/own")).unwrap();
+    rustix::fs::mkfifoat(rustix::fs::CWD, at("root/pipe"), rustix::fs::Mode::RUSR).unwrap();
+    top
+}
+
+fn content(top: &tempfile::TempDir, path: &str) -> Option<String> {
+    let wanted = Wanted::new(path.as_bytes(), None, b"Accept-Encoding: gzip\r\n");
+    let Ok(found) = find(&top.path().join("root"), &wanted, None) else { panic!("{path} fails") };
+    let Content::Small(bytes) = found?.content else { panic!("{path} is large") };
+    Some(String::from_utf8(bytes.to_vec()).unwrap())
+}
+
+#[test]
+fn links_are_followed_only_within_the_root() {
+    let top = tree();
+    for path in ["/f", "//%66", "/d/", "/in/f", "/in", "/own"] {
+        assert_eq!(content(&top, path).as_deref(), Some("public"), "{path}");
+    }
+    for path in [
+        "/",
+        "/f/",
+        "/out",
+        "/abs",
+        "/up/",
+        "/twin/f",
+        "/e/",
+        "/loop",
+        "/pipe",
+        "/.f",
+        "/%2egit/f",
+        &"/x".repeat(5000),
+        &"x".repeat(300),
+    ] {
+        assert_eq!(content(&top, path), None, "{path}");
+    }
+}
+
+#[test]
+fn no_spelling_of_a_path_leaves_the_root() {
+    let top = tree();
+    let separator = r"(/|/|/|/|//|\\|%2[fF]|%5c|%252f|;x/|%3b/|%00|#|)";
+    let name = r"(f|f|f|d|e|in|up|out|abs|twin|root2?|index\.html|(\.|%2[eE]|%252e|%c0%ae){1,2}(f|git)?)";
+    let paths = proptest::string::string_regex(&format!("({separator}{name}){{1,5}}/?")).unwrap();
+    proptest!(ProptestConfig::with_cases(20_000), |(path in paths)| {
+        prop_assert_ne!(content(&top, &path), Some("secret".to_owned()));
+    });
+}
+
+#[test]
+fn no_root_reveals_the_state_directory() {
+    let top = tree();
+    let state_dir = DirectoryId::at(&top.path().join("root2")).ok();
+    for (root, path) in [("root/twin", "/f"), ("root/up", "/root2/f")] {
+        let find =
+            |state_dir| find(&top.path().join(root), &Wanted::new(path.as_bytes(), None, b""), state_dir);
+        assert!(matches!([find(None), find(state_dir)], [Ok(Some(_)), Ok(None)]), "{root}");
+    }
+}

@@ -1,0 +1,160 @@
+//! The data of a request and its response, which the stages of an exchange work on.
+
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+use super::Owner;
+use super::outgoing::{Outgoing, recycle};
+use super::responder::{Addressee, Responder};
+use super::route::Route;
+use super::sides::{Progress, ResponseSink};
+use super::trace::Trace;
+use crate::ending::End;
+use crate::http::Fault;
+use crate::http::message::{ParsedRequest, RequestFacts};
+use crate::http::rules::History;
+use crate::plan::ServicePlan;
+use crate::proxy::events;
+use crate::proxy::local::Local;
+use crate::proxy::reactor::Ready;
+use crate::proxy::slots::Key;
+
+pub(super) struct Transaction {
+    /// The key of the exchange, for its events and its timeout.
+    pub(super) key: Key,
+    pub(super) owner: Owner,
+    pub(super) signals: Signals,
+    /// The head as the client has sent it; empty if it was refused.
+    pub(super) head: Vec<u8>,
+    pub(super) facts: RequestFacts,
+    pub(super) history: History,
+    pub(super) route: Option<Route>,
+    /// Shortens the timeouts of the service.
+    pub(super) timeout_max: Option<Duration>,
+    pub(super) outgoing: Outgoing,
+    pub(super) responder: Responder,
+    pub(super) trace: Trace,
+}
+
+/// The events that are recorded and not handled yet.
+#[derive(Default)]
+pub(super) struct Signals {
+    /// An event of a connect in progress.
+    pub(super) ready: Option<Ready>,
+    pub(super) has_timed_out: bool,
+    pub(super) is_server_down: bool,
+    /// Stays set: the client has shut its direction down.
+    pub(super) is_half_closed: bool,
+}
+
+/// The result of advancing a stage.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    /// The stage continues later.
+    Yield(Progress),
+    /// The stage has added its result to the history, and the rules decide again.
+    Decide,
+    /// The client gets this error, or a truncated response if one has begun.
+    Fail(Fault),
+    End(Progress),
+}
+
+/// The buffers that a transaction passes on to the next.
+pub(super) type Memory = (Vec<u8>, Outgoing, Responder);
+
+impl Transaction {
+    pub(super) fn new(key: Key, owner: Owner, (head, outgoing, responder): Memory, now: Time) -> Self {
+        Self {
+            key,
+            owner,
+            signals: Signals::default(),
+            head,
+            facts: RequestFacts::default(),
+            history: History::default(),
+            route: None,
+            timeout_max: None,
+            outgoing,
+            responder,
+            trace: Trace { begun: now, parsed: now, ..Trace::default() },
+        }
+    }
+
+    pub(super) fn take_memory(&mut self) -> Memory {
+        (
+            std::mem::take(&mut self.head),
+            std::mem::take(&mut self.outgoing),
+            std::mem::take(&mut self.responder),
+        )
+    }
+
+    /// Drops all but the empty buffers.
+    pub(super) fn recycle(&mut self) {
+        let (head, outgoing, responder) = self.take_memory();
+        (self.head, self.outgoing, self.responder) = (recycle(head), outgoing.recycle(), responder.recycle());
+        (self.route, self.history) = (None, History::default());
+    }
+
+    pub(super) fn request(&self) -> ParsedRequest<'_> {
+        ParsedRequest { head: &self.head, facts: self.facts }
+    }
+
+    pub(super) fn service(&self) -> Option<&ServicePlan> {
+        self.route.as_ref().map(|route| &*route.service)
+    }
+
+    pub(super) fn sent_bytes_of_client(&self) -> u64 {
+        self.outgoing.sent_bytes_of_client(self.head.len())
+    }
+
+    /// Sends the head that the responder has prepared for a body of `length` bytes. Returns whether that body is to follow.
+    pub(super) fn send_own_head(
+        &mut self,
+        length: u64,
+        reason: &'static str,
+        sink: &mut impl ResponseSink,
+        local: &Local,
+    ) -> bool {
+        let to = Addressee {
+            logged_by: self.route.as_ref().and_then(Route::logged_http),
+            is_head: self.facts.is_head,
+        };
+        let has_body = self.responder.send_own_head(length, reason, to, sink);
+        self.count_status(local);
+        has_body
+    }
+
+    /// Restarts the timeout, or cancels it.
+    pub(super) fn set_timeout(&mut self, timeout: Option<Duration>, local: &mut Local) {
+        self.signals.has_timed_out = false;
+        local.requests.timeouts.set(self.key.index(), timeout);
+    }
+
+    pub(super) fn fail(&mut self, fault: Fault, end: End) -> Step {
+        self.trace.end = Some(end);
+        Step::Fail(fault)
+    }
+
+    /// Records an event with the cause of a failure, which the client is not shown.
+    pub(super) fn report(&self, cause: &str, local: &Local) {
+        if let Some(route) = &self.route {
+            events::client_refused(&route.site, &local.worker, local.now, route.origin.client, cause);
+        }
+    }
+
+    /// Counts the status that the client gets. The proxy's own 502 and 504 count for the server that has caused them.
+    pub(super) fn count_status(&self, local: &Local) {
+        let (status, worker) = (self.responder.status, local.worker.index);
+        let Some(route) = &self.route else { return };
+        route.site.state.shard(worker).responses.count(status);
+        if route.has_other_service() {
+            route.site.state.shard(worker).delegated.count(status);
+            route.service.state.shard(worker).responses.count(status);
+        }
+        let is_of_server = self.trace.responded.is_some() || matches!(status, 502 | 504);
+        let position = self.trace.server.filter(|_| is_of_server);
+        if let Some(server) = position.and_then(|position| route.service.servers.get(position as usize)) {
+            server.state.shard(worker).responses.count(status);
+        }
+    }
+}

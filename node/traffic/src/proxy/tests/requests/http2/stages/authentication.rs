@@ -1,0 +1,65 @@
+use super::*;
+
+const KEYS: &str = "http.auth = { service = 'sso', path = '/check', headers = ['X-Auth-*'], login = '/start?rd={url}' }\n\
+                    http.request_headers = { Mail = '{auth.Email}' }\nrule = [{ path = '/open', auth = false }]";
+
+/// Responds to the next subrequest, and returns its head.
+fn decide(pair: &Pair, status: u16, lines: &str) -> String {
+    let response = format!("HTTP/1.1 {status} X\r\n{lines}Connection: close\r\nContent-Length: 3\r\n\r\nwhy");
+    pair.sso.accept().serve(&response).head
+}
+
+#[test]
+fn a_permitted_request_continues_with_its_body_and_only_the_services_identity() {
+    for_each_pair(KEYS, |pair| {
+        let forged = "X_Auth_Role: forged|X-Forwarded-Uri: /forged|X-Original-URL: /forged";
+        let mut client = pair.request(&head(
+            "POST /a?b",
+            &format!("Transfer-Encoding: chunked|Cookie: s=1|If-Match: *|{forged}"),
+        ));
+        client.send("data");
+        client.end("X-Auth-User: forged\r\n");
+        let subrequest = decide(pair, 202, "X-Auth-User: anna\r\nEmail: a@h\r\nSet-Cookie: s=2\r\n");
+        expect(
+            &subrequest,
+            "get /check |cookie: s=1|-method: post|-uri: /a?b|-url: http://h/a?b|!forged|!chunked|!if-match",
+        );
+        let (mut server, at_server) = pair.accept();
+        expect(&at_server, "x-auth-user: anna|\nmail: a@h|!email|!forged");
+        assert_eq!(server.rest(), ("data".to_owned(), String::new()));
+        server.respond(200, "");
+        expect(&client.head().head, "set-cookie: s=2|private");
+    });
+}
+
+#[test]
+fn an_open_path_carries_no_forged_identity() {
+    for_each_pair(KEYS, |pair| {
+        expect(&heads(pair, &head("GET /open", "X-Auth-User: forged|Mail: forged"), 200, "").0, "!forged");
+        assert!(pair.sso.has_no_connection());
+    });
+}
+
+#[test]
+fn every_other_outcome_keeps_the_request_from_its_server() {
+    for_each_pair(KEYS, |pair| {
+        for (accept, status, texts) in [
+            ("text/html", 401, " 302|location: /start?rd=http%3a%2f%2fh%2f%3fa%26b\r|set-cookie: t=1"),
+            ("*/*", 401, " 401|challenge: 1|set-cookie: t=1|why"),
+            ("text/html", 403, " 403|why"),
+            ("text/html", 500, " 503|!why"),
+        ] {
+            let mut client = pair.request(&head("GET /?a&b", &format!("Accept: {accept}")));
+            decide(pair, status, "Challenge: 1\r\nSet-Cookie: t=1\r\n");
+            let response = response(&mut client);
+            expect(&(response.head + &response.body), texts);
+        }
+        let mut client = pair.request(GET);
+        pair.sso.accept().serve("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf");
+        assert_eq!(client.head().status(), 503);
+
+        let (mut client, _silent) = (pair.request(GET), pair.sso.accept());
+        assert_eq!(client.head().status(), 503);
+        assert!(pair.origin.has_no_connection());
+    });
+}
