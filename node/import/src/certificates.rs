@@ -11,6 +11,9 @@ use crate::{Draft, Files, Notes, Table};
 
 /// Maximum number of unreadable certificates that get a step each.
 const NAMED_MAX: usize = 5;
+const CERTBOT: &str = "Replace certbot: `--nginx` stops working with nginx, `--standalone` needs port 80, and each renews on \
+    one node only. After the change-over, write certificate = \"acme:NAME\" in place of the files in /etc/letsencrypt, \
+    and Cygnet renews it (docs/web/acme.md).";
 
 pub(crate) fn check(draft: &mut Draft, files: &Files, notes: &mut Notes) {
     let (mut certificates, mut unreadable) = (HashMap::new(), Vec::new());
@@ -25,6 +28,9 @@ pub(crate) fn check(draft: &mut Draft, files: &Files, notes: &mut Notes) {
             });
             certificate.iter().for_each(|certificate| report_expiry(certificate, path, service, notes));
         }
+    }
+    if certificates.keys().any(|path| path.starts_with("/etc/letsencrypt/")) {
+        draft.step(CERTBOT);
     }
     let advice = "cannot be read here. Run `cygnet config check` on each node: none starts without";
     if unreadable.len() > NAMED_MAX {

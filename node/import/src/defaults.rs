@@ -23,6 +23,17 @@ const SERVICE_KEYS: [&str; 10] = [
     "log_format",
 ];
 const CHECK_KEYS: [&str; 4] = ["interval", "timeout", "rise", "fall"];
+const HTTP_KEYS: [&str; 9] = [
+    "head_timeout",
+    "body_timeout",
+    "keep_alive",
+    "forwarded",
+    "max_body",
+    "buffer",
+    "compress",
+    "request_headers",
+    "response_headers",
+];
 
 /// Moves each key's most frequent value, but only if the configuration stays the same.
 pub(crate) fn extract(cluster: &mut Table) {
@@ -38,26 +49,28 @@ pub(crate) fn extract(cluster: &mut Table) {
         }
         return;
     }
-    if cluster.tables("service").len() < SERVICES_MIN {
+    if cluster.services().count() < SERVICES_MIN {
         return;
     }
     let parse = |table: &Table| parse_cluster(&Itemized::of(table).text, "").ok();
     let meaning @ Some(_) = parse(cluster) else { return };
-    for (section, key) in keys {
+    for (section, key) in keys.chain(HTTP_KEYS.map(|key| ("http", key))) {
         let mut shorter = cluster.clone();
-        if move_common(&mut shorter, &["service"], section, key).is_some() && parse(&shorter) == meaning {
+        if move_common(&mut shorter, &SERVICES, section, key).is_some() && parse(&shorter) == meaning {
             *cluster = shorter;
         }
     }
 }
 
-/// The tables of these kinds, or their checks.
+/// The tables of these kinds, or their tables `check` or `http`.
 fn tables<'t>(cluster: &'t mut Table, kinds: &[&str], section: &str) -> Vec<&'t mut Table> {
     let all = cluster.items.iter_mut().filter_map(|(key, item)| match item {
         Item::Tables(tables) if kinds.contains(&key.as_str()) => Some(tables),
         _ => None,
     });
-    all.flatten().filter_map(|it| if section == "check" { it.table_mut("check") } else { Some(it) }).collect()
+    all.flatten()
+        .filter_map(|it| if section == "service" { Some(it) } else { it.table_mut(section) })
+        .collect()
 }
 
 /// Returns `None` if no value is frequent enough.

@@ -130,6 +130,8 @@ pub struct Table {
     pub items: Vec<(String, Item)>,
     /// The directives that can keep requests from the servers of this service. If one is lost, the service is closed.
     pub gates: Vec<Directive>,
+    /// Further directives that apply to this service, also lost ones. They decide its line in the report.
+    pub related: Vec<Directive>,
 }
 
 impl Table {
@@ -221,6 +223,19 @@ impl Table {
     /// The name of a service or site.
     pub(crate) fn name(&self) -> &str {
         self.texts("name").into_iter().chain(self.texts("names")).next().unwrap_or_default()
+    }
+
+    /// The names of the services to which the rules and routes of this one lead.
+    pub(crate) fn references(&self) -> impl Iterator<Item = &str> {
+        self.tables("rule").iter().chain(self.tables("route")).flat_map(|table| {
+            let of_auth = match table.get("auth") {
+                Some(Value::Map(keys)) => {
+                    keys.iter().find(|(key, _)| key == "service").and_then(|(_, it)| it.as_str())
+                }
+                _ => None,
+            };
+            table.texts("service").into_iter().chain(of_auth)
+        })
     }
 
     /// The services and sites of a cluster file.

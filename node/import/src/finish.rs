@@ -8,7 +8,9 @@ use cygnet_config::{
 use crate::pair::Node;
 use crate::prune::{itemize, prune};
 use crate::render::{self, Itemized};
-use crate::{Context, Error, Outcome, OutputFile, Table, certificates, defaults, hashed_names, protection};
+use crate::{
+    Context, Error, Outcome, OutputFile, Table, certificates, defaults, hashed_names, protection, summary,
+};
 
 pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, Error> {
     let Context { files, mut notes, mut draft, .. } = context;
@@ -35,6 +37,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
     }
     draft.cluster.for_each_source(&mut |directive| notes.translated(directive));
     certificates::check(&mut draft, &files, &mut notes);
+    let sites = summary::summarize(&planned, &draft.cluster, &notes);
     defaults::extract(&mut draft.cluster);
 
     let print = |path: &str, table: &Table| {
@@ -44,7 +47,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
     files.extend(nodes.iter().map(|node| print(&format!("{}/node.toml", node.name), &node.table)));
     files.append(&mut draft.files);
     let (virtual_addresses, services) = (draft.cluster.tables("vip").len(), draft.cluster.services().count());
-    Ok(Outcome { files, virtual_addresses, services, notes: notes.finish(), steps: draft.steps })
+    Ok(Outcome { files, virtual_addresses, services, sites, notes: notes.finish(), steps: draft.steps })
 }
 
 /// Refuses a draft that no pruning would bring within the limits of a cluster.

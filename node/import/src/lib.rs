@@ -9,6 +9,7 @@ mod certificates;
 mod defaults;
 mod discover;
 pub mod draft;
+mod edits;
 pub mod error;
 pub mod files;
 mod finish;
@@ -27,6 +28,8 @@ mod render;
 mod secrets;
 mod shell;
 mod sources;
+mod summary;
+mod trusted_proxies;
 mod ucarp;
 mod wildcard;
 
@@ -45,6 +48,7 @@ pub use names::Names;
 pub use notes::{Directive, Note, Notes, Severity, Verdict};
 pub use outcome::{Outcome, OutputFile};
 pub use sources::{Host, Program, Sources};
+pub use summary::SiteSummary;
 
 /// The state of one import, which all translators share.
 #[derive(Debug)]

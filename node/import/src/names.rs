@@ -1,8 +1,12 @@
 //! Turns the names of other programs into valid, unique ones.
 
+use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use cygnet_config::NAME_BYTES_MAX;
+
+/// The host name of the site that gets the requests for all unknown hosts.
+pub(crate) const DEFAULT_SITE: &str = "*";
 
 /// Room for a suffix such as `-12345`.
 const SUFFIX_BYTES: usize = 7;
@@ -15,6 +19,14 @@ pub struct Names {
 }
 
 impl Names {
+    /// Like [`Self::unique`], but a name that is in use gets the port as its suffix.
+    pub fn unique_on(&mut self, wanted: &str, port: Option<u16>) -> String {
+        match port {
+            Some(port) if self.taken.contains(&valid(wanted)) => self.unique(&format!("{wanted}-{port}")),
+            _ => self.unique(wanted),
+        }
+    }
+
     /// Returns an unused name as close to `wanted` as the rules for names allow.
     pub fn unique(&mut self, wanted: &str) -> String {
         let mut name = valid(wanted);
@@ -26,6 +38,19 @@ impl Names {
         }
         name
     }
+}
+
+/// Sorts first the pattern that gets a host: exact names, then the longest suffix, the longest prefix, and `*`.
+pub(crate) fn precedence(pattern: &str) -> (bool, bool, Reverse<usize>, usize) {
+    if !pattern.contains('*') {
+        return Default::default();
+    }
+    (true, pattern.ends_with('*'), Reverse(pattern.trim_matches('*').len()), pattern.len())
+}
+
+/// The part of a site's first host after which the site is named.
+pub(crate) fn of_site(host: &str) -> &str {
+    if host == DEFAULT_SITE { "default" } else { host.trim_matches(['*', '.']) }
 }
 
 fn valid(wanted: &str) -> String {

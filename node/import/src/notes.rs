@@ -232,6 +232,16 @@ impl Notes {
         is_lost && !record.is_enforced && record.worst != Some(Severity::Open)
     }
 
+    /// The worst verdict on a directive.
+    pub(crate) fn severity(&self, directive: Directive) -> Severity {
+        self.records[directive.0]
+            .notes()
+            .iter()
+            .map(|note| note.severity)
+            .max()
+            .unwrap_or(Severity::Translated)
+    }
+
     /// Whether the directive has a verdict, apart from the one that the draft implies.
     #[must_use]
     pub fn has_verdict(&self, directive: Directive) -> bool {

@@ -1,6 +1,6 @@
 //! The result of an import.
 
-use crate::{Note, Verdict};
+use crate::{Note, SiteSummary, Verdict};
 
 /// A file to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +28,8 @@ pub struct Outcome {
     pub virtual_addresses: usize,
     /// The number of services and sites in the cluster file.
     pub services: usize,
+    /// What became of each site and listening service, beginning with the worst.
+    pub sites: Vec<SiteSummary>,
     /// At least one note for each directive.
     pub notes: Vec<Note>,
     /// What the user must do by hand.

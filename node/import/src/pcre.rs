@@ -45,9 +45,112 @@ pub(crate) fn is_portable(pattern: &str) -> bool {
     !tokens.iter().any(differs) && !tokens.windows(2).any(is_possessive)
 }
 
+/// Splits a pattern into its literal beginning and the rest.
+pub(crate) fn take_literal(mut rest: &str) -> (String, &str) {
+    let mut literal = String::new();
+    loop {
+        let mut characters = rest.chars();
+        let character = match characters.next() {
+            Some('\\') => characters.next().filter(char::is_ascii_punctuation),
+            other => other.filter(|character| !".^$*+?()[]{}|".contains(*character)),
+        };
+        match character {
+            Some(character) if !characters.as_str().starts_with(['*', '+', '?', '{']) => {
+                literal.push(character);
+            }
+            _ => return (literal, rest),
+        }
+        rest = characters.as_str();
+    }
+}
+
+/// The text with which all that a pattern matches begins.
+pub(crate) fn anchored_prefix(pattern: &str) -> Option<String> {
+    let mut depth = 0;
+    for token in tokens(pattern) {
+        match token {
+            "(" => depth += 1,
+            ")" => depth -= 1,
+            "|" if depth == 0 => return None,
+            _ => {}
+        }
+    }
+    Some(take_literal(pattern.strip_prefix('^')?).0)
+}
+
+/// The pattern, extended to match the whole text. Both proxies replace a whole value, and Cygnet only the match.
+pub(crate) fn spanning(pattern: &str) -> String {
+    format!("^.*?(?:{pattern}).*")
+}
+
+/// Rewrites a `(?!...)` without look-ahead, if it has only single characters and nothing has to match after it.
+pub(crate) fn expand_lookahead(pattern: &str) -> Option<String> {
+    let all = tokens(pattern);
+    let start = all.windows(3).position(|it| it == ["(", "?", "!"])?;
+    let end = start + all[start..].iter().position(|it| *it == ")")?;
+    let negation = not_beginning_with(&all[start + 3..end])?;
+    let after = &all[end + 1..];
+    matches_any_rest(after).then(|| [all[..start].concat(), negation, after.concat()].concat())
+}
+
+/// Whether the end of a pattern only closes groups, or matches any text.
+fn matches_any_rest(mut rest: &[&str]) -> bool {
+    loop {
+        rest = match rest {
+            [] | [".", "*"] | [".", "*", "$"] => return true,
+            [")", after @ ..] => after,
+            ["|", ..] => {
+                let mut depth = 0;
+                let end = rest.iter().position(|token| {
+                    depth += i32::from(*token == "(") - i32::from(*token == ")");
+                    depth < 0
+                });
+                &rest[end.unwrap_or(rest.len())..]
+            }
+            _ => return false,
+        };
+    }
+}
+
+/// A pattern that matches where the remaining text does not begin with these tokens, each of which is one character.
+pub(crate) fn not_beginning_with(tokens: &[&str]) -> Option<String> {
+    /// More would exceed the depth to which a regular expression may nest.
+    const TOKENS_MAX: usize = 60;
+    if tokens.len() > TOKENS_MAX {
+        return None;
+    }
+    let mut negation = None;
+    for token in tokens.iter().rev() {
+        let members = match token.as_bytes() {
+            [b'[', b'^', ..] => return None,
+            [b'[', .., b']'] => &token[1..token.len() - 1],
+            [b'\\', b'x', _, _] | [b'\\', b'd' | b'w' | b's'] => token,
+            [b'\\', escaped] if escaped.is_ascii_punctuation() => token,
+            [single] if !br".^$*+?()[]{}|\".contains(single) => token,
+            _ => return None,
+        };
+        let further = negation.map(|rest| format!("|{token}{rest}")).unwrap_or_default();
+        negation = Some(format!("($|[^{members}]{further})"));
+    }
+    negation
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{is_portable, tokens};
+    use super::{expand_lookahead, is_portable, tokens};
+
+    #[test]
+    fn a_lookahead_is_expanded_only_at_the_end_of_its_alternative() {
+        let expanded = expand_lookahead(r"^(v(4|5(?!\.[0-9]-dev))|Go ).*$").unwrap();
+        let regex = regex::Regex::new(&expanded).unwrap();
+        assert_eq!(
+            ["v4", "v5", "v5.0", "Go 1", "v5.0-dev", "v6"].map(|it| regex.is_match(it)),
+            [true, true, true, true, false, false]
+        );
+        for pattern in ["(?!a)b", "(x(?!a)|y)z", "(x(?!a))+", "x(?!a+)", "x(?!a)$"] {
+            assert_eq!(expand_lookahead(pattern), None, "{pattern}");
+        }
+    }
 
     #[test]
     fn classes_and_escapes_are_single_tokens() {

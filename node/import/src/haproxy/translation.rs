@@ -18,6 +18,8 @@ pub(super) struct Translation<'a> {
     pub(super) files: &'a mut Files,
     pub(super) proxy_ports: &'a mut HashSet<u16>,
     pub(super) password_files: HashMap<Login, String>,
+    /// The keys and OCSP responses that a `crt-store` names, by the path at which they would otherwise be.
+    pub(super) stored_files: HashMap<String, String>,
     /// The proxies that are part of the result, by their first line.
     pub(super) translated: HashSet<Directive>,
     /// Whether a server in the result has a host name.
@@ -37,6 +39,7 @@ impl<'a> Translation<'a> {
             files: &mut context.files,
             proxy_ports: &mut context.proxy_ports,
             password_files: HashMap::new(),
+            stored_files: HashMap::new(),
             translated: HashSet::new(),
             has_host_names: false,
             access_lists: HashMap::new(),

@@ -67,8 +67,7 @@ impl Access {
         }
         let proxies = scope.all(&["set_real_ip_from"]);
         for proxy in &proxies {
-            let message =
-                "Cygnet cannot see the clients behind this proxy, so `allow` and `deny` keep them all out";
+            let message = "Cygnet cannot see the clients behind this proxy, so `allow` and `deny` keep them all out; `X-Forwarded-For` needs `real_ip_recursive on`";
             notes.closed(proxy.directive, message);
         }
         let networks = proxies.iter().filter_map(|proxy| values::network(proxy.arg(0)));

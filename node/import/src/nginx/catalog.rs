@@ -7,8 +7,7 @@ use crate::Severity::{self, Different, Lost, Minor, NotNeeded, Open};
 pub(super) const BALANCING_METHODS: [&str; 5] = ["least_conn", "least_time", "random", "ip_hash", "hash"];
 
 /// Directives that keep clients out in ways that Cygnet does not have.
-pub(super) const RESTRICTIONS: [&str; 17] = [
-    "auth_request",
+pub(super) const RESTRICTIONS: [&str; 16] = [
     "auth_jwt",
     "auth_oidc",
     "auth_ldap",
@@ -31,15 +30,20 @@ pub(super) const RESTRICTIONS: [&str; 17] = [
 const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basic_user_file break client_body_timeout client_header_timeout \
     client_max_body_size deny fastcgi_pass grpc_bind grpc_connect_timeout grpc_hide_header grpc_next_upstream grpc_pass \
     grpc_read_timeout grpc_set_header grpc_socket_keepalive grpc_ssl_* hash health_check http2 if include ip_hash \
-    keepalive_timeout least_conn least_time limit_except limit_req limit_req_zone listen location map proxy_bind \
+    keepalive_timeout least_conn least_time limit_except limit_req limit_req_zone listen location proxy_bind \
     proxy_connect_timeout proxy_half_close proxy_hide_header proxy_next_upstream proxy_pass proxy_protocol \
     proxy_read_timeout proxy_set_header proxy_socket_keepalive proxy_ssl proxy_ssl_certificate proxy_ssl_certificate_key \
     proxy_ssl_name proxy_ssl_server_name proxy_ssl_trusted_certificate proxy_ssl_verify proxy_timeout random return \
-    rewrite root satisfy scgi_pass server server_name server_tokens set ssl ssl_certificate ssl_certificate_key ssl_ciphers \
+    rewrite root satisfy scgi_pass server server_name server_tokens ssl ssl_certificate ssl_certificate_key ssl_ciphers \
     ssl_client_certificate ssl_crl ssl_ecdh_curve proxy_ssl_crl ssl_prefer_server_ciphers ssl_preread ssl_protocols ssl_reject_handshake \
-    ssl_trusted_certificate ssl_verify_client ssl_verify_depth sticky try_files upstream uwsgi_pass geo split_clients valid_referers \
+    ssl_trusted_certificate ssl_verify_client ssl_verify_depth sticky try_files upstream uwsgi_pass valid_referers \
     error_page http stream stub_status check check_http_send check_http_expect_alive check_status \
-    vhost_traffic_status_display";
+    vhost_traffic_status_display auth_request autoindex* default_type disable_symlinks expires grpc_pass_header gzip \
+    gzip_types ignore_invalid_headers index proxy_cookie_* proxy_pass_header proxy_redirect proxy_request_buffering \
+    underscores_in_headers";
+
+/// The directives with a verdict for which `off` is what changes a response.
+const ON_BY_DEFAULT: &str = "chunked_transfer_encoding etag if_modified_since merge_slashes";
 
 /// Verdicts, each with its message and its directives. The first match counts.
 const VERDICTS: &[(Severity, &str, &str)] = &[
@@ -50,9 +54,9 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
          sendfile sendfile_max_chunk tcp_nopush tcp_nodelay aio aio_write directio output_buffers postpone_output \
          reset_timedout_connection lingering_* keepalive keepalive_requests keepalive_time keepalive_disable zone ntlm \
          types_hash_* server_names_hash_* variables_hash_* map_hash_* proxy_headers_hash_* client_body_buffer_size \
-         client_body_temp_path client_header_buffer_size large_client_header_buffers proxy_buffer_size proxy_buffers \
-         proxy_busy_buffers_size proxy_temp_* proxy_max_temp_file_size proxy_buffering proxy_request_buffering \
-         proxy_http_version chunked_transfer_encoding grpc_buffer_size preread_* http2_* subrequest_output_buffer_size \
+         client_body_temp_path client_header_buffer_size proxy_buffer_size proxy_buffers \
+         proxy_busy_buffers_size proxy_temp_* proxy_max_temp_file_size proxy_buffering \
+         proxy_http_version open_file_cache* grpc_buffer_size preread_* http2_* subrequest_output_buffer_size \
          fastcgi_temp_path uwsgi_temp_path scgi_temp_path env working_directory *_pool_size client_body_in_single_buffer \
          read_ahead *send_lowat directio_alignment proxy_protocol_timeout msie_* check_shm_size check_keepalive_requests",
     ),
@@ -64,21 +68,18 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     ),
     (NotNeeded, "a format has no effect by itself", "log_format"),
     (
-        NotNeeded,
-        "Cygnet serves no files",
-        "types default_type index autoindex* open_file_cache* etag gzip_static if_modified_since disable_symlinks max_ranges",
+        Minor,
+        "files have Cygnet's media types and validators, one range, and their compressed siblings",
+        "types etag gzip_static brotli_static if_modified_since max_ranges",
     ),
+    (Different, "Cygnet's own limit on the size of a request's head applies", "large_client_header_buffers"),
+    (Minor, "a response of unknown length is sent in chunks", "chunked_transfer_encoding"),
+    (Different, "a request beyond the rate gets status 429", "limit_req_status"),
     (
         NotNeeded,
         "Cygnet has its own defaults for TLS sessions and key exchange",
         "ssl_session_* ssl_dhparam ssl_buffer_size ssl_handshake_timeout ssl_early_data \
          proxy_ssl_session_reuse ssl_engine",
-    ),
-    (NotNeeded, "Cygnet passes on all headers of a response", "proxy_pass_header grpc_pass_header"),
-    (
-        NotNeeded,
-        "Cygnet passes on header names with underscores",
-        "underscores_in_headers ignore_invalid_headers",
     ),
     (NotNeeded, "`cygnet status` and the metrics cover every service", "status_zone vhost_traffic_status_*"),
     (Different, "Cygnet resolves names with /etc/resolv.conf, unless you add `[dns]`", "resolver"),
@@ -104,7 +105,7 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     ),
     (Different, "repeated slashes reach the server as they are", "merge_slashes"),
     (Different, "`Content-Type` stays as the server sends it", "charset"),
-    (Lost, "Cygnet does not compress responses", "gzip brotli zstd"),
+    (Lost, "Cygnet compresses only with gzip", "brotli zstd"),
     (Lost, "Cygnet does not decompress responses", "gunzip"),
     (Lost, "Cygnet has no cache, so all requests reach the servers", "proxy_cache proxy_store slice"),
     (
@@ -112,8 +113,6 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
         "the responses of the servers pass unchanged",
         "proxy_intercept_errors sub_filter ssi add_before_body add_after_body",
     ),
-    (Lost, "`Location` and `Set-Cookie` stay as the server sends them", "proxy_redirect proxy_cookie_*"),
-    (Lost, "responses get no `Expires` and `Cache-Control`", "expires"),
     (
         Open,
         "the concurrent connections of a client are not limited; see `client_rate` and `max`",
@@ -124,7 +123,11 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
         "Cygnet does not limit bandwidth",
         "limit_rate proxy_limit_rate proxy_download_rate proxy_upload_rate",
     ),
-    (Lost, "Cygnet does not take the client's address from an HTTP header", "set_real_ip_from"),
+    (
+        Lost,
+        "the proxy counts as the client: `trusted_proxies` holds for a whole site, is recursive, and cannot have all addresses",
+        "set_real_ip_from",
+    ),
     (Lost, "requests are not mirrored", "mirror"),
     (Lost, "the server gets the client's method, headers and body", "proxy_method proxy_pass_request_*"),
     (
@@ -141,7 +144,7 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
         NotNeeded,
         "only adjusts a directive that has its own verdict",
         "gzip_* brotli_* zstd_* proxy_cache_* proxy_no_cache proxy_ignore_headers sub_filter_* charset_* limit_conn_* \
-         limit_req_status limit_rate_after real_ip_* ssl_stapling_* resolver_timeout auth_request_set fastcgi_* uwsgi_* \
+         limit_rate_after real_ip_* ssl_stapling_* resolver_timeout fastcgi_* uwsgi_* \
          scgi_* *_charset ssi_* recursive_error_pages mirror_request_body proxy_store_access",
     ),
 ];
@@ -151,6 +154,9 @@ fn lists(names: &str, name: &str) -> bool {
 }
 
 fn verdict(name: &str) -> Option<(Severity, &'static str)> {
+    if lists("set map geo split_clients auth_request_set", name) {
+        return Some((NotNeeded, "the uses of the variable have their own verdicts"));
+    }
     if lists(TRANSLATED, name) {
         return Some((NotNeeded, "has no effect on what is translated"));
     }
@@ -161,22 +167,24 @@ fn verdict(name: &str) -> Option<(Severity, &'static str)> {
 pub(super) fn is_gate(statement: &Statement) -> bool {
     match &*statement.name {
         "if" | "limit_except" => statement.block.statements().iter().any(is_gate),
-        "deny" | "return" | "rewrite" | "auth_basic" => true,
+        "deny" | "return" | "rewrite" | "auth_basic" | "auth_request" => true,
         name => RESTRICTIONS.contains(&name),
     }
 }
 
 /// Whether the directive is known to have no password among its arguments.
 pub(super) fn has_public_arguments(name: &str) -> bool {
-    !name.ends_with("_param") && (name == "auth_request" || verdict(name).is_some())
+    !name.ends_with("_param") && verdict(name).is_some()
+}
+
+pub(super) fn is_known(name: &str) -> bool {
+    verdict(name).is_some() || RESTRICTIONS.contains(&name)
 }
 
 /// Gives a verdict to each known directive that no translator has judged.
 pub(super) fn judge_remaining(main: &Block, notes: &mut Notes) {
     main.walk(&mut |statement: &Statement| {
-        if statement.name == "location"
-            && !statement.block.any_of(&["proxy_pass", "grpc_pass", "deny", "return"]).is_empty()
-        {
+        if statement.name == "location" {
             judge_server_settings(&statement.block, notes);
         }
     });
@@ -196,7 +204,8 @@ pub(super) fn judge_remaining(main: &Block, notes: &mut Notes) {
                 notes.lost(*directive, "the query and the bandwidth of a request stay as they are");
             }
             Some((NotNeeded, why)) => notes.not_needed(*directive, why),
-            _ if statement.is_off() && (verdict(name).is_some() || RESTRICTIONS.contains(&name.as_str())) => {
+            _ if name == "limit_req_status" && statement.arg(0) == "429" => notes.translated(*directive),
+            _ if statement.is_off() && is_known(name) && !lists(ON_BY_DEFAULT, name) => {
                 notes.not_needed(*directive, "the feature is off");
             }
             Some((verdict, message)) => notes.remark(*directive, verdict, message),

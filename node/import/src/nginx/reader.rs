@@ -139,7 +139,7 @@ impl Reader<'_> {
                 return false;
             }
         } else if path.ends_with("mime.types") {
-            notes.not_needed(directive, "Cygnet serves no files");
+            notes.not_needed(directive, "Cygnet has its own table of media types");
         } else {
             notes
                 .lost(directive, "the file is missing; import the output of `nginx -T`, which has all files");
@@ -159,6 +159,13 @@ fn matches_path(pattern: &Path, path: &Path) -> bool {
 fn shown(name: &str, args: &[String]) -> String {
     let tests_target = |variable: &&str| args.iter().take(2).any(|arg| arg.ends_with(variable));
     let public = match name {
+        "if" if args
+            .iter()
+            .take(2)
+            .any(|arg| matches!(arg.trim_start_matches(['(', '!']), "-f" | "-d" | "-e")) =>
+        {
+            args.len()
+        }
         "if" if !["$host", "$scheme", "$request_method", "$uri"].iter().any(tests_target) => 1,
         "proxy_set_header" | "grpc_set_header" | "add_header" => {
             1 + usize::from(args.get(1).is_some_and(|value| value.starts_with('$')))

@@ -49,6 +49,16 @@ impl<'a> Scope<'a> {
         self.get(name).filter(|statement| !statement.is_off())
     }
 
+    /// The location `@name` of the server.
+    pub(super) fn named_location(&self, name: &str) -> Option<&'a Statement> {
+        self.blocks().flat_map(|block| block.named("location")).find(|location| location.arg(0) == name)
+    }
+
+    /// The blocks whose `set` and `if` run for a request: the server's, and then the innermost one.
+    pub(super) fn scripts(&self) -> impl Iterator<Item = &'a Block> {
+        self.outer.get(1).copied().into_iter().chain([self.block])
+    }
+
     /// A timeout of at most `max`, with its directive. `default` is that of nginx.
     pub(super) fn timeout(
         &self,

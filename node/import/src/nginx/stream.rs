@@ -11,6 +11,7 @@ use super::tree::Statement;
 use super::upstream::{self, Destination};
 use super::values::{self, MONTH};
 use super::{listen, log, tls};
+use crate::names::precedence;
 use crate::protection::{self, NOBODY};
 use crate::{Context, Table};
 
@@ -140,7 +141,7 @@ fn server_name_map<'a>(pass: &Statement, scope: &Scope<'a>) -> Option<&'a Statem
 fn routed(map: &Statement, pass: &Statement, scope: &Scope<'_>, context: &mut Context) -> Option<Table> {
     let takes_wildcards = map.block.get("hostnames").is_some();
     // The first route wins, and in a map an exact name wins. So the key puts the routes with wildcards last.
-    let mut routes: BTreeMap<(bool, &str), Vec<String>> = BTreeMap::new();
+    let mut routes: BTreeMap<(_, &str), Vec<String>> = BTreeMap::new();
     // The destinations of entries that match more names than a route can.
     let mut wider = Vec::new();
     for entry in map.block.statements() {
@@ -155,16 +156,9 @@ fn routed(map: &Statement, pass: &Statement, scope: &Scope<'_>, context: &mut Co
         }
         wider.extend(names.is_empty().then_some(authority));
         // Without `hostnames`, a wildcard is an ordinary character.
-        names.retain(|_| takes_wildcards || !entry.name.starts_with(['*', '.']));
+        names.retain(|_| takes_wildcards || !(entry.name.contains('*') || entry.name.starts_with('.')));
         for name in names {
-            if name.starts_with('*') {
-                context.notes.different(
-                    map.directive,
-                    "`*.` matches exactly one label, and names with more get no route",
-                );
-                wider.push(authority);
-            }
-            routes.entry((name.starts_with('*'), authority)).or_default().push(name);
+            routes.entry((precedence(&name), authority)).or_default().push(name);
         }
     }
     let mut default = map.block.get("default").map(|entry| entry.arg(0)).filter(|it| !it.is_empty());

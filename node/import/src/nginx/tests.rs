@@ -107,7 +107,10 @@ fn times_and_sizes_have_nginx_units() {
 #[test]
 fn a_restriction_without_a_translation_refuses_its_requests() {
     for restriction in [
-        "location /a/ { auth_request /auth; PASS }",
+        "location /a/ { auth_request /$check; PASS }",
+        "location /a/ { auth_request /c; PASS } location /c { return 204; }",
+        "location /a/ { auth_request /c; PASS } location /c { proxy_set_header X-Tier $tier; PASS }",
+        "location /a/ { set $x 0; if ($outside) { set $x 1; } if ($x) { return 403; } PASS }",
         "location /a/ { access_by_lua_block { check() } PASS }",
         "location /a/ { include missing.conf; PASS }",
         "location /a/ { if ($blocked) { return 403; } PASS }",
@@ -128,10 +131,11 @@ fn a_restriction_without_a_translation_refuses_its_requests() {
 #[test]
 fn a_location_without_a_translation_does_not_pass_its_requests_to_another() {
     for (content, status) in [
-        ("root /srv;", 404),
+        ("root /srv/$host;", 501),
+        ("root /srv; passenger_enabled on;", 501),
         ("fastcgi_pass 10.0.0.2:9000;", 501),
         ("proxy_pass http://$backend;", 501),
-        ("rewrite ^/a/(.*)/(.*)$ /$2/$1 break; proxy_pass http://10.0.0.1;", 501),
+        ("rewrite ^/a/(.*)/(.*)$ /$2?a=$1 break; proxy_pass http://10.0.0.1;", 501),
     ] {
         let (_, rules) = rules(&format!("location /a/ {{ {content} }}"));
         assert!(rules.iter().any(|rule| rule.respond == Some(status)), "{content}: {rules:?}");
@@ -141,8 +145,8 @@ fn a_location_without_a_translation_does_not_pass_its_requests_to_another() {
 #[test]
 fn a_proxy_in_front_does_not_pass_an_access_list_for_its_clients() {
     let (_, cluster) = import(
-        "set_real_ip_from 10.0.0.9; real_ip_header X-Forwarded-For;
-         server { location / { allow 10.0.0.0/8; deny all; proxy_pass http://10.0.0.1; } }",
+        "set_real_ip_from 10.0.0.9;
+         server { location / { real_ip_header X-Forwarded-For; allow 10.0.0.0/8; deny all; proxy_pass http://10.0.0.1; } }",
     );
     let entries: Vec<_> = cluster.acls[0].entries.iter().map(ToString::to_string).collect();
     assert_eq!(entries, ["deny 10.0.0.9", "permit 10.0.0.0/8"]);
@@ -164,7 +168,7 @@ fn a_header_without_a_translation_cannot_be_forged() {
     let (_, cluster) =
         import("server { location / { proxy_set_header X-User $remote_user; proxy_pass http://10.0.0.1; } }");
     let edits = &cluster.services[0].http.as_ref().unwrap().request_headers;
-    assert!(edits.iter().any(|edit| edit.name == "X-User" && edit.value.is_none()), "{edits:?}");
+    assert!(edits.iter().any(|edit| edit.name == "X-User" && edit.value().is_none()), "{edits:?}");
 }
 
 #[test]

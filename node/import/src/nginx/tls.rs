@@ -67,6 +67,10 @@ pub(super) fn for_clients(
         if let Some((_, key)) = keys.find(|(name, _)| name.eq_ignore_ascii_case(command.arg(0))) {
             tls.set(key, command.arg(1), [command.directive]);
             notes.translated(command.directive);
+        } else if command.arg(0).eq_ignore_ascii_case("Options")
+            && command.arg(1).split(',').all(|option| matches!(option, "PrioritizeChaCha" | "KTLS"))
+        {
+            notes.minor(command.directive, "the same ciphers are offered, without this tuning");
         }
     }
     match scope.get("ssl_prefer_server_ciphers") {

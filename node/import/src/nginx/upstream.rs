@@ -54,6 +54,13 @@ pub(super) fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Con
     if servers.is_empty() {
         return None;
     }
+    if let Some(upstream) = upstream
+        && to.is_http
+        && servers.len() > 1
+    {
+        let how = "a request that times out is retried only if its server has reached `max_fails`, and not at a backup";
+        context.notes.different(upstream.directive, how);
+    }
     let upstream_check = upstream.and_then(|upstream| upstream.block.get("check"));
     for server in &mut servers {
         if to.has_tls {
@@ -252,26 +259,34 @@ fn set_algorithm(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
             ("uri-hash", Some(REASSIGNED))
         }
         (_, "$uri") if is_http => ("path-hash", Some(REASSIGNED)),
-        (_, key) => {
-            match (key.strip_prefix("$http_").filter(|name| !name.contains('$')), service.table_mut("http")) {
-                (Some(header), Some(http)) => {
-                    http.set("hash_header", header.replace('_', "-"), [directive]);
-                    ("header-hash", Some(REASSIGNED))
-                }
-                _ => {
-                    notes.lost(
-                        directive,
-                        "Cygnet cannot hash this key, and hashes the client's address instead",
-                    );
-                    ("source-hash", None)
-                }
+        (_, key) => match (hashed_value(key), service.table_mut("http")) {
+            (Some(header), Some(http)) => {
+                http.set("hash_header", header, [directive]);
+                ("header-hash", Some(REASSIGNED))
             }
-        }
+            _ => {
+                notes.lost(directive, "Cygnet cannot hash this key, and hashes the client's address instead");
+                ("source-hash", None)
+            }
+        },
     };
     // The hash is consistent anyway, and the notes cover the variants of the other methods.
     method.args.ignore_all();
     service.set("algorithm", algorithm, [directive]);
     difference.into_iter().for_each(|how| notes.different(directive, how));
+}
+
+/// The value of `hash_header` for a key that is one header, cookie or parameter.
+fn hashed_value(key: &str) -> Option<String> {
+    match key
+        .split_once('_')
+        .filter(|(_, name)| name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_'))?
+    {
+        ("$http", name) => Some(name.replace('_', "-")),
+        ("$cookie", name) => Some(format!("{{cookie.{name}}}")),
+        ("$arg", name) => Some(format!("{{query.{name}}}")),
+        _ => None,
+    }
 }
 
 fn set_cookie(service: &mut Table, upstream: &Statement, notes: &mut Notes) {

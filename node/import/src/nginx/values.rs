@@ -62,7 +62,10 @@ pub(super) fn split_port(text: &str) -> (&str, Option<&str>) {
 pub(super) fn host_names(name: &str) -> Vec<String> {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     let names = match name.strip_prefix('.') {
-        Some(domain) => vec![domain.to_owned(), format!("*{name}")],
+        Some(domain) => vec![domain.to_owned(), format!("**{name}")],
+        // In nginx, a leading wildcard stands for any number of labels.
+        None if name.starts_with("*.") => vec![format!("*{name}")],
+        None if name == "*" => Vec::new(),
         None => vec![name],
     };
     let canonical = |name: &String| cygnet_config::list_entry(cygnet_config::model::ListOf::Hosts, name).ok();

@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 
+use cygnet_config::host_patterns;
+
 use super::{SERVICES, add_list, close, is_closed, note_closed, refusal};
 use crate::draft::{Item, same_values};
-use crate::{Notes, Table};
+use crate::names::precedence;
+use crate::{Notes, Table, Value};
 
 /// The services and sites of the draft, by their listening addresses.
 #[derive(Default)]
@@ -15,6 +18,8 @@ struct Listeners {
     wildcards: HashMap<(u16, bool), Vec<(&'static str, usize)>>,
     /// The index of the site that has a name.
     sites: HashMap<(SocketAddr, String), usize>,
+    /// The names with a wildcard, each with the index of its site.
+    patterns: HashMap<SocketAddr, Vec<(String, usize)>>,
 }
 
 impl Listeners {
@@ -30,9 +35,12 @@ impl Listeners {
                             .or_default()
                             .push((kind, index));
                     }
-                    all.sites.extend(
-                        service.texts("names").into_iter().map(|name| ((address, name.to_owned()), index)),
-                    );
+                    for name in service.texts("names") {
+                        all.sites.insert((address, name.to_owned()), index);
+                        if name.contains('*') {
+                            all.patterns.entry(address).or_default().push((name.to_owned(), index));
+                        }
+                    }
                 }
             }
         }
@@ -100,14 +108,23 @@ fn refuse_names(
     let site_of = |name: String| listeners.sites.get(&(address, name)).copied();
     let mut by_site = BTreeMap::<_, Vec<_>>::new();
     for orphan in lost.texts("names").into_iter().filter(|name| site_of((*name).to_owned()).is_none()) {
-        if let Some(index) = orphan.split_once('.').and_then(|(_, parent)| site_of(format!("*.{parent}"))) {
-            by_site.entry(index).or_default().push(orphan);
+        for (pattern, index) in listeners.patterns.get(&address).into_iter().flatten() {
+            if precedence(pattern) > precedence(orphan) && host_patterns::overlap(pattern, orphan) {
+                by_site.entry(*index).or_default().push(orphan);
+            }
         }
     }
     let mut has_changed = false;
     for (index, covered) in by_site {
         let site = &mut cluster.tables_mut("site")[index];
-        let rule = refusal(Table::new(lost.sources.clone()).set("host", covered, None));
+        let mut own = site.texts("names");
+        own.retain(|name| {
+            !name.contains('*') && covered.iter().any(|orphan| host_patterns::includes(orphan, name))
+        });
+        let mut rule = refusal(Table::new(lost.sources.clone()).set("host", covered, None));
+        if !own.is_empty() {
+            rule.set("unless", Value::map([("host", own)]), None);
+        }
         match site.item_mut("rule") {
             Some(Item::Tables(rules)) if rules.iter().any(|known| same_values(known, &rule)) => continue,
             Some(Item::Tables(rules)) => rules.insert(0, rule),

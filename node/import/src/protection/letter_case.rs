@@ -30,7 +30,7 @@ pub(crate) fn keep_letter_case(cluster: &mut Table, notes: &mut Notes) {
 
 /// Returns a rule that must precede this one, if one regular expression cannot express its conditions.
 fn make_exact(rule: &mut Table) -> Option<Table> {
-    let is_guarded = rule.get("basic_auth").or(rule.get("request_rate")).is_some();
+    let is_guarded = ["basic_auth", "auth", "request_rate"].iter().any(|key| rule.get(key).is_some());
     let refuses = matches!(rule.get("respond"), Some(Value::Integer(400..)));
     let admits = is_guarded && !refuses;
     let regex = rule.get("path_regex").and_then(Value::as_str).map(str::to_owned);

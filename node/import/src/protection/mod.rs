@@ -18,7 +18,7 @@ use crate::{Directive, Notes, Table, Value};
 pub(crate) const NOBODY: &str = "nobody";
 pub(crate) const FORBIDDEN: u16 = 403;
 /// The keys of a rule that select its requests.
-pub(crate) const CONDITIONS: [&str; 10] = [
+pub(crate) const CONDITIONS: [&str; 11] = [
     "host",
     "path",
     "path_is",
@@ -26,6 +26,7 @@ pub(crate) const CONDITIONS: [&str; 10] = [
     "path_regex",
     "method",
     "header",
+    "query",
     "clients",
     "unless",
     "unless_clients",
@@ -74,7 +75,7 @@ fn close(service: &mut Table) {
     }
 }
 
-fn is_closed(service: &Table) -> bool {
+pub(crate) fn is_closed(service: &Table) -> bool {
     service.get("clients").and_then(Value::as_str) == Some(NOBODY)
 }
 

@@ -19,11 +19,13 @@ pub(super) fn problems(root: &Table, parse: &impl Fn(&str) -> Vec<Problem>) -> V
     let places = SERVICES.iter().flat_map(|kind| (0..root.tables(kind).len()).map(|index| (*kind, index)));
     let table = |(kind, index): Place| &root.tables(kind)[index];
     let by_name: HashMap<&str, Place> = places.clone().map(|place| (table(place).name(), place)).collect();
-    let referred: HashSet<&str> = places.clone().flat_map(|place| references(table(place))).collect();
+    let referred: HashSet<&str> = places.clone().flat_map(|place| table(place).references()).collect();
     // A service without addresses is parsed with those that refer to it.
     let is_leading =
         |it: &Place| table(*it).item("listen").is_some() || !referred.contains(table(*it).name());
-    let leading: Vec<Place> = places.filter(is_leading).collect();
+    // A site that refuses TLS is valid only beside the others of its port.
+    let leading: Vec<Place> =
+        places.filter(is_leading).filter(|it| table(*it).texts("tls") != ["refuse"]).collect();
     let shared = root.items.iter().filter(|(key, _)| !SERVICES.contains(&key.as_str()));
     let shared: Vec<(String, Item)> = shared.cloned().collect();
 
@@ -32,7 +34,7 @@ pub(super) fn problems(root: &Table, parse: &impl Fn(&str) -> Vec<Problem>) -> V
         let (mut members, mut pending) = (BTreeSet::new(), batch.to_vec());
         while let Some(place) = pending.pop() {
             if members.insert(place) {
-                pending.extend(references(table(place)).filter_map(|name| by_name.get(name)));
+                pending.extend(table(place).references().filter_map(|name| by_name.get(name)));
             }
         }
         let mut part = Table { items: shared.clone(), ..Table::default() };
@@ -51,8 +53,4 @@ pub(super) fn problems(root: &Table, parse: &impl Fn(&str) -> Vec<Problem>) -> V
         }
     }
     found
-}
-
-fn references(service: &Table) -> impl Iterator<Item = &str> {
-    service.tables("rule").iter().chain(service.tables("route")).flat_map(|it| it.texts("service"))
 }

@@ -122,7 +122,7 @@ fn apply(root: &mut Table, path: &Path, cut: &Cut, problem: &Problem, notes: &mu
             if !own.is_empty() {
                 sources.clone_from(own);
             }
-            let names = Some(headers::mend(edits, key == "request_headers")).filter(|it| !it.is_empty())?;
+            let names = Some(headers::mend(edits, key)).filter(|it| !it.is_empty())?;
             (
                 Severity::Lost,
                 format!(

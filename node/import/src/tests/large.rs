@@ -46,16 +46,17 @@ fn directives(outcome: &Outcome, severity: Severity) -> Vec<&str> {
 }
 
 #[test]
-fn the_hosts_of_a_backend_become_a_site_and_the_default_backend_is_reported() {
+fn the_hosts_of_a_backend_become_a_site_and_the_default_backend_gets_the_others() {
     let acls = lines(|n| format!(" acl h{n} hdr(host) -i s{n}.test\n use_backend b{n} if h{n}"));
     let (outcome, cluster) = haproxy(
         &format!("{acls} use_backend b7 if {{ hdr(host) -i www.test }}\n default_backend rest\n"),
         "",
     );
     let seventh = site(&cluster, "www.test");
-    assert_eq!((cluster.services.len(), &*seventh.name, seventh.rules.len()), (HOSTS, "s7.test", 0));
+    assert_eq!((cluster.services.len(), &*seventh.name, seventh.rules.len()), (HOSTS + 1, "s7.test", 0));
     assert_eq!(seventh.servers[0].address.to_string(), "10.0.0.1:8");
-    assert_eq!(directives(&outcome, Severity::Broken), ["default_backend rest", "backend rest"]);
+    assert_eq!(directives(&outcome, Severity::Broken), [""; 0]);
+    assert_eq!(site(&cluster, "*").servers[0].address.to_string(), "10.0.0.2:80");
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod protection;
 mod prune;
 mod scripts;
 mod sessions;
+mod sites;
 
 use crate::{File, Outcome, Sources, import};
 

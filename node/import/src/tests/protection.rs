@@ -174,7 +174,6 @@ fn a_restriction_of_tls_is_never_lost_silently() {
         ("proxy_ssl_protocols TLSv1.3;", Severity::Open),
         ("ssl_conf_command VerifyMode Require;", Severity::Broken),
         ("ssl_conf_command SignatureAlgorithms ECDSA+SHA256;", Severity::Lost),
-        ("ssl_reject_handshake on;", Severity::Open),
         ("include /nonexistent/*.conf;", Severity::Broken),
         ("include /nonexistent/modules/*.conf;", Severity::Broken),
     ] {

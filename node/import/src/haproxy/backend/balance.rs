@@ -22,6 +22,7 @@ pub(super) fn add_algorithm(
     let default = if cx.config.version >= Version(3, 3) { "random" } else { "roundrobin" };
     let (name, argument) = match line.map(|line| (line.word(1), line)) {
         None | Some(("", _)) => (default, ""),
+        Some(("url_param", line)) => ("url_param", line.word(2)),
         Some(("hash", line)) => call(line.word(2)),
         Some((name, _)) => call(name),
     };
@@ -43,7 +44,9 @@ pub(super) fn add_algorithm(
         ("uri", Some(_)) if line.is_some_and(|line| line.has("whole")) => (Some("uri-hash"), Some(REHASHED)),
         ("uri" | "path", Some(_)) => (Some("path-hash"), Some(REHASHED)),
         ("url" | "pathq", Some(_)) => (Some("uri-hash"), Some(REHASHED)),
-        ("hdr" | "req.hdr", Some(_)) => (Some("header-hash"), Some(REHASHED)),
+        ("hdr" | "req.hdr" | "url_param" | "urlp" | "cook" | "req.cook", Some(_)) => {
+            (Some("header-hash"), Some(REHASHED))
+        }
         ("rdp-cookie", None) => {
             service.set("sticky", MONTH, [source]).set("sticky_by", "rdp-user", [source]);
             (None, Some("a user is bound to the first server that it gets, instead of being hashed"))
@@ -67,7 +70,12 @@ pub(super) fn add_algorithm(
         }
     }
     if let (Some("header-hash"), Some(http)) = (algorithm, http) {
-        http.set("hash_header", argument, [source]);
+        let hashed = match name {
+            "url_param" | "urlp" => format!("{{query.{argument}}}"),
+            "cook" | "req.cook" => format!("{{cookie.{argument}}}"),
+            _ => argument.to_owned(),
+        };
+        http.set("hash_header", hashed, [source]);
     }
     if algorithm == Some("priority") {
         for (position, server) in servers.iter_mut().enumerate() {

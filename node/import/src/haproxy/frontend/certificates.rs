@@ -40,8 +40,7 @@ pub(super) fn add(cx: &mut Translation<'_>, options: &Options<'_>, is_for_sites:
 pub(super) fn set(cx: &Translation<'_>, path: &str, tls: &mut Table) {
     tls.set("certificate", path, None);
     for key in ["key", "ocsp"] {
-        let companion = format!("{path}.{key}");
-        if cx.locate(&companion).is_file() {
+        if let Some(companion) = companion(cx, path, key) {
             tls.set(key, companion, None);
         } else {
             tls.remove(key);
@@ -49,11 +48,15 @@ pub(super) fn set(cx: &Translation<'_>, path: &str, tls: &mut Table) {
     }
 }
 
-/// The path of the certificate for each name. It is empty if the listener has only one.
+/// The path of the certificate for each name. It is empty if the listener has one certificate for any name.
 pub(super) fn by_name(cx: &mut Translation<'_>, listener: &Listener<'_>) -> BTreeMap<String, String> {
     let Some(source) = listener.options.source("ssl") else { return BTreeMap::new() };
     let paths = paths(cx, &listener.options, source, &mut Vec::new());
-    if paths.iter().all(|path| *path == paths[0]) { BTreeMap::new() } else { index(cx, &paths, source) }
+    if paths.iter().all(|path| *path == paths[0]) && !listener.options.has("strict-sni") {
+        BTreeMap::new()
+    } else {
+        index(cx, &paths, source)
+    }
 }
 
 /// The certificates in HAProxy's order. A list that restricts clients adds its line to `gates`.
@@ -65,7 +68,7 @@ fn paths(
 ) -> Vec<String> {
     let mut paths = Vec::new();
     for (key, named) in options.iter().filter(|(key, _)| matches!(*key, "crt" | "crt-list" | "default-crt")) {
-        let named = cx.absolute(named, "crt-base");
+        let named = resolve(cx, named);
         let found = if key == "crt-list" {
             listed(cx, &named, source, gates)
         } else {
@@ -77,6 +80,41 @@ fn paths(
         paths.extend(found);
     }
     paths
+}
+
+/// The path of a certificate. A `crt-store` may name it, and the files that go with it.
+fn resolve(cx: &mut Translation<'_>, named: &str) -> String {
+    let (store, name) = named.strip_prefix('@').and_then(|it| it.split_once('/')).unwrap_or(("", named));
+    let stores = cx.config.sections.iter().filter(|it| it.kind() == "crt-store" && it.name() == store);
+    let mut loads = stores.flat_map(|store| store.all("load").map(move |load| (store, load)));
+    let Some((store, load)) = loads.find(|(_, load)| load.value("alias").or(load.value("crt")) == Some(name))
+    else {
+        return cx.absolute(named, "crt-base");
+    };
+    cx.notes.translated(store.head.id);
+    cx.notes.translated(load.id);
+    let [certificate, key, ocsp] =
+        [("crt", "crt-base"), ("key", "key-base"), ("ocsp", "crt-base")].map(|(option, base)| {
+            let file = load.value(option)?;
+            Some(match store.last(base) {
+                Some(base) if !file.starts_with('/') => {
+                    cx.notes.translated(base.id);
+                    cx.on_node(&format!("{}/{file}", base.word(1).trim_end_matches('/')))
+                }
+                _ => cx.absolute(file, base),
+            })
+        });
+    let certificate = certificate.unwrap_or_default();
+    for (kind, path) in [("key", key), ("ocsp", ocsp)] {
+        cx.stored_files.extend(path.map(|path| (format!("{certificate}.{kind}"), path)));
+    }
+    certificate
+}
+
+/// The path of a certificate's `key` or `ocsp`, if it has such a file.
+fn companion(cx: &Translation<'_>, certificate: &str, kind: &str) -> Option<String> {
+    let beside = format!("{certificate}.{kind}");
+    cx.stored_files.get(&beside).cloned().or_else(|| cx.locate(&beside).is_file().then_some(beside))
 }
 
 /// The certificates in a directory, or the file itself.
@@ -108,7 +146,7 @@ fn listed(
         } else if !rest.is_empty() {
             cx.notes.different(source, "the options and name filters in the `crt-list` do not apply");
         }
-        paths.push(cx.absolute(named, "crt-base"));
+        paths.push(resolve(cx, named));
     }
     paths
 }
@@ -139,8 +177,8 @@ fn add_names(cx: &mut Translation<'_>, paths: &[String], source: Directive, tls:
         **path != paths[0] || wildcard.is_some_and(|other| other != *path)
     };
     let copy = |(name, path): (&String, &String)| {
-        let [certificate, key] =
-            [path, &format!("{path}.key")].map(|it| cx.read_bytes(it).unwrap_or_default());
+        let [certificate, key] = [Some(path.clone()), companion(cx, path, "key")]
+            .map(|it| it.and_then(|it| cx.read_bytes(&it)).unwrap_or_default());
         (format!("{}.crt", name.replace('*', "_")), [certificate, key].join(&b'\n'))
     };
     let mut all = by_name.iter().filter(is_needed);

@@ -1,15 +1,17 @@
 //! Completes the service of an HTTP frontend, and adds services for the backends that it shares or chooses from.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
-use super::Entry;
-use crate::Table;
+use super::{Entry, bodies};
+use crate::draft::same_values;
+use crate::edits::Edit;
 use crate::haproxy::backend::{self, takes_client_port};
 use crate::haproxy::pages;
 use crate::haproxy::read::{Line, Section};
-use crate::haproxy::rules::{Edit, Effects, End, Field, Rule, write_effects, write_rule};
+use crate::haproxy::rules::{Effects, End, Field, Rule, write_effects, write_rule};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::{DAY, HOUR, MILLISECOND, call};
+use crate::{Table, trusted_proxies};
 
 /// What the entries have in common.
 pub(super) struct Backends {
@@ -38,6 +40,15 @@ fn is_forwarding(rule: &&mut Rule) -> bool {
 fn take_edits(rules: &mut [&mut Rule], edits: fn(&mut Effects) -> &mut Vec<Edit>) -> Vec<Edit> {
     let mut common = rules.first_mut().map(|rule| edits(&mut rule.effects).clone()).unwrap_or_default();
     rules.iter_mut().for_each(|rule| common.retain(|edit| edits(&mut rule.effects).contains(edit)));
+    // A removal by pattern must stay in one table with the edits that follow it.
+    let has_pattern = |edits: &[Edit]| edits.iter().any(|(name, _)| name.contains('*'));
+    if rules
+        .iter_mut()
+        .map(|rule| edits(&mut rule.effects))
+        .any(|own| has_pattern(own) && own.len() != common.len())
+    {
+        return Vec::new();
+    }
     rules.iter_mut().for_each(|rule| edits(&mut rule.effects).retain(|edit| !common.contains(edit)));
     common
 }
@@ -154,6 +165,10 @@ pub(super) fn fill<'a>(
     let frontend = &cx.config.sections[entry.listener.frontend];
     let (rules, own) = (&entry.compiled.rules, backends.own(entry));
     let mut http = service.table_mut("http").map_or_else(|| timeouts(cx, frontend), std::mem::take);
+    let of_bodies = add_bodies(cx, entry, &mut http);
+    if let Some(((peers, header), source)) = &entry.compiled.trusted_proxies {
+        trusted_proxies::add(&mut http, (peers.clone(), vec![*source]), (header, *source), cx.notes);
+    }
     add_forwarded(cx, entry, &mut http);
     if entry.site.is_none() {
         add_captures(cx, frontend, &mut http);
@@ -179,7 +194,7 @@ pub(super) fn fill<'a>(
     for rule in rules {
         let target = backend_of(rule).filter(|index| Some(*index) != own);
         let name = target.map(|index| backends.service(cx, entry, index, &mut added));
-        let table = match name {
+        let mut table = match name {
             None if rule.forwards() => {
                 // The edits of the own backend must not apply to the requests for another one.
                 let mut rule = rule.clone();
@@ -196,16 +211,38 @@ pub(super) fn fill<'a>(
             ),
             name => write_rule(cx, rule, name.flatten().as_deref()),
         };
+        if let End::Forward(backend) = rule.end
+            && let Some(keys) = of_bodies.get(&backend)
+        {
+            table.items.extend_from_slice(&keys.items);
+        }
         if !table.items.is_empty() {
             service.push("rule", table);
         }
     }
     let mut tests = rules.iter().flat_map(|rule| rule.case.required.iter().chain(&rule.case.excluded));
-    if tests.any(|test| test.field == Field::Path) {
+    if tests.any(|test| test.field == Field::Path) || rules.iter().any(|rule| rule.effects.rewrite.is_some())
+    {
         let how = "a path gets status 400 if it has a segment `.` or `..`, or selects another rule once it is decoded and its `;` parameters are removed; rules see an encoded space or non-ASCII character as one character";
         cx.notes.different(frontend.head.id, how);
     }
     added
+}
+
+/// Sets `buffer` and `compress` if all backends agree. Otherwise returns them by backend, for the rules.
+fn add_bodies(cx: &mut Translation<'_>, entry: &Entry<'_>, http: &mut Table) -> BTreeMap<usize, Table> {
+    let sections = &cx.config.sections;
+    let backends = entry.compiled.rules.iter().filter(|rule| rule.forwards()).filter_map(backend_of);
+    let all: BTreeMap<_, _> = backends
+        .map(|at| (at, bodies::keys(cx, &sections[entry.listener.frontend], &sections[at])))
+        .collect();
+    match all.values().next() {
+        Some(first) if all.values().all(|keys| same_values(keys, first)) => {
+            http.items.extend_from_slice(&first.items);
+            BTreeMap::new()
+        }
+        _ => all,
+    }
 }
 
 fn add_timeouts(cx: &mut Translation<'_>, frontend: &Section, http: &mut Table) {

@@ -148,7 +148,7 @@ pub(super) fn read<'a>(cx: &mut Translation<'a>, frontend: usize) -> Vec<Listene
 
 fn sockets(cx: &mut Translation<'_>, line: &Line, text: &str) -> Vec<Socket> {
     let unusable = |cx: &mut Translation<'_>, what: &str| {
-        cx.notes.broken(line.id, format!("Cygnet cannot listen on {what}: replace the Unix socket in `listen` by an address with a port"));
+        cx.notes.broken(line.id, format!("Cygnet cannot listen on {what}, so `listen` has a placeholder: write an address with a port there"));
         vec![substitute(text)]
     };
     let (ip, ports) = match address(text) {
@@ -167,7 +167,10 @@ fn sockets(cx: &mut Translation<'_>, line: &Line, text: &str) -> Vec<Socket> {
         (Ok(first), Ok(last)) if first > 0 && (1..=LISTENS_MAX).contains(&(first..=last).len()) => {
             first..=last
         }
-        (Ok(_), Ok(_)) => return unusable(cx, &format!("a range of more than {LISTENS_MAX} ports")),
+        (Ok(_), Ok(_)) => {
+            cx.notes.broken(line.id, format!("a range can have {LISTENS_MAX} ports, so these stay closed: split it over several `bind` lines"));
+            return vec![substitute(text)];
+        }
         _ => return unusable(cx, "an address without a valid port"),
     };
     // On Linux `::` takes IPv4 too, while Cygnet's listeners have one family.

@@ -1,5 +1,6 @@
 //! Translates frontends into services, or into sites.
 
+mod bodies;
 mod certificates;
 mod http;
 mod listener;
@@ -14,10 +15,10 @@ use std::rc::Rc;
 
 pub(super) use listener::Listener;
 
-use super::read::Section;
+use super::read::{Config, Section};
 use super::rules::{Compiled, Rule, rules_of, steps_of};
 use super::translation::Translation;
-use crate::Table;
+use crate::{Directive, Table};
 
 /// A future service that listens, or a site.
 struct Entry<'a> {
@@ -59,6 +60,7 @@ pub(super) fn translate(cx: &mut Translation<'_>) {
     let mut used = HashSet::new();
     for entry in &entries {
         let mut service = entry.site.clone().unwrap_or_else(|| open_service(cx, entry, false));
+        service.related.extend(related_lines(config, entry));
         let others = if entry.is_http {
             http::fill(cx, entry, &mut backends, &mut service)
         } else {
@@ -71,13 +73,24 @@ pub(super) fn translate(cx: &mut Translation<'_>) {
     }
 }
 
+/// The lines of an entry's backends, and for a service also those of its frontend.
+fn related_lines(config: &Config, entry: &Entry<'_>) -> Vec<Directive> {
+    let mut proxies: HashSet<_> = entry.compiled.rules.iter().filter_map(http::backend_of).collect();
+    if entry.site.is_none() {
+        proxies.insert(entry.listener.frontend);
+    }
+    proxies.into_iter().flat_map(|at| config.sections[at].iter()).map(|line| line.id).collect()
+}
+
 /// The first listener that leads to servers, with TLS if one has it, gets the frontend's name. The others add their port.
 fn name_entries<'a>(
     cx: &mut Translation<'a>,
     frontend: &Section,
-    listeners: Vec<Listener<'a>>,
+    mut listeners: Vec<Listener<'a>>,
 ) -> Vec<Entry<'a>> {
     let (mut entries, mut sites) = (Vec::new(), Vec::new());
+    // The sites with TLS get the plain names.
+    listeners.sort_by_key(|listener| !listener.has_tls());
     for listener in listeners {
         let is_http_backend = |at: &usize| cx.config.sections[*at].is_http();
         let targets = cx.config.targets(listener.frontend);
@@ -95,7 +108,7 @@ fn name_entries<'a>(
         let (steps, compiled) = steps_of(cx, &listener, is_http, false);
         let mut entry =
             Entry { name: String::new(), listener: Rc::new(listener), is_http, compiled, site: None };
-        if is_http && let Some(parts) = sites::split(cx, &entry.listener, &steps) {
+        if is_http && let Some(parts) = sites::split(cx, &entry, &steps) {
             entry.compiled.gates.clear();
             sites.append(&mut sites::entries(cx, &entry, parts));
         } else {

@@ -39,12 +39,21 @@ fn stats_lines(config: &Config, frontend: usize) -> Vec<&Line> {
 /// request it.
 pub(super) fn is_dedicated(config: &Config, frontend: usize) -> bool {
     let responds = |line: &Line| line.is("http-request return") || line.is("monitor-uri");
+    // `stats` in `defaults` says nothing about a frontend that leads elsewhere, or has responses of its own.
+    let own = &config.sections[frontend];
+    let has_purpose = config.targets(frontend).iter().any(|at| *at != frontend)
+        || own.own().any(|line| line.has("redirect") || line.word(0).starts_with("error"));
     let shows = |proxy: &Section| {
         let has_own = proxy.own().any(|line| line.is("stats"));
-        let inherits = proxy.last("stats").is_some() && !proxy.own().any(|line| line.has("redirect"));
-        exporter(proxy).is_some() || (proxy.is_http() && (has_own || inherits))
+        exporter(proxy).is_some()
+            || (proxy.is_http() && (has_own || (proxy.last("stats").is_some() && !has_purpose)))
     };
-    proxies(config, frontend).all(|proxy| proxy.servers().next().is_none() && !proxy.own().any(responds))
+    // A `listen` section with a port of its own is a backend like any other here.
+    let has_servers =
+        config.targets(frontend).iter().any(|at| config.sections[*at].servers().next().is_some());
+    !has_servers
+        && proxies(config, frontend)
+            .all(|proxy| proxy.servers().next().is_none() && !proxy.own().any(responds))
         && proxies(config, frontend).any(shows)
 }
 

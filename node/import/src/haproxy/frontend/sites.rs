@@ -1,4 +1,4 @@
-//! Splits a frontend into sites, if it has more hosts or certificates than one service can have.
+//! Splits a frontend into sites, if it selects backends by host, or needs more than one service can have.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
@@ -7,10 +7,12 @@ use cygnet_config::{RULES_MAX, SITE_NAMES_MAX};
 
 use super::{Entry, Listener, certificates, http, open_service};
 use crate::haproxy::keywords::is_gate;
+use crate::haproxy::read::{Line, Section};
 use crate::haproxy::rules::{
     Action, Compiled, End, Field, Hosts, Pattern, Rule, Step, decide, fitting_rules,
 };
 use crate::haproxy::translation::Translation;
+use crate::names::{self, DEFAULT_SITE};
 use crate::{Directive, Table, Value};
 
 /// With fewer hosts, it is not their number that makes a frontend too large.
@@ -19,8 +21,6 @@ const HOSTS_MIN: usize = 32;
 const STEPS_MAX: usize = 2_000_000;
 /// Maximum number of sites whose rules do not fit. Finding that out is slow.
 const FAILURES_MAX: usize = 16;
-const MISDIRECTED: &str =
-    "the frontend has become sites, and requests for a host that no site has get status 421";
 
 /// The hosts of one site, and their rules.
 pub(super) struct Part {
@@ -34,24 +34,48 @@ fn certificate_for<'c>(certificates: &'c BTreeMap<String, String>, name: &str) -
     certificates.get(name).or_else(|| certificates.get(&format!("*.{}", name.split_once('.')?.1)))
 }
 
-/// Returns `None` if the frontend fits into one service, or does not fit into sites either.
-pub(super) fn split(cx: &mut Translation<'_>, listener: &Listener<'_>, steps: &[Step]) -> Option<Vec<Part>> {
+/// Whether sites would do all that one service does. They share no limits, and no route can lead to them.
+fn suits_sites(cx: &Translation<'_>, whole: &Entry<'_>, steps: &[Step]) -> bool {
+    let has_limit = cx.config.sections[whole.listener.frontend].last("maxconn").is_some()
+        || whole.compiled.client_rate.is_some()
+        || steps.iter().any(|step| matches!(step.action, Action::LimitRate(_)));
+    let mut servers = cx.config.sections.iter().flat_map(Section::servers);
+    !has_limit && !servers.any(|server| whole.listener.is_at(server.word(2)))
+}
+
+/// Returns `None` if the frontend is better one service, or does not fit into sites either.
+pub(super) fn split(cx: &mut Translation<'_>, whole: &Entry<'_>, steps: &[Step]) -> Option<Vec<Part>> {
+    let listener: &Listener<'_> = &whole.listener;
     let hosts = Hosts::new(steps);
     let certificates = certificates::by_name(cx, listener);
-    let has_too_many_rules = || hosts.names.len() >= HOSTS_MIN && decide(steps).is_err();
-    if certificates.len() <= certificates::DIRECTORY_MAX && !has_too_many_rules() {
+    let is_strict = listener.options.has("strict-sni");
+    let selects_by_host =
+        hosts.names.iter().any(|name| {
+            hosts
+                .steps_for(std::slice::from_ref(name))
+                .iter()
+                .any(|step| matches!(step.action, Action::End(End::Forward(_))))
+        }) && hosts.names.windows(2).any(|pair| hosts.destinations(&pair[0]) != hosts.destinations(&pair[1]));
+    let needs_sites = || {
+        certificates.len() > certificates::DIRECTORY_MAX
+            || (hosts.names.len() >= HOSTS_MIN && decide(steps).is_err())
+    };
+    let prefers_sites = (is_strict || selects_by_host) && suits_sites(cx, whole, steps);
+    if !prefers_sites && !needs_sites() {
         return None;
     }
     let frontend = cx.config.sections[listener.frontend].head.id;
-    let other_steps = hosts.steps_for(&[]);
-    let other_rules = fitting_rules(cx, other_steps.clone())?;
+    let other_rules = fitting_rules(cx, hosts.steps_for(&[]))?;
     // A host that only a certificate names may reach a backend too, such as the default one.
     let unnamed = certificates.keys().filter(|name| !hosts.has(name));
-    let unnamed = unnamed.filter(|_| other_rules.iter().any(Rule::forwards));
+    let unnamed = unnamed.filter(|_| other_rules.iter().any(succeeds));
 
     let (mut groups, mut indexes) = (Vec::<(_, Vec<String>)>::new(), HashMap::new());
     for name in hosts.names.iter().chain(unnamed) {
         let certificate = certificate_for(&certificates, name);
+        if is_strict && certificate.is_none() {
+            continue;
+        }
         let key = (certificate, hosts.has(name), hosts.destinations(name));
         let index = *indexes.entry(key).or_insert(groups.len());
         groups.resize_with(indexes.len(), || (certificate, Vec::new()));
@@ -75,7 +99,7 @@ pub(super) fn split(cx: &mut Translation<'_>, listener: &Listener<'_>, steps: &[
                 return None;
             }
             assume_hosts(&mut rules, names);
-            if hosts.has(&names[0]) || rules.iter().any(Rule::forwards) {
+            if hosts.has(&names[0]) || rules.iter().any(succeeds) {
                 parts.push(Part { names: names.to_vec(), certificate: certificate.cloned(), rules });
             }
         }
@@ -90,7 +114,9 @@ pub(super) fn split(cx: &mut Translation<'_>, listener: &Listener<'_>, steps: &[
         );
     }
     rates.into_iter().filter(|(_, sites)| *sites > 1).for_each(|(source, _)| report_rate(cx, source));
-    report_other_hosts(cx, frontend, &other_steps, &other_rules);
+    if !is_strict {
+        parts.push(Part { names: vec![DEFAULT_SITE.to_owned()], certificate: None, rules: other_rules });
+    }
     Some(parts)
 }
 
@@ -105,23 +131,23 @@ fn assume_hosts(rules: &mut Vec<Rule>, names: &[String]) {
     rules.truncate(last.map_or(usize::MAX, |last| last + 1));
 }
 
-/// Reports what the frontend did for the hosts that no site has.
-fn report_other_hosts(cx: &mut Translation<'_>, frontend: Directive, steps: &[Step], rules: &[Rule]) {
-    let config = cx.config;
-    cx.notes.different(frontend, MISDIRECTED);
-    for rule in rules.iter().filter(|rule| !matches!(rule.end, End::Respond { status: 400.., .. })) {
-        let mut sources = vec![rule.origin.unwrap_or(frontend)];
-        if let End::Forward(backend) = rule.end {
-            let head = config.sections[backend].head.id;
-            let leads_there = |step: &&Step| step.action == Action::Skip && step.when.is_empty();
-            sources =
-                rule.origin.or(steps.iter().rfind(leads_there).map(|step| step.origin)).into_iter().collect();
-            sources.push(head);
-        }
-        for source in sources {
-            cx.notes.broken(source, format!("{MISDIRECTED} instead: add those that you need to `names`"));
-        }
-    }
+fn succeeds(rule: &Rule) -> bool {
+    !matches!(rule.end, End::Respond { status: 400.., .. })
+}
+
+/// Adds the default site of a listener with `strict-sni`.
+fn refuse_unknown_names(cx: &mut Translation<'_>, shared: &Table, source: Directive) {
+    let mut site = Table::new([source]);
+    site.set("name", cx.draft.service_names.unique("refused-names"), None).set(
+        "names",
+        vec![DEFAULT_SITE],
+        None,
+    );
+    site.items
+        .extend(shared.items.iter().filter(|(key, _)| key == "listen" || key == "accept_proxy").cloned());
+    site.set("tls", "refuse", None);
+    cx.draft.cluster.push("site", site);
+    cx.notes.different(source, "requests for a host that no certificate has get status 421");
 }
 
 fn report_rate(cx: &mut Translation<'_>, source: Directive) {
@@ -143,13 +169,17 @@ pub(super) fn entries<'a>(cx: &mut Translation<'a>, whole: &Entry<'a>, parts: Ve
     // The gates of a backend concern only its sites, and those that the rules enforce cannot close any.
     shared.gates.extend(frontend.iter().filter(|line| is_gate(line)).map(|line| line.id));
     shared.gates.retain(|gate| !cx.notes.is_enforced(*gate));
-    if let Some(source) = listener.options.source("ssl") {
-        cx.notes.different(source, "each site has the certificate for its names, and a client that sends another name or none gets that of the first site");
+    // The lines that select a host are few for each site, and would be thousands for all.
+    let is_shared = |line: &&Line| !(line.is("acl") || line.is("use_backend")) || cx.notes.is_gap(line.id);
+    shared.related = frontend.iter().filter(is_shared).map(|line| line.id).take(RULES_MAX).collect();
+    if let Some(source) = listener.options.source("strict-sni") {
+        refuse_unknown_names(cx, &shared, source);
     }
 
     let entry = |Part { names, certificate, rules }| {
-        let name = cx.draft.service_names.unique(&names[0]);
+        let name = cx.draft.service_names.unique_on(names::of_site(&names[0]), listener.ports().next());
         let mut site = Table::new(shared.sources.clone());
+        site.related.clone_from(&shared.related);
         if name != names[0] {
             site.set("name", &name, None);
         }
@@ -160,7 +190,11 @@ pub(super) fn entries<'a>(cx: &mut Translation<'a>, whole: &Entry<'a>, parts: Ve
         if let Some((tls, path)) = site.table_mut("tls").zip(certificate) {
             certificates::set(cx, &path, tls);
         }
-        let compiled = Compiled { rules, ..Compiled::default() };
+        let compiled = Compiled {
+            rules,
+            trusted_proxies: whole.compiled.trusted_proxies.clone(),
+            ..Compiled::default()
+        };
         Entry { name, listener: Rc::clone(listener), is_http: true, compiled, site: Some(site) }
     };
     parts.into_iter().map(entry).collect()

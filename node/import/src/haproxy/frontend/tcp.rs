@@ -165,13 +165,15 @@ fn routes(cx: &mut Translation<'_>, entry: &Entry<'_>, default: Option<&Target>)
             .filter(|test| test.field == Field::ServerName);
         names.extend(tests.flat_map(|test| &test.patterns).map(|name| (name, rule.origin)));
     }
-    names.sort_by_key(|(name, _)| matches!(name, Pattern::Suffix(_)));
+    names.sort_by_key(|(name, _)| {
+        if let Pattern::Suffix(domain) = name { Some(std::cmp::Reverse(domain.len())) } else { None }
+    });
     let has_wildcards = names.last().is_some_and(|(name, _)| matches!(name, Pattern::Suffix(_)));
     let (mut routes, mut seen) = (Vec::<Route>::new(), HashSet::new());
     for (pattern, origin) in names {
         let name = match pattern {
             Pattern::Exact(name) if ![NO_NAME, NO_TLS].contains(&name.as_str()) => name.clone(),
-            Pattern::Suffix(domain) => format!("*{domain}"),
+            Pattern::Suffix(domain) => format!("**{domain}"),
             _ => continue,
         };
         if !seen.insert(name.clone()) {

@@ -24,6 +24,11 @@ pub(super) fn translate(
     let options = &listener.options;
     let mut tls = Table::new(options.source("ssl"));
     certificates::add(cx, options, is_for_sites, &mut tls);
+    if let Some(source) = options.source("strict-sni")
+        && !is_for_sites
+    {
+        cx.notes.open(source, "a client with an unknown server name gets the default certificate");
+    }
     if let Some(verify) = listener.verification() {
         let (file, source) = options.get("ca-verify-file").or(options.get("ca-file")).unzip();
         if let Some((other, line)) = options.get("ca-file").filter(|(other, _)| Some(*other) != file) {

@@ -1,7 +1,7 @@
 //! Reads the options of `bind` and `server` lines, and gives a verdict on those that have no translation.
 
 use crate::Directive;
-use crate::Severity::{self, Different, Lost, Minor, NotNeeded, Open, Translated};
+use crate::Severity::{self, Different, Lost, Minor, NotNeeded, Translated};
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::{Setting, Translation};
 
@@ -10,9 +10,9 @@ type Group = (&'static str, Severity, &'static str);
 
 const TLS_VERSIONS: &str = "ssl-min-ver= ssl-max-ver= no-sslv3 no-tlsv10 no-tlsv11 no-tlsv12 no-tlsv13 force-tlsv10 force-tlsv11 force-tlsv12 force-tlsv13";
 
-const BIND: [Group; 10] = [
+const BIND: [Group; 9] = [
     (
-        "ssl crt= crt-list= default-crt= alpn= no-alpn verify= ca-file= ca-verify-file= crl-file= curves= ecdhe= ciphers= ciphersuites= prefer-client-ciphers accept-proxy",
+        "ssl crt= crt-list= default-crt= alpn= no-alpn verify= ca-file= ca-verify-file= crl-file= curves= ecdhe= ciphers= ciphersuites= prefer-client-ciphers accept-proxy strict-sni",
         Translated,
         "",
     ),
@@ -25,7 +25,6 @@ const BIND: [Group; 10] = [
     ("no-tls-tickets", Minor, "Cygnet issues session tickets, and replaces their keys every two hours"),
     ("allow-0rtt", Minor, "Cygnet accepts no early data"),
     ("sigalgs= client-sigalgs=", Different, "Cygnet offers signatures with SHA-256 or longer"),
-    ("strict-sni", Open, "a client with an unknown server name gets the default certificate"),
     ("mode= user= group= uid= gid= maxconn=", Different, "the socket has no owner, mode or limit of its own"),
     ("ca-ignore-err= crt-ignore-err=", Different, "a client with an invalid certificate is refused"),
     (

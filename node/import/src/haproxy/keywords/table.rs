@@ -10,7 +10,7 @@ const TUNING: &str = "Cygnet sizes its buffers, threads and sockets by itself";
 
 pub(super) const SECTIONS: [Group; 9] = [
     ("global, defaults", NotNeeded, "the settings are written where they apply"),
-    ("userlist, http-errors", NotNeeded, "no translated rule uses this"),
+    ("userlist, http-errors, crt-store", NotNeeded, "no translated rule uses this"),
     (
         "resolvers",
         NotNeeded,
@@ -22,7 +22,7 @@ pub(super) const SECTIONS: [Group; 9] = [
     ("program", Lost, "Cygnet starts no programs: run it as a service of its own"),
     ("ring, log-forward, log-profile, traces", Lost, "Cygnet writes only its own logs, and forwards none"),
     (
-        "crt-store, acme",
+        "acme",
         Lost,
         "the importer does not read this: name the certificates in `tls`, or see docs/web/acme.md",
     ),
@@ -68,17 +68,22 @@ pub(super) const GLOBAL: [Group; 14] = [
         NotNeeded,
         "no TLS setting in the result depends on this",
     ),
-    ("h1-case-adjust*", Minor, "Cygnet keeps the case of headers"),
+    ("h1-case-adjust*", Different, "Cygnet keeps the case of headers"),
     ("lua-prepend-path", NotNeeded, "the line only names a directory for scripts"),
     ("lua-*", Lost, "Cygnet runs no Lua"),
 ];
 
 /// Keywords that have an effect only in `mode http`.
-pub(super) const HTTP: [Group; 18] = [
+pub(super) const HTTP: [Group; 17] = [
     ("option http-restrict-req-hdr-names", Lost, "headers pass whatever characters their names have"),
+    (
+        "compression direction, compression algo-req, compression type-req",
+        Lost,
+        "Cygnet compresses only responses",
+    ),
     ("option checkcache", Open, "responses with a cookie pass even if caches may store them"),
     ("stats admin", Different, "the page only shows: use `cygnet server drain` and `cygnet server ready`"),
-    ("stats scope", Minor, "the page shows all services"),
+    ("stats scope", Different, "the page shows all services"),
     ("stats", NotNeeded, "Cygnet's page is at /, and updates itself"),
     (
         "http-request capture, http-response capture, capture, declare",
@@ -86,7 +91,7 @@ pub(super) const HTTP: [Group; 18] = [
         "the log does not have this value",
     ),
     (
-        "http-request, http-response, http-after-response, redirect, block, monitor, monitor-uri, errorfile, errorfiles, cookie, dynamic-cookie-key, appsession, retry-on, option forwardfor, option httpclose, option forceclose, option http-server-close, timeout http-request, timeout http-keep-alive, timeout tarpit, reqadd, rspadd, reqdel, reqidel, rspdel, rspidel, reqrep, reqirep",
+        "http-request, http-response, http-after-response, redirect, block, monitor, monitor-uri, errorfile, errorfiles, cookie, dynamic-cookie-key, appsession, retry-on, option forwardfor, option httpclose, option forceclose, option http-server-close, timeout http-request, timeout http-keep-alive, timeout tarpit, reqadd, rspadd, reqdel, reqidel, rspdel, rspidel, reqrep, reqirep, option http-buffer-request, filter compression, compression algo*, compression type*, compression offload, compression minsize*, unique-id-header",
         NotNeeded,
         NO_EFFECT,
     ),
@@ -101,20 +106,14 @@ pub(super) const HTTP: [Group; 18] = [
         Different,
         "each request gets a server by the algorithm, except with NTLM",
     ),
-    ("option http-buffer-request", Different, "a body is passed on as it arrives"),
     (
         "option accept-invalid-http-*, option accept-unsafe-*, option h1-case-adjust-*",
         Different,
         "Cygnet refuses malformed messages, and keeps the case of headers",
     ),
-    (
-        "compression, filter compression",
-        Lost,
-        "Cygnet does not compress, so responses pass as the servers send them",
-    ),
     ("filter cache", Lost, "Cygnet has no cache, so all requests reach the servers"),
     ("errorloc*, http-error", Lost, "Cygnet sends its own line of text: name a file in `pages`"),
-    ("unique-id-*", Lost, "requests get no unique ID"),
+    ("unique-id-format", Different, "the ID of a request has 32 random hexadecimal digits"),
     (
         "option originalto, option forwarded, http-send-name-header",
         Lost,

@@ -191,6 +191,8 @@ fn shown(words: &[String]) -> String {
     let second = words.get(1).map_or("", String::as_str);
     let count = match words[0].as_str() {
         "http-request" | "http-response" | "http-after-response" if second.ends_with("-header") => 3,
+        "http-request" if second == "redirect" => 4,
+        "redirect" => 3,
         "server" | "timeout" | "errorfile" | "tcp-request" | "no" | "log" | "cookie" | "stick" => 3,
         "http-request"
         | "http-response"
@@ -207,7 +209,6 @@ fn shown(words: &[String]) -> String {
         | "mode"
         | "maxconn"
         | "retries"
-        | "redirect"
         | "user"
         | "group"
         | "monitor"
@@ -223,5 +224,5 @@ fn shown(words: &[String]) -> String {
         _ => 1,
     };
     let more = if words.len() > count { " ..." } else { "" };
-    words[..count.min(words.len())].join(" ") + more
+    crate::secrets::without_queries(&words[..count.min(words.len())].join(" ")) + more
 }

@@ -131,7 +131,7 @@ pub(super) fn read(
     };
     let fields = || condition.0.iter().flatten().filter_map(|(atom, _)| Some(&atom.test()?.field));
     for field in fields() {
-        if scope.changed.contains(field) {
+        if scope.has_changed(field) {
             return Condition::unknown(format!("`{name}` after a rule has changed it"));
         }
         if scope.is_response && resolved.is_none() && *field != Field::Client {
@@ -278,6 +278,12 @@ fn evaluate(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Op
                 .different(acl.source, "Cygnet compares the request's host instead of the TLS server name");
             request::hosts(false, &Acl { drops_port: acl.method != "reg", ..acl })?
         }
+        "url_param" | "urlp" => {
+            let how =
+                "the parameter is decoded, only `&` ends it, and contradicting repetitions get status 400";
+            cx.notes.different(acl.source, how);
+            request::condition(scope, &acl)?
+        }
         _ => request::condition(scope, &acl)?,
     })
 }
@@ -371,8 +377,10 @@ fn server_names(acl: &Acl) -> Option<Condition> {
             _ => return None,
         }
     }
-    let how = "a route takes only a domain and the names that are one label below it";
-    let domains = test(Field::ServerName, domains, false).inexact(Fit::Narrower, how);
+    let mut domains = test(Field::ServerName, domains, false);
+    if acl.method != "end" || !acl.values.iter().all(|name| name.starts_with('.')) {
+        domains = domains.inexact(Fit::Narrower, "a route takes only a domain and the names below it");
+    }
     (acl.method != "found").then(|| test(Field::ServerName, exact, false).or(domains))
 }
 

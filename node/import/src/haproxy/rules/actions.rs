@@ -1,19 +1,16 @@
 //! Reads the action of one rule.
 
-use super::decide::{Action, Edit, End};
+use super::decide::End;
 use super::rewrite::{self, Rewrite};
 use super::{Field, Scope, format};
+use crate::Directive;
+use crate::edits::escape;
 use crate::haproxy::pages;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
-use crate::haproxy::values::literal_of;
 use crate::notes::Words;
 use crate::protection::FORBIDDEN;
-use crate::{Directive, Severity};
-
-/// The headers that delimit a message or control its connection.
-const FRAMING: [&str; 8] =
-    ["connection", "content-length", "expect", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
+use crate::secrets::header_value;
 
 /// The words of an action, without its condition.
 #[derive(Clone, Copy)]
@@ -37,88 +34,19 @@ impl<'w> Clause<'w> {
 }
 
 /// Cygnet's variables have the request as it arrived.
-fn note_changes(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, template: &str, source: Directive) {
+pub(super) fn note_changes(
+    cx: &mut Translation<'_>,
+    scope: &Scope<'_, '_>,
+    template: &str,
+    source: Directive,
+) {
     let is_changed = |field: Field| scope.changed.contains(&field) || scope.is_doubtful(&field);
     let has_path = template.contains("{path}") || template.contains("{uri}");
-    if (has_path && is_changed(Field::Path)) || (template.contains("{host}") && is_changed(Field::Host)) {
+    if (has_path && is_changed(Field::Path)) || (template.contains("host}") && is_changed(Field::Host)) {
         cx.notes.different(
             source,
             "the value has the host and path as the client sent them, without earlier changes",
         );
-    }
-}
-
-/// `set-header`, `add-header` and `del-header`, and `reqadd`, `reqdel` and their kin of old versions.
-pub(super) fn header(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: Clause<'_>) -> Option<Action> {
-    let id = action.line.id;
-    let Some((name, value)) = header_change(action) else {
-        let consequence = "Cygnet removes headers only by their name, so these pass";
-        cx.notes.remark(id, if scope.is_response { Severity::Lost } else { Severity::Open }, consequence);
-        return None;
-    };
-    let lower = name.to_ascii_lowercase();
-    if name.contains([':', '^']) {
-        cx.notes.not_needed(id, "no header has this name");
-        return None;
-    }
-    if FRAMING.contains(&lower.as_str()) {
-        cx.notes.minor(id, "Cygnet sets this header itself, as the connection requires");
-        return None;
-    }
-    if action.get(0).contains("add") && lower == "set-cookie" {
-        cx.notes.lost(id, "the cookie is not set, because Cygnet would replace the server's cookies with it");
-        return None;
-    }
-    let value = match value {
-        Some(_) if lower.ends_with("authorization") => {
-            cx.notes.lost(id, "the value is a password, which the importer does not copy: the header is removed until you set it in `request_headers`");
-            None
-        }
-        Some(value) if action.get(0).ends_with("add") => Some(format::escape(value)),
-        Some(value) => {
-            match format::translate(scope, value) {
-                Ok(template) => {
-                    template.difference.inspect(|how| cx.notes.different(id, how));
-                    note_changes(cx, scope, &template.text, id);
-                    Some(template.text)
-                }
-                Err(what) if scope.is_response || lower == "host" => {
-                    cx.notes.lost(id, format!("Cygnet has no variable for {what}, so the header is not set"));
-                    return None;
-                }
-                Err(what) => {
-                    cx.notes.lost(id, format!("Cygnet has no variable for {what}, so the header is removed, and cannot be forged"));
-                    None
-                }
-            }
-        }
-        None => None,
-    };
-    if action.get(0).contains("add") {
-        cx.notes.different(id, "the value replaces other headers of this name instead of joining them");
-    }
-    let edit: Edit = (name, value.filter(|value| !value.trim().is_empty()));
-    if !scope.is_response {
-        return Some(Action::RequestHeader(edit));
-    }
-    cx.notes.minor(id, "Cygnet may change this header in its own redirects and errors too");
-    Some(Action::ResponseHeader(edit))
-}
-
-fn header_change(action: Clause<'_>) -> Option<(String, Option<&str>)> {
-    let name = action.get(1);
-    match action.get(0) {
-        "set-header" | "add-header" => Some((name.to_owned(), Some(action.get(2)))),
-        "del-header" => {
-            action.value("-m").is_none_or(|method| method == "str").then(|| (name.to_owned(), None))
-        }
-        "reqadd" | "rspadd" => {
-            name.split_once(':').map(|(name, value)| (name.to_owned(), Some(value.trim())))
-        }
-        _ => {
-            let name = name.strip_prefix('^')?.trim_end_matches('$').trim_end_matches(".*").trim_end();
-            Some((literal_of(name.strip_suffix(':').unwrap_or(name)).filter(|it| !it.contains(':'))?, None))
-        }
     }
 }
 
@@ -128,7 +56,7 @@ pub(super) fn redirect(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: 
     let (kind, target) =
         ["location", "prefix", "scheme"].iter().find_map(|it| Some((*it, action.value(it)?))).unzip();
     let target = target.unwrap_or_default();
-    let plain = || Ok(format::Template { text: format::escape(target), difference: None });
+    let plain = || Ok(format::Template { text: escape(target), difference: None });
     let template = if action.line.is("redirect") { plain() } else { format::translate(scope, target) };
     let template = match template {
         Ok(template) => template,
@@ -157,8 +85,7 @@ pub(super) fn redirect(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: 
     };
     let location = match (kind, template.text.as_str()) {
         (Some("scheme"), scheme) => {
-            cx.notes.different(id, "the host is written without its port");
-            format!("{scheme}://{{host}}{rest}")
+            format!("{scheme}://{{header.host}}{rest}")
         }
         (Some("prefix"), "/") => rest.to_owned(),
         (Some("prefix"), prefix) => format!("{prefix}{rest}"),
@@ -187,7 +114,7 @@ pub(super) fn response<'a>(
     for at in (0..action.words.peek().len()).filter(|at| action.words.peek()[*at] == "hdr") {
         let [_, name, value] = [at, at + 1, at + 2].map(|at| action.get(at));
         match format::translate(scope, value) {
-            Ok(template) => headers.push((name.to_owned(), Some(template.text))),
+            Ok(template) => headers.push((name.to_owned(), header_value(name, template.text))),
             Err(what) => {
                 cx.notes.lost(id, format!("Cygnet has no variable for {what}, so the header is not set"));
             }
@@ -230,19 +157,24 @@ pub(super) fn response<'a>(
 
 /// `exact` is the only path that the rule applies to, if there is one.
 pub(super) fn rewrite(cx: &mut Translation<'_>, action: Clause<'_>, exact: Option<&str>) -> Option<Rewrite> {
-    let found = match action.get(0) {
+    let prefix = match action.get(0) {
         "set-path" => rewrite::set_path(action.get(1), exact),
         "reqrep" | "reqirep" => rewrite::replace_line(action.get(1), action.get(2)),
         _ => rewrite::replace_path(action.get(1), action.get(2)),
     };
-    match found {
-        Some(_) => cx
-            .notes
-            .different(action.line.id, "Cygnet rewrites only whole segments at the beginning of the path"),
-        None => cx.notes.lost(
-            action.line.id,
-            "the request is not rewritten: Cygnet can only replace the beginning of its path",
-        ),
+    if prefix.is_some() {
+        cx.notes
+            .different(action.line.id, "Cygnet rewrites only whole segments at the beginning of the path");
+        return prefix;
     }
-    found
+    let whole = match action.get(0) {
+        "replace-path" => rewrite::whole_path(action.get(1), action.get(2)),
+        "set-path" => rewrite::whole_path("^/", action.get(1)),
+        _ => None,
+    };
+    if whole.is_none() {
+        cx.notes
+            .lost(action.line.id, "the request is not rewritten: a new path can have only text and groups");
+    }
+    whole
 }

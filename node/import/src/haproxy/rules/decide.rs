@@ -4,7 +4,9 @@
 //! reaches an end becomes a rule with all that it has collected on its way.
 
 use super::predicate::{Pattern, Test};
+use super::rewrite::Rewrite;
 use crate::Directive;
+use crate::edits::{self, Edit};
 use crate::haproxy::users::Login;
 
 /// Maximum number of comparisons of two tests. Each conditional header can double the number of cases.
@@ -19,9 +21,6 @@ pub(crate) struct Literal {
     pub(crate) test: Test,
     pub(crate) is_negated: bool,
 }
-
-/// A header's name with its new value, or with `None` to remove it.
-pub(crate) type Edit = (String, Option<String>);
 
 /// How a request ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,10 +58,7 @@ pub(crate) enum Action {
     ResponseHeader(Edit),
     /// `option forwardfor`, which sets the header again after a rule has removed it.
     RestoreForwardedFor,
-    Rewrite {
-        from: String,
-        to: String,
-    },
+    Rewrite(Rewrite),
     Authenticate(Login),
     LimitRate(String),
     End(End),
@@ -83,8 +79,7 @@ pub(crate) struct Step {
 pub(crate) struct Effects {
     pub(crate) request_headers: Vec<Edit>,
     pub(crate) response_headers: Vec<Edit>,
-    /// The prefix of the path, and its replacement.
-    pub(crate) rewrite: Option<(String, String)>,
+    pub(crate) rewrite: Option<Rewrite>,
     pub(crate) login: Option<Login>,
     pub(crate) rate: Option<String>,
 }
@@ -196,11 +191,6 @@ pub(crate) fn candidates<'r>(rules: &'r [Rule], facts: &[Test]) -> Vec<&'r Rule>
     found
 }
 
-fn set_header(edits: &mut Vec<Edit>, edit: &Edit) {
-    edits.retain(|(name, _)| !name.eq_ignore_ascii_case(&edit.0));
-    edits.push(edit.clone());
-}
-
 /// The position of a case in the steps.
 #[derive(Clone, Default)]
 struct Cursor {
@@ -297,16 +287,22 @@ impl Walker<'_> {
     fn apply(&mut self, step: &Step, effects: &mut Effects) -> Option<End> {
         match &step.action {
             Action::Skip => {}
-            Action::RequestHeader(edit) => set_header(&mut effects.request_headers, edit),
-            Action::ResponseHeader(edit) => set_header(&mut effects.response_headers, edit),
+            Action::RequestHeader((name, change)) => {
+                edits::push(&mut effects.request_headers, name, change.clone());
+            }
+            Action::ResponseHeader((name, change)) => {
+                edits::push(&mut effects.response_headers, name, change.clone());
+            }
             Action::RestoreForwardedFor => {
-                let mut edits = effects.request_headers.iter_mut();
-                if let Some((_, value)) = edits.find(|(name, _)| name.eq_ignore_ascii_case("x-forwarded-for"))
-                {
-                    value.get_or_insert_with(|| "{client}".to_owned());
+                let removes_it = |(name, change): &Edit| {
+                    *change == edits::REMOVE
+                        && crate::wildcard::matches(&name.to_ascii_lowercase(), "x-forwarded-for")
+                };
+                if effects.request_headers.iter().any(removes_it) {
+                    edits::push(&mut effects.request_headers, "X-Forwarded-For", "{client}".into());
                 }
             }
-            Action::Rewrite { from, to } => effects.rewrite = Some((from.clone(), to.clone())),
+            Action::Rewrite(rewrite) => effects.rewrite = Some(rewrite.clone()),
             Action::Authenticate(login) => {
                 if effects.login.get_or_insert_with(|| login.clone()) != login {
                     self.decision.conflicts.push(step.origin);

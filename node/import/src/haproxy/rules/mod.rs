@@ -11,6 +11,7 @@ mod condition;
 mod decide;
 mod doubt;
 mod format;
+mod headers;
 mod hosts;
 mod predicate;
 mod program;
@@ -25,7 +26,7 @@ mod tests;
 use std::collections::HashMap;
 
 pub(crate) use acl::{NO_NAME, NO_TLS};
-pub(super) use decide::{Action, Edit, Effects, End, Rule, Step, decide};
+pub(super) use decide::{Action, Effects, End, Rule, Step, decide};
 pub(super) use hosts::Hosts;
 pub(super) use predicate::{Field, Pattern, Test};
 pub(super) use program::{Compiled, compile, fitting_rules, rules_of, steps_of};
@@ -47,7 +48,7 @@ struct Scope<'a, 'l> {
     variables: HashMap<String, Option<String>>,
     /// The properties that earlier rules may have changed.
     changed: Vec<Field>,
-    /// The properties that earlier rules without a translation may have changed. A header without a name stands for all.
+    /// The properties that earlier rules without a translation may have changed. A header or parameter without a name stands for all.
     doubtful: Vec<Field>,
     /// Whether a host must be spelled as in the file, because a gate depends on it.
     has_exact_hosts: bool,
@@ -58,26 +59,41 @@ impl Scope<'_, '_> {
     fn lose(&mut self, action: actions::Clause<'_>) {
         let (name, argument) = call(action.get(0));
         let any_header = Field::Header(String::new());
+        let any_parameter = Field::Query(String::new());
         match name {
             "set-var" | "set-var-fmt" | "unset-var" => {
                 self.variables.insert(argument.split(',').next().unwrap_or_default().to_owned(), None);
             }
+            "set-query" => self.doubtful.push(any_parameter),
             "set-method" => self.doubtful.push(Field::Method),
             "del-header" if action.value("-m").is_some() => self.doubtful.push(any_header),
             "set-header" | "add-header" | "del-header" | "replace-header" | "replace-value" => {
                 self.doubtful.extend(Field::of_header(action.get(1)));
             }
             "reqdel" | "reqidel" => self.doubtful.push(any_header),
-            "reqrep" | "reqirep" => self.doubtful.extend([Field::Path, any_header]),
-            _ if name.contains("-path") || name.ends_with("-uri") => self.doubtful.push(Field::Path),
+            "reqrep" | "reqirep" => self.doubtful.extend([Field::Path, any_header, any_parameter]),
+            _ if name.ends_with("-pathq") || name.ends_with("-uri") => {
+                self.doubtful.extend([Field::Path, any_parameter]);
+            }
+            _ if name.ends_with("-path") => self.doubtful.push(Field::Path),
             _ => {}
         }
     }
 
+    fn has_changed(&self, field: &Field) -> bool {
+        self.changed.iter().any(|changed| match (changed, field) {
+            (Field::Header(pattern), Field::Header(name)) => crate::wildcard::matches(pattern, name),
+            _ => changed == field,
+        })
+    }
+
     fn is_doubtful(&self, field: &Field) -> bool {
-        let is_any_header = |other: &Field| *other == Field::Header(String::new());
-        let is_header = matches!(field, Field::Header(name) if name != "host");
-        self.doubtful.iter().any(|other| other == field || (is_header && is_any_header(other)))
+        let any = match field {
+            Field::Header(name) if name != "host" => Field::Header(String::new()),
+            Field::Query(_) => Field::Query(String::new()),
+            other => other.clone(),
+        };
+        self.doubtful.contains(field) || self.doubtful.contains(&any)
     }
 
     /// Replaces a leading `var(NAME)` by the variable's expression.

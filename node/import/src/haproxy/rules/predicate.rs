@@ -14,6 +14,8 @@ pub(crate) enum Field {
     Method,
     /// The whole value of the header with this name in lower case.
     Header(String),
+    /// The value of the parameter with this name.
+    Query(String),
     Client,
     /// The server name of a TLS connection that is passed through.
     ServerName,
@@ -77,6 +79,7 @@ impl Pattern {
             }
             (Self::Below(wide), Self::Exact(narrow) | Self::Below(narrow)) if wide == narrow => true,
             (Self::Below(wide), _) => Self::Prefix(format!("{wide}/")).includes(other),
+
             (Self::Suffix(wide), Self::Exact(narrow) | Self::Suffix(narrow)) => narrow.ends_with(wide),
             (Self::Network(wide), Self::Network(narrow)) => wide.contains(narrow),
             _ => self == other,
@@ -130,7 +133,7 @@ impl Test {
 
     /// The length of the regular expression that a rule needs for this test, if it needs one.
     fn regex_bytes(&self) -> usize {
-        if matches!(self.key(), "header" | "path_regex") { self.regex().len() } else { 0 }
+        if matches!(self.key(), "header" | "query" | "path_regex") { self.regex().len() } else { 0 }
     }
 
     /// Splits the test into alternatives that each fit into a rule.
@@ -173,7 +176,8 @@ impl Test {
     /// Whether the two never hold together.
     pub(crate) fn excludes(&self, other: &Self) -> bool {
         // A request can have several lines of one header.
-        let is_single = !matches!(&self.field, Field::Header(name) if name != "host");
+        let is_single = !matches!(&self.field, Field::Header(name) if name != "host")
+            && !matches!(self.field, Field::Query(_));
         let folds = self.ignores_case || other.ignores_case;
         let differ = |one: &Pattern, other: &Pattern| {
             if folds { one.lowered().excludes(&other.lowered()) } else { one.excludes(other) }
@@ -201,6 +205,7 @@ impl Test {
             Field::Host | Field::ServerName => "host",
             Field::Method => "method",
             Field::Header(_) => "header",
+            Field::Query(_) => "query",
             Field::Client => "clients",
             Field::Path => {
                 let common = |one, other| if one == other { one } else { "path_regex" };

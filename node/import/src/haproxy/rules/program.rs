@@ -11,7 +11,8 @@ use super::decide::{Action, End, Rule, Step, decide};
 use super::doubt::{self, Role, Translator};
 use super::predicate::{Field, Pattern, Test};
 use super::rates::{self, Tracker};
-use super::{Scope, request};
+use super::{Scope, format, headers, request};
+use crate::edits::REMOVE;
 use crate::haproxy::frontend::Listener;
 use crate::haproxy::keywords::{is_gate, keeps_out};
 use crate::haproxy::pages;
@@ -31,6 +32,8 @@ pub(crate) struct Compiled {
     pub(crate) client_rate: Option<Setting<String>>,
     /// The clients that send a PROXY header.
     pub(crate) proxies: Option<Setting<Test>>,
+    /// The peers that name their client in an HTTP header, and that header.
+    pub(crate) trusted_proxies: Option<Setting<(Vec<String>, String)>>,
     /// The lines of the frontend and its backends that can keep requests from the servers.
     pub(crate) gates: Vec<Directive>,
 }
@@ -218,8 +221,8 @@ impl<'a> Builder<'a, '_> {
                 let added = self.add(condition, Action::Skip, Role::Exception, id);
                 self.exits.extend(added);
             }
-            "set-header" | "add-header" | "del-header" | "reqadd" | "rspadd" | "reqdel" | "reqidel"
-            | "rspdel" | "rspidel" => self.add_header(action, condition),
+            "set-header" | "add-header" | "replace-header" | "del-header" | "reqadd" | "rspadd"
+            | "reqdel" | "reqidel" | "rspdel" | "rspidel" => self.add_header(action, condition),
             "set-var" if action.words.peek().len() == 2 => {
                 let expression =
                     self.scope.resolve(action.get(1)).unwrap_or_else(|| action.get(1).to_owned());
@@ -233,7 +236,7 @@ impl<'a> Builder<'a, '_> {
                 self.cx.notes.lost(id, "Cygnet has no cache, so all requests reach the servers");
             }
             _ if self.scope.is_response => {
-                let consequence = "Cygnet can only set and remove the headers of a response";
+                let consequence = "Cygnet can only change the headers of a response";
                 let severity = if name.ends_with("deny") { Severity::Open } else { Severity::Lost };
                 self.cx.notes.remark(id, severity, consequence);
             }
@@ -278,10 +281,11 @@ impl<'a> Builder<'a, '_> {
                 self.cx.notes.broken(id, "Cygnet has no such service, so these requests get status 503");
                 self.add(condition, Action::End(End::status(503)), Role::Gate, id);
             }
+            ("set-src", _) if self.trust_proxies(action, &condition).is_some() => {}
             ("set-src", _) => {
                 self.cx.notes.lost(
                     id,
-                    "Cygnet takes the client's address only from the connection or its PROXY header",
+                    "Cygnet takes the client's address only from the header of certain peers, and before all other rules",
                 );
                 self.scope.changed.push(Field::Client);
             }
@@ -300,27 +304,59 @@ impl<'a> Builder<'a, '_> {
 
     fn add_header(&mut self, action: Clause<'_>, condition: Condition) {
         let may_apply = !condition.0.is_empty();
-        let edit = actions::header(self.cx, &self.scope, action);
-        // The edits that all rules share move to the service, where a refusal could not name their line.
-        if let Some(Action::RequestHeader((_, Some(value))) | Action::ResponseHeader((_, Some(value)))) =
-            &edit
-            && value.contains(char::is_control)
-        {
-            self.cx.notes.lost(action.line.id, "Cygnet sets no header with a control character");
-        }
-        let role = if matches!(edit, Some(Action::RequestHeader((_, None)))) {
-            Role::Precaution
-        } else {
-            Role::Neutral
-        };
-        let added = edit.clone().map(|edit| self.add(condition, edit, role, action.line.id));
-        match (edit, added.filter(|added| !added.is_empty())) {
-            (Some(Action::RequestHeader((name, _))), Some(_)) => {
-                self.scope.changed.extend(Field::of_header(&name));
+        let mut changed = None;
+        if let Some(edit) = headers::edit(self.cx, &self.scope, action) {
+            if self.scope.is_response {
+                self.add(condition, Action::ResponseHeader(edit), Role::Neutral, action.line.id);
+                return;
             }
-            _ if may_apply && !self.scope.is_response => self.scope.lose(action),
-            _ => {}
+            let name = edit.0.clone();
+            let role = if edit.1 == REMOVE { Role::Precaution } else { Role::Neutral };
+            if !self.add(condition, Action::RequestHeader(edit), role, action.line.id).is_empty() {
+                changed = Some(name);
+            }
         }
+        match changed {
+            Some(name) => self.scope.changed.extend(Field::of_header(&name)),
+            None if may_apply && !self.scope.is_response => self.scope.lose(action),
+            None => {}
+        }
+    }
+
+    /// Translates a `set-src` that takes the address from a header of certain peers. `trusted_proxies` holds for all rules, so
+    /// no earlier one may have used the peer's address, or have led a request past this one.
+    fn trust_proxies(&mut self, action: Clause<'_>, condition: &Condition) -> Option<()> {
+        let (fetch, argument) = call(action.get(1));
+        let header = argument.strip_suffix(",-1").unwrap_or(argument);
+        let is_header =
+            matches!(fetch.trim_start_matches("req."), "hdr" | "hdr_ip") && !header.contains([',', ')']);
+        let [(Atom::Test(peers), false)] = &condition.0.concat()[..] else { return None };
+        let is_narrow = peers.field == Field::Client && !peers.entries().iter().any(|it| it.ends_with("/0"));
+        let uses_peer = |step: &Step| {
+            matches!(step.action, Action::Skip | Action::RequestHeader(_))
+                || step.when.iter().any(|it| it.test.field == Field::Client)
+        };
+        let config = self.cx.config;
+        let frontend = self.scope.listener.frontend;
+        let is_first = self.scope.proxy.head.id == config.sections[frontend].head.id
+            && self.compiled.trusted_proxies.is_none()
+            && self.trackers.is_empty()
+            && !self.steps.iter().any(uses_peer);
+        let proxies: HashSet<_> = config.targets(frontend).into_iter().chain([frontend]).collect();
+        let words: Vec<_> = proxies
+            .into_iter()
+            .flat_map(|at| config.sections[at].iter())
+            .flat_map(|line| line.peek())
+            .collect();
+        let passes_peer_on = words.iter().any(|word| word.starts_with("send-proxy") || *word == "usesrc");
+        // HAProxy takes the last address of the list even if it is trusted, so no further ACL may judge another one.
+        let judges_list = header.eq_ignore_ascii_case("x-forwarded-for")
+            && words.iter().filter(|word| matches!(word.as_str(), "src" | "LOCALHOST")).count() > 1;
+        if !is_header || !is_narrow || !is_first || self.is_page || passes_peer_on || judges_list {
+            return None;
+        }
+        self.compiled.trusted_proxies = Some(((peers.entries(), header.to_owned()), action.line.id));
+        Some(())
     }
 
     fn add_rewrite(&mut self, action: Clause<'_>, condition: Condition) {
@@ -343,15 +379,14 @@ impl<'a> Builder<'a, '_> {
                 .notes
                 .lost(action.line.id, "Cygnet rewrites a path once, and an earlier rule may do so");
         }
-        let Some((from, to)) = actions::rewrite(self.cx, action, exact) else {
+        let Some(rewrite) = actions::rewrite(self.cx, action, exact) else {
             return self.scope.lose(action);
         };
-        if from == to {
+        if rewrite.changes_nothing() {
             return;
         }
-        let below = if from == "/" { true.into() } else { Atom::Test(super::write::below(&from)).into() };
-        let added =
-            self.add(condition.and(&below), Action::Rewrite { from, to }, Role::Neutral, action.line.id);
+        let below = if rewrite.takes_all_paths() { true.into() } else { Atom::Test(rewrite.test()).into() };
+        let added = self.add(condition.and(&below), Action::Rewrite(rewrite), Role::Neutral, action.line.id);
         if added.is_empty() {
             self.scope.lose(action);
         } else {
@@ -663,13 +698,42 @@ impl<'a> Builder<'a, '_> {
                 line.ignore_value("except");
                 let action =
                     match line.value("header").filter(|it| !it.eq_ignore_ascii_case("x-forwarded-for")) {
-                        Some(name) => Action::RequestHeader((name.to_owned(), Some("{client}".to_owned()))),
+                        Some(name) => Action::RequestHeader((name.to_owned(), "{client}".into())),
                         None => {
                             line.ignore(&["if-none"]);
                             Action::RestoreForwardedFor
                         }
                     };
                 self.add(true.into(), action, Role::Neutral, line.id);
+            }
+            if let Some((header, format)) =
+                frontend.last("unique-id-header").zip(frontend.last("unique-id-format"))
+            {
+                format.ignore_all();
+                self.cx.notes.different(format.id, format::OTHER_ID);
+                let id = crate::edits::change("add", header.word(1), "{request_id}".to_owned());
+                self.add(
+                    true.into(),
+                    Action::RequestHeader((header.word(1).to_owned(), id)),
+                    Role::Neutral,
+                    header.id,
+                );
+            }
+            for line in [frontend, backend]
+                .into_iter()
+                .filter_map(|proxy| proxy.last("option http-restrict-req-hdr-names delete"))
+            {
+                self.cx
+                    .notes
+                    .different(line.id, "only the headers with `_` or `.` in their names are removed");
+                for pattern in ["*_*", "*.*"] {
+                    self.add(
+                        true.into(),
+                        Action::RequestHeader((pattern.to_owned(), REMOVE)),
+                        Role::Precaution,
+                        line.id,
+                    );
+                }
             }
             (self.scope.is_response, self.scope.changed, self.scope.doubtful) =
                 (true, Vec::new(), Vec::new());

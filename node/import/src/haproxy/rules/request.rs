@@ -48,6 +48,15 @@ pub(super) fn condition(scope: &Scope<'_, '_>, acl: &Acl) -> Option<Condition> {
             Some(test(Field::Method, acl.values.iter().map(exact).collect::<Option<_>>()?, false))
         }
         _ if header.is_empty() || header.contains(',') => None,
+        // HAProxy compares the encoded value.
+        "url_param" | "urlp"
+            if acl
+                .values
+                .iter()
+                .all(|it| !it.contains(['%', ' ']) && (method == "reg" || !it.contains('+'))) =>
+        {
+            Some(test(Field::Query(acl.argument.clone()), patterns(method, &acl.values)?, acl.ignores_case))
+        }
         "hdr_cnt" | "fhdr_cnt" if matches!(method, "" | "int") => {
             let (0, is_present) = threshold(&acl.values)? else { return None };
             let present = test(Field::Header(header), vec![Pattern::Present], false);
@@ -125,7 +134,7 @@ fn decode(value: &str) -> Option<String> {
 }
 
 /// Returns `None` unless each `%` begins a whole escape, and nothing else refers to a decoded character.
-fn decode_regex(regex: &str) -> Option<String> {
+pub(super) fn decode_regex(regex: &str) -> Option<String> {
     let (tokens, mut decoded) = (pcre::tokens(regex), String::new());
     // An escape is three characters for HAProxy, so a pattern that counts arbitrary ones matches other paths.
     let is_any = |token: &str| matches!(token, "." | r"\W" | r"\D") || token.starts_with("[^");

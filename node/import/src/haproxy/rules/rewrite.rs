@@ -1,14 +1,49 @@
-//! Recognizes the rewrites of a path that replace its beginning, which is the kind that Cygnet has.
+//! Recognizes the rewrites of a path that Cygnet has.
 
+use super::predicate::{Field, Pattern, Test};
+use super::{format, request};
 use crate::haproxy::values::literal_of;
+use crate::pcre;
 
-/// The beginning of the path, and its replacement.
-pub(super) type Rewrite = (String, String);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rewrite {
+    /// The beginning of the path that is replaced. With a regular expression, the whole path is.
+    pub(super) from: Pattern,
+    pub(super) to: String,
+}
+
+impl Rewrite {
+    /// The test for the paths that are rewritten.
+    pub(super) fn test(&self) -> Test {
+        Test::new(Field::Path, vec![self.from.clone()], false)
+    }
+
+    pub(super) fn changes_nothing(&self) -> bool {
+        matches!(&self.from, Pattern::Prefix(from) | Pattern::Below(from) if *from == self.to)
+    }
+
+    pub(super) fn takes_all_paths(&self) -> bool {
+        [Pattern::Prefix("/".to_owned()), Pattern::Regex("^/".to_owned())].contains(&self.from)
+    }
+}
+
+/// A new path of text and groups.
+pub(super) fn whole_path(regex: &str, replacement: &str) -> Option<Rewrite> {
+    let is_path = replacement.starts_with('/') && !replacement.contains(['%', '?', '#', '{', '}', ' ']);
+    if !is_path || !pcre::is_portable(regex) || cygnet_config::compile_regex(regex, true).is_err() {
+        return None;
+    }
+    Some(Rewrite {
+        from: Pattern::Regex(request::decode_regex(regex)?),
+        to: format::with_groups(replacement)?,
+    })
+}
 
 fn pair(from: &str, to: &str) -> Option<Rewrite> {
     let is_path = |path: &str| path.starts_with('/') && !path.contains(['%', '\\', '?', '*', '{', ' ']);
     let (from, to) = (if from.is_empty() { "/" } else { from }, if to.is_empty() { "/" } else { to });
-    (is_path(from) && is_path(to)).then(|| (from.to_owned(), to.to_owned()))
+    let pattern = if from.ends_with('/') { Pattern::Prefix } else { Pattern::Below };
+    (is_path(from) && is_path(to)).then(|| Rewrite { from: pattern(from.to_owned()), to: to.to_owned() })
 }
 
 /// `replace-path ^/old/(.*) /new/\1` and its usual variants.

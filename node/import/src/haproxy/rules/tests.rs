@@ -3,8 +3,9 @@
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 
-use super::decide::{Action, Edit, End, Literal, Step, decide};
+use super::decide::{Action, End, Literal, Step, decide};
 use super::predicate::{Field, Pattern, Test};
+use crate::edits::Edit;
 use crate::{Notes, Position};
 
 const PATHS: [&str; 8] = ["/", "/a", "/A", "/ab", "/a/", "/a/b.png", "/b", "/b.png"];
@@ -87,7 +88,7 @@ proptest! {
             let (action, skipped) = match *kind {
                 0 => (Action::Skip, 2),
                 1 => (Action::End(End::status(403)), 0),
-                2..5 => (Action::RequestHeader((format!("h{}", kind % 2), Some(at.to_string()))), 0),
+                2..5 => (Action::RequestHeader((format!("h{}", kind % 2), at.to_string().into())), 0),
                 _ => (Action::End(End::Forward(kind % 2)), 0),
             };
             let when = literals.iter().map(|(test, is_negated)| Literal { test: tests[*test].clone(), is_negated: *is_negated });

@@ -2,18 +2,14 @@
 
 use ipnet::IpNet;
 
-use super::decide::{Edit, Effects, End, Rule, candidates};
+use super::decide::{Effects, End, Rule, candidates};
 use super::predicate::{Field, Pattern, Test, network_text};
+use super::rewrite::Rewrite;
+use crate::edits::Edit;
 use crate::haproxy::translation::Translation;
 use crate::haproxy::users;
 use crate::secrets::header_value;
-use crate::{Table, Value};
-
-/// The test for the paths that `path = PREFIX` matches.
-pub(super) fn below(prefix: &str) -> Test {
-    let pattern = if prefix.ends_with('/') { Pattern::Prefix } else { Pattern::Below };
-    Test::new(Field::Path, vec![pattern(prefix.to_owned())], false)
-}
+use crate::{Table, Value, pcre};
 
 fn one_or_list(mut entries: Vec<String>) -> Value {
     if entries.len() == 1 { entries.remove(0).into() } else { entries.into() }
@@ -25,6 +21,7 @@ fn is_exact(test: &Test) -> bool {
 
 fn conditions(tests: &[Test]) -> Vec<(String, Value)> {
     let (mut keys, mut headers) = (Vec::new(), Vec::new());
+    let mut parameters = Vec::new();
     for test in tests {
         match (&test.field, test.key()) {
             (Field::Header(name), _) if test.patterns.contains(&Pattern::Present) => {
@@ -36,17 +33,23 @@ fn conditions(tests: &[Test]) -> Vec<(String, Value)> {
             (Field::Header(name), _) => {
                 headers.push((name, Value::map([("regex", header_value(name, test.regex()))])));
             }
+            (Field::Query(name), _) if test.patterns.contains(&Pattern::Present) => {
+                parameters.push((name, true.into()));
+            }
+            (Field::Query(name), _) => {
+                parameters.push((name, Value::map([("regex", header_value(name, test.regex()))])));
+            }
             (_, key @ "path_regex") => keys.push((key.to_owned(), test.regex().into())),
             (_, key) => keys.push((key.to_owned(), one_or_list(test.entries()))),
         }
     }
     keys.extend((!headers.is_empty()).then(|| ("header".to_owned(), Value::map(headers))));
+    keys.extend((!parameters.is_empty()).then(|| ("query".to_owned(), Value::map(parameters))));
     keys
 }
 
 /// `rewrite` replaces what `path` has matched, so the other conditions on the path must fit into `path_regex`.
-fn with_prefix(tests: &[Test], prefix: &str) -> Option<Vec<Test>> {
-    let prefix = below(prefix);
+fn with_prefix(tests: &[Test], prefix: Test) -> Option<Vec<Test>> {
     let mut rest: Vec<Test> = tests.iter().filter(|test| !prefix.implies(test)).cloned().collect();
     for test in rest.iter_mut().filter(|test| matches!(test.key(), "path" | "path_is")) {
         test.patterns = vec![Pattern::Regex(test.regex())];
@@ -56,11 +59,38 @@ fn with_prefix(tests: &[Test], prefix: &str) -> Option<Vec<Test>> {
     fits.then_some(rest)
 }
 
+/// The tests in a form in which `rewrite` replaces the right part of the path.
+fn with_rewrite(tests: &[Test], rewrite: &Rewrite) -> Option<Vec<Test>> {
+    let Pattern::Regex(regex) = &rewrite.from else { return with_prefix(tests, rewrite.test()) };
+    let start = Test::new(
+        Field::Path,
+        vec![Pattern::Prefix(pcre::anchored_prefix(regex).unwrap_or_default())],
+        false,
+    );
+    let (paths, mut rest): (Vec<_>, Vec<_>) = tests
+        .iter()
+        .filter(|test| **test != rewrite.test() && !start.implies(test))
+        .cloned()
+        .partition(|test| test.field == Field::Path);
+    match &paths[..] {
+        [] => rest.push(rewrite.test()),
+        [only] if rewrite.takes_all_paths() => {
+            rest.push(Test::new(Field::Path, vec![Pattern::Regex(only.regex())], false));
+        }
+        // With a group in it, `rewrite` replaces the whole path even beside `path`.
+        _ if rewrite.to.contains('{') && paths.iter().all(|test| test.key() != "path_regex") => {
+            rest.extend(paths.into_iter().chain([rewrite.test()]));
+        }
+        _ => return None,
+    }
+    Some(rest)
+}
+
 /// Writes a rule. `service` names the service of its backend, unless that is the rule's own.
 pub(crate) fn write_rule(cx: &mut Translation<'_>, rule: &Rule, service: Option<&str>) -> Table {
     let mut table = Table::new(rule.origin);
     let rewrite = rule.effects.rewrite.as_ref();
-    let rewritten = rewrite.and_then(|(from, to)| Some((with_prefix(&rule.case.required, from)?, to)));
+    let rewritten = rewrite.and_then(|it| Some((with_rewrite(&rule.case.required, it)?, &it.to)));
     for (key, value) in conditions(rewritten.as_ref().map_or(&rule.case.required, |(tests, _)| tests)) {
         table.set(&key, value, None);
     }
@@ -115,11 +145,8 @@ pub(crate) fn write_effects(cx: &mut Translation<'_>, effects: &Effects, table: 
 }
 
 fn write_headers(table: &mut Table, key: &str, edits: &[Edit]) {
-    let value = |(name, value): &Edit| {
-        (name.clone(), value.clone().map_or(false.into(), |it| header_value(name, it)))
-    };
     if !edits.is_empty() {
-        table.set(key, Value::map(edits.iter().map(value)), None);
+        table.set(key, Value::map(edits.iter().cloned()), None);
     }
 }
 

@@ -136,7 +136,7 @@ fn files_that_only_old_versions_or_editors_produce_are_read() {
     let server = " server a 10.0.0.1:80";
     for (bytes, expected) in [
         (web(&format!("{server}\n contimeout 4000")), "connect_timeout = \"4s\""),
-        (web(&format!("{server}\n mode http\n reqadd X-Env:\\ prod")), "X-Env = \"prod\""),
+        (web(&format!("{server}\n mode http\n reqadd X-Env:\\ prod")), "X-Env = { add = \"prod\" }"),
         (web(&format!("{server}\n mode http\n block if METH_TRACE")), "respond = 403"),
         (web(&format!("{server}\nglobal\n nbproc 2")), "10.0.0.1:80"),
         (format!("listen web 127.0.0.1:83\n{server}\n").into_bytes(), "127.0.0.1:83"),

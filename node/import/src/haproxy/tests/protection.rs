@@ -15,19 +15,19 @@ fn rules(lines: &str) -> (Vec<Rule>, String) {
 #[test]
 fn a_refusal_with_an_unknown_condition_refuses_all_that_meet_the_rest() {
     for rule in [
-        "http-request deny if admin { url_param(debug) -m found }",
+        "http-request deny if admin { req.body_param(debug) -m found }",
         "http-request deny if admin !{ lua.permitted }",
         "http-request deny unless !admin or { req.hdr_ip(x-real-ip) 10.0.0.0/8 }",
         "http-request deny if admin { hdr(x-role) -f /missing.list }",
         "http-request deny if admin { src \"$UNSET\" }",
-        "http-request return status 403 if admin { url_param(a) b }",
+        "http-request return status 403 if admin { req.body_param(a) b }",
         "http-request set-src hdr(x-real-ip)\n http-request deny if admin !{ src 10.0.0.0/8 }",
         "http-request lua.check if admin",
-        "http-request redirect location /login if admin { url_param(a) b }",
-        "http-request redirect location /%[url_param(next)] if admin",
-        "http-request return status 200 if admin { url_param(a) b }",
+        "http-request redirect location /login if admin { req.body_param(a) b }",
+        "http-request redirect location /%[req.body_param(next)] if admin",
+        "http-request return status 200 if admin { req.body_param(a) b }",
         "http-request deny if admin { url_reg select }",
-        "use_backend closed if admin { url_param(a) b }\nbackend closed\n mode http",
+        "use_backend closed if admin { req.body_param(a) b }\nbackend closed\n mode http",
     ] {
         let (rules, losses) = rules(&format!(" acl admin path /admin\n {rule}"));
         let expected = Rule { respond: Some(403), ..Rule::default() };
@@ -40,7 +40,8 @@ fn a_refusal_with_an_unknown_condition_refuses_all_that_meet_the_rest() {
 
 #[test]
 fn an_exception_with_an_unknown_condition_admits_no_client() {
-    let (rules, losses) = rules(" http-request allow if { url_param(key) -m found }\n http-request deny");
+    let (rules, losses) =
+        rules(" http-request allow if { req.body_param(key) -m found }\n http-request deny");
     assert_eq!(rules, [Rule { respond: Some(403), ..Rule::default() }]);
     assert!(losses.contains("does not apply"), "{losses}");
 }
@@ -118,7 +119,7 @@ fn a_url_that_the_parser_refuses_is_reported_without_its_password() {
 #[test]
 fn a_refusal_after_a_lost_change_does_not_trust_what_it_compares() {
     let (rules, losses) = rules(
-        " http-request set-header Host b.example if { url_param(a) b }\n http-request deny if { hdr(host) b.example }",
+        " http-request set-header Host b.example if { req.body_param(a) b }\n http-request deny if { hdr(host) b.example }",
     );
     assert_eq!(rules, [Rule { respond: Some(403), ..Rule::default() }], "{losses}");
 }

@@ -33,9 +33,11 @@ proptest! {
 }
 
 #[test]
-fn two_hundred_hosts_become_as_many_rules() {
-    let (mut frontend, mut backends) =
-        ("defaults\n mode http\nlisten web\n bind :80\n server a 10.0.1.1:80\n".to_owned(), String::new());
+fn two_hundred_hosts_with_one_limit_become_as_many_rules() {
+    let (mut frontend, mut backends) = (
+        "defaults\n mode http\nlisten web\n bind :80\n maxconn 9\n server a 10.0.1.1:80\n".to_owned(),
+        String::new(),
+    );
     for number in 0..200 {
         writeln!(frontend, " use_backend b{number} if {{ hdr(host) -i h{number}.example }}").unwrap();
         writeln!(backends, "backend b{number}\n server a 10.0.0.{number}:80").unwrap();

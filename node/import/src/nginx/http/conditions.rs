@@ -2,9 +2,10 @@
 
 use std::collections::HashSet;
 
+use cygnet_config::host_patterns;
 use ipnet::IpNet;
 
-use super::patterns::{self, PathTest};
+use super::patterns::{self, PathTest, Pattern};
 use crate::secrets::header_value;
 use crate::{Table, Value};
 
@@ -14,6 +15,7 @@ pub(super) enum Test {
     Path(PathTest),
     Methods(Vec<String>),
     Header(String, Value),
+    Query(String, Value),
     Clients(Vec<String>),
 }
 
@@ -31,7 +33,7 @@ impl Test {
             narrow.iter().all(|narrow| wide.iter().any(|wide| includes(wide, narrow)))
         };
         match (self, other) {
-            (Self::Hosts(own), Self::Hosts(other)) => all_within(own, other, includes_host),
+            (Self::Hosts(own), Self::Hosts(other)) => all_within(own, other, host_patterns::includes),
             (Self::Methods(own), Self::Methods(other)) => own.iter().all(|method| other.contains(method)),
             (Self::Clients(own), Self::Clients(other)) => all_within(own, other, includes_clients),
             (Self::Path(own), Self::Path(other)) => own.implies(other),
@@ -42,7 +44,7 @@ impl Test {
     fn excludes(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Hosts(own), Self::Hosts(other)) => {
-                !own.iter().any(|own| other.iter().any(|it| includes_host(own, it) || includes_host(it, own)))
+                !own.iter().any(|own| other.iter().any(|it| host_patterns::overlap(own, it)))
             }
             (Self::Methods(own), Self::Methods(other)) => !own.iter().any(|method| other.contains(method)),
             (Self::Path(own), Self::Path(other)) => own.excludes(other),
@@ -57,17 +59,13 @@ impl Test {
             Self::Methods(methods) => ("method", values(methods)),
             Self::Clients(clients) => ("clients", values(clients)),
             Self::Header(name, value) => ("header", vec![Value::map([(name, value.clone())])]),
+            Self::Query(name, value) => ("query", vec![Value::map([(name, value.clone())])]),
             Self::Path(test) => {
                 let (key, value) = test.condition();
                 (key, vec![value.into()])
             }
         }
     }
-}
-
-fn includes_host(pattern: &str, name: &str) -> bool {
-    let parent = name.split_once('.').map(|(_, parent)| parent);
-    pattern == name || pattern.strip_prefix("*.").is_some_and(|wanted| parent == Some(wanted))
 }
 
 fn includes_clients(wide: &str, narrow: &str) -> bool {
@@ -126,20 +124,6 @@ impl Conditions {
             && self.exceptions.iter().all(|it| other.excludes(it))
     }
 
-    /// Takes over the hosts of `other`, if both test nothing else.
-    pub(super) fn merge_hosts(&mut self, other: &Self) -> bool {
-        match (&mut self.tests[..], &other.tests[..]) {
-            ([Test::Hosts(own)], [Test::Hosts(more)])
-                if self.exceptions == other.exceptions
-                    && own.len() + more.len() <= cygnet_config::LIST_ENTRIES_MAX =>
-            {
-                own.extend_from_slice(more);
-                true
-            }
-            _ => false,
-        }
-    }
-
     /// Removes the test for these hosts, which a site has made already.
     pub(super) fn assume_hosts(&mut self, hosts: &[String]) {
         self.tests.retain(|test| !matches!(test, Test::Hosts(own) if own == hosts));
@@ -150,7 +134,7 @@ impl Conditions {
         self.tests.iter().any(|test| matches!(test, Test::Hosts(_)))
     }
 
-    fn paths(&self) -> impl Iterator<Item = &PathTest> {
+    pub(super) fn paths(&self) -> impl Iterator<Item = &PathTest> {
         self.tests.iter().filter_map(|test| if let Test::Path(path) = test { Some(path) } else { None })
     }
 
@@ -166,6 +150,31 @@ impl Conditions {
         let mut moved = Self { tests: others(&self.tests), exceptions: others(&self.exceptions) };
         moved.tests.push(Test::Path(path));
         moved
+    }
+
+    /// The same conditions, in a form in which `rewrite` replaces the whole path, and has the groups of `pattern`.
+    /// The pattern must match all these requests. Returns `None` if a rule cannot have it beside the other tests.
+    pub(super) fn capturing(&self, pattern: &Pattern) -> Option<Self> {
+        let mut result = self.clone();
+        result.tests.retain(|test| !matches!(test, Test::Path(_)));
+        result.tests.push(Test::Path(PathTest::Regex(pattern.clone())));
+        for test in self.paths().filter(|test| !test.follows_from(pattern)) {
+            match test {
+                PathTest::Exact(_) => result.tests.push(Test::Path(test.clone())),
+                PathTest::Prefix(prefix) => {
+                    let others = Pattern::new(&format!("^{}", patterns::not_beginning_with(prefix)?), false)?;
+                    result.exceptions.push(Test::Path(PathTest::Regex(others)));
+                }
+                PathTest::Segments(_) | PathTest::Regex(_) => return None,
+            }
+        }
+        result.is_expressible().then_some(result)
+    }
+
+    /// A pattern that matches all these requests.
+    pub(super) fn pattern(&self) -> Option<Pattern> {
+        let test = self.paths().find(|test| test.literal().is_none()).or(self.literal_path());
+        Pattern::new(&test.map_or_else(|| "^/".to_owned(), PathTest::regex), false)
     }
 
     /// Whether a rule can have these conditions. It has each key once, and can move a prefix into `unless`.
@@ -201,7 +210,8 @@ impl Conditions {
             }
         }
         for (key, mut values) in self.exceptions.iter().map(Test::condition) {
-            match exceptions.iter_mut().find(|(known, _)| *known == key && key != "header") {
+            match exceptions.iter_mut().find(|(known, _)| *known == key && !matches!(key, "header" | "query"))
+            {
                 Some((_, known)) => known.append(&mut values),
                 None => exceptions.push((key, values)),
             }

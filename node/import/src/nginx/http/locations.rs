@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use super::conditions::{Conditions, Test};
-use super::patterns::{self, PathTest};
+use super::patterns::{self, PathTest, Pattern};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 
@@ -18,6 +18,24 @@ pub(super) struct Route<'a> {
     pub(super) statement: &'a Statement,
     pub(super) scope: Scope<'a>,
     pub(super) kind: Kind<'a>,
+}
+
+impl Route<'_> {
+    /// The location's regular expression, unless another one may have replaced its groups.
+    pub(super) fn groups(&self) -> Option<Pattern> {
+        let (modifier, pattern) = split(self.statement);
+        if !modifier.starts_with('~') || !self.statement.block.any_of(&["if", "rewrite"]).is_empty() {
+            return None;
+        }
+        Pattern::new(pattern, modifier == "~*")
+    }
+
+    /// Whether the location goes straight to its access rules and content.
+    pub(super) fn is_simple(&self) -> bool {
+        matches!(self.kind, Kind::Literal(_) | Kind::Other)
+            && (self.statement.name == "server"
+                || self.statement.block.any_of(&["return", "rewrite", "if"]).is_empty())
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -2,9 +2,11 @@
 //!
 //! nginx selects a server by address and host, then a location, and then runs its phases. Cygnet runs the first rule that
 //! matches. So [`ports`] groups the servers by address, [`locations`] puts the locations of each into an order in which the first
-//! match is nginx's, and [`phases`] writes the rules of each location. [`services`] makes services or sites of
+//! match is nginx's, and [`phases`] writes the rules of each location. [`services`] makes sites of
 //! them, and [`tables`] writes those.
 
+mod auth;
+mod branches;
 mod conditions;
 mod headers;
 mod limits;
@@ -14,6 +16,8 @@ mod patterns;
 mod phases;
 mod ports;
 mod proxy;
+mod real_ip;
+mod responses;
 mod rewrite;
 mod rules;
 mod services;
@@ -25,30 +29,20 @@ use super::tree::Statement;
 use crate::Context;
 use crate::Severity::{self, Different, Minor};
 
-/// How every proxied request differs, whatever the directives are.
+/// How every site differs, whatever its directives are.
 const DIFFERENCES: [(Severity, &str); 7] = [
-    (
-        Different,
-        "responses are not buffered, keep the server's `Server` header, and `X-Accel-` headers have no effect",
-    ),
-    (
-        Different,
-        "a request that times out is retried only if its server has reached `max_fails`, and not at a backup",
-    ),
-    (
-        Different,
-        "paths are not normalized: ambiguous ones get status 400 where a rule reads the path, other malformed paths and \
-         host names reach the servers, and rules with an error status ignore case",
-    ),
+    (Different, "responses are not buffered, and `X-Accel-` headers have no effect"),
+    (Different, "paths are not normalized: ambiguous ones get status 400 where a rule reads the path"),
+    (Minor, "rules with an error status ignore case, and malformed host names reach the servers"),
     (
         Minor,
-        "servers get HTTP/1.1 on kept connections, WebSocket upgrades, and headers with underscores or dots in their names",
+        "servers get HTTP/1.1 on kept connections, and WebSocket upgrades; responses have no `Server` header",
     ),
     (Minor, "clients get status 503 instead of 502 while no server accepts connections"),
     (Minor, "a body that is too large gets status 413 only where the request would reach a server"),
     (
         Minor,
-        "a redirect to a path stays relative, so the client keeps its port instead of getting that of `listen`",
+        "a redirect to a path stays relative, or has the client's host and port instead of the port of `listen`",
     ),
 ];
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::auth;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::{Context, Value};
@@ -11,8 +12,22 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 /// The value of `pages` for a server, with copies of the files.
 pub(super) fn pages(scope: &Scope<'_>, context: &mut Context) -> Option<Value> {
     let mut pages: Vec<(u16, String)> = Vec::new();
+    let mut has_auth = scope.enabled("auth_request").is_some();
+    scope.own().walk(&mut |statement| has_auth |= statement.name == "auth_request");
     for statement in scope.all(&["error_page"]) {
         let Some((uri, statuses)) = statement.args.words_from(0).split_last() else { continue };
+        if has_auth && auth::is_login(statement) {
+            continue;
+        }
+        if statuses.first().is_some_and(|status| status == "497")
+            && statuses[1..].iter().all(|it| it.starts_with('='))
+        {
+            context.notes.different(
+                statement.directive,
+                "a client that sends plain HTTP to the TLS port gets an error, and no redirect",
+            );
+            continue;
+        }
         let statuses: Option<Vec<u16>> =
             statuses.iter().map(|it| it.parse().ok().filter(|it| (400..600).contains(it))).collect();
         let Some((statuses, path)) = statuses.zip(file(uri, scope)) else {

@@ -7,11 +7,33 @@ use regex::bytes::Regex;
 use crate::pcre;
 
 const LOOK_AROUNDS: [&str; 4] = ["(?!", "(?=", "(?<!", "(?<="];
-/// A longer text would exceed the depth to which a regular expression may nest.
-const NEGATED_BYTES_MAX: usize = 60;
 
 #[derive(Clone, Debug)]
 pub(super) struct Pattern(Regex);
+
+impl Pattern {
+    /// Keeps the groups of the pattern. Returns `None` if Cygnet lacks its syntax.
+    pub(super) fn new(pattern: &str, ignores_case: bool) -> Option<Self> {
+        if !pcre::is_portable(pattern) {
+            return None;
+        }
+        // One spelling lets a `rewrite` repeat the pattern of its location.
+        let pattern = pattern.strip_suffix('$').filter(|it| it.ends_with("(.*)")).unwrap_or(pattern);
+        let pattern = if ignores_case { format!("(?i){pattern}") } else { pattern.to_owned() };
+        compile_regex(&pattern, true).and_then(|_| compile_regex(&pattern, false)).ok().map(Self)
+    }
+
+    /// Cygnet's variable for the group with this number or name.
+    pub(super) fn variable(&self, name: &str) -> Option<String> {
+        let number = name.parse().ok().or_else(|| self.0.capture_names().position(|it| it == Some(name)))?;
+        (1..self.0.captures_len().min(10)).contains(&number).then(|| format!("{{{number}}}"))
+    }
+
+    /// The text with which all matching paths begin.
+    fn prefix(&self) -> Option<String> {
+        pcre::anchored_prefix(self.0.as_str())
+    }
+}
 
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
@@ -45,16 +67,8 @@ impl PathTest {
             _ => None,
         };
         simple.filter(|_| !ignores_case).or_else(|| {
-            let pattern = expand_lookahead(pattern).unwrap_or_else(|| pattern.to_owned());
-            if !pcre::is_portable(&pattern) {
-                return None;
-            }
-            let pattern = if ignores_case { format!("(?i){pattern}") } else { pattern };
-            compile_regex(&pattern, true)
-                .and_then(|_| compile_regex(&pattern, false))
-                .ok()
-                .map(Pattern)
-                .map(Self::Regex)
+            let pattern = pcre::expand_lookahead(pattern).unwrap_or_else(|| pattern.to_owned());
+            Pattern::new(&pattern, ignores_case).map(Self::Regex)
         })
     }
 
@@ -80,7 +94,7 @@ impl PathTest {
         }
     }
 
-    fn matches(&self, path: &str) -> bool {
+    pub(super) fn matches(&self, path: &str) -> bool {
         match self {
             Self::Exact(own) => path == own,
             Self::Prefix(own) => path.starts_with(own),
@@ -102,11 +116,20 @@ impl PathTest {
         }
     }
 
+    /// Whether this test holds for all paths that a pattern matches. When in doubt, it does not.
+    pub(super) fn follows_from(&self, pattern: &Pattern) -> bool {
+        matches!(self, Self::Regex(own) if own == pattern)
+            || pattern.prefix().is_some_and(|it| Self::Prefix(it).implies(self))
+    }
+
     /// Whether no path matches both. When in doubt, one does.
     pub(super) fn excludes(&self, other: &Self) -> bool {
         match (self, other, self.literal().zip(other.literal())) {
             (Self::Exact(path), test, _) | (test, Self::Exact(path), _) => !test.matches(path),
             (.., Some((one, other))) => !one.starts_with(other) && !other.starts_with(one),
+            (Self::Regex(pattern), test, _) | (test, Self::Regex(pattern), _) => {
+                pattern.prefix().is_some_and(|prefix| test.excludes(&Self::Prefix(prefix)))
+            }
             _ => false,
         }
     }
@@ -139,34 +162,8 @@ fn escape(text: &str) -> String {
 
 /// Splits a pattern that begins with `^/` into its literal beginning and the rest.
 pub(super) fn split_literal(pattern: &str) -> Option<(String, &str)> {
-    let (literal, rest) = take_literal(pattern.strip_prefix('^')?);
+    let (literal, rest) = pcre::take_literal(pattern.strip_prefix('^')?);
     literal.starts_with('/').then_some((literal, rest))
-}
-
-fn take_literal(mut rest: &str) -> (String, &str) {
-    let mut literal = String::new();
-    loop {
-        let mut characters = rest.chars();
-        let character = match characters.next() {
-            Some('\\') => characters.next().filter(char::is_ascii_punctuation),
-            other => other.filter(|character| !".^$*+?()[]{}|".contains(*character)),
-        };
-        match character {
-            Some(character) if !characters.as_str().starts_with(['*', '+', '?', '{']) => {
-                literal.push(character);
-            }
-            _ => return (literal, rest),
-        }
-        rest = characters.as_str();
-    }
-}
-
-/// Rewrites a final `(?!literal)`, as in the usual rule against dot files, without look-ahead.
-fn expand_lookahead(pattern: &str) -> Option<String> {
-    let (before, after) = pattern.split_once("(?!")?;
-    let (literal, rest) = take_literal(after);
-    let is_final = matches!(rest, ")" | ").*" | ").*$");
-    is_final.then(|| not_beginning_with(&literal)).flatten().map(|negation| format!("{before}{negation}"))
 }
 
 /// A regular expression that matches where the remaining text does not begin with `literal`.
@@ -175,8 +172,6 @@ pub(super) fn not_beginning_with(literal: &str) -> Option<String> {
         b'/' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
         _ => format!("\\x{byte:02x}"),
     };
-    let mut bytes = literal.bytes().rev().map(escape);
-    let last = format!("($|[^{}])", bytes.next()?);
-    (literal.len() <= NEGATED_BYTES_MAX)
-        .then(|| bytes.fold(last, |rest, byte| format!("($|[^{byte}]|{byte}{rest})")))
+    let tokens: Vec<_> = literal.bytes().map(escape).collect();
+    pcre::not_beginning_with(&tokens.iter().map(String::as_str).collect::<Vec<_>>())
 }

@@ -20,16 +20,21 @@ pub(super) struct Server<'a> {
     pub(super) names: Vec<String>,
     /// Regular expressions for the `Host` of its other requests, which no name of Cygnet matches.
     pub(super) other_hosts: Vec<String>,
-    /// The gates in `http`.
-    inherited_gates: Rc<[Directive]>,
+    /// The settings in `http`.
+    inherited: Rc<[&'a Statement]>,
 }
 
 impl Server<'_> {
     /// The directives that can keep requests from the locations.
     pub(super) fn gates(&self) -> Vec<Directive> {
-        let mut statements = Vec::new();
+        self.statements().into_iter().filter(|it| catalog::is_gate(it)).map(|gate| gate.directive).collect()
+    }
+
+    /// All statements that apply to the server.
+    pub(super) fn statements(&self) -> Vec<&Statement> {
+        let mut statements = self.inherited.to_vec();
         self.statement.block.walk(&mut |statement| statements.push(statement));
-        self.inherited_gates.iter().copied().chain(gates(statements)).collect()
+        statements
     }
 
     /// Whether a regular expression on the path decides how a request is handled.
@@ -52,10 +57,6 @@ impl Server<'_> {
         block.get("server_name").is_none()
             || block.named("server_name").any(|names| names.args.peek().iter().any(String::is_empty))
     }
-}
-
-fn gates<'a>(statements: impl IntoIterator<Item = &'a Statement>) -> impl Iterator<Item = Directive> {
-    statements.into_iter().filter(|it| catalog::is_gate(it)).map(|gate| gate.directive)
 }
 
 /// Addresses that have the same servers and options.
@@ -112,7 +113,9 @@ pub(super) fn ports<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>
 
 fn by_address<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>> {
     let (mut ports, mut indexes) = (Vec::<Port<'a>>::new(), HashMap::new());
-    let inherited_gates: Rc<[_]> = gates(http.blocks().flat_map(Block::statements)).collect();
+    let statements = http.blocks().flat_map(Block::statements);
+    let inherited: Rc<[_]> =
+        statements.filter(|it| it.block.statements().is_empty() || catalog::is_gate(it)).collect();
     for statement in http.own().named("server") {
         let mut listeners = Vec::new();
         for listen in statement.block.named("listen") {
@@ -147,7 +150,7 @@ fn by_address<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>> {
                     scope: scope.clone(),
                     names: Vec::new(),
                     other_hosts: Vec::new(),
-                    inherited_gates: Rc::clone(&inherited_gates),
+                    inherited: Rc::clone(&inherited),
                 },
             );
         }
@@ -196,7 +199,7 @@ fn separate_wildcards(ports: &mut Vec<Port<'_>>, context: &mut Context) {
 }
 
 fn assign_names(port: &mut Port<'_>, notes: &mut Notes) {
-    let (mut taken, is_shared) = (HashSet::new(), port.servers.len() > 1);
+    let mut taken = HashSet::new();
     // Of two servers with one name, the earlier one gets it, even if the later one is the default.
     let mut servers: Vec<_> = port.servers.iter_mut().enumerate().collect();
     servers.sort_by_key(|(_, server)| server.statement.directive);
@@ -206,15 +209,13 @@ fn assign_names(port: &mut Port<'_>, notes: &mut Notes) {
             for given in statement.args.words_from(0).iter().filter(|name| !matches!(name.as_str(), "" | "_"))
             {
                 let names = values::host_names(given);
-                if is_shared && position > 0 {
-                    let other_hosts = other_hosts(given);
-                    match (names.is_empty(), &other_hosts) {
-        (true, Some(_)) => notes.closed(statement.directive, "only host names and `*.` select a server, so the hosts of other patterns get status 421"),
-        (true, None) => notes.lost(statement.directive, "only host names and `*.` select a server"),
-        (false, Some(_)) => notes.different(statement.directive, "`*.` matches exactly one label, and hosts with more get status 421"),
-        (false, None) => {}
-    }
-                    server.other_hosts.extend(other_hosts);
+                if position > 0 && names.is_empty() {
+                    if let Some(regex) = other_hosts(given) {
+                        notes.closed(statement.directive, "only host names and wildcards select a site, so the hosts of other patterns get status 421");
+                        server.other_hosts.push(regex);
+                    } else {
+                        notes.lost(statement.directive, "only host names and wildcards select a site");
+                    }
                 }
                 server.names.extend(names.into_iter().filter(|name| taken.insert(name.clone())));
             }

@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::rules::Action;
-use super::variables::Constants;
-use super::{headers, limits};
+use super::variables::{Constants, substitute};
+use super::{headers, limits, responses};
 use crate::draft::same_values;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::{Block, Statement};
 use crate::nginx::upstream::{self, Destination};
 use crate::nginx::values::{DAY, MINUTE, MONTH};
-use crate::{Context, Table, Value};
+use crate::{Context, Notes, Table, Value, edits};
 
 pub(super) const PASSES: [&str; 2] = ["proxy_pass", "grpc_pass"];
 
@@ -27,9 +27,23 @@ pub(super) struct Pools<'a> {
 /// A location's `proxy_pass`.
 pub(super) struct Proxy {
     pub(super) action: Action,
-    /// The replacement for the location's prefix.
-    pub(super) uri: Option<String>,
+    pub(super) uri: Option<Uri>,
 }
+
+/// The path in a `proxy_pass`.
+pub(super) enum Uri {
+    /// It replaces the location's prefix.
+    Prefix(String),
+    /// The directive has variables, so this text replaces the whole path and the query.
+    Whole(String),
+}
+
+/// The headers that Cygnet gives an authentication service, with nginx's variables for their values.
+const OF_SUBREQUESTS: [(&str, &str); 3] = [
+    ("x-original-method", "$request_method"),
+    ("x-forwarded-method", "$request_method"),
+    ("x-forwarded-for", "$proxy_add_x_forwarded_for"),
+];
 
 impl<'a> Pools<'a> {
     pub(super) fn new(http: &'a Block) -> Self {
@@ -46,54 +60,81 @@ impl<'a> Pools<'a> {
         self.services
     }
 
-    /// Returns `None` if the destination has no translation.
+    fn destination<'d>(&self, pass: &'d Statement, origin: &'d str) -> Destination<'d>
+    where
+        'a: 'd,
+    {
+        let (has_tls, authority, _) = split_url(origin);
+        Destination { pass, authority, has_tls, is_http: true, check: self.checks.get(authority).copied() }
+    }
+
+    /// `location` is the path or prefix of the location. Returns `None` if the destination has no translation.
     pub(super) fn proxy(
+        &mut self,
+        (pass, location): (&Statement, &str),
+        scope: &Scope<'_>,
+        constants: &Constants,
+        context: &mut Context,
+    ) -> Option<Proxy> {
+        let (origin, uri) = resolve(pass, scope, constants)?;
+        let to = self.destination(pass, &origin);
+        let service = service(&to, scope, context)?;
+        let notes = &mut context.notes;
+        let request_headers = headers::for_requests(&to, &[], scope, constants, notes);
+        let default_redirect = match &uri {
+            _ if pass.arg(0).contains('$') => None,
+            Some(_) => Some((pass.arg(0).to_owned(), location)),
+            None => Some((format!("{}/", pass.arg(0)), "/")),
+        };
+        let mut response_headers =
+            responses::of_server(to.module(), default_redirect, scope, constants, notes);
+        // Without an entry, Cygnet would correct the redirects to a `Host` that it has set.
+        let host = edits::get(&request_headers.edits, "host").and_then(Value::as_str);
+        if host.is_some_and(|host| !host.contains('{')) {
+            if edits::get(&response_headers, "location").is_none() {
+                response_headers.push(("Location".to_owned(), true.into()));
+            } else {
+                notes.minor(
+                    pass.directive,
+                    "other redirects to the `Host` that the server gets are corrected too",
+                );
+            }
+        }
+        let keys = [
+            ("max_body", limits::max_body(scope, notes).map(limits::size_text).map(Value::from)),
+            ("request_rate", limits::request_rate(scope, notes).map(Value::from)),
+            ("buffer", (to.module() == "proxy" && buffers(scope, notes)).then(|| true.into())),
+            ("compress", responses::compression(scope, notes)),
+        ];
+        let action = Action {
+            pool: Some(self.add(to.host(), service)),
+            keys: keys.into_iter().filter_map(|(key, value)| Some((key, value?))).collect(),
+            request_headers,
+            response_headers,
+            ..Action::default()
+        };
+        Some(Proxy { action, uri })
+    }
+
+    /// The pool for the subrequests of `auth_request`. Returns `None` unless it gets all headers that nginx sends.
+    pub(super) fn authenticator(
         &mut self,
         pass: &Statement,
         scope: &Scope<'_>,
         constants: &Constants,
         context: &mut Context,
-    ) -> Option<Proxy> {
-        let given = pass.arg(0).trim_end_matches("$request_uri");
-        let url = constants.text(given, scope)?;
-        let (has_tls, authority, uri) = split_url(&url);
-        // With a variable in the directive, the URI replaces the whole path.
-        let is_plain = |uri: &str| uri.chars().all(|it| it.is_ascii_graphic() && !"?#{}".contains(it));
-        if uri.is_some_and(|uri| pass.arg(0).contains('$') || !is_plain(uri)) {
+    ) -> Option<(usize, Option<Uri>)> {
+        let (origin, uri) = resolve(pass, scope, constants)?;
+        let to = self.destination(pass, &origin);
+        let mut service = service(&to, scope, context)?;
+        let headers = headers::for_requests(&to, &OF_SUBREQUESTS, scope, constants, &mut context.notes);
+        if headers.is_incomplete {
             return None;
         }
-        let to = Destination {
-            pass,
-            authority,
-            has_tls,
-            is_http: true,
-            check: self.checks.get(authority).copied(),
-        };
-        let mut service = upstream::service(&to, scope, context)?;
-        let notes = &mut context.notes;
-        let (timeout, source) =
-            scope.timeout(&format!("{}_read_timeout", to.module()), (MINUTE, MONTH), notes);
-        service.set("idle_timeout", timeout.max(Duration::from_secs(1)), None);
-        let timeout = if timeout > DAY { "never".into() } else { Value::from(timeout) };
-        service.table_mut("http")?.set("response_timeout", timeout, source);
-
-        let request_headers = headers::for_requests(&to, scope, constants, notes);
-        let changes_urls = request_headers.has_upstream_host || uri.is_some_and(|uri| uri != "/");
-        if changes_urls && to.module() == "proxy" && scope.get("proxy_redirect").is_none() {
-            notes.different(pass.directive, "a `Location` that names the upstream is not rewritten");
+        if !headers.edits.is_empty() {
+            service.table_mut("http")?.set("request_headers", Value::map(headers.edits), None);
         }
-        notes.translated(pass.directive);
-        let limits = [
-            ("max_body", limits::max_body(scope, notes).map(limits::size_text)),
-            ("request_rate", limits::request_rate(scope, notes)),
-        ];
-        let action = Action {
-            pool: Some(self.add(to.host(), service)),
-            keys: limits.into_iter().filter_map(|(key, value)| Some((key, value?.into()))).collect(),
-            request_headers,
-            response_headers: headers::for_responses(Some(to.module()), scope, constants, notes),
-        };
-        Some(Proxy { action, uri: uri.map(str::to_owned) })
+        Some((self.add(&format!("{}-auth", to.host()), service), uri))
     }
 
     fn add(&mut self, name: &str, service: Table) -> usize {
@@ -108,6 +149,66 @@ impl<'a> Pools<'a> {
             },
         )
     }
+}
+
+fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Context) -> Option<Table> {
+    let mut service = upstream::service(to, scope, context)?;
+    let notes = &mut context.notes;
+    let (timeout, source) = scope.timeout(&format!("{}_read_timeout", to.module()), (MINUTE, MONTH), notes);
+    service.set("idle_timeout", timeout.max(Duration::from_secs(1)), None);
+    let timeout = if timeout > DAY { "never".into() } else { Value::from(timeout) };
+    service.table_mut("http")?.set("response_timeout", timeout, source);
+    notes.translated(to.pass.directive);
+    Some(service)
+}
+
+fn buffers(scope: &Scope<'_>, notes: &mut Notes) -> bool {
+    let Some(buffering) = scope.get("proxy_request_buffering") else { return true };
+    notes.translated(buffering.directive);
+    if !buffering.is_off() {
+        return true;
+    }
+    let can_send_chunks = scope.get("proxy_http_version").is_some_and(|version| version.arg(0) != "1.0");
+    if can_send_chunks {
+        notes.minor(buffering.directive, "a chunked body stays chunked, even if it has arrived at once");
+    } else {
+        let how = "without `proxy_http_version 1.1` nginx still buffers chunked bodies, so Cygnet buffers all; see `buffer`";
+        notes.different(buffering.directive, how);
+    }
+    !can_send_chunks
+}
+
+/// A URL with the servers of a `proxy_pass`, and its path. Returns `None` if the servers differ between requests.
+fn resolve(pass: &Statement, scope: &Scope<'_>, constants: &Constants) -> Option<(String, Option<Uri>)> {
+    let given = pass.arg(0);
+    if !given.contains('$') {
+        let uri = split_url(given).2;
+        return uri
+            .is_none_or(is_plain_path)
+            .then(|| (given.to_owned(), uri.map(|it| Uri::Prefix(it.to_owned()))));
+    }
+    let url = substitute(given, str::to_owned, |name| {
+        constants.value(name, scope).or(Some(format!("${{{name}}}")))
+    })?;
+    let (_, authority, uri) = split_url(&url);
+    let origin = match uri {
+        None if restores_uri(scope.own()) => url.trim_end_matches("${uri}"),
+        None => url.trim_end_matches("${request_uri}"),
+        Some(_) if authority.contains('$') => return None,
+        Some(uri) => url.strip_suffix(uri)?,
+    };
+    (!origin.contains('$')).then(|| (origin.to_owned(), uri.map(|it| Uri::Whole(it.to_owned()))))
+}
+
+/// Whether a location takes the encoded URI for its path, and passes that on. Cygnet keeps the encoding by itself.
+pub(super) fn restores_uri(location: &Block) -> bool {
+    location.named("rewrite").next().is_some_and(|first| first.args.peek() == ["^", "$request_uri"])
+        && location.get("proxy_pass").is_some_and(|pass| pass.arg(0).ends_with("$uri"))
+}
+
+/// Whether `rewrite` can have this text as it is.
+pub(super) fn is_plain_path(path: &str) -> bool {
+    path.starts_with('/') && path.chars().all(|it| it.is_ascii_graphic() && !"$?#{}".contains(it))
 }
 
 /// Whether a URL uses TLS, its authority, and its path.

@@ -6,12 +6,12 @@ use regex::bytes::Regex;
 
 use super::conditions::{Conditions, Test};
 use super::patterns::{self, PathTest};
-use super::variables::Constants;
+use super::variables::{self, Constants};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::values;
-use crate::pcre;
 use crate::secrets::header_value;
+use crate::{Value, pcre};
 
 /// The methods of HTTP and WebDAV, and those of caches.
 const METHODS: [&str; 25] = [
@@ -43,14 +43,44 @@ const METHODS: [&str; 25] = [
 ];
 
 /// The condition of an `if`.
+#[derive(Clone)]
 pub(super) enum Condition {
     Constant(bool),
     Holds(Test),
     Fails(Test),
+    /// Holds for some of the requests that meet this test.
+    Narrower(Test),
     /// Holds for all methods but these, and so also for those that the importer does not know.
     OtherMethods(Vec<String>),
     /// Holds while this file exists, such as a maintenance page.
     File(String),
+}
+
+/// The variable, operator and operand of an `if`. A test for a file has no variable.
+pub(super) fn split_condition(statement: &Statement) -> Option<(&str, &str, &str)> {
+    let mut words: Vec<&str> = statement.args.words_from(0).iter().map(String::as_str).collect();
+    *words.first_mut()? = words.first()?.strip_prefix('(')?;
+    *words.last_mut()? = words.last()?.strip_suffix(')')?;
+    let words = words.strip_prefix(&[""]).unwrap_or(&words);
+    match *words.strip_suffix(&[""]).filter(|_| words.len() != 3).unwrap_or(words) {
+        ["-f" | "-e" | "-d", path] | ["-f" | "-e" | "-d", path, ""] => Some(("", "", path)),
+        [variable] => Some((variable, "", "")),
+        [variable, operator, operand] if !operator.contains('=') || !operand.contains('$') => {
+            Some((variable, operator, operand))
+        }
+        _ => None,
+    }
+}
+
+/// Evaluates a condition on a known value.
+pub(super) fn holds(value: &str, operator: &str, operand: &str) -> Option<bool> {
+    let matches = match operator.trim_start_matches('!') {
+        // By itself, a variable is false if it is empty or `0`.
+        "" => !matches!(value, "" | "0"),
+        "=" => value == operand,
+        operator => compile(operator, operand)?.is_match(value.as_bytes()),
+    };
+    Some(matches != operator.starts_with('!'))
 }
 
 /// Returns `None` if the condition has no translation.
@@ -59,48 +89,47 @@ pub(super) fn condition(
     scope: &Scope<'_>,
     constants: &Constants,
 ) -> Option<Condition> {
-    let mut words: Vec<&str> = statement.args.words_from(0).iter().map(String::as_str).collect();
-    *words.first_mut()? = words.first()?.strip_prefix('(')?;
-    *words.last_mut()? = words.last()?.strip_suffix(')')?;
-    let words = words.strip_prefix(&[""]).unwrap_or(&words);
-    let (variable, operator, operand) =
-        match *words.strip_suffix(&[""]).filter(|_| words.len() != 3).unwrap_or(words) {
-            ["-f" | "-e" | "-d", path] | ["-f" | "-e" | "-d", path, ""] => {
-                return file(path, scope, constants);
-            }
-            [variable] => (variable, "", ""),
-            [variable, operator, operand] if !operator.contains('=') || !operand.contains('$') => {
-                (variable, operator, operand)
-            }
-            _ => return None,
-        };
+    let (variable, operator, operand) = split_condition(statement)?;
+    if variable.is_empty() {
+        return file(operand, scope, constants);
+    }
     let is_set_later = |set: &Statement| set.arg(0) == variable && set.directive > statement.directive;
     if scope.own().named("set").any(is_set_later) {
         return None;
     }
     let (variable, is_negated) = (variable.strip_prefix('$')?, operator.starts_with('!'));
+    if let Some(value) = constants.value(variable, scope) {
+        return holds(&value, operator, operand).map(Condition::Constant);
+    }
+    if variables::is_defined(variable, scope) {
+        return None;
+    }
+    // `if` runs before the subrequest that sets such a variable.
+    if variables::set_by_auth(variable, scope).is_some() {
+        return holds("", operator, operand).map(Condition::Constant);
+    }
     let operator = operator.trim_start_matches('!');
     let constant = |holds: bool| Some(Condition::Constant(holds != is_negated));
-    let test = match (constants.value(variable, scope), variable, operator) {
-        // By itself, a variable is false if it is empty or `0`.
-        (Some(value), _, "") => return constant(!matches!(&*value, "" | "0")),
-        (Some(value), _, "=") => return constant(value == operand),
-        (Some(_), ..) => return None,
-        (_, "host", "=") => {
-            Test::Hosts(Some(values::host_names(operand)).filter(|names| *names == [operand])?)
+    let test = match (variable, operator) {
+        ("request_uri", "~" | "~*") if !is_negated && is_about_path(operand) => {
+            return Some(Condition::Narrower(Test::Path(PathTest::from_regex(operand, operator == "~*")?)));
         }
-        (_, "uri", "=") => Test::Path(PathTest::Exact(operand.to_owned())),
-        (_, "uri", "~" | "~*") => Test::Path(PathTest::from_regex(operand, operator == "~*")?),
-        (_, "remote_addr", "=") if scope.get("set_real_ip_from").is_none() => {
+        ("host", "=") => Test::Hosts(
+            Some(values::host_names(operand))
+                .filter(|names| *names == [operand] && !operand.contains('*'))?,
+        ),
+        ("uri", "=") => Test::Path(PathTest::Exact(operand.to_owned())),
+        ("uri", "~" | "~*") => Test::Path(PathTest::from_regex(operand, operator == "~*")?),
+        ("remote_addr", "=") if constants.trusts_proxies || scope.get("set_real_ip_from").is_none() => {
             // nginx compares texts, so a network equals no client.
             if !operand.parse::<IpAddr>().is_ok_and(|address| address.to_string() == operand) {
                 return constant(false);
             }
             Test::Clients(vec![operand.to_owned()])
         }
-        (_, "request_method", "=") if is_method(operand) => Test::Methods(vec![operand.to_owned()]),
-        (_, "request_method", "=") => return constant(false),
-        (_, "request_method", "~" | "~*") => match listed_methods(operand) {
+        ("request_method", "=") if is_method(operand) => Test::Methods(vec![operand.to_owned()]),
+        ("request_method", "=") => return constant(false),
+        ("request_method", "~" | "~*") => match listed_methods(operand) {
             Some(methods) => Test::Methods(methods),
             None => {
                 let regex = compile(operator, operand)?;
@@ -108,7 +137,7 @@ pub(super) fn condition(
                 return Some(Condition::OtherMethods(others.map(str::to_owned).collect()));
             }
         },
-        _ => return header(variable.strip_prefix("http_")?, (operator, is_negated), operand),
+        _ => return header_or_parameter(variable, (operator, is_negated), operand),
     };
     Some(if is_negated { Condition::Fails(test) } else { Condition::Holds(test) })
 }
@@ -135,21 +164,49 @@ fn listed_methods(operand: &str) -> Option<Vec<String>> {
 }
 
 fn compile(operator: &str, operand: &str) -> Option<Regex> {
-    let pattern = if operator == "~*" { format!("(?i){operand}") } else { operand.to_owned() };
-    cygnet_config::compile_regex(&pattern, false).ok().filter(|_| pcre::is_portable(operand))
+    let operand = pcre::expand_lookahead(operand).unwrap_or_else(|| operand.to_owned());
+    let flags = if operator == "~*" { "(?i)" } else { "" };
+    cygnet_config::compile_regex(&format!("{flags}{operand}"), false)
+        .ok()
+        .filter(|_| pcre::is_portable(&operand))
 }
 
-/// nginx takes a missing header for an empty one, and Cygnet does not match it at all.
-fn header(name: &str, (operator, is_negated): (&str, bool), operand: &str) -> Option<Condition> {
-    let name = name.replace('_', "-");
-    let (test, is_negated) = match operator {
-        "" => (Test::header_matches(&name, "^([^0]|0.)".to_owned()), is_negated),
-        "=" if operand.is_empty() => (Test::header_matches(&name, ".".to_owned()), !is_negated),
-        "=" => (Test::Header(name.clone(), header_value(&name, operand.to_owned())), is_negated),
-        _ => {
-            let regex = compile(operator, operand).filter(|regex| !regex.is_match(b""))?;
-            (Test::header_matches(&name, regex.as_str().to_owned()), is_negated)
+/// Whether a pattern begins at the start of the URI, and can match neither its `?` nor an escape.
+fn is_about_path(pattern: &str) -> bool {
+    let is_plain = |token: &str| match token.strip_prefix('[') {
+        Some(_) => cygnet_config::compile_regex(token, false).is_ok_and(|class| !class.is_match(b"?%;")),
+        None => {
+            !token.starts_with(['\\', '.', '%', ';'])
+                || matches!(token, r"\." | r"\/" | r"\-" | r"\d" | r"\w")
         }
+    };
+    pcre::anchored_prefix(pattern).is_some()
+        && !pattern.contains("//")
+        && !pattern.contains("(?!")
+        && pcre::tokens(pattern).into_iter().all(is_plain)
+}
+
+/// nginx takes a missing value for an empty one, and Cygnet does not match it at all.
+fn header_or_parameter(
+    variable: &str,
+    (operator, is_negated): (&str, bool),
+    operand: &str,
+) -> Option<Condition> {
+    let (kind, name) = variable.split_once('_')?;
+    let regex = |regex: &str| Value::map([("regex", header_value(name, regex.to_owned()))]);
+    let (value, is_negated) = match operator {
+        "" => (regex("^([^0]|0.)"), is_negated),
+        "=" if operand.is_empty() => (regex("."), !is_negated),
+        "=" => (header_value(name, operand.to_owned()), is_negated),
+        _ => (regex(compile(operator, operand).filter(|regex| !regex.is_match(b""))?.as_str()), is_negated),
+    };
+    let test = match kind {
+        "http" => Test::Header(name.replace('_', "-"), value),
+        // nginx compares the encoded value.
+        "arg" if !operand.contains(['%', ' ']) && (operator != "=" || !operand.contains('+')) => {
+            Test::Query(name.to_owned(), value)
+        }
+        _ => return None,
     };
     Some(if is_negated { Condition::Fails(test) } else { Condition::Holds(test) })
 }

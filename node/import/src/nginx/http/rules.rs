@@ -1,9 +1,10 @@
 //! The rules of a service before they are written.
 
+use super::auth::Auth;
 use super::conditions::{Conditions, Test};
-use super::headers::{Edits, RequestHeaders};
-use super::patterns::PathTest;
-use super::variables::HOST_HEADER;
+use super::headers::RequestHeaders;
+use super::patterns::{PathTest, Pattern};
+use crate::edits::Edit;
 use crate::{Directive, Notes, Table, Value};
 
 /// Maximum number of rules that come from directives. A service has room for one more, which refuses TRACE.
@@ -19,7 +20,10 @@ pub(super) struct Action {
     pub(super) pool: Option<usize>,
     pub(super) keys: Vec<(&'static str, Value)>,
     pub(super) request_headers: RequestHeaders,
-    pub(super) response_headers: Edits,
+    pub(super) response_headers: Vec<Edit>,
+    pub(super) auth: Option<Auth>,
+    /// The pattern whose groups the action uses. With one, `rewrite` replaces the whole path.
+    pub(super) pattern: Option<Pattern>,
 }
 
 impl Action {
@@ -40,27 +44,20 @@ impl Action {
         self.keys.push((key, value.into()));
     }
 
-    /// The action with `$http_host` replaced, if it has that variable.
-    pub(super) fn with_host_header(&self, template: &str) -> Option<Self> {
-        let mut action = self.clone();
-        let edits = action.request_headers.edits.iter_mut().chain(&mut action.response_headers);
-        let location = action.keys.iter_mut().filter(|(key, _)| *key == "redirect").map(|(_, value)| value);
-        for value in edits.map(|(_, value)| value).chain(location) {
-            if let Value::Text(text) | Value::Secret(text) = value {
-                *text = text.replace(HOST_HEADER, template);
-            }
-        }
-        (action != *self).then_some(action)
+    /// Whether requests reach a server or a file.
+    pub(super) fn serves(&self) -> bool {
+        self.pool.is_some() || self.get("files").is_some()
     }
 
     /// Whether the action uses the part of the path that its rule has matched.
     fn depends_on_match(&self) -> bool {
-        self.get("rewrite").is_some()
+        self.get("rewrite").or(self.get("files")).is_some()
+            || self.pattern.is_some()
             || self.get("redirect").and_then(Value::as_str).is_some_and(|it| it.contains("{rest}"))
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Rule {
     pub(super) when: Conditions,
     pub(super) action: Action,
@@ -68,16 +65,21 @@ pub(super) struct Rule {
 }
 
 impl Rule {
-    /// `service` is the name of the pool, unless that is the rule's own service.
-    pub(super) fn table(self, service: Option<&str>) -> Table {
-        let Action { keys, request_headers, response_headers, .. } = self.action;
+    /// `pool_names` has no name for a pool that is part of its site.
+    pub(super) fn table(self, pool_names: &[Option<String>]) -> Table {
+        let Action { pool, keys, request_headers, response_headers, auth, pattern } = self.action;
         let mut table = Table::new(self.sources);
-        self.when.write(&mut table);
-        if self.when.literal_path().is_none() && keys.iter().any(|(key, _)| *key == "rewrite") {
+        let when = pattern.as_ref().and_then(|pattern| self.when.capturing(pattern)).unwrap_or(self.when);
+        when.write(&mut table);
+        if pattern.is_none() && when.literal_path().is_none() && keys.iter().any(|(key, _)| *key == "rewrite")
+        {
             table.set("path", "/", None);
         }
-        if let Some(service) = service {
+        if let Some(service) = pool.and_then(|pool| pool_names[pool].as_ref()) {
             table.set("service", service, None);
+        }
+        if let Some(auth) = auth {
+            table.set("auth", auth.value(pool_names), None);
         }
         for (key, value) in keys {
             table.set(key, value, None);
@@ -107,9 +109,7 @@ pub(super) fn merge(rules: Vec<Rule>) -> Vec<Rule> {
         while let Some(last) =
             merged.last_mut().filter(|it| it.action == rule.action && !it.action.depends_on_match())
         {
-            if last.when.merge_hosts(&rule.when) {
-                rule.when = last.when.clone();
-            } else if !rule.when.covers(&last.when) {
+            if !rule.when.covers(&last.when) {
                 break;
             }
             rule.sources.splice(0..0, merged.pop().into_iter().flat_map(|last| last.sources));

@@ -1,23 +1,20 @@
-//! Turns the servers of a port into one service, or into sites.
-//!
-//! One service with a condition on the host in its rules has nginx's default server, so it is preferred. Sites are needed for
-//! different certificates, and for more rules than a service can have.
+//! Turns the servers of a port into sites.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::Duration;
 
-use cygnet_config::{LIST_ENTRIES_MAX, SITE_NAMES_MAX};
+use cygnet_config::SITE_NAMES_MAX;
 
 use super::conditions::{Conditions, Test};
 use super::patterns::PathTest;
 use super::ports::{Port, Server};
 use super::proxy::Pools;
-use super::rules::{self, Action, RULES_MAX, Rule};
+use super::rules::{self, Action, Rule};
 use super::tables::Frontend;
 use super::variables::Constants;
-use super::{pages, phases};
-use crate::draft::{same_item, same_values};
+use super::{pages, phases, real_ip};
 
+use crate::names::DEFAULT_SITE;
 use crate::nginx::values::{DAY, HOUR, MINUTE};
 use crate::nginx::{access, listen, log, tls};
 use crate::{Context, Notes, Table};
@@ -32,96 +29,129 @@ pub(super) fn add_frontends<'a>(
     pools: &mut Pools<'a>,
     context: &mut Context,
 ) {
-    let mut servers = Vec::new();
     let with_certificate = port.servers.iter().find(|server| server.scope.get("ssl_certificate").is_some());
+    let mut sites = Vec::new();
     for (position, server) in port.servers.iter().enumerate() {
-        if position > 0 && server.names.is_empty() {
+        let mut names = server.names.clone();
+        if position == 0 {
+            names.push(DEFAULT_SITE.to_owned());
+        }
+        if names.is_empty() {
             context.notes.not_needed(server.statement.directive, "no host name selects this server");
-        } else if let Some(settings) = settings(port, server, with_certificate, context) {
-            servers.push((server, settings));
-        } else {
+            continue;
+        }
+        if add_refusing_site(port, server, &names, context) {
+            continue;
+        }
+        let Some(settings) = settings(port, server, with_certificate, context) else {
             let mut site = Table::new([server.statement.directive]);
-            site.set("names", server.names.clone(), None).set("listen", listen::list(&port.addresses), None);
+            site.set("names", names, None).set("listen", listen::list(&port.addresses), None);
             context.draft.leave_out(site);
+            continue;
+        };
+        for names in names.chunks(SITE_NAMES_MAX) {
+            sites.push(Frontend {
+                names: names.to_vec(),
+                addresses: port.addresses.clone(),
+                listens: server.statement.block.named("listen").map(|listen| listen.directive).collect(),
+                settings: settings.clone(),
+                rules: site_rules(port, server, names, pools, context),
+                gates: server.gates(),
+                related: server.statements().iter().map(|it| it.directive).collect(),
+            });
         }
     }
     if let Some(server) = port.server_without_host() {
         context.notes.different(server, "requests without `Host` get status 421");
     }
-    let has_one_tls = servers.windows(2).all(|pair| same_item(pair[0].1.item("tls"), pair[1].1.item("tls")));
-    let has_default = servers.first().is_some_and(|(server, _)| std::ptr::eq(*server, &port.servers[0]));
-    if has_one_tls
-        && has_default
-        && let Some(mut rules) = shared_rules(port, &servers, pools, context)
-    {
-        refuse_line_feeds(&port.servers, &mut rules, &mut context.notes);
-        if rules.len() <= RULES_MAX || servers.len() == 1 {
-            return frontends.extend(shared_service(port, servers, rules, &mut context.notes));
-        }
-    }
-    if let Some(default) = port.servers.first() {
-        context
-            .notes
-            .different(default.statement.directive, "requests for a host that no site has get status 421");
-    }
+    merge(sites, port, frontends);
+}
+
+/// Adds sites. A server that is a site on another address of this port already only gets the further addresses.
+fn merge(sites: Vec<Frontend>, port: &Port<'_>, frontends: &mut Vec<Frontend>) {
     let mut earlier = HashMap::<_, Vec<_>>::new();
     for (index, site) in frontends.iter().enumerate() {
-        if site.addresses[0].inet().map(|at| at.port()) == port.number() {
+        if site.port() == port.number() {
             earlier.entry(site.names.clone()).or_default().push(index);
         }
     }
-    for (server, settings) in servers {
-        if server.names.is_empty()
-            && server_rules(port, server, &Conditions::default(), pools, context)
-                .iter()
-                .any(|it| it.action.pool.is_some())
+    for site in sites {
+        let mut namesakes = earlier.get(&site.names).into_iter().flatten().copied();
+        match namesakes
+            .find(|it| frontends[*it].settings == site.settings && frontends[*it].rules == site.rules)
         {
-            context
-                .notes
-                .broken(server.statement.directive, "the port needs sites, and a site needs a host name");
-        }
-        for names in server.names.chunks(SITE_NAMES_MAX) {
-            let when = Conditions::default().and(Test::Hosts(names.to_vec())).unwrap_or_default();
-            let mut rules = rules::merge(server_rules(port, server, &when, pools, context));
-            rules.iter_mut().for_each(|rule| rule.when.assume_hosts(names));
-            refuse_line_feeds(std::slice::from_ref(server), &mut rules, &mut context.notes);
-            if let Some(site) =
-                earlier.get(names).into_iter().flatten().find(|it| frontends[**it].settings == settings)
-            {
-                frontends[*site].addresses.extend_from_slice(&port.addresses);
-                continue;
-            }
-            let listens = server.statement.block.named("listen").map(|listen| listen.directive).collect();
-            let (name, addresses) = (names[0].clone(), port.addresses.clone());
-            frontends.push(Frontend {
-                name,
-                names: names.to_vec(),
-                addresses,
-                listens,
-                settings: settings.clone(),
-                rules,
-                gates: server.gates(),
-            });
+            Some(index) => frontends[index].addresses.extend(site.addresses),
+            None => frontends.push(site),
         }
     }
 }
 
+/// Translates a server that only ends the handshakes for its names. Returns whether this is one.
+fn add_refusing_site(port: &Port<'_>, server: &Server<'_>, names: &[String], context: &mut Context) -> bool {
+    let Some(reject) = server.scope.enabled("ssl_reject_handshake") else { return false };
+    if !port.is_tls || names.len() > SITE_NAMES_MAX {
+        return false;
+    }
+    let mut site = Table::new([server.statement.directive]);
+    site.set("name", context.draft.service_names.unique("refused-names"), None);
+    site.set("names", names.to_vec(), None).set("listen", listen::list(&port.addresses), None);
+    site.set("tls", "refuse", [reject.directive]);
+    if let Some(listen) = port.proxy_protocol {
+        access::accept_proxy(&mut site, listen, &port.servers[0].scope, context);
+    }
+    site.sources.extend(server.statement.block.named("listen").map(|listen| listen.directive));
+    context.draft.cluster.push("site", site);
+    true
+}
+
+fn site_rules<'a>(
+    port: &Port<'a>,
+    server: &Server<'a>,
+    names: &[String],
+    pools: &mut Pools<'a>,
+    context: &mut Context,
+) -> Vec<Rule> {
+    let server_name = server.statement.block.named("server_name").next().map_or("", |names| names.arg(0));
+    let constants = Constants {
+        is_tls: port.is_tls,
+        port: port.number(),
+        server_name: server_name.trim_start_matches('.').to_owned(),
+        trusts_proxies: real_ip::proxies(port, server).is_some(),
+    };
+    let (mut rules, when) = if names.iter().any(|name| name == DEFAULT_SITE) {
+        (misdirected(port), Conditions::default())
+    } else {
+        (Vec::new(), Conditions::default().and(Test::Hosts(names.to_vec())).unwrap_or_default())
+    };
+    rules.extend(rules::merge(phases::rules(
+        (server.statement, &server.scope),
+        &when,
+        &constants,
+        pools,
+        context,
+    )));
+    rules.iter_mut().for_each(|rule| rule.when.assume_hosts(names));
+    refuse_line_feeds(server, &mut rules, &mut context.notes);
+    context.notes.translated(server.statement.directive);
+    rules
+}
+
 /// For PCRE, `$` also matches before a final line feed, and `.` matches none. So such a path could select another location.
-fn refuse_line_feeds(servers: &[Server<'_>], rules: &mut Vec<Rule>, notes: &mut Notes) {
-    if rules.iter().all(|rule| rule.action.pool.is_none()) {
+fn refuse_line_feeds(server: &Server<'_>, rules: &mut Vec<Rule>, notes: &mut Notes) {
+    if !server.has_path_regex() || !rules.iter().any(|rule| rule.action.serves()) {
         return;
     }
-    let server = servers.iter().find(|server| server.has_path_regex());
+
     let test = PathTest::from_regex(r"%0a|\n", true).map(Test::Path);
-    if let Some((server, when)) = server.zip(test.and_then(|test| Conditions::default().and(test))) {
+    if let Some(when) = test.and_then(|test| Conditions::default().and(test)) {
         let source = server.statement.directive;
         notes.minor(source, "a path with a line feed gets status 400");
         rules.insert(0, Rule { when, action: Action::respond(BAD_REQUEST), sources: vec![source] });
     }
 }
 
-/// The rules that keep the requests of other servers from the default server, where no rule of their own takes them.
-fn misdirected(port: &Port<'_>, translated: &[(&Server<'_>, Table)]) -> Vec<Rule> {
+/// The rules that keep the requests of other servers from the default server, where no name of their site matches.
+fn misdirected(port: &Port<'_>) -> Vec<Rule> {
     let Some((default, others)) = port.servers.split_first() else { return Vec::new() };
     let mut rules = Vec::new();
     if let Some(server) = port.server_without_host() {
@@ -132,109 +162,16 @@ fn misdirected(port: &Port<'_>, translated: &[(&Server<'_>, Table)]) -> Vec<Rule
             sources: vec![server],
         }));
     }
-    let translated: HashSet<_> = translated.iter().map(|(server, _)| std::ptr::from_ref(*server)).collect();
     for server in others {
-        let is_left_out = !translated.contains(&std::ptr::from_ref(server));
-        let names = (is_left_out && !server.names.is_empty()).then(|| Test::Hosts(server.names.clone()));
-        let patterns = server.other_hosts.iter().map(|regex| Test::header_matches("host", regex.clone()));
-        for test in names.into_iter().chain(patterns) {
-            // The names of the default server take precedence, but not its wildcards over an exact name.
-            let mut exempt = default.names.clone();
-            exempt.retain(|name| !matches!(test, Test::Hosts(_)) || !name.starts_with('*'));
-            let exempt = (!exempt.is_empty()).then_some(Test::Hosts(exempt));
+        for test in server.other_hosts.iter().map(|regex| Test::header_matches("host", regex.clone())) {
+            // The names of the default server take precedence.
+            let exempt = (!default.names.is_empty()).then(|| Test::Hosts(default.names.clone()));
             let when = Conditions::default().and(test).and_then(|when| when.unless(exempt));
             let sources = vec![server.statement.directive];
             rules.extend(when.map(|when| Rule { when, action: Action::respond(MISDIRECTED), sources }));
         }
     }
     rules
-}
-
-fn server_rules<'a>(
-    port: &Port<'a>,
-    server: &Server<'a>,
-    when: &Conditions,
-    pools: &mut Pools<'a>,
-    context: &mut Context,
-) -> Vec<Rule> {
-    let server_name = server.statement.block.named("server_name").next().map_or("", |names| names.arg(0));
-    let server_name = server_name.trim_start_matches('.').to_owned();
-    let constants = Constants { is_tls: port.is_tls, port: port.number(), server_name };
-    let rules = phases::rules((server.statement, &server.scope), when, &constants, pools, context);
-    context.notes.translated(server.statement.directive);
-    rules
-}
-
-/// The rules of all servers, with those of the default server last. `None` if a wildcard has more exceptions than a rule can.
-fn shared_rules<'a>(
-    port: &Port<'a>,
-    servers: &[(&Server<'a>, Table)],
-    pools: &mut Pools<'a>,
-    context: &mut Context,
-) -> Option<Vec<Rule>> {
-    let mut by_parent = HashMap::<_, Vec<_>>::new();
-    for (position, (server, name)) in
-        port.servers.iter().flat_map(|it| it.names.iter().map(move |name| (it, name))).enumerate()
-    {
-        let parent = name.split_once('.').map(|(_, parent)| parent);
-        by_parent.entry(parent).or_default().push((position, server, name));
-    }
-    let mut rules = Vec::new();
-    for (server, _) in &servers[1..] {
-        // An exact name of another server takes precedence over a wildcard.
-        let below = server.names.iter().filter_map(|name| by_parent.get(&Some(name.strip_prefix("*.")?)));
-        let mut taken: Vec<_> =
-            below.flatten().filter(|(_, other, _)| !std::ptr::eq(*other, *server)).collect();
-        if taken.len() > LIST_ENTRIES_MAX {
-            return None;
-        }
-        taken.sort_by_key(|(position, ..)| *position);
-        let taken = taken.into_iter().map(|(.., name)| *name);
-        let when = Conditions::default().and(Test::Hosts(server.names.clone()));
-        if let Some(when) =
-            when.and_then(|when| when.unless(taken.map(|name| Test::Hosts(vec![name.clone()]))))
-        {
-            rules.append(&mut server_rules(port, server, &when, pools, context));
-        }
-    }
-    rules.append(&mut misdirected(port, servers));
-    let mut of_default = server_rules(port, servers[0].0, &Conditions::default(), pools, context);
-    of_default.retain(|rule| !rules::is_hidden(&rules, &rule.when));
-    rules.append(&mut of_default);
-    Some(rules::merge(rules))
-}
-
-/// Returns `None` if the port has nothing but files to serve.
-fn shared_service(
-    port: &Port<'_>,
-    mut servers: Vec<(&Server<'_>, Table)>,
-    rules: Vec<Rule>,
-    notes: &mut Notes,
-) -> Option<Frontend> {
-    if rules.iter().all(|rule| rule.action == Action::respond(404)) {
-        for listen in &port.listens {
-            notes.different(
-                *listen,
-                "the port stays closed, because its servers have nothing but status 404 to send",
-            );
-        }
-        return None;
-    }
-    let gates = servers.iter().flat_map(|(server, _)| server.gates()).collect();
-    let (default, settings) = servers.remove(0);
-    for (server, _) in servers.iter().filter(|(_, other)| !same_values(other, &settings)) {
-        let message = "the log, error pages and client timeouts of the port's default server apply";
-        notes.different(server.statement.directive, message);
-    }
-    let scheme = if port.is_tls { "https" } else { "http" };
-    let forwards = rules.iter().any(|rule| rule.action.pool.is_some());
-    let name = match (default.names.first(), port.number()) {
-        (Some(name), _) if servers.is_empty() && forwards => name.clone(),
-        (_, Some(number)) => format!("{scheme}-{number}"),
-        (_, None) => scheme.to_owned(),
-    };
-    let (addresses, listens) = (port.addresses.clone(), port.listens.clone());
-    Some(Frontend { name, names: Vec::new(), addresses, listens, settings, rules, gates })
 }
 
 /// Returns `None` if the server is lost.
@@ -278,6 +215,7 @@ fn settings(
             context.notes.different(source, "the timeout is 1 s");
         }
     }
+    real_ip::add(port, server, &mut http, &mut context.notes);
     if let Some(pages) = pages::pages(scope, context) {
         http.set("pages", pages, None);
     }

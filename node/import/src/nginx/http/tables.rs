@@ -4,16 +4,15 @@ use std::collections::HashMap;
 
 use cygnet_config::model::Endpoint;
 
-use super::headers::{self, Edits};
-use super::rules::{self, Rule};
-use crate::draft::Item;
+use super::responses;
+use super::rules::{self, Action, Rule};
+use crate::draft::{Item, same_values};
+use crate::edits::{self, Edit};
 use crate::nginx::listen;
 use crate::{Context, Directive, Notes, Table, Value};
 
-/// A service or site that accepts clients.
+/// A site before it is written.
 pub(super) struct Frontend {
-    pub(super) name: String,
-    /// The host names of a site; none for a service.
     pub(super) names: Vec<String>,
     pub(super) addresses: Vec<Endpoint>,
     pub(super) listens: Vec<Directive>,
@@ -21,34 +20,63 @@ pub(super) struct Frontend {
     pub(super) settings: Table,
     pub(super) rules: Vec<Rule>,
     pub(super) gates: Vec<Directive>,
+    pub(super) related: Vec<Directive>,
 }
 
 impl Frontend {
     fn pools(&self) -> impl Iterator<Item = usize> {
         self.rules.iter().filter_map(|rule| rule.action.pool)
     }
+
+    fn auth_pools(&self) -> impl Iterator<Item = usize> {
+        self.rules.iter().filter_map(|rule| Some(rule.action.auth.as_ref()?.pool))
+    }
+
+    pub(super) fn port(&self) -> Option<u16> {
+        self.addresses.first()?.inet().map(|address| address.port())
+    }
 }
 
-/// Adds the frontends to the draft. A pool becomes part of a frontend if neither has another.
+/// Names each site after its first host. Of several with one host, all but the main one add their port.
+fn site_names(frontends: &[Frontend], context: &mut Context) -> Vec<String> {
+    let mut by_rank: Vec<_> = frontends.iter().enumerate().collect();
+    by_rank.sort_by_key(|(_, it)| (it.pools().next().is_none(), it.settings.item("tls").is_none()));
+    let mut names = vec![String::new(); frontends.len()];
+
+    for (index, frontend) in by_rank {
+        let host = crate::names::of_site(&frontend.names[0]);
+        names[index] = context.draft.service_names.unique_on(host, frontend.port());
+    }
+    names
+}
+
+/// Adds the frontends to the draft. The pool of the last rule becomes part of its site, unless other sites use it too.
 pub(super) fn write(frontends: Vec<Frontend>, pools: Vec<(String, Table)>, context: &mut Context) {
     let mut users = vec![Vec::new(); pools.len()];
     for (index, frontend) in frontends.iter().enumerate() {
         frontend.pools().for_each(|pool| users[pool].push(index));
     }
     let mut names: Vec<Option<String>> = vec![None; pools.len()];
-    for (index, mut frontend) in frontends.into_iter().enumerate() {
+    let site_names = site_names(&frontends, context);
+    for (index, (mut frontend, name)) in frontends.into_iter().zip(site_names).enumerate() {
         rules::limit(&mut frontend.rules, &mut context.notes);
-        let own = frontend.pools().next().filter(|first| {
-            frontend.pools().all(|pool| pool == *first) && users[*first].iter().all(|user| *user == index)
-        });
-        frontend.name = context.draft.service_names.unique(&frontend.name);
-        for pool in frontend.pools().filter(|_| own.is_none()) {
+        let own = frontend.pools().last().filter(|pool| users[*pool].iter().all(|user| *user == index));
+        for action in frontend.rules.iter_mut().map(|rule| &mut rule.action) {
+            if let Some((pool, own)) = action.pool.zip(own)
+                && pool != own
+                && users[pool].len() == 1
+                && let Some(servers) = other_servers(&pools[pool].1, &pools[own].1)
+            {
+                action.keys.insert(0, ("servers", servers.clone()));
+                action.pool = Some(own);
+            }
+        }
+        for pool in frontend.pools().filter(|pool| Some(*pool) != own).chain(frontend.auth_pools()) {
             names[pool].get_or_insert_with(|| context.draft.service_names.unique(&pools[pool].0));
         }
-        let kind = if frontend.names.is_empty() { "service" } else { "site" };
         let table =
-            frontend_table(frontend, own.map(|pool| pools[pool].1.clone()), &names, &mut context.notes);
-        context.draft.cluster.push(kind, table);
+            frontend_table(name, frontend, own.map(|pool| pools[pool].1.clone()), &names, &mut context.notes);
+        context.draft.cluster.push("site", table);
     }
     let used = pools.iter().zip(&users).filter(|(_, users)| !users.is_empty()).map(|((_, pool), _)| pool);
     let mut copies = HashMap::<_, usize>::new();
@@ -68,36 +96,36 @@ pub(super) fn write(frontends: Vec<Frontend>, pools: Vec<(String, Table)>, conte
     }
 }
 
+/// The list `servers` of a pool that has nothing else of its own, so that its rule can name them.
+fn other_servers<'p>(pool: &'p Table, of_site: &Table) -> Option<&'p Value> {
+    let servers = pool.get("servers")?;
+    let has_identity = pool.item("emergency").is_some() || pool.sources == of_site.sources;
+    (!has_identity && same_values(pool, of_site.clone().set("servers", servers.clone(), None)))
+        .then_some(servers)
+}
+
 fn frontend_table(
+    name: String,
     frontend: Frontend,
     pool: Option<Table>,
     pool_names: &[Option<String>],
     notes: &mut Notes,
 ) -> Table {
-    let Frontend { name, names, addresses, listens, settings, mut rules, gates } = frontend;
+    let Frontend { names, addresses, listens, settings, mut rules, gates, related } = frontend;
     let (mut table, mut http) = (Table::new(settings.sources.clone()), Table::new(None));
     table.gates = gates;
-    let (is_site, has_tls) = (!names.is_empty(), settings.item("tls").is_some());
+    table.related = related;
     if names.first() != Some(&name) {
         table.set("name", name, None);
     }
-    if is_site {
-        table.set("names", names, None);
+    table.set("names", names, None).set("listen", listen::list(&addresses), listens);
+    if settings.item("tls").is_some() {
+        table.set("redirect_listen", Value::List(Vec::new()), None);
     } else {
-        http.set("balance", "request", None);
+        table.set("tls", false, None);
     }
-    table.set("listen", listen::list(&addresses), listens);
-    match (is_site, has_tls) {
-        (true, true) => drop(table.set("redirect_listen", Value::List(Vec::new()), None)),
-        (true, false) => drop(table.set("tls", false, None)),
-        (false, _) => {}
-    }
-    match forwarded(&rules, notes) {
-        Some(source) => drop(http.set("forwarded", "append", [source])),
-        None if is_site => drop(http.set("forwarded", "keep", None)),
-        None => {}
-    }
-    let has_servers = pool.is_some();
+    let appends = forwarded(&rules, notes);
+    http.set("forwarded", if appends.is_some() { "append" } else { "keep" }, appends);
     for part in pool.into_iter().chain([settings]) {
         for (key, item) in part.items {
             match item {
@@ -116,8 +144,7 @@ fn frontend_table(
     }
     for rule in rules {
         rule.sources.iter().for_each(|source| notes.translated(*source));
-        let service = rule.action.pool.filter(|_| !has_servers).and_then(|pool| pool_names[pool].as_deref());
-        let rule = rule.table(service);
+        let rule = rule.table(pool_names);
         // The service's own servers get the remaining requests anyway.
         if !rule.items.is_empty() {
             table.push("rule", rule);
@@ -131,10 +158,10 @@ fn forwarded(rules: &[Rule], notes: &mut Notes) -> Option<Directive> {
     let all =
         || rules.iter().filter(|rule| rule.action.pool.is_some()).map(|rule| &rule.action.request_headers);
     let source = all().find_map(|headers| headers.appends)?;
-    if all().any(|it| it.appends.is_none() && !headers::is_edited(&it.edits, "x-forwarded-for")) {
-        notes.different(source, "the other locations of this port get `X-Forwarded-For` too");
+    if all().any(|it| it.appends.is_none() && edits::get(&it.edits, "x-forwarded-for").is_none()) {
+        notes.different(source, "the other locations of this server get `X-Forwarded-For` too");
     }
-    if all().any(|it| !headers::is_edited(&it.edits, "x-forwarded-proto")) {
+    if all().any(|it| edits::get(&it.edits, "x-forwarded-proto").is_none()) {
         notes.different(source, "requests without `X-Forwarded-Proto` get that header too");
     }
     Some(source)
@@ -142,15 +169,23 @@ fn forwarded(rules: &[Rule], notes: &mut Notes) -> Option<Directive> {
 
 /// Moves what all rules have in common into the table `http`.
 fn hoist(rules: &mut [Rule], http: &mut Table) {
-    let common = take_common(rules.iter_mut().map(|rule| &mut rule.action.response_headers).collect());
+    let mut common = take_common(rules.iter_mut().map(|rule| &mut rule.action.response_headers).collect());
+    hoist_key("compress", rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.serves()), http);
+    hoist_key("buffer", rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.pool.is_some()), http);
+    hoist_key("max_body", rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.pool.is_some()), http);
     let mut forwarding: Vec<_> =
         rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.pool.is_some()).collect();
-    let limits: Option<Vec<_>> = forwarding.iter().map(|action| action.get("max_body").cloned()).collect();
-    if let Some(usual) = limits.and_then(|mut limits| limits.pop()) {
-        forwarding
-            .iter_mut()
-            .for_each(|it| it.keys.retain(|(key, value)| *key != "max_body" || *value != usual));
-        http.set("max_body", usual, None);
+    // Only a server sends these headers, so their removal leaves the other responses as they are.
+    for name in responses::HIDDEN {
+        let removal = (name.to_owned(), edits::REMOVE);
+        let is_plain = |edits: &[Edit]| {
+            edits.contains(&removal)
+                && !edits.iter().any(|(name, it)| name != "Location" && *it == true.into())
+        };
+        if !forwarding.is_empty() && forwarding.iter().all(|it| is_plain(&it.response_headers)) {
+            forwarding.iter_mut().for_each(|it| it.response_headers.retain(|edit| *edit != removal));
+            common.push(removal);
+        }
     }
     let of_requests =
         take_common(forwarding.into_iter().map(|action| &mut action.request_headers.edits).collect());
@@ -161,10 +196,25 @@ fn hoist(rules: &mut [Rule], http: &mut Table) {
     }
 }
 
-/// Takes out the edits of the last list for headers that all lists edit. A rule's own edit overrides that of its service.
-fn take_common(mut lists: Vec<&mut Edits>) -> Edits {
-    let mut common = lists.last().map(|last| Edits::clone(last)).unwrap_or_default();
-    common.retain(|(name, _)| lists.iter().all(|edits| headers::is_edited(edits, name)));
-    lists.iter_mut().for_each(|edits| edits.retain(|edit| !common.contains(edit)));
+/// Moves the last value of a key that all these actions have.
+fn hoist_key<'a>(key: &str, actions: impl Iterator<Item = &'a mut Action>, http: &mut Table) {
+    let actions: Vec<_> = actions.collect();
+    let values: Option<Vec<_>> = actions.iter().map(|action| action.get(key).cloned()).collect();
+    let Some(usual) = values.and_then(|mut values| values.pop()) else { return };
+    for action in actions {
+        action.keys.retain(|(known, value)| *known != key || *value != usual);
+    }
+    http.set(key, usual, None);
+}
+
+/// Takes out the edits of the last list that each other list has too, or overrides. A rule's edits follow those of its site.
+fn take_common(mut lists: Vec<&mut Vec<Edit>>) -> Vec<Edit> {
+    let mut common = lists.last().map(|last| Vec::clone(last)).unwrap_or_default();
+    common.retain(|(name, change)| {
+        lists
+            .iter()
+            .all(|list| edits::get(list, name).is_some_and(|own| own == change || edits::overrides(own)))
+    });
+    lists.iter_mut().for_each(|list| list.retain(|(name, change)| edits::get(&common, name) != Some(change)));
     common
 }

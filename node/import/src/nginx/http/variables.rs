@@ -1,10 +1,9 @@
 //! Translates text with nginx's variables into a template of Cygnet.
 
+use super::patterns::Pattern;
+use crate::edits::escape;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
-
-/// Stands for `$http_host`, which has a port only if the client names one. A rule for each of the two cases replaces it.
-pub(super) const HOST_HEADER: &str = "{host}{port}";
 
 /// The values that are the same for all requests of one server on one port.
 #[derive(Clone, Debug)]
@@ -13,6 +12,8 @@ pub(super) struct Constants {
     /// `None` if the addresses have different ports.
     pub(super) port: Option<u16>,
     pub(super) server_name: String,
+    /// Whether `set_real_ip_from` has become `trusted_proxies`.
+    pub(super) trusts_proxies: bool,
 }
 
 impl Constants {
@@ -24,21 +25,43 @@ impl Constants {
             "server_port" => self.port.map(|port| port.to_string()),
             "server_name" => Some(self.server_name.clone()),
             "ssl_client_verify" if scope.get("ssl_verify_client")?.arg(0) == "on" => by_tls("SUCCESS", ""),
-            _ => assigned(name, scope),
+            // Cygnet accepts no early data.
+            "ssl_early_data" => Some(String::new()),
+            _ => assigned(name, scope).filter(|value| !value.contains('$')).map(str::to_owned),
         }
     }
 
     /// Returns `None` if a variable has no equivalent.
     pub(super) fn template(&self, text: &str, scope: &Scope<'_>) -> Option<String> {
-        let escape = |text: &str| text.replace('{', "{{").replace('}', "}}");
-        let text =
-            text.replace("$is_args$args", "$is_args_args").replace("$is_args$query_string", "$is_args_args");
+        self.template_with(text, scope, None)
+    }
+
+    /// Like [`Self::template`], with the groups of the pattern that nginx has matched last.
+    pub(super) fn template_with(
+        &self,
+        text: &str,
+        scope: &Scope<'_>,
+        groups: Option<&Pattern>,
+    ) -> Option<String> {
+        // A variable may stand for others, but the groups and the path can have changed since it was set.
+        let text = substitute(text, str::to_owned, |name| match assigned(name, scope) {
+            Some(value) if groups.is_none() && !value.contains("$uri") => {
+                substitute(value, str::to_owned, |inner| Some(format!("${{{inner}}}")))
+            }
+            _ => Some(format!("${{{name}}}")),
+        })?;
+        let text = text.replace("${query_string}", "${args}").replace("${is_args}${args}", "${is_args_args}");
         let has_certificates = self.is_tls && scope.enabled("ssl_verify_client").is_some();
         let template = substitute(&text, escape, |name| {
             let variable = match name {
                 "host" => "{host}",
-                "http_host" => HOST_HEADER,
-                "scheme" => "{scheme}",
+                // This map only fills in for a missing `Host`.
+                _ if map_default(name, ("$http_host", "$http_host"), scope) == Some("$host") => {
+                    "{header.host}"
+                }
+                "request_id" => "{request_id}",
+                // `{scheme}` would follow the `X-Forwarded-Proto` of a trusted proxy.
+                "scheme" if !self.trusts_proxies => "{scheme}",
                 "request_uri" => "{uri}",
                 "uri" | "document_uri" => "{path}",
                 "is_args_args" => "{query}",
@@ -47,7 +70,13 @@ impl Constants {
                 "ssl_client_s_dn" if has_certificates => "{client_subject}",
                 "ssl_client_i_dn" if has_certificates => "{client_issuer}",
                 "ssl_client_serial" if has_certificates => "{client_serial}",
-                _ => return self.value(name, scope).map(|value| escape(&value)),
+                _ => {
+                    return groups
+                        .and_then(|pattern| pattern.variable(name))
+                        .or_else(|| of_auth_response(name, scope))
+                        .or_else(|| self.value(name, scope).map(|value| escape(&value)))
+                        .or_else(|| of_request(name, scope));
+                }
             };
             Some(variable.to_owned())
         });
@@ -60,29 +89,89 @@ impl Constants {
     }
 }
 
-/// The value of a variable that is `set` once, to a constant and without a condition.
-fn assigned(name: &str, scope: &Scope<'_>) -> Option<String> {
+/// A header, cookie or parameter of the request, unless the file defines a variable of that name.
+fn of_request(name: &str, scope: &Scope<'_>) -> Option<String> {
+    let variable = match name.split_once('_')? {
+        ("http", header) => format!("{{header.{}}}", header.to_ascii_lowercase().replace('_', "-")),
+        ("cookie", cookie) => format!("{{cookie.{cookie}}}"),
+        ("arg", parameter) => format!("{{query.{parameter}}}"),
+        _ => return None,
+    };
+    (!is_defined(name, scope)).then_some(variable)
+}
+
+/// Whether `set`, `map` or a similar directive gives the variable a value.
+pub(super) fn is_defined(name: &str, scope: &Scope<'_>) -> bool {
+    let conditional = scope.blocks().flat_map(|block| block.named("if")).map(|it| &it.block);
+    let mut sets = scope.blocks().chain(conditional).flat_map(|block| block.named("set"));
+    sets.any(|set| set.arg(0).strip_prefix('$') == Some(name)) || definition(name, scope).is_some()
+}
+
+/// The `map`, `geo` or `split_clients` of a variable.
+pub(super) fn definition<'a>(name: &str, scope: &Scope<'a>) -> Option<&'a Statement> {
+    let mut all = scope.blocks().flat_map(|block| block.any_of(&["map", "geo", "split_clients"]));
+    all.find(|it| it.args.peek().last().and_then(|last| last.strip_prefix('$')) == Some(name))
+}
+
+/// The value for a missing header, if `variable` is a `map` of `source` that gives `otherwise` for any other.
+pub(super) fn map_default<'a>(
+    variable: &str,
+    (source, otherwise): (&str, &str),
+    scope: &Scope<'a>,
+) -> Option<&'a str> {
+    let map = definition(variable, scope)?;
+    let has_further_entries =
+        map.block.statements().iter().any(|entry| !matches!(&*entry.name, "" | "default"));
+    if map.arg(0) != source
+        || has_further_entries
+        || map.block.get("default").map_or("", |it| it.arg(0)) != otherwise
+    {
+        return None;
+    }
+    Some(map.block.get("")?.arg(0))
+}
+
+/// The `auth_request_set` of a variable.
+pub(super) fn set_by_auth<'a>(name: &str, scope: &Scope<'a>) -> Option<&'a Statement> {
+    scope.all(&["auth_request_set"]).into_iter().rfind(|set| set.arg(0).strip_prefix('$') == Some(name))
+}
+
+fn of_auth_response(name: &str, scope: &Scope<'_>) -> Option<String> {
+    let header = set_by_auth(name, scope)?.arg(1).strip_prefix("$upstream_http_")?;
+    if scope.enabled("auth_request").is_none() {
+        return Some(String::new());
+    }
+    let is_name = header.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
+    is_name.then(|| format!("{{auth.{}}}", header.to_ascii_lowercase().replace('_', "-")))
+}
+
+/// The value of a variable that is `set` once, and without a condition.
+fn assigned<'a>(name: &str, scope: &Scope<'a>) -> Option<&'a str> {
     let sets_name = |set: &&Statement| set.arg(0).strip_prefix('$') == Some(name);
     let mut conditional =
         scope.blocks().flat_map(|block| block.named("if")).flat_map(|it| it.block.named("set"));
     let sets: Vec<_> = scope.blocks().flat_map(|block| block.named("set")).filter(sets_name).collect();
     match sets[..] {
-        [set] if !set.arg(1).contains('$') && !conditional.any(|set| sets_name(&set)) => {
-            Some(set.arg(1).to_owned())
+        [set] if set_by_auth(name, scope).is_none() && !conditional.any(|set| sets_name(&set)) => {
+            Some(set.arg(1))
         }
         _ => None,
     }
 }
 
 /// Replaces each `$name` and `${name}`, and passes the other text through `literal`.
-fn substitute(
+pub(super) fn substitute(
     mut text: &str,
     literal: impl Fn(&str) -> String,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Option<String> {
     let mut result = String::new();
     while let Some((before, after)) = text.split_once('$') {
-        let end = after.find(|it: char| !it.is_ascii_alphanumeric() && it != '_').unwrap_or(after.len());
+        let end = if after.starts_with(|it: char| it.is_ascii_digit()) {
+            1
+        } else {
+            after.find(|it: char| !it.is_ascii_alphanumeric() && it != '_').unwrap_or(after.len())
+        };
         let (name, rest) =
             after.strip_prefix('{').map_or(Some(after.split_at(end)), |it| it.split_once('}'))?;
         result.extend([literal(before), variable(name)?]);

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use cygnet_import::draft::INSTALL_DIRECTORY;
-use cygnet_import::{Note, Outcome, Severity, Sources, Verdict};
+use cygnet_import::{Note, Outcome, Severity, SiteSummary, Sources, Verdict};
 use serde::Serialize;
 
 use crate::cli::output::{Colour, Screen};
@@ -40,6 +40,7 @@ pub(super) struct Report<'r> {
     written: Vec<String>,
     virtual_addresses: usize,
     services: usize,
+    sites: &'r [SiteSummary],
     counts: Counts,
     notes: &'r [Note],
     steps: Vec<String>,
@@ -60,16 +61,19 @@ impl<'r> Report<'r> {
                     "Copy {files} to {INSTALL_DIRECTORY}/files on each node, with cygnet as its owner."
                 ));
             }
-            steps.push(
+            let last = if outcome.notes.iter().any(|note| note.severity >= Severity::Broken) {
+                "Do not change over yet. Rewrite what is listed under Open or Broken in a copy of the old files, and import that."
+            } else {
                 "Follow docs/migrate/change-over.md, which starts the new pair beside the old one."
-                    .to_owned(),
-            );
+            };
+            steps.push(last.to_owned());
         }
         Self {
             read: sources.files().map(|file| &*file.name).collect(),
             written,
             virtual_addresses: outcome.virtual_addresses,
             services: outcome.services,
+            sites: &outcome.sites,
             counts: count(&outcome.notes),
             notes: &outcome.notes,
             steps,
@@ -79,6 +83,7 @@ impl<'r> Report<'r> {
     /// The summary comes last, where it stays on the screen.
     pub(super) fn print(&self, screen: &mut Screen<'_>) -> io::Result<()> {
         self.print_notes(screen)?;
+        self.print_sites(screen)?;
         let Counts { translated, not_needed, different, lost } = self.counts;
         let plural =
             |count: usize, one: &str, many: &str| format!("{count} {}", if count == 1 { one } else { many });
@@ -113,6 +118,21 @@ impl<'r> Report<'r> {
             screen.print_advice(&head, head.len(), step, "")?;
         }
         Ok(())
+    }
+
+    fn print_sites(&self, screen: &mut Screen<'_>) -> io::Result<()> {
+        if self.sites.is_empty() {
+            return Ok(());
+        }
+        screen.line("Sites and services:")?;
+        let (shown, further) = self.sites.split_at(self.sites.len().min(listed_max(screen)));
+        for site in shown {
+            screen.line(&format!("  {}: {}", site.name, site.message))?;
+        }
+        if !further.is_empty() {
+            screen.line(&format!("  and {} more (-o wide)", further.len()))?;
+        }
+        screen.line("")
     }
 
     /// Prints each message once, with the directives that it is about, in the order of harm.

@@ -1,0 +1,168 @@
+//! The second phase: access lists, passwords and `auth_request`.
+
+use super::{Logins, NewPath, Writer, other_methods};
+use crate::Directive;
+use crate::nginx::access::{self, Access, Permitted};
+use crate::nginx::http::auth::{self, Auth};
+use crate::nginx::http::conditions::{Conditions, Test};
+use crate::nginx::http::locations::Route;
+use crate::nginx::http::patterns::PathTest;
+use crate::nginx::http::responses;
+use crate::nginx::http::rules::{self, Action};
+use crate::nginx::scope::Scope;
+use crate::nginx::tree::Statement;
+use crate::protection::FORBIDDEN;
+
+impl<'a> Writer<'_, 'a> {
+    /// Translates the access and content phases.
+    pub(super) fn serve(&mut self, when: &Conditions, route: &Route<'a>, rewritten: Option<&NewPath>) {
+        let scope = &route.scope;
+        if rules::is_hidden(&self.rules, when) {
+            return;
+        }
+        for restriction in access::lost_restrictions(scope) {
+            self.refuse(when, FORBIDDEN, restriction, "Cygnet cannot apply this restriction");
+        }
+        if let Some(limit) = scope.own().get("limit_except") {
+            self.limit_methods(limit, when, route, rewritten);
+        }
+        self.admit(when, scope, route, rewritten);
+    }
+
+    /// Translates the access rules of `scope`, and the content for the requests that pass them.
+    fn admit(
+        &mut self,
+        when: &Conditions,
+        scope: &Scope<'a>,
+        route: &Route<'a>,
+        rewritten: Option<&NewPath>,
+    ) {
+        let passwords = scope.enabled("auth_basic").zip(scope.get("auth_basic_user_file"));
+        let subrequest = scope.enabled("auth_request");
+        let satisfy =
+            scope.get("satisfy").inspect(|satisfy| self.context.notes.translated(satisfy.directive));
+        let any = satisfy.filter(|satisfy| satisfy.arg(0) == "any");
+        let either_suffices = any.is_some() && (passwords.is_some() || subrequest.is_some());
+        if let Some(any) = any
+            && passwords.is_some()
+            && subrequest.is_some()
+        {
+            self.context
+                .notes
+                .closed(any.directive, "a client needs both the password and the consent of `auth_request`");
+        }
+        let (permitted, denied, sources) = self.split_by_access(when, scope, !either_suffices);
+        match (either_suffices, permitted, denied) {
+            (true, Some(permitted), _) => self.add_content(&permitted, route, rewritten, &Logins::default()),
+            (false, _, Some(denied)) => {
+                let response_headers =
+                    responses::of_own(&route.scope, self.constants, &mut self.context.notes);
+                self.add(&denied, Action { response_headers, ..Action::respond(FORBIDDEN) }, &sources);
+            }
+            _ => {}
+        }
+        let mut logins = Logins::default();
+        if let Some(subrequest) = subrequest {
+            let target = self.route_of(&when.with_path(PathTest::Exact(subrequest.arg(0).to_owned())));
+            logins.auth = target.and_then(|target| {
+                Auth::of(subrequest, (scope, target), self.constants, self.pools, self.context)
+            });
+            if logins.auth.is_none() {
+                return self.lose_subrequest(subrequest, (scope, target), when);
+            }
+        }
+        let Some((realm, file)) = passwords else {
+            scope.get("auth_basic").into_iter().for_each(|off| self.context.notes.translated(off.directive));
+            return self.add_content(when, route, rewritten, &logins);
+        };
+        if file.arg(0).contains('$') {
+            return self.refuse(when, FORBIDDEN, file, "the name of a password file cannot have variables");
+        }
+        if realm.arg(0).contains('$') {
+            self.context
+                .notes
+                .closed(realm.directive, "the realm cannot be a variable, so all clients need a password");
+        }
+        self.context.notes.minor(realm.directive, "the realm is the name of the service");
+        let path = scope.path(file.arg(0));
+        if !self.context.notes.has_verdict(file.directive) {
+            access::check_passwords(&path, file.directive, self.context);
+        }
+        self.context.notes.translated(file.directive);
+        let step = format!(
+            "Make {path} readable for the user cygnet; its hashes must be bcrypt, SHA-crypt or apr1."
+        );
+        self.context.draft.step(step);
+        logins.passwords = Some(path);
+        self.add_content(when, route, rewritten, &logins);
+    }
+
+    /// Refuses the requests of an `auth_request`. The directives that belong to it get no loss of their own.
+    fn lose_subrequest(
+        &mut self,
+        subrequest: &Statement,
+        (scope, target): (&Scope<'_>, Option<&Route<'_>>),
+        when: &Conditions,
+    ) {
+        self.refuse(
+            when,
+            FORBIDDEN,
+            subrequest,
+            "its location does more than pass the subrequest to a server",
+        );
+        let logins = scope.all(&["error_page"]).into_iter().filter(|page| auth::is_login(page));
+        let settings = target.map(|it| it.scope.own().any_of(&["internal", "proxy_pass_request_body"]));
+        for part in logins.chain(settings.into_iter().flatten()) {
+            self.context
+                .notes
+                .not_needed(part.directive, "belongs to an `auth_request` that has its own verdict");
+        }
+    }
+
+    /// The requests that `allow` and `deny` permit, those that they deny, and the directives.
+    fn split_by_access(
+        &mut self,
+        when: &Conditions,
+        scope: &Scope<'_>,
+        permits_others: bool,
+    ) -> (Option<Conditions>, Option<Conditions>, Vec<Directive>) {
+        let mut access = Access::of(scope, permits_others, self.context);
+        if !self.constants.trusts_proxies {
+            access = access.deny_proxies(scope, &mut self.context.notes);
+        }
+        let split = |clients: Vec<String>| {
+            (when.and(Test::Clients(clients.clone())), when.unless([Test::Clients(clients)]))
+        };
+        let (permitted, denied) = match access.permitted(self.context) {
+            Permitted::All => (Some(when.clone()), None),
+            Permitted::None => (None, Some(when.clone())),
+            Permitted::Only(clients) => split(clients),
+            Permitted::AllBut(clients) => {
+                let (denied, permitted) = split(clients);
+                (permitted, denied)
+            }
+        };
+        (permitted, denied, access.sources)
+    }
+
+    fn limit_methods(
+        &mut self,
+        limit: &'a Statement,
+        when: &Conditions,
+        route: &Route<'a>,
+        rewritten: Option<&NewPath>,
+    ) {
+        let Some(others) = other_methods(limit, when) else { return };
+        if limit.block.statements().iter().any(|inner| inner.name != "allow" && inner.name != "deny") {
+            return self.refuse(
+                &others,
+                FORBIDDEN,
+                limit,
+                "only `allow` and `deny` can depend on the method",
+            );
+        }
+        self.context.notes.translated(limit.directive);
+        // The block's `allow` and `deny` replace those of the location.
+        self.admit(&others, &route.scope.enter(limit), route, rewritten);
+    }
+}

@@ -1,0 +1,380 @@
+//! The last phase, for the locations that serve files: `root`, `alias`, `index` and `try_files`.
+//!
+//! nginx selects a location anew for an index or a fallback, and Cygnet does not. So neither is served where that
+//! other location could keep a client out.
+
+use std::path::Path;
+
+use percent_encoding::utf8_percent_encode;
+
+use super::content::OTHER_HANDLERS;
+use super::{ENCODED_IN_PATH, Logins, NOT_FOUND, NewPath, Writer};
+use crate::nginx::http::conditions::{Conditions, Test};
+use crate::nginx::http::locations::{Kind, Route};
+use crate::nginx::http::patterns::PathTest;
+use crate::nginx::http::proxy::{PASSES, is_plain_path};
+use crate::nginx::http::rewrite::Replacement;
+use crate::nginx::http::rules::{Action, NOT_TRANSLATED};
+use crate::nginx::http::{limits, pages, responses};
+use crate::nginx::tree::Statement;
+use crate::nginx::{access, catalog};
+use crate::pcre;
+use crate::protection::FORBIDDEN;
+
+const INDEX: &str = "index.html";
+
+/// Where the files for some requests are.
+struct Mapping {
+    when: Conditions,
+    directory: String,
+    path: Option<NewPath>,
+}
+
+impl<'w, 'a> Writer<'w, 'a> {
+    pub(super) fn add_files(
+        &mut self,
+        when: &Conditions,
+        route: &Route<'a>,
+        rewritten: Option<&NewPath>,
+        logins: &Logins,
+    ) {
+        let Route { statement, scope, kind, .. } = route;
+        if let Some(handler) = possible_handler(route) {
+            return self.refuse(
+                when,
+                NOT_TRANSLATED,
+                handler,
+                "this may produce the response instead of a file",
+            );
+        }
+        let try_files = scope.own().get("try_files");
+        let last = try_files.and_then(|it| it.args.words_from(0).last());
+        let named = last.filter(|name| name.starts_with('@')).and_then(|name| scope.named_location(name));
+        let tries_path = try_files.is_none_or(|it| self.judge_candidates(it));
+        let is_page = matches!(kind, Kind::Literal(path) if pages::is_page(path, scope));
+        let root = root_of(route);
+        if root.is_none() && tries_path && !is_page && statement.name != "server" {
+            self.context
+                .notes
+                .different(statement.directive, "without `root`, nginx's own welcome page is not served");
+        }
+        let (Some(root), true, false) = (root, tries_path, is_page) else {
+            return match named {
+                Some(named) => self.add_named_location(when, named, rewritten, logins),
+                None => self.add(when, Action::respond(NOT_FOUND), &[statement.directive]),
+            };
+        };
+        let Some(mapping) = self.mapping(root, when, route, rewritten) else {
+            return self.refuse(when, NOT_TRANSLATED, root, "the path of the files has no translation");
+        };
+        self.note_files(root, route, &mapping.directory);
+        self.guard_index(when, route, rewritten);
+        let notes = &mut self.context.notes;
+        let mut action =
+            Action { response_headers: responses::of_own(scope, self.constants, notes), ..Action::default() };
+        action.set("files", mapping.directory);
+        action.keys.extend(responses::compression(scope, notes).map(|types| ("compress", types)));
+        action.keys.extend(limits::request_rate(scope, notes).map(|rate| ("request_rate", rate.into())));
+        if let Some(path) = mapping.path {
+            path.apply(&mut action);
+        }
+        if let Some((try_files, named)) = try_files.zip(named) {
+            let first = self.rules.len();
+            self.add_named_location(&mapping.when, named, rewritten, logins);
+            self.put_files_first(first, (&mapping.when, &action), try_files);
+        } else {
+            if let Some((try_files, last)) = try_files.zip(last) {
+                self.add_fallback((try_files, last), when, route, &mut action);
+            }
+            logins.apply(&mut action);
+            self.add(&mapping.when, action, &[statement.directive, root.directive]);
+        }
+        // An `alias` takes only whole segments.
+        self.add(when, Action::respond(NOT_FOUND), &[statement.directive]);
+    }
+
+    /// Returns whether `try_files` looks for the requested path.
+    fn judge_candidates(&mut self, try_files: &Statement) -> bool {
+        let candidates = try_files.args.peek().split_last().map_or(&[][..], |(_, candidates)| candidates);
+        let notes = &mut self.context.notes;
+        notes.translated(try_files.directive);
+        if candidates.iter().any(|it| !matches!(&**it, "$uri" | "$uri/" | "$uri/index.html" | "/dev/null")) {
+            notes.lost(
+                try_files.directive,
+                "Cygnet looks only for the requested file, and for `index.html` in a directory",
+            );
+        }
+        if !try_files.has("$uri/") {
+            notes.different(
+                try_files.directive,
+                "a directory with an `index.html` is served, after a redirect that adds its slash",
+            );
+        }
+        try_files.has("$uri")
+    }
+
+    fn mapping(
+        &self,
+        root: &Statement,
+        when: &Conditions,
+        route: &Route<'_>,
+        rewritten: Option<&NewPath>,
+    ) -> Option<Mapping> {
+        let constant = self.constants.text(root.arg(0), &route.scope);
+        if root.name == "root" {
+            // `files` removes the prefix that `path` matches, so `rewrite` puts it back.
+            let prefix = when.literal_path().map(PathTest::condition).filter(|(key, _)| *key == "path");
+            let kept = prefix.map(|(_, prefix)| NewPath { to: encode(&prefix), pattern: None });
+            return Some(Mapping {
+                when: when.clone(),
+                directory: absolute(&constant?),
+                path: rewritten.cloned().or(kept),
+            });
+        }
+        if rewritten.is_some() {
+            return None;
+        }
+        let owner = self
+            .routes
+            .iter()
+            .find(|it| it.scope.own().get("alias").is_some_and(|it| std::ptr::eq(it, root)))?;
+        let Kind::Literal(prefix) = owner.kind else {
+            let alias = constant.as_deref().unwrap_or(root.arg(0));
+            let (directory, rest) = alias.split_at(alias.split('$').next()?.rfind('/')?);
+            let path = self.whole_path(rest, when, &route.scope, route.groups())?;
+            return Some(Mapping { when: when.clone(), directory: absolute(directory), path: Some(path) });
+        };
+        let alias = constant?;
+        let is_exact = matches!(owner.when.literal_path(), Some(PathTest::Exact(_)));
+        let is_file = !alias.ends_with('/') && (is_exact || Path::new(prefix).extension().is_some());
+        let (directory, name) = if is_file { alias.split_at(alias.rfind('/')?) } else { (&*alias, "/") };
+        if prefix.ends_with('/') && !alias.ends_with('/') {
+            // nginx joins the two without a slash, and so finds no file in that directory.
+            return None;
+        }
+        let Replacement { when, to, .. } = Replacement::new(when, prefix, name)?;
+        let path =
+            (to != "/" || is_exact).then(|| NewPath { to: encode(&to.replace("//", "/")), pattern: None });
+        Some(Mapping { when, directory: absolute(directory), path })
+    }
+
+    fn note_files(&mut self, root: &Statement, route: &Route<'_>, directory: &str) {
+        let notes = &mut self.context.notes;
+        notes.different(root.directive, "dot files, links that leave the directory, and directories without an index get status 404; media types and ETags are Cygnet's");
+        notes.minor(root.directive, "POST gets status 405 also where no file exists");
+        for index in route.scope.all(&["index"]) {
+            notes.translated(index.directive);
+            match index.args.words_from(0) {
+                [only] if only == INDEX => {}
+                [first, ..] if first == INDEX => {
+                    notes.different(index.directive, "only `index.html` stands for a directory");
+                }
+                _ => notes.lost(index.directive, "only `index.html` stands for a directory"),
+            }
+        }
+        if let Some(listing) = route.scope.enabled("autoindex") {
+            notes.lost(listing.directive, "Cygnet lists no directories");
+        }
+        if let Some(links) = route.scope.enabled("disable_symlinks") {
+            notes.open(links.directive, "links are followed as long as they stay in the directory");
+        }
+        self.context.draft.step(format!("Keep {directory} on each node, readable for the user cygnet."));
+    }
+
+    /// Refuses the requests for the directories whose index another location guards.
+    fn guard_index(&mut self, when: &Conditions, route: &Route<'_>, rewritten: Option<&NewPath>) {
+        let Some(any_directory) = PathTest::from_regex("/$", false) else { return };
+        // A request can become one for a directory without ending in a slash itself.
+        let becomes_directory = rewritten.is_some_and(|new| new.to.ends_with('/'))
+            && (rewritten.is_some_and(|new| new.pattern.is_some())
+                || matches!(when.literal_path(), Some(PathTest::Exact(_))));
+        for (other, test) in self.index_locations(route) {
+            let directories = match rewritten {
+                _ if becomes_directory => Some(when.clone()),
+                Some(_) => when.and(Test::Path(any_directory.clone())),
+                None => when.and(Test::Path(test.unwrap_or_else(|| any_directory.clone()))),
+            };
+            let Some(directories) = directories else { continue };
+            if serves_alike(other, route) {
+                self.context.notes.different(
+                    other.statement.directive,
+                    "its headers do not apply to a request for a directory",
+                );
+            } else {
+                self.refuse(
+                    &directories,
+                    FORBIDDEN,
+                    other.statement,
+                    "Cygnet cannot apply this location to the index of a directory",
+                );
+            }
+        }
+    }
+
+    /// The other locations that may get the index of a route's directory, each with that directory if it is only one.
+    fn index_locations(&self, route: &Route<'_>) -> Vec<(&'w Route<'a>, Option<PathTest>)> {
+        let is_other = |other: &&Route<'_>| !std::ptr::eq(other.statement, route.statement);
+        if let Some(PathTest::Exact(path)) = route.when.literal_path() {
+            let index = route.when.with_path(PathTest::Exact(format!("{path}{INDEX}")));
+            return self
+                .route_of(&index)
+                .filter(|_| path.ends_with('/'))
+                .map(|other| (other, None))
+                .into_iter()
+                .collect();
+        }
+        if route
+            .when
+            .paths()
+            .any(|test| samples(test).any(|it| test.matches(&it) && !test.matches(&(it + INDEX))))
+        {
+            return self.routes.iter().filter(is_other).map(|other| (other, None)).collect();
+        }
+        // The route matches the index too, so only one of higher precedence can take it.
+        let earlier = self.routes.iter().take_while(is_other);
+        earlier
+            .filter_map(|other| {
+                let test = other.when.paths().find(|test| selects_index(test))?;
+                let parent = test.literal().and_then(|path| path.rsplit_once('/'));
+                Some((other, parent.map(|(parent, _)| PathTest::Exact(format!("{parent}/")))))
+            })
+            .collect()
+    }
+
+    fn add_fallback(
+        &mut self,
+        (try_files, last): (&Statement, &str),
+        when: &Conditions,
+        route: &Route<'_>,
+        action: &mut Action,
+    ) {
+        if last == "=404" {
+            return;
+        }
+        let path = last.trim_end_matches("$is_args$args").split('?').next().unwrap_or_default();
+        let target = self.route_of(&when.with_path(PathTest::Exact(path.to_owned())));
+        let file = match (root_of(route), route.kind) {
+            _ if !is_plain_path(path)
+                || path.ends_with('/')
+                || !target.is_some_and(|it| serves_alike(it, route)) =>
+            {
+                None
+            }
+            (Some(root), _) if root.name == "root" => Some(path),
+            (_, Kind::Literal(prefix)) if route.scope.own().get("alias").is_some() => {
+                path.strip_prefix(prefix.trim_end_matches('/'))
+            }
+            _ => None,
+        };
+        let notes = &mut self.context.notes;
+        match file {
+            Some(file) => {
+                action.set("fallback", file);
+                notes.different(try_files.directive, "only requests for HTML get the fallback, with this location's headers and `no-cache`; others get status 404");
+            }
+            None => notes.broken(
+                try_files.directive,
+                "the fallback is no file of this directory, so a missing file gets status 404",
+            ),
+        }
+    }
+
+    /// Lets the rules of a named location, from `first` on, look for a file before they use their servers.
+    fn put_files_first(
+        &mut self,
+        first: usize,
+        (when, files): (&Conditions, &Action),
+        try_files: &Statement,
+    ) {
+        let notes = &mut self.context.notes;
+        for rule in &mut self.rules[first..] {
+            let action = &mut rule.action;
+            if action.pool.is_none()
+                || action.get("rewrite").or(action.get("files")).is_some()
+                || !rule.when.paths().eq(when.paths())
+            {
+                notes.lost(
+                    try_files.directive,
+                    "no file is served where the named location responds or rewrites",
+                );
+                continue;
+            }
+            if files.response_headers.iter().any(|edit| !action.response_headers.contains(edit)) {
+                notes.lost(
+                    try_files.directive,
+                    "the files get the headers of the named location instead of their own",
+                );
+            }
+            for (key, value) in &files.keys {
+                action.set(key, value.clone());
+            }
+            notes.different(
+                try_files.directive,
+                "the servers get all methods but GET and HEAD, also for a file that exists",
+            );
+            action.set("fallback", "servers");
+            action.pattern.clone_from(&files.pattern);
+        }
+    }
+}
+
+fn root_of<'a>(route: &Route<'a>) -> Option<&'a Statement> {
+    route.scope.all(&["root", "alias"]).pop()
+}
+
+/// A directive because of which nginx may not send the files, which could then be the source of a program.
+fn possible_handler<'a>(route: &Route<'a>) -> Option<&'a Statement> {
+    root_of(route)?;
+    route.scope.own().statements().iter().find(|statement| match &*statement.name {
+        "if" => !statement.block.any_of(&[&PASSES[..], &OTHER_HANDLERS, &["root"]].concat()).is_empty(),
+        name => !catalog::is_known(name),
+    })
+}
+
+/// Whether a location serves the same files as `first` to all clients that have passed that.
+fn serves_alike(other: &Route<'_>, first: &Route<'_>) -> bool {
+    const GUARDS: [&[&str]; 5] =
+        [&["allow", "deny"], &["auth_basic"], &["auth_basic_user_file"], &["auth_request"], &["satisfy"]];
+    if std::ptr::eq(other.statement, first.statement) {
+        return true;
+    }
+    let [own_guards, first_guards] = [other, first].map(|route| {
+        GUARDS.iter().flat_map(|names| route.scope.all(names)).map(|it| it.directive).collect::<Vec<_>>()
+    });
+    let has_same_root = root_of(other).zip(root_of(first)).is_some_and(|(one, other)| {
+        std::ptr::eq(one, other) || (one.name == "root" && other.name == "root" && one.arg(0) == other.arg(0))
+    });
+    other.is_simple()
+        && has_same_root
+        && (own_guards.is_empty() || own_guards == first_guards)
+        && other.scope.own().any_of(&[&PASSES[..], &OTHER_HANDLERS, &["limit_except"]].concat()).is_empty()
+        && possible_handler(other).is_none()
+        && access::lost_restrictions(&other.scope).is_empty()
+}
+
+/// Whether a test may match an index by its name.
+fn selects_index(test: &PathTest) -> bool {
+    let pattern = test.regex();
+    let names_it = test.literal().is_none()
+        && pcre::tokens(&pattern)
+            .windows(4)
+            .any(|it| matches!(it, [r"\." | "." | "(" | "|" | ":", "h", "t", "m"]));
+    names_it || samples(test).any(|it| !test.matches(&it) && test.matches(&(it + INDEX)))
+}
+
+/// Directories at and below the beginning of the paths that a test matches.
+fn samples(test: &PathTest) -> impl Iterator<Item = String> {
+    let start = pcre::anchored_prefix(test.regex().trim_start_matches("(?i)")).unwrap_or_default();
+    let parent = start.rsplit_once('/').map_or("", |(parent, _)| parent);
+    [format!("{parent}/"), format!("{start}/"), format!("{start}a/")].into_iter()
+}
+
+/// A relative directory is below nginx's prefix, which distributions set alike.
+fn absolute(directory: &str) -> String {
+    let path: std::path::PathBuf = Path::new("/usr/share/nginx").join(directory).components().collect();
+    path.display().to_string()
+}
+
+fn encode(path: &str) -> String {
+    utf8_percent_encode(path, ENCODED_IN_PATH).to_string()
+}

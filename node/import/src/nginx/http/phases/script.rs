@@ -1,0 +1,391 @@
+//! The first phase: `if`, `return` and `rewrite`.
+
+use std::path::Path;
+
+use super::{NOT_FOUND, NewPath, WHOLE_SEGMENTS, Writer};
+use crate::nginx::catalog;
+use crate::nginx::http::conditions::{Conditions, Test};
+use crate::nginx::http::locations::Route;
+use crate::nginx::http::patterns::{PathTest, Pattern};
+use crate::nginx::http::proxy::{PASSES, is_plain_path, restores_uri};
+use crate::nginx::http::rewrite::{self, Condition, Replacement};
+use crate::nginx::http::rules::{self, Action, NOT_TRANSLATED};
+use crate::nginx::http::{branches, limits};
+use crate::nginx::scope::Scope;
+use crate::nginx::tree::{Block, Statement};
+use crate::protection::FORBIDDEN;
+
+impl<'a> Writer<'_, 'a> {
+    /// Translates `return`, `rewrite` and `if` in the innermost block of `scope`.
+    pub(super) fn run_rewrites(&mut self, scope: &Scope<'a>, when: &Conditions, route: &Route<'a>) {
+        for statement in scope.own().any_of(&["return", "rewrite", "if", "break"]) {
+            match &*statement.name {
+                _ if rules::is_hidden(&self.rules, when) => return,
+                "return" => self.add_return(statement, scope, when, route),
+                "rewrite" if statement.arg(1) == "$request_uri" && restores_uri(scope.own()) => {
+                    self.context.notes.not_needed(statement.directive, "Cygnet keeps the encoding of a path");
+                }
+                "rewrite" => self.add_rewrite(statement, scope, when, route),
+                "if" => self.add_if(statement, scope, when, route),
+                _ => return,
+            }
+        }
+    }
+
+    fn add_if(&mut self, statement: &'a Statement, scope: &Scope<'a>, when: &Conditions, route: &Route<'a>) {
+        let Some(alternatives) = branches::alternatives(statement, scope, self.constants) else {
+            return self.lose_if(statement, when);
+        };
+        // With `try_files` or a URI in `proxy_pass`, even an empty block changes what nginx does.
+        let only_assigns = statement.block.statements().iter().all(|inner| inner.name == "set");
+        if only_assigns && scope.own().get("try_files").is_none() && !has_uri(scope.own()) {
+            return self
+                .context
+                .notes
+                .not_needed(statement.directive, "the uses of the variable have their own verdicts");
+        }
+        for conditions in alternatives {
+            let narrowed =
+                conditions.into_iter().try_fold(when.clone(), |when, it| self.narrow(statement, it, &when));
+            let Some(narrowed) = narrowed else { continue };
+            if !narrowed.is_expressible() {
+                return self.lose_if(statement, when);
+            }
+            self.context.notes.translated(statement.directive);
+            self.run_rewrites(&scope.enter(statement), &narrowed, route);
+            if !rules::is_hidden(&self.rules, &narrowed) {
+                for inner in statement.block.statements().iter().filter(|inner| inner.name != "rewrite") {
+                    self.context
+                        .notes
+                        .lost(inner.directive, "inside `if`, only `return` and `rewrite` have an effect");
+                }
+            }
+        }
+    }
+
+    /// The requests that also meet a condition of an `if`, unless none is left for its block.
+    fn narrow(
+        &mut self,
+        statement: &Statement,
+        condition: Condition,
+        when: &Conditions,
+    ) -> Option<Conditions> {
+        match condition {
+            Condition::Constant(holds) => holds.then(|| when.clone()),
+            Condition::Holds(test) => {
+                self.note_comparison(statement, &test, false);
+                self.refuse_without_host(statement, &test, when);
+                when.and(test)
+            }
+            Condition::Fails(test) => {
+                self.note_comparison(statement, &test, catalog::is_gate(statement));
+                self.refuse_without_host(statement, &test, when);
+                when.unless([test])
+            }
+            Condition::Narrower(test) if statement.block.get("rewrite").is_none() => {
+                self.context
+                    .notes
+                    .different(statement.directive, "Cygnet compares the decoded path, without the query");
+                when.and(test)
+            }
+            Condition::Narrower(test) => {
+                self.lose_if(statement, &when.and(test)?);
+                None
+            }
+            Condition::OtherMethods(methods) => {
+                self.context
+                    .notes
+                    .different(statement.directive, "the condition also holds for all unknown methods");
+                when.unless((!methods.is_empty()).then_some(Test::Methods(methods)))
+            }
+            Condition::File(path) => {
+                self.add_switch(statement, &path, when);
+                None
+            }
+        }
+    }
+
+    /// For a request without `Host`, nginx's `$host` is the name of the server. No condition of Cygnet matches that.
+    fn refuse_without_host(&mut self, statement: &Statement, test: &Test, when: &Conditions) {
+        let is_own_name = |name: &String| name.eq_ignore_ascii_case(&self.constants.server_name);
+        if !matches!(test, Test::Hosts(names) if names.iter().any(is_own_name)) || when.has_hosts() {
+            return;
+        }
+        // A rule with a second header would be wider than its conditions.
+        let without_host = Test::Header("host".to_owned(), false.into());
+        let narrow = when.and(without_host.clone()).filter(Conditions::is_expressible);
+        if let Some(when) = narrow.or_else(|| Conditions::default().and(without_host)) {
+            self.context.notes.different(statement.directive, "requests without `Host` get status 421");
+            self.add(&when, Action::respond(421), &[statement.directive]);
+        }
+    }
+
+    /// nginx tests the first line of a header, or all lines joined. No condition of Cygnet can do either.
+    fn note_comparison(&mut self, statement: &Statement, test: &Test, admits: bool) {
+        if matches!(test, Test::Query(..)) {
+            let how = "the parameter is decoded, the case of its name matters, and contradicting repetitions get status 400";
+            return self.context.notes.different(statement.directive, how);
+        }
+        let Test::Header(name, _) = test else { return };
+        // There is only one `Host`.
+        if name == "host" {
+            return;
+        }
+        let how = "a header that is sent in several lines matches if any line does";
+        if admits && *test != Test::header_matches(name, ".".to_owned()) {
+            self.context.notes.open(
+                statement.directive,
+                format!("{how}, so a client can add a line to that of a proxy in front"),
+            );
+        } else {
+            self.context.notes.minor(statement.directive, how);
+        }
+    }
+
+    /// A file that is missing now, such as a maintenance page, keeps no request out.
+    fn add_switch(&mut self, statement: &Statement, path: &str, when: &Conditions) {
+        if self.context.files.resolve(path, Path::new("")).exists() || !catalog::is_gate(statement) {
+            return self.lose_if(statement, when);
+        }
+        self.context.notes.open(
+            statement.directive,
+            "Cygnet tests no files, so the block has no effect when this one is created",
+        );
+    }
+
+    fn lose_if(&mut self, statement: &Statement, when: &Conditions) {
+        if catalog::is_gate(statement) {
+            self.refuse(when, FORBIDDEN, statement, "the condition has no translation");
+        } else {
+            self.context
+                .notes
+                .lost(statement.directive, "the condition has no translation, so the block is skipped");
+        }
+    }
+
+    fn add_return(&mut self, statement: &Statement, scope: &Scope<'_>, when: &Conditions, route: &Route<'_>) {
+        let (status, text) =
+            statement.arg(0).parse().map_or((302, statement.arg(0)), |it| (it, statement.arg(1)));
+        let action = match status {
+            301..=303 | 307 | 308 => {
+                let location =
+                    self.template(text, scope, route.groups()).filter(|(location, _)| is_url(location));
+                location.map(|(location, pattern)| Action { pattern, ..Action::redirect(location, status) })
+            }
+            444 => {
+                self.context
+                    .notes
+                    .different(statement.directive, "the client gets status 403 instead of no response");
+                Some(Action::respond(FORBIDDEN))
+            }
+            200..=599 => self.constants.text(text, scope).map(|text| self.response(status, text, scope)),
+            _ => None,
+        };
+        match action {
+            Some(action) => self.add_response(when, action, statement, scope),
+            None => self.refuse(when, NOT_TRANSLATED, statement, "the response has no translation"),
+        }
+    }
+
+    fn response(&mut self, status: u16, text: String, scope: &Scope<'_>) -> Action {
+        let mut action = Action::respond(status);
+        let added =
+            scope.all(&["add_header"]).into_iter().find(|it| it.arg(0).eq_ignore_ascii_case("content-type"));
+        let content_type = added.map(|it| it.arg(1)).or(scope.get("default_type").map(|it| it.arg(0)));
+        let extension =
+            ["json", "html"].into_iter().find(|it| content_type.is_some_and(|given| given.contains(it)));
+        match extension {
+            _ if text.is_empty() || matches!(status, 204 | 205 | 304) => {}
+            Some(extension) => {
+                action
+                    .keys
+                    .push(("file", self.context.draft.file(&format!("response.{extension}"), text).into()));
+            }
+            None => action.keys.push(("text", text.into())),
+        }
+        action
+    }
+
+    fn add_rewrite(
+        &mut self,
+        statement: &Statement,
+        scope: &Scope<'a>,
+        when: &Conditions,
+        route: &Route<'a>,
+    ) {
+        let (pattern, target, flag) = (statement.arg(0), statement.arg(1), statement.arg(2));
+        let escaped = rewrite::escape_dots(pattern);
+        let prefixes = rewrite::split_prefixes(&escaped, target.trim_end_matches('?'), when);
+        if prefixes.is_some() && escaped != pattern {
+            self.context.notes.different(statement.directive, "a `.` in the path matches only a dot, and a path with another character there gets status 404");
+        }
+        let test = match &prefixes {
+            Some((from, _)) => Some(PathTest::Prefix(from.clone())),
+            None => PathTest::from_regex(pattern, false),
+        };
+        let is_exact = test.is_some();
+        let test = test.unwrap_or_else(|| PathTest::wider_than(pattern, false));
+        let (area, Some(when)) = (when, when.and(Test::Path(test))) else { return };
+        let is_exact = is_exact && when.is_expressible();
+        let is_absolute = ["http://", "https://", "$scheme"].iter().any(|start| target.starts_with(start));
+        let is_narrowed = prefixes.is_some();
+        if is_absolute || matches!(flag, "redirect" | "permanent") {
+            if !is_exact || self.add_redirect(statement, scope, &when, prefixes).is_none() {
+                self.refuse(
+                    &when,
+                    NOT_TRANSLATED,
+                    statement,
+                    "the pattern or its captures have no translation",
+                );
+            }
+        } else if !is_exact || self.add_internal_rewrite(statement, &when, route, prefixes).is_none() {
+            self.refuse(
+                &when,
+                NOT_TRANSLATED,
+                statement,
+                "the new path, its query or its location has no translation",
+            );
+        }
+        // The pattern may match more than whole segments, and those requests must not pass as they are.
+        let whole = if escaped == pattern {
+            Some(when)
+        } else {
+            area.and(Test::Path(PathTest::wider_than(pattern, false)))
+        };
+        let Some(whole) = whole.filter(|_| is_narrowed) else { return };
+        if escaped == pattern || whole.is_expressible() {
+            self.add(&whole, Action::respond(NOT_FOUND), &[statement.directive]);
+        } else {
+            // A rule with only one of the two patterns would also refuse the requests of other locations.
+            self.refuse(
+                area,
+                NOT_FOUND,
+                statement,
+                "the location's other paths cannot be told from this pattern",
+            );
+        }
+    }
+
+    fn add_redirect(
+        &mut self,
+        statement: &Statement,
+        scope: &Scope<'_>,
+        when: &Conditions,
+        prefixes: Option<(String, String)>,
+    ) -> Option<()> {
+        let (target, drops_query) =
+            statement.arg(1).strip_suffix('?').map_or((statement.arg(1), false), |it| (it, true));
+        let mut pattern = None;
+        let (when, location) = match prefixes {
+            Some((from, to)) => {
+                let replacement = Replacement::new(when, &from, &self.constants.template(&to, scope)?)?;
+                if !replacement.is_exact {
+                    self.context.notes.different(statement.directive, WHOLE_SEGMENTS);
+                }
+                if drops_query {
+                    self.context.notes.different(statement.directive, "the redirect keeps the query");
+                }
+                match (replacement.when.literal_path(), replacement.to.strip_suffix('/')) {
+                    (None, Some(origin)) => (replacement.when, format!("{origin}{{uri}}")),
+                    _ => (replacement.when, format!("{}{{rest}}", replacement.to)),
+                }
+            }
+            None => {
+                let (mut location, groups) =
+                    self.template(target, scope, Pattern::new(statement.arg(0), false))?;
+                pattern = groups;
+                if !drops_query && location.contains(['?', '#']) {
+                    self.context
+                        .notes
+                        .different(statement.directive, "the redirect drops the request's query");
+                } else if !drops_query && (location.contains("{uri}") || location.contains("{query}")) {
+                    self.context
+                        .notes
+                        .minor(statement.directive, "the redirect has the request's query once, not twice");
+                } else if !drops_query {
+                    location.push_str("{query}");
+                }
+                (when.clone(), location)
+            }
+        };
+        let status = if statement.arg(2) == "permanent" { 301 } else { 302 };
+        is_url(&location).then(|| {
+            self.add_response(
+                &when,
+                Action { pattern, ..Action::redirect(location, status) },
+                statement,
+                scope,
+            );
+        })
+    }
+
+    fn add_internal_rewrite(
+        &mut self,
+        statement: &Statement,
+        when: &Conditions,
+        route: &Route<'a>,
+        prefixes: Option<(String, String)>,
+    ) -> Option<()> {
+        let given = statement.arg(1);
+        if given.contains('?') {
+            return None;
+        }
+        let replacement = match (&prefixes, when.literal_path()) {
+            (Some((from, to)), _) => Replacement::new(when, from, to),
+            (None, Some(PathTest::Exact(from))) => Replacement::new(when, from, given),
+            _ => None,
+        };
+        let (narrowed, rewritten, is_exact) = match replacement.filter(|it| is_plain_path(&it.to)) {
+            Some(Replacement { when, to, is_exact }) => (when, NewPath { to, pattern: None }, is_exact),
+            None => (
+                when.clone(),
+                self.whole_path(given, when, &route.scope, Pattern::new(statement.arg(0), false))?,
+                true,
+            ),
+        };
+        let new_path = if given.contains('$') {
+            PathTest::Prefix(rewritten.to.split('{').next()?.to_owned())
+        } else {
+            PathTest::Exact(given.to_owned())
+        };
+        let is_in_location = route.statement.name == "location";
+        let is_last = route
+            .statement
+            .block
+            .any_of(&["return", "rewrite", "if"])
+            .last()
+            .is_some_and(|it| std::ptr::eq(*it, statement));
+        let target = match statement.arg(2) {
+            "break" if is_in_location => route,
+            "" if !is_last => return None,
+            _ => self
+                .route_of(&when.with_path(new_path))
+                .filter(|it| it.is_simple() && !has_uri(it.scope.own()))?,
+        };
+        if !is_exact {
+            self.context.notes.different(statement.directive, WHOLE_SEGMENTS);
+        }
+        self.context.notes.translated(statement.directive);
+        target.scope.get("internal").inspect(|internal| self.context.notes.translated(internal.directive));
+        let first = self.rules.len();
+        self.serve(&narrowed, target, Some(&rewritten));
+        // nginx has applied the limit of the first location before it rewrites.
+        let [own, later] = [route, target].map(|it| limits::max_body(&it.scope, &mut self.context.notes));
+        if let Some(own) = own.filter(|own| is_in_location && later.is_none_or(|later| *own < later)) {
+            for rule in self.rules[first..].iter_mut().filter(|rule| rule.action.pool.is_some()) {
+                rule.action.set("max_body", limits::size_text(own));
+            }
+        }
+        Some(())
+    }
+}
+
+fn has_uri(location: &Block) -> bool {
+    location.any_of(&PASSES).iter().any(|pass| pass.arg(0).matches('/').count() > 2)
+}
+
+/// Whether Cygnet accepts a template as the target of a redirect.
+fn is_url(location: &str) -> bool {
+    let starts = ["/", "http://", "https://", "{scheme}://", "{uri}", "{path}"];
+    starts.iter().any(|start| location.starts_with(start)) && location.chars().all(|it| it.is_ascii_graphic())
+}
