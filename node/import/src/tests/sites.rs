@@ -59,6 +59,14 @@ fn the_login_of_a_location_holds_for_its_files_and_its_named_location() {
 }
 
 #[test]
+fn the_methods_of_limit_except_reach_no_named_location() {
+    let rules = rules(
+        "root /srv; location / { limit_except GET { allow all; } try_files $uri @a; } location @a { PASS }",
+    );
+    assert!(!rules.iter().find(|rule| !rule.unless.is_empty()).unwrap().forwards());
+}
+
+#[test]
 fn a_named_location_that_leads_back_is_refused() {
     let rules = rules("root /srv; location / { try_files $uri @a; } location @a { rewrite ^ /b last; }");
     assert_eq!(rules.last().unwrap().respond, Some(501));

@@ -97,7 +97,12 @@ pub(super) fn paths(method: &str, values: &[String], ignores_case: bool) -> Opti
             _ => decoded.push(decode(value)?),
         }
     }
-    let condition = test(Field::Path, patterns(method, &decoded)?, ignores_case);
+    let mut condition = test(Field::Path, patterns(method, &decoded)?, ignores_case);
+    let fits_into_escape =
+        |value: &String| value.len() <= 2 && value.bytes().all(|it| it.is_ascii_hexdigit());
+    if matches!(method, "sub" | "end") && values.iter().any(fits_into_escape) {
+        condition = condition.inexact(Fit::Narrower, "the digits of an encoded character do not match");
+    }
     // Clients write the digits in upper case, which such a pattern does not match.
     let has_small_digits = |value: &String| {
         let mut escapes = value.split('%').skip(1).filter_map(|rest| rest.get(..2));

@@ -20,6 +20,7 @@ fn a_refusal_with_an_unknown_condition_refuses_all_that_meet_the_rest() {
         "http-request deny unless !admin or { req.hdr_ip(x-real-ip) 10.0.0.0/8 }",
         "http-request deny if admin { hdr(x-role) -f /missing.list }",
         "http-request deny if admin { src \"$UNSET\" }",
+        "http-request deny if admin { path_sub 20 }",
         "http-request return status 403 if admin { req.body_param(a) b }",
         "http-request set-src hdr(x-real-ip)\n http-request deny if admin !{ src 10.0.0.0/8 }",
         "http-request lua.check if admin",

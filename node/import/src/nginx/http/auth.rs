@@ -87,7 +87,7 @@ fn login(scope: &Scope<'_>, constants: &Constants, notes: &mut Notes) -> Option<
     match url {
         Some(_) => notes.different(
             page.directive,
-            "requests for HTML are redirected to the login, and others get status 401",
+            "GET requests for HTML are redirected to the login, and others get status 401",
         ),
         None => notes.broken(
             page.directive,

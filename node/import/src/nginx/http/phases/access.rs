@@ -1,5 +1,6 @@
 //! The second phase: access lists, passwords and `auth_request`.
 
+use super::content::OTHER_HANDLERS;
 use super::{Logins, NewPath, Writer, other_methods};
 use crate::Directive;
 use crate::nginx::access::{self, Access, Permitted};
@@ -7,6 +8,7 @@ use crate::nginx::http::auth::{self, Auth};
 use crate::nginx::http::conditions::{Conditions, Test};
 use crate::nginx::http::locations::Route;
 use crate::nginx::http::patterns::PathTest;
+use crate::nginx::http::proxy::PASSES;
 use crate::nginx::http::responses;
 use crate::nginx::http::rules::{self, Action};
 use crate::nginx::scope::Scope;
@@ -49,7 +51,7 @@ impl<'a> Writer<'_, 'a> {
         {
             self.context
                 .notes
-                .closed(any.directive, "a client needs both the password and the consent of `auth_request`");
+                .closed(any.directive, "a client needs both a password and the consent of `auth_request`");
         }
         let (permitted, denied, sources) = self.split_by_access(when, scope, !either_suffices);
         match (either_suffices, permitted, denied) {
@@ -163,6 +165,11 @@ impl<'a> Writer<'_, 'a> {
         }
         self.context.notes.translated(limit.directive);
         // The block's `allow` and `deny` replace those of the location.
-        self.admit(&others, &route.scope.enter(limit), route, rewritten);
+        let limited = Route { scope: route.scope.enter(limit), ..route.clone() };
+        // nginx runs no `try_files` for these methods, so they reach no named location.
+        let location = route.scope.own();
+        let serves_only_files = location.get("try_files").is_some()
+            && location.any_of(&[&PASSES[..], &OTHER_HANDLERS].concat()).is_empty();
+        self.admit(&others, &limited.scope, if serves_only_files { &limited } else { route }, rewritten);
     }
 }

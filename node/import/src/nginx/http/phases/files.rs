@@ -161,7 +161,10 @@ impl<'w, 'a> Writer<'w, 'a> {
     fn note_files(&mut self, root: &Statement, route: &Route<'_>, directory: &str) {
         let notes = &mut self.context.notes;
         notes.different(root.directive, "dot files, links that leave the directory, and directories without an index get status 404; media types and ETags are Cygnet's");
-        notes.minor(root.directive, "POST gets status 405 also where no file exists");
+        notes.minor(
+            root.directive,
+            "methods other than GET and HEAD get status 405 also where no file exists",
+        );
         for index in route.scope.all(&["index"]) {
             notes.translated(index.directive);
             match index.args.words_from(0) {
