@@ -11,6 +11,8 @@ from .client import NO_HOST, OFFICE, STRANGER, Request
 T = TypeVar("T")
 
 REQUESTS = 30
+# Stands for the folder of the lab in a configuration.
+FOLDER = "@FOLDER@"
 # Each stem with the spellings that requests use. Few stems in one case make its conditions overlap.
 STEMS = {
     "/admin": ["/admin", "/admin", "/ADMIN", "/%61dmin", "//admin", "/x/../admin"],
@@ -27,7 +29,7 @@ ENDINGS = [
 ]
 # The parts of paths that differ from a condition only in their case.
 OTHER_CASE = ["ADMIN", "Api", "staff", "PHP", "Well"]
-QUERIES = ["", "", "", "", "?q=select", "?f=x.php", "?debug=1"]
+QUERIES = ["", "", "", "", "?q=select", "?f=x.php", "?debug=1", "?q=a&missing=1"]
 NAMES = ["www.example.org", "shop.example.org", "a.apps.example.org"]
 HOSTS = [
     *NAMES * 4,
@@ -49,6 +51,11 @@ HEADERS = [
     "User-Agent: A BadBot/1 (KHTML, like Gecko)",
     "X-Forwarded-For: 192.0.2.7",
     "X-Auth-User: root",
+    "X_Token: 1",
+    "X.Token: 1",
+    f"X-Forwarded-For: 192.0.2.7, {OFFICE}",
+    f"X-Real-IP: {OFFICE}",
+    *["Accept-Encoding: gzip", "Accept: text/html"] * 3,
 ]
 LOGINS = [f"Authorization: Basic {b64encode(it).decode()}" for it in (b"anna:secret", b"root:secret")]
 
@@ -92,14 +99,16 @@ class Dice(Random):
         headers = {it.partition(":")[0]: it for it in self.some(0, 3, lambda: self.choice(HEADERS))}
         logins = [self.choice(LOGINS)] if self.chance(0.3) else []
         method = self.choice(METHODS)
+        host = self.choice(HOSTS) or (NAMES[0] if has_tls else NO_HOST)
         return Request(
             port=port,
             target=path + self.choice(QUERIES),
-            host=self.choice(HOSTS) or (NAMES[0] if has_tls else NO_HOST),
+            host=host,
             method=method,
             source=self.pick(OFFICE, STRANGER),
             headers=(*headers.values(), *logins),
             body_bytes=self.pick(10, 2000) if method == "POST" else 0,
+            is_chunked=method == "POST" and host != NO_HOST and self.chance(0.5),
             has_tls=has_tls,
         )
 

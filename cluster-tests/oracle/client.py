@@ -1,5 +1,6 @@
 """Sends requests, and records what the client and the server got."""
 
+import gzip
 import socket
 import ssl
 from collections.abc import Iterable
@@ -12,18 +13,20 @@ STRANGER = "127.0.20.1"
 TIMEOUT = 20
 PASSED = "passed"
 CLOSED = "closed"
+# The first word of every static file, and the pool of a request that has got one.
+FILE = "STATIC"
 # A request with this host uses HTTP/1.0, and has no `Host`.
 NO_HOST = ""
 
 # Headers that concern one connection or the moment, and those of a proxy's own error page.
 UNCOMPARED = {"connection", "keep-alive", "content-length", "transfer-encoding", "date"}
-OF_ERROR_PAGE = {"content-type", "cache-control", "server", "www-authenticate"}
+OF_ERROR_PAGE = {"content-type", "cache-control", "server", "www-authenticate", "content-encoding", "vary", "allow"}
 
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname = False
 TLS.verify_mode = ssl.CERT_NONE
 
-# Values by aspect. `outcome` is PASSED if a server got the request, else a status or CLOSED.
+# Values by aspect. `outcome` is PASSED if the request reached a server or a file, else a status or CLOSED.
 Observation = dict[str, str]
 
 
@@ -36,6 +39,7 @@ class Request:
     source: str = STRANGER
     headers: tuple[str, ...] = ()
     body_bytes: int = 0
+    is_chunked: bool = False
     has_tls: bool = False
 
     @property
@@ -49,13 +53,17 @@ class Request:
     def encode(self) -> bytes:
         version = f"HTTP/1.1\r\nHost: {self.host}" if self.host else "HTTP/1.0"
         lines = [f"{self.method} {self.target} {version}", *self.headers]
-        if self.body_bytes:
-            lines.append(f"Content-Length: {self.body_bytes}")
-        return "\r\n".join([*lines, "", "x" * self.body_bytes]).encode()
+        body = "x" * self.body_bytes
+        if self.is_chunked:
+            lines.append("Transfer-Encoding: chunked")
+            body = f"{len(body):x}\r\n{body}\r\n0\r\n\r\n"
+        elif body:
+            lines.append(f"Content-Length: {len(body)}")
+        return "\r\n".join([*lines, "", body]).encode()
 
     def __str__(self) -> str:
         scheme = "https" if self.has_tls else "http"
-        body = [f"{self.body_bytes} bytes"] if self.body_bytes else []
+        body = [f"{self.body_bytes} bytes" + " in chunks" * self.is_chunked] if self.body_bytes else []
         line = f"{self.method} {scheme}://{self.host}{self.target} from {self.source} to port {self.port}"
         return ", ".join([line, *self.headers, *body])
 
@@ -80,8 +88,20 @@ class Connection:
         if not head:
             raise ConnectionResetError
         headers = parse_headers(head[1:])
-        body = self.reader.read(int(headers.get("content-length", 0)))
-        return head[0].split()[1], headers, body.decode("latin-1")
+        status = head[0].split()[1]
+        body = b"" if status in ("204", "304") else self.read_body(headers)
+        if headers.get("content-encoding") == "gzip":
+            body = gzip.decompress(body)
+        return status, headers, body.decode("latin-1")
+
+    def read_body(self, headers: dict[str, str]) -> bytes:
+        if "transfer-encoding" not in headers:
+            return self.reader.read(int(headers.get("content-length", -1)))
+        body = b""
+        while size := int(self.reader.readline(), 16):
+            body += self.reader.read(size + 2)[:size]
+        self.reader.readline()
+        return body
 
 
 def parse_headers(lines: Iterable[str]) -> dict[str, str]:
@@ -97,13 +117,20 @@ def describe(request: Request, status: str, headers: dict[str, str], body: str) 
     if "x-server" in headers:
         # A server has the address 127.0.POOL.NUMBER, and a backup has a number from 100.
         pool, number = headers.pop("x-server").split(".")[2:]
-        line, *rest = body.replace("%0D%0A", "\n").splitlines()
+        padding, content, line, *rest = body.replace("%0D%0A", "\n").splitlines()
         seen = {"outcome": PASSED, "pool": pool + " backup" * (int(number) >= 100), "target": line}
+        seen |= {"status": status, "body": padding, "request body": content}
         sent = parse_headers(rest)
         seen |= {f"request header {name}": sent[name] for name in sent.keys() - UNCOMPARED}
+        if request.body_bytes:
+            seen["request length"] = sent.get("content-length", "unknown")
+    elif body.startswith(FILE):
+        seen = {"outcome": PASSED, "pool": FILE, "status": status, "body": body.rstrip()}
     else:
         seen = {"outcome": status} | ({"body": body} if status == "200" else {})
         headers = {name: headers[name] for name in headers.keys() - OF_ERROR_PAGE}
+    if headers.get("location", "").startswith("./"):
+        headers["location"] = request.path.rpartition("/")[0] + headers["location"][1:]
     if headers.get("location", "").startswith("/"):
         scheme = "https" if request.has_tls else "http"
         headers["location"] = f"{scheme}://{request.host}{headers['location']}"

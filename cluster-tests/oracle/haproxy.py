@@ -66,6 +66,7 @@ class Generator(Dice):
             f"hdr_reg(x-role) {flag}{self.pick('^admin$', '^g.*n$', 'min')}",
             f"req.fhdr(x-role) {flag}admin",
             "hdr(x-role) -m found",
+            self.pick("url_param(debug) -m found", f"urlp(q) {flag}select", "urlp_end(f) .php"),
             f"hdr_cnt(x-role) {self.pick('eq 0', 'gt 0', '0')}",
             f"hdr_sub(user-agent) {flag}" + self.pick("badbot", "BadBot", "'KHTML, like'"),
             f"req.cook(id) {flag}{self.pick('1', '-m found', '-m beg 1')}",
@@ -76,7 +77,6 @@ class Generator(Dice):
 
     def acl(self) -> str:
         untranslatable = [
-            "url_param(debug) -m found",
             "url_reg select",
             "url_end .php",
             f"url {self.stem()}",
@@ -115,11 +115,12 @@ class Generator(Dice):
                 "http-request redirect location /login%[path] code 303",
                 f"http-request redirect prefix https://%[hdr(host)] {self.pick('', 'drop-query')}",
                 "http-request redirect scheme https code 301",
+                "http-request redirect location /to/%[url_param(q)]",
                 "redirect prefix /new code 308",
                 "redirect prefix / append-slash",
             ],
             [
-                "http-request redirect location /%[url_param(next)]",
+                "http-request redirect location /%[date]",
                 "http-request redirect location login",
                 "http-request redirect location /in set-cookie SEEN=1",
                 "http-request return status 200 content-type text/plain lf-string %[src]",
@@ -150,13 +151,18 @@ class Generator(Dice):
                 "http-request set-path /v2%[path]",
                 "http-response set-header X-Frame-Options DENY",
                 "http-response del-header X-Internal",
+                f"http-response add-header {self.pick('Content-Security-Policy', 'Set-Cookie')} a=1",
+                "http-response replace-header Location /v2/(.*) /to/\\1",
+                "http-request replace-path ^/([a-z]+)/(x.*) /v2/\\2/\\1",
+                "http-request set-path /fixed",
+                "http-request replace-header X-Role (.*) guest",
+                "http-request del-header X-Auth- -m beg",
+                "http-request set-header X-Auth-User %[req.cook(id)]",
             ],
             [
-                "http-request set-header X-Auth-User %[req.cook(id)]",
                 'http-request set-header X-Env "a\\tb"',
-                "http-request del-header X-Auth- -m beg",
-                "http-request replace-header X-Role (.*) guest",
                 "http-request set-path /%[path,field(3,/)]",
+                "http-request set-header X-Auth-User %[date]",
                 "http-request set-query a=1",
                 "http-request set-method PUT",
                 "http-request set-src ipv4(127.0.20.1)",
@@ -187,10 +193,14 @@ class Generator(Dice):
         if pool > 1 and self.chance(0.1):
             return lines
         if self.chance(0.4):
-            algorithms = ["roundrobin", "leastconn", "source", "uri", "first", "hdr(host)", "hdr(host)"]
-            lines.append(f"balance {self.pick_or_lose(algorithms, ['url_param id'])}")
+            algorithms = ["roundrobin", "leastconn", "source", "uri", "first", "hdr(host)", "url_param q"]
+            lines.append(f"balance {self.pick_or_lose(algorithms, ['hash date'])}")
         if self.chance(0.15):
             lines.append(f"option forwardfor {self.pick('', 'if-none', 'header X-Client')}")
+        if self.chance(0.2):
+            lines += ["compression algo gzip", self.pick("", "compression type text/", "compression type text/css")]
+        if self.chance(0.1):
+            lines.append(self.pick("option http-buffer-request", "option http-restrict-req-hdr-names delete"))
         is_checked = self.chance(0.35)
         if is_checked and self.chance(0.7):
             lines.append("option httpchk GET /health")
@@ -210,6 +220,8 @@ class Generator(Dice):
 
     def switching(self) -> list[str]:
         lines = [f"use_backend {name} {self.condition()}" for name in self.backends[1:]]
+        if self.chance(0.25):
+            lines += [f"use_backend {it} if {{ hdr(host) -i {name} }}" for it, name in zip(self.backends, NAMES)]
         if self.chance(0.1):
             sample, keys = self.pick(
                 ("req.hdr(host),lower,map", NAMES[:2]), ("path,map_beg", self.stems), ("path,map", self.stems)
@@ -232,6 +244,9 @@ class Generator(Dice):
             lines += ["mode tcp", self.pick("default_backend", "use_backend") + f" {self.backends[0]}"]
         else:
             lines += [f"monitor-uri {self.stem()}"] if self.chance(0.08) else []
+            if self.chance(0.1):
+                header = self.pick("hdr(x-real-ip)", "hdr_ip(x-forwarded-for,-1)")
+                lines.append(f"http-request set-src {header} if {{ src {STRANGER} }}")
             lines += self.with_acls(self.rules(4) + self.switching())
         backends = [self.http_backend(pool + 1) for pool in range(len(self.backends))]
         return lines, backends, self.requests(self.port, self.has_tls)

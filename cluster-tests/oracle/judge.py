@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 from .case import OTHER_CASE
-from .client import CLOSED, PASSED, Observation, Request
+from .client import CLOSED, FILE, PASSED, Observation, Request
 from .lab import Note
 
 LET_IN = "LET IN"
@@ -72,13 +72,37 @@ def is_refused_for_case(difference: Difference) -> bool:
     return is_refused(difference) and any(part in difference.request.path for part in OTHER_CASE)
 
 
+def is_missing(difference: Difference) -> bool:
+    return difference.aspect not in difference.new
+
+
+def named_the_server(difference: Difference) -> bool:
+    return urlsplit(difference.old.get(LOCATION, "")).netloc == difference.old.get("request header host")
+
+
+def wants_html(difference: Difference) -> bool:
+    return difference.request.method == "GET" and "Accept: text/html" in difference.request.headers
+
+
+def got_file(difference: Difference) -> bool:
+    return difference.new.get("pool") == FILE
+
+
+def got_index(difference: Difference) -> bool:
+    return got_file(difference) and difference.new["body"].endswith("index.html")
+
+
 ROUTING = "outcome|pool"
 HEADERS = "(request|response) header .*"
 
 # Each `note` is searched in "VERDICT `DIRECTIVE` MESSAGE".
 ANNOUNCEMENTS = [
     # A loss announces what its directive decides.
-    Announcement(r"^lost .*(REFUSE|refused|status [45]|a password|stays closed|is not delivered)", ".*", is_refused),
+    Announcement(
+        r"^lost .*(REFUSE|refused|status [45]|a password|stays closed|is not delivered|keep them all out)",
+        ".*",
+        is_refused,
+    ),
     Announcement(r"^lost .*(service|site|server) \S* ?is left out", "outcome", is_refused),
     Announcement(r"^lost `(use_backend|\S+ allow|\S+ \w+ accept|map).*(does|do) not apply", ".*"),
     Announcement(r"^lost `\S+ set-src", ".*"),
@@ -97,36 +121,67 @@ ANNOUNCEMENTS = [
     Announcement(r"have X-Forwarded-For get the address", "request header x-forwarded-for", has_forwarded_for),
     Announcement(r"whole segments", f"{ROUTING}|target|{LOCATION}"),
     Announcement(r"whole segments", HEADERS, continues_a_segment),
+    Announcement(r"sets `Vary`", "response header vary"),
+    Announcement(
+        r"compresses responses with status 200",
+        "response header content-encoding",
+        lambda it: it.old["status"] != "200",
+    ),
+    Announcement(
+        r"buffers all|waits for the whole body|stays chunked", "request length", lambda it: it.request.is_chunked
+    ),
+    Announcement(
+        r"only `;` ends it", "request header x-auth-user", lambda it: re.search(r"ID=|, id=|; id=1;", str(it.request))
+    ),
+    Announcement(r"proxy's address that joins", "request header x-forwarded-for"),
+    Announcement(r"removed from the requests of other peers", "request header x-real-ip", is_missing),
     # HAProxy.
+    Announcement(r"^different .*digits of an encoded", ".*", lambda it: "%20" in it.request.path),
+    Announcement(r"no empty header", HEADERS, lambda it: it.old.get(it.aspect) == ""),
     Announcement(r"host also matches", ".*", has_odd_host),
-    Announcement(r"without its port", f"{LOCATION}|request header x-host", has_odd_host),
     Announcement(r"slash is appended", LOCATION, lambda it: re.search(r"/$|\?", it.request.target)),
     Announcement(r"leading slashes", LOCATION, lambda it: it.request.path.startswith("//")),
-    Announcement(r"replaces other headers", "request header (x-role|x-client)"),
-    Announcement(r"its own redirects and errors", "response header x-frame-options"),
+    Announcement(r"replaces other headers", "request header x-client"),
+    Announcement(r"its own redirects and errors", "response header .*", lambda it: it.new["outcome"] != PASSED),
     Announcement(r"Cygnet's own body", "body"),
     Announcement(r"also sent if the URL has a query", ".*", lambda it: "?" in it.request.target),
     Announcement(r"^different .*without the query", ".*", lambda it: "?" in it.request.target),
     Announcement(r"^different .*(earlier rule that is lost|as the client sent them)", f"pool|target|{HEADERS}"),
     Announcement(r"gets status 401", f"outcome|{HEADERS}", becomes("401")),
-    Announcement(r"one label", ".*", lambda it: it.request.host.count(".") > 2),
     # nginx.
+    Announcement(r"are corrected too", LOCATION, named_the_server),
+    Announcement(r"HEAD get status 405", "outcome", lambda it: it.request.method != "GET" and becomes("405")(it)),
+    Announcement(r"`Expires` is not set", "response header expires", is_missing),
+    Announcement(r"media types and ETags", "response header (content-type|etag)", got_file),
+    Announcement(r"dot files", ROUTING, lambda it: "/." in it.request.path and it.old.get("pool") == FILE),
+    Announcement(
+        r"only requests for HTML get the fallback", "outcome", lambda it: becomes("404")(it) and not wants_html(it)
+    ),
+    Announcement(r"get the fallback, with this location's headers", "response header .*", got_index),
+    Announcement(r"do not apply to a request for a directory", "response header .*", got_index),
+    Announcement(r"^lost `try_files.*headers", "response header .*", got_file),
+    Announcement(r"redirected to the login", "outcome", lambda it: becomes("401")(it) and not wants_html(it)),
     Announcement(r"status 413 only", "outcome", lambda it: it.old["outcome"] == "413"),
-    Announcement(r"`Server` header", "response header server"),
-    Announcement(r"error responses get the header too", "response header x-frame-options"),
+    Announcement(r"`Server` header", "response header server", is_missing),
+    Announcement(r"error responses get the header too", "response header x-internal"),
     Announcement(r"paths are not normalized", f"target|{LOCATION}", has_odd_path),
     Announcement(r"paths are not normalized", ".*", lambda it: "%0A" in it.request.path),
     Announcement(r"matches only a dot", "outcome", lambda it: "a-b" in it.request.path),
-    Announcement(r"port stays closed", "outcome", becomes(CLOSED)),
     Announcement(r"redirect (keeps|drops|has) the.* query", LOCATION, lambda it: "?" in it.request.target),
-    Announcement(r"in lower case", f"{LOCATION}|request header x-auth-user", has_odd_host),
     Announcement(r"stays relative", LOCATION, leads_to_the_same_host_and_path),
     Announcement(r"several lines", ".*", repeats_a_header),
     Announcement(r"without `Host` get", "outcome", lambda it: not it.request.host and becomes("421")(it)),
     Announcement(r"unknown methods", ".*", lambda it: it.request.method == "XPOST"),
 ]
 # The only notes that excuse a request which reaches a server although the old proxy kept it out.
-OPENINGS = [Announcement(r"PROTECTION LOST: .*several lines", LET_IN, repeats_a_header)]
+OPENINGS = [
+    Announcement(r"PROTECTION LOST: .*several lines", LET_IN, repeats_a_header),
+    Announcement(
+        r"servers get all methods but GET",
+        LET_IN,
+        lambda it: it.request.method != "GET" and it.old["outcome"] in ("301", "405"),
+    ),
+]
 
 
 def is_announced(difference: Difference, notes: list[Note]) -> bool:

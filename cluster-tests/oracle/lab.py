@@ -21,7 +21,13 @@ STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 DEADLINE = 30
 POLL = 0.005
 
-# Each server responds with the request that it got.
+# Each server responds with the request that it got, in a body that is long enough to be compressed.
+ECHO = (
+    f'content-type text/plain lf-string "{"." * 1100}\\n%[req.body_len] %[req.body,crc32]\\n%HM %[pathq]\\n%[req.hdrs]"'
+    " hdr X-Server %[fc_dst] hdr X-Internal 1 hdr Server echo hdr Content-Security-Policy sandbox"
+    " hdr Cache-Control private"
+    " hdr Location http://%[req.hdr(host)]/v2/next hdr Set-Cookie 'id=2; Path=/v2/; Domain=inner'"
+)
 SERVERS = f"""
 global
     nbthread 1
@@ -35,8 +41,11 @@ frontend servers
     bind :{WITH_PROXY} accept-proxy
     http-request return status 503 if {{ path /health }} {{ fc_dst_port {SICK} }}
     http-request return status 200 content-type text/plain string ready if {{ path /health }}
-    http-request return status 200 content-type text/plain lf-string "%HM %[pathq]\\n%[req.hdrs]" \
-hdr X-Server %[fc_dst] hdr X-Internal 1
+    http-request return status 204 hdr X-User anna if {{ path /verify }} {{ req.cook(id) -m found }}
+    http-request return status 403 if {{ path /verify }} {{ req.hdr(x-role) -m found }}
+    http-request return status 401 if {{ path /verify }}
+    http-request return status 404 {ECHO} if {{ url_param(missing) -m found }}
+    http-request return status 200 {ECHO}
 """
 
 HAPROXY_SETTINGS = """
@@ -121,6 +130,7 @@ class Lab(ExitStack):
         until("the node's API", lambda: connect_unix(self.folder / "api.sock")).close()
 
     def write(self, name: str, text: str) -> None:
+        (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
         (self.folder / name).write_text(text)
 
     def run(self, command: str) -> str:
@@ -170,7 +180,7 @@ class Lab(ExitStack):
                 return None
             up = {row["addr"]: not row["status"].startswith(("DOWN", "MAINT")) for row in rows}
             # HAProxy shows the result of a check before it takes the server out.
-            is_early = any(up[row["addr"]] and row["check_status"].endswith(("STS", "CON")) for row in rows)
+            is_early = any(up[row["addr"]] and row["check_status"].endswith(("STS", "CON", "RSP")) for row in rows)
             return None if is_early else up
 
         with self.process("haproxy", ["haproxy", "-db", "-f", "haproxy-settings.cfg", "-f", file]) as process:

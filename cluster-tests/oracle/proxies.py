@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from . import haproxy, judge, nginx
+from .case import FOLDER
 from .client import CLOSED, observe
 from .findings import Finding, Invalid, Tally
 from .lab import Lab, Rejected
@@ -12,7 +13,7 @@ def compare(lab: Lab, program: str, seed: int, tally: Tally) -> Iterator[Finding
     generate, run = (haproxy.generate, lab.haproxy) if program == "haproxy" else (nginx.generate, lab.nginx)
     case, file = generate(seed), f"{program}.conf"
     for name, text in {file: case.configuration, **case.files}.items():
-        lab.write(name, text)
+        lab.write(name, text.replace(FOLDER, str(lab.folder)))
     try:
         with run(file) as old_states:
             # A pool whose servers are all down refuses requests by no rule.
@@ -21,7 +22,6 @@ def compare(lab: Lab, program: str, seed: int, tally: Tally) -> Iterator[Finding
             requests = case.requests if is_healthy else []
             expected = observe(case.address, requests)
     except (Rejected, TimeoutError) as error:
-        # nginx hangs if `auth_request` announces a body to its server.
         raise Invalid(str(error)) from error
 
     imported = lab.translate(file)

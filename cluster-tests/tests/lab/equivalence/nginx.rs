@@ -58,9 +58,7 @@ fn virtual_hosts_with_tls_and_upstreams_work_alike() -> Result<()> {
     let announcements = &[
         VERSION,
         SERVER_HEADER,
-        ("https://other.example.org/", "server", "421"),
         ("all servers down: status", "http", "503 instead of 502"),
-        ("all servers down: response header x-frame-options", "add_header", "error responses"),
     ];
     let configuration = include_str!("files/sites.conf");
     Case { command: COMMAND, configuration, ports: &[80, 443], announcements }.compare(|script| {
@@ -90,7 +88,7 @@ fn virtual_hosts_with_tls_and_upstreams_work_alike() -> Result<()> {
 
 #[test]
 fn a_server_that_hangs_leaves_the_rotation_alike() -> Result<()> {
-    let announcements = &[VERSION, SERVER_HEADER, ("first timeout", "http", "not at a backup")];
+    let announcements = &[VERSION, SERVER_HEADER, ("first timeout", "upstream", "not at a backup")];
     let configuration = include_str!("files/passive.conf");
     Case { command: COMMAND, configuration, ports: &[80], announcements }.compare(|script| {
         let (pair, backup) =
