@@ -108,12 +108,13 @@ fn inherit(parent: &Service, suffix: &str) -> Service {
         keepalive_time: parent.keepalive_time,
         transparent: parent.transparent,
         source: parent.source,
-        check: parent.check.clone(),
+        // The check of one application would fail at another.
+        check: parent.check.clone().filter(|_| parent.servers.is_empty()),
         when_none: parent.when_none,
         primaries: parent.primaries,
         http: Some(Http {
             balance: Balance::Request,
-            // With one name, the cookies of the two services would overwrite each other.
+            // One cookie has room for only a few services.
             cookie: http.cookie.map(|name| format!("{name}-{suffix}")),
             retry: http.retry,
             response_timeout: http.response_timeout,

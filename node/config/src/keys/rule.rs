@@ -121,7 +121,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Sends the request to these servers.
     /// Values: a list of addresses, as for `service.servers`.
     ///
-    /// They get the algorithm, health check and timeouts of the rule's own service. Commands show them as a service that is named
+    /// They get the algorithm and timeouts of the rule's own service. Commands show them as a service that is named
     /// after it and the rule's conditions, such as `www.example.org-api` (docs/reference/rules.md).
     ///
     ///     servers = ["10.1.0.31:9000", "10.1.0.32:9000"]

@@ -189,7 +189,7 @@ impl Registry {
         let readers = self.kept.lock().unwrap_or_else(PoisonError::into_inner).rules.readers();
         rule_state::refresh(&readers, &mut found);
         let roots = self.kept.lock().unwrap_or_else(PoisonError::into_inner).roots.clone();
-        found.faults.extend(roots.refresh());
+        roots.refresh();
         crate::tls::forget_parsed();
         found
     }

@@ -15,7 +15,6 @@ use cygnet_config::model::ClusterConfig;
 use cygnet_config::{CLUSTER_FILE, Problem};
 use openssl::sha::sha256;
 
-use super::files::Fault;
 use crate::tls::Stamp;
 
 /// How long a new plan or a refresh waits for the roots. A later result counts from when it arrives.
@@ -69,23 +68,12 @@ impl Roots {
         self.0.values().flatten().map(|root| (&*root.path, Arc::clone(root))).collect()
     }
 
-    /// Examines the roots again, and returns their new problems.
-    pub(super) fn refresh(&self) -> Vec<Fault> {
+    /// Examines the roots again.
+    pub(super) fn refresh(&self) {
         let all: Vec<_> = self.by_path().into_values().collect();
         if all.iter().filter(|root| root.state().began.is_some()).count() < THREADS_MAX {
             examine(all, REFRESH_TIMEOUT);
         }
-        let mut faults = Vec::new();
-        for (service, roots) in self.0.iter() {
-            let problems = roots.iter().filter_map(|root| root.unreported_problem());
-            faults.extend(problems.map(|text| Fault {
-                service: Arc::clone(service),
-                server: None,
-                text,
-                kept: true,
-            }));
-        }
-        faults
     }
 
     /// Why a service cannot serve the files of one of its roots.
@@ -150,8 +138,6 @@ struct State {
     /// The start of the examination in progress.
     began: Option<Instant>,
     result: Option<Result<Index, String>>,
-    /// The problem at the last refresh.
-    reported: Option<String>,
 }
 
 /// The version of `index.html`. A missing file counts as an empty one.
@@ -199,12 +185,6 @@ impl Root {
         }
         state.result.as_ref()?.as_ref().err().cloned()
     }
-
-    fn unreported_problem(&self) -> Option<String> {
-        let problem = self.problem();
-        let reported = std::mem::replace(&mut self.state().reported, problem.clone());
-        if problem == reported { None } else { problem }
-    }
 }
 
 fn enter(root: &Path) -> Result<(), String> {
@@ -247,15 +227,12 @@ mod tests {
         cygnet_config::parse_cluster(&roots.iter().enumerate().map(site).collect::<String>(), "c").unwrap()
     }
 
-    /// Returns the number of faults that were reported meanwhile.
-    fn refresh_until(roots: &Roots, is_done: impl Fn() -> bool) -> usize {
+    fn refresh_until(roots: &Roots, is_done: impl Fn() -> bool) {
         let began = Instant::now();
-        let mut faults = 0;
         while !is_done() {
             assert!(began.elapsed() < Duration::from_secs(30), "{roots:?}");
-            faults += roots.refresh().len();
+            roots.refresh();
         }
-        faults + roots.refresh().len()
     }
 
     #[test]
@@ -272,7 +249,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let later = folder.path().join("later");
         let roots = Roots::default().updated(&config(&[folder.path(), &later]));
-        assert_eq!(refresh_until(&roots, || roots.problem("s1").is_some()), 1);
+        refresh_until(&roots, || roots.problem("s1").is_some());
         let is_equal = || roots.index_digests().map(|(_, digest)| digest).collect::<HashSet<_>>().len() == 1;
         fs::create_dir(&later).unwrap();
         refresh_until(&roots, || roots.problem("s1").is_none() && is_equal());

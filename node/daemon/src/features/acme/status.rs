@@ -50,12 +50,12 @@ fn describe(node: &str, certificate: &AcmeCertificate, lacking: &BTreeSet<&Strin
         wait => format!("in {}", seconds(wait)),
     };
     let ends = format!("ends in {}", seconds(certificate.left_s.unwrap_or(0)));
+    let lacking: Vec<&String> = certificate.names.iter().filter(|name| lacking.contains(name)).collect();
     if let Some(error) = &certificate.error {
         let service = certificate.services.first().map_or("", String::as_str);
         let is_page = service == Page::NAME;
         let name = certificate.names.first().filter(|_| is_page).map_or(service, String::as_str);
         let remedy = format!("the next attempt is {next}; after a repair: cygnet certificate renew {name}");
-        let lacking: Vec<&String> = certificate.names.iter().filter(|name| lacking.contains(name)).collect();
         let reason = match certificate.is_valid() {
             true => degraded(
                 format!("the certificate for {names} {ends}, and its renewal has failed: {error}"),
@@ -88,6 +88,10 @@ fn describe(node: &str, certificate: &AcmeCertificate, lacking: &BTreeSet<&Strin
         let what = format!("the certificate for {names} {ends}, and its renewal waits for a quorum");
         return (Kind::CertificateExpiry, note(what, format!("without one, the holder renews it {next}")));
     }
-    let what = format!("there is no valid certificate for {names} yet; it is being ordered");
+    let what = if lacking.is_empty() {
+        format!("a new certificate for {names} is being ordered")
+    } else {
+        format!("there is no valid certificate for {} yet; it is being ordered", FirstNames(&lacking))
+    };
     (Kind::CertificateMissing, degraded(what, "cygnet certificate list"))
 }

@@ -123,7 +123,8 @@ pub(super) fn run(args: &GrowArgs, session: &mut Session<'_>) -> Outcome {
     plan.check_node_file(&setup)?;
     let Drafts { node_file, files } = Drafts::write(&plan, &setup)?;
     if let Some(node_file) = node_file {
-        become_member(node_file, &setup, session)?;
+        let pid = become_member(node_file, &setup, session)?;
+        writeln!(session.screen.err, "note: the node continues in process {pid}")?;
     }
     let created = add_address(args, &plan, &setup, files, session)
         .and_then(|()| session.client.post("/v1/cluster/tokens", &new_token));
@@ -171,7 +172,8 @@ impl Drafts {
     }
 }
 
-fn become_member(node_file: Draft, setup: &Setup, session: &Session<'_>) -> Result<(), ApiError> {
+/// Returns the id of the process that has taken over.
+fn become_member(node_file: Draft, setup: &Setup, session: &Session<'_>) -> Result<u32, ApiError> {
     node_file.commit()?;
     let upgraded =
         upgrade::send(&Upgrade { author: session.author.to_owned(), ..Upgrade::default() }, session);
@@ -180,7 +182,7 @@ fn become_member(node_file: Draft, setup: &Setup, session: &Session<'_>) -> Resu
         std::fs::remove_file(&setup.node_file)
             .map_err(|error| file_error("remove", &setup.node_file, &error))?;
     }
-    upgraded.map(drop)
+    upgraded.map(|upgraded| upgraded.to.pid)
 }
 
 /// Adds the virtual address to the configuration, and then to the files.

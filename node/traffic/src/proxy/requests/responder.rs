@@ -95,6 +95,8 @@ impl Responder {
         lines.clear();
         response.write(|name| edits.keeps(name), lines);
         edits.apply(response.facts.status, lines);
+        // A browser keeps the last of two cookies with one name, which must be that of this server.
+        lines.extend_from_slice(&self.auth_cookies);
         if let Some((name, token)) = context.cookie {
             cookie::write(name, token, context.request, context.is_https, lines);
         }
@@ -138,6 +140,7 @@ impl Responder {
         sink: &mut impl ResponseSink,
     ) -> bool {
         let (status, has_length) = (self.own_status, !matches!(self.own_status, 204 | 304));
+        self.lines.extend_from_slice(&self.auth_cookies);
         if has_length {
             let _ = write!(self.lines, "Content-Length: {length}\r\n");
         }
@@ -159,7 +162,6 @@ impl Responder {
         sink: &mut impl ResponseSink,
     ) {
         self.status = status;
-        self.lines.extend_from_slice(&self.auth_cookies);
         self.bytes += self.lines.len() as u64 + 2;
         sink.head(&ResponseHead { status, lines: &self.lines, body, reuse: self.reuse, own_error });
     }

@@ -126,7 +126,7 @@ impl Root<'_> {
         Ok(Some(Found { representation, content, is_index: false }))
     }
 
-    /// `None` unless the path leads to a regular file below the root.
+    /// `None` unless the path leads to a regular file.
     fn open_regular(&self, path: &Path) -> io::Result<Option<(File, Metadata)>> {
         let opened = match self.open_without_links(path) {
             Err(Errno::LOOP | Errno::NOTDIR) => self.open_resolved(path),
@@ -135,6 +135,9 @@ impl Root<'_> {
         let file = match opened {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG | Errno::NXIO) => {
                 return Ok(None);
+            }
+            Err(Errno::XDEV) => {
+                return Err(io::Error::new(io::ErrorKind::NotFound, "a link leaves the directory"));
             }
             opened => File::from(opened?),
         };
@@ -148,7 +151,7 @@ impl Root<'_> {
             fs::canonicalize(path).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
         };
         let root = resolve(self.path)?;
-        self.open_without_links(resolve(&root.join(path))?.strip_prefix(&root).or(Err(Errno::NOENT))?)
+        self.open_without_links(resolve(&root.join(path))?.strip_prefix(&root).or(Err(Errno::XDEV))?)
     }
 
     fn open_without_links(&self, path: &Path) -> Result<OwnedFd, Errno> {

@@ -139,6 +139,7 @@ impl Serving {
             Failure::File(_) if error.kind() == ErrorKind::PermissionDenied => {
                 self.lack(FORBIDDEN, By::Proxy, tx)
             }
+            Failure::File(_) if error.kind() == ErrorKind::NotFound => self.lack(NOT_FOUND, By::Proxy, tx),
             _ => self.lack(UNAVAILABLE, By::Exhausted, tx),
         }
     }

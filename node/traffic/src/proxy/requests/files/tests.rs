@@ -3,7 +3,7 @@ use std::os::unix::fs::symlink;
 
 use proptest::prelude::*;
 
-use super::lookup::{Content, DirectoryId, find};
+use super::lookup::{Content, DirectoryId, Failure, find};
 use crate::http::files::Wanted;
 
 /// A root whose public files read `public`, with links of all kinds to files that read `secret`.
@@ -39,7 +39,10 @@ fn tree() -> tempfile::TempDir {
 
 fn content(top: &tempfile::TempDir, path: &str) -> Option<String> {
     let wanted = Wanted::new(path.as_bytes(), None, b"Accept-Encoding: gzip\r\n");
-    let Ok(found) = find(&top.path().join("root"), &wanted, None) else { panic!("{path} fails") };
+    let found = match find(&top.path().join("root"), &wanted, None) {
+        Err(Failure::File(error)) if error.to_string() == "a link leaves the directory" => None,
+        found => found.unwrap_or_else(|_| panic!("{path} fails")),
+    };
     let Content::Small(bytes) = found?.content else { panic!("{path} is large") };
     Some(String::from_utf8(bytes.to_vec()).unwrap())
 }
