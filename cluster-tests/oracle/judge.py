@@ -108,6 +108,12 @@ ANNOUNCEMENTS = [
     Announcement(r"^lost `\S+ set-src", ".*"),
     Announcement(r"^lost `(http-request (set|replace)-(path|query|method)|rewrite|set|proxy_method)", "target"),
     Announcement(r"^lost `(set .*the query|http-request set-query)", LOCATION),
+    # The servers take their status from the query.
+    Announcement(
+        r"^lost `(set .*the query|http-request set-query)",
+        "status|response header .*",
+        lambda it: "missing" in it.request.target,
+    ),
     Announcement(r"^lost `(\S+ \w+-header|proxy_set_header|proxy_pass_request|expires|option forw)", HEADERS),
     Announcement(r"^lost .*not rewritten", "target"),
     Announcement(r"^lost .*sets no cookie", "response header set-cookie"),
