@@ -55,11 +55,7 @@ fn locations_are_selected_and_rewritten_alike() -> Result<()> {
 #[test]
 #[ignore = "make import-check"]
 fn virtual_hosts_with_tls_and_upstreams_work_alike() -> Result<()> {
-    let announcements = &[
-        VERSION,
-        SERVER_HEADER,
-        ("all servers down: status", "http", "503 instead of 502"),
-    ];
+    let announcements = &[VERSION, SERVER_HEADER, ("all servers down: status", "http", "503 instead of 502")];
     let configuration = include_str!("files/sites.conf");
     Case { command: COMMAND, configuration, ports: &[80, 443], announcements }.compare(|script| {
         for host in ["www.example.org", "example.org", "shop.example.org", "other.example.org"] {

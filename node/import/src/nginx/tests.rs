@@ -135,7 +135,7 @@ fn a_location_without_a_translation_does_not_pass_its_requests_to_another() {
         ("root /srv; passenger_enabled on;", 501),
         ("fastcgi_pass 10.0.0.2:9000;", 501),
         ("proxy_pass http://$backend;", 501),
-        ("rewrite ^/a/(.*)/(.*)$ /$2?a=$1 break; proxy_pass http://10.0.0.1;", 501),
+        ("rewrite ^/a/(.*)/(.*)$ /$2?a=$1? break; proxy_pass http://10.0.0.1;", 501),
     ] {
         let (_, rules) = rules(&format!("location /a/ {{ {content} }}"));
         assert!(rules.iter().any(|rule| rule.respond == Some(status)), "{content}: {rules:?}");

@@ -165,3 +165,35 @@ fn stats_in_defaults_does_not_turn_a_frontend_into_the_page() {
         assert_eq!(import("haproxy.cfg", &text).1.services[0].name, "web", "{backend}");
     }
 }
+
+#[test]
+fn a_pattern_that_could_match_an_index_refuses_no_other_directory() {
+    let refused = |last: &str| {
+        let rules = rules(&format!(
+            "root /srv; location / {{ try_files $uri {last}; }} location @a {{ PASS }} location ~ ^/api/(.+)$ {{ PASS }}"
+        ));
+        rules
+            .into_iter()
+            .filter(|rule| rule.respond == Some(403))
+            .map(|rule| rule.when.path_regex.concat())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(refused("@a"), [""; 0]);
+    assert!(matches!(&refused("$uri/ /index.html")[..], [only] if only.contains("^/api")));
+}
+
+#[test]
+fn a_directory_gets_the_headers_of_the_location_for_its_index() {
+    let rules = rules(
+        "root /srv; location = /index.html { add_header Cache-Control no-cache; } location / { try_files $uri $uri/ /index.html; }",
+    );
+    let top =
+        rules.iter().find(|rule| rule.when.path_is.iter().any(|path| path.value().unwrap() == "/")).unwrap();
+    assert!(top.files.is_some() && top.response_headers.iter().any(|edit| edit.name == "Cache-Control"));
+}
+
+#[test]
+fn a_rewrite_can_move_a_capture_into_the_query() {
+    let rules = rules("location / { rewrite ^/u/(.+)$ /user?id=$1 break; PASS }");
+    assert_eq!(rules.iter().find_map(|rule| rule.rewrite.as_ref()).unwrap().to_string(), "/user?id={1}");
+}

@@ -69,7 +69,7 @@ impl<'a> Writer<'_, 'a> {
         match (uri, rewritten) {
             (Some(Uri::Whole(uri)), _) => {
                 let path = uri.trim_end_matches("${is_args}${args}");
-                let new_path = if rewritten.is_none() {
+                let new_path = if rewritten.is_none() && !path.contains('?') {
                     self.whole_path(path, whole, scope, route.groups())
                 } else {
                     None

@@ -68,16 +68,42 @@ impl<'w, 'a> Writer<'w, 'a> {
             return self.refuse(when, NOT_TRANSLATED, root, "the path of the files has no translation");
         };
         self.note_files(root, route, &mapping.directory);
-        self.guard_index(when, route, rewritten);
-        let notes = &mut self.context.notes;
-        let mut action =
-            Action { response_headers: responses::of_own(scope, self.constants, notes), ..Action::default() };
-        action.set("files", mapping.directory);
-        action.keys.extend(responses::compression(scope, notes).map(|types| ("compress", types)));
-        action.keys.extend(limits::request_rate(scope, notes).map(|rate| ("request_rate", rate.into())));
-        if let Some(path) = mapping.path {
-            path.apply(&mut action);
+        for (directories, other) in self.directories_of_others(when, route, rewritten) {
+            let own = self.mapping(root, &directories, route, rewritten).filter(|it| {
+                named.is_none() && rewritten.is_none() && it.when.is_expressible() && takes_each_index(other)
+            });
+            match (serves_alike(other, route), own, named) {
+                (true, Some(mapping), _) => {
+                    let mut action = self.files_action(&mapping, route, other);
+                    if let Some((try_files, last)) = try_files.zip(last) {
+                        self.add_fallback((try_files, last), when, route, &mut action);
+                    }
+                    logins.apply(&mut action);
+                    self.add(&mapping.when, action, &[other.statement.directive, root.directive]);
+                }
+                (true, None, _) => self.context.notes.different(
+                    other.statement.directive,
+                    "its headers do not apply to a request for a directory",
+                ),
+                // nginx looks for an index only with `$uri/`.
+                (false, _, Some(named)) => {
+                    if try_files.is_some_and(|it| it.has("$uri/") || it.has("$uri/index.html")) {
+                        self.context.notes.different(
+                            other.statement.directive,
+                            "a directory whose index it would get goes to the named location",
+                        );
+                    }
+                    self.add_named_location(&directories, named, rewritten, logins);
+                }
+                (false, _, None) => self.refuse(
+                    &directories,
+                    FORBIDDEN,
+                    other.statement,
+                    "Cygnet cannot apply this location to the index of a directory",
+                ),
+            }
         }
+        let mut action = self.files_action(&mapping, route, route);
         if let Some((try_files, named)) = try_files.zip(named) {
             let first = self.rules.len();
             self.add_named_location(&mapping.when, named, rewritten, logins);
@@ -91,6 +117,24 @@ impl<'w, 'a> Writer<'w, 'a> {
         }
         // An `alias` takes only whole segments.
         self.add(when, Action::respond(NOT_FOUND), &[statement.directive]);
+    }
+
+    /// `sender` is the location from which nginx sends the file in the end.
+    fn files_action(&mut self, mapping: &Mapping, route: &Route<'_>, sender: &Route<'_>) -> Action {
+        let notes = &mut self.context.notes;
+        let mut action = Action {
+            response_headers: responses::of_own(&sender.scope, self.constants, notes),
+            ..Action::default()
+        };
+        action.set("files", mapping.directory.clone());
+        action.keys.extend(responses::compression(&sender.scope, notes).map(|types| ("compress", types)));
+        action
+            .keys
+            .extend(limits::request_rate(&route.scope, notes).map(|rate| ("request_rate", rate.into())));
+        if let Some(path) = mapping.path.clone() {
+            path.apply(&mut action);
+        }
+        action
     }
 
     /// Returns whether `try_files` looks for the requested path.
@@ -141,7 +185,8 @@ impl<'w, 'a> Writer<'w, 'a> {
         let Kind::Literal(prefix) = owner.kind else {
             let alias = constant.as_deref().unwrap_or(root.arg(0));
             let (directory, rest) = alias.split_at(alias.split('$').next()?.rfind('/')?);
-            let path = self.whole_path(rest, when, &route.scope, route.groups())?;
+            let path =
+                self.whole_path(rest, when, &route.scope, route.groups()).filter(|_| !rest.contains('?'))?;
             return Some(Mapping { when: when.clone(), directory: absolute(directory), path: Some(path) });
         };
         let alias = constant?;
@@ -184,9 +229,15 @@ impl<'w, 'a> Writer<'w, 'a> {
         self.context.draft.step(format!("Keep {directory} on each node, readable for the user cygnet."));
     }
 
-    /// Refuses the requests for the directories whose index another location guards.
-    fn guard_index(&mut self, when: &Conditions, route: &Route<'_>, rewritten: Option<&NewPath>) {
-        let Some(any_directory) = PathTest::from_regex("/$", false) else { return };
+    /// The requests for directories whose index another location may get, each with that location.
+    fn directories_of_others(
+        &self,
+        when: &Conditions,
+        route: &Route<'_>,
+        rewritten: Option<&NewPath>,
+    ) -> Vec<(Conditions, &'w Route<'a>)> {
+        let mut all = Vec::new();
+        let Some(any_directory) = PathTest::from_regex("/$", false) else { return all };
         // A request can become one for a directory without ending in a slash itself.
         let becomes_directory = rewritten.is_some_and(|new| new.to.ends_with('/'))
             && (rewritten.is_some_and(|new| new.pattern.is_some())
@@ -197,24 +248,12 @@ impl<'w, 'a> Writer<'w, 'a> {
                 Some(_) => when.and(Test::Path(any_directory.clone())),
                 None => when.and(Test::Path(test.unwrap_or_else(|| any_directory.clone()))),
             };
-            let Some(directories) = directories else { continue };
-            if serves_alike(other, route) {
-                self.context.notes.different(
-                    other.statement.directive,
-                    "its headers do not apply to a request for a directory",
-                );
-            } else {
-                self.refuse(
-                    &directories,
-                    FORBIDDEN,
-                    other.statement,
-                    "Cygnet cannot apply this location to the index of a directory",
-                );
-            }
+            all.extend(directories.map(|directories| (directories, other)));
         }
+        all
     }
 
-    /// The other locations that may get the index of a route's directory, each with that directory if it is only one.
+    /// The other locations that may get the index of a route's directory, each with those directories if they are not all.
     fn index_locations(&self, route: &Route<'_>) -> Vec<(&'w Route<'a>, Option<PathTest>)> {
         let is_other = |other: &&Route<'_>| !std::ptr::eq(other.statement, route.statement);
         if let Some(PathTest::Exact(path)) = route.when.literal_path() {
@@ -238,8 +277,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         earlier
             .filter_map(|other| {
                 let test = other.when.paths().find(|test| selects_index(test))?;
-                let parent = test.literal().and_then(|path| path.rsplit_once('/'));
-                Some((other, parent.map(|(parent, _)| PathTest::Exact(format!("{parent}/")))))
+                Some((other, directories_of(test)))
             })
             .collect()
     }
@@ -363,6 +401,31 @@ fn selects_index(test: &PathTest) -> bool {
             .windows(4)
             .any(|it| matches!(it, [r"\." | "." | "(" | "|" | ":", "h", "t", "m"]));
     names_it || samples(test).any(|it| !test.matches(&it) && test.matches(&(it + INDEX)))
+}
+
+/// Whether a location matches the index of each of its [`directories_of`].
+fn takes_each_index(location: &Route<'_>) -> bool {
+    let takes = |test: &PathTest| match test {
+        PathTest::Exact(path) => path.rsplit('/').next() == Some(INDEX),
+        _ => test.literal().is_none() && samples(test).all(|directory| test.matches(&(directory + INDEX))),
+    };
+    location.when.paths().next().is_some() && location.when.paths().all(takes)
+}
+
+/// The directories whose index a test may match; `None` for all.
+fn directories_of(test: &PathTest) -> Option<PathTest> {
+    if let Some(path) = test.literal() {
+        return Some(PathTest::Exact(format!("{}/", path.rsplit_once('/')?.0)));
+    }
+    let pattern = test.regex();
+    let start = pcre::anchored_prefix(pattern.trim_start_matches("(?i)"))?;
+    let (parent, name) = start.rsplit_once('/')?;
+    let (start, rest) = if INDEX.starts_with(&name.to_ascii_lowercase()) {
+        (parent, "(?:/.*)?/$")
+    } else {
+        (&*start, ".*/$")
+    };
+    PathTest::from_regex(&(PathTest::Prefix(start.to_owned()).regex() + rest), pattern.starts_with("(?i)"))
 }
 
 /// Directories at and below the beginning of the paths that a test matches.

@@ -163,7 +163,9 @@ impl<'w, 'a> Writer<'w, 'a> {
         let (to, groups) = self.template(text, scope, groups)?;
         let literal = (1..=9).fold(to.clone(), |text, number| text.replace(&format!("{{{number}}}"), "x"));
         let pattern = groups.or_else(|| when.pattern())?;
-        is_plain_path(&literal).then_some(NewPath { to, pattern: Some(pattern) })
+        let (path, query) = literal.split_once('?').unwrap_or((&literal, ""));
+        let is_plain_query = query.chars().all(|it| it.is_ascii_graphic() && !matches!(it, '{' | '}' | '#'));
+        (is_plain_path(path) && is_plain_query).then_some(NewPath { to, pattern: Some(pattern) })
     }
 }
 

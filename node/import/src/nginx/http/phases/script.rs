@@ -326,25 +326,28 @@ impl<'a> Writer<'_, 'a> {
         route: &Route<'a>,
         prefixes: Option<(String, String)>,
     ) -> Option<()> {
-        let given = statement.arg(1);
-        if given.contains('?') {
+        let whole = statement.arg(1);
+        // A final `?` drops the client's query.
+        if whole.ends_with('?') {
             return None;
         }
+        let given = whole.split('?').next()?;
         let replacement = match (&prefixes, when.literal_path()) {
             (Some((from, to)), _) => Replacement::new(when, from, to),
             (None, Some(PathTest::Exact(from))) => Replacement::new(when, from, given),
             _ => None,
         };
-        let (narrowed, rewritten, is_exact) = match replacement.filter(|it| is_plain_path(&it.to)) {
-            Some(Replacement { when, to, is_exact }) => (when, NewPath { to, pattern: None }, is_exact),
-            None => (
-                when.clone(),
-                self.whole_path(given, when, &route.scope, Pattern::new(statement.arg(0), false))?,
-                true,
-            ),
-        };
+        let (narrowed, rewritten, is_exact) =
+            match replacement.filter(|it| given == whole && is_plain_path(&it.to)) {
+                Some(Replacement { when, to, is_exact }) => (when, NewPath { to, pattern: None }, is_exact),
+                None => (
+                    when.clone(),
+                    self.whole_path(whole, when, &route.scope, Pattern::new(statement.arg(0), false))?,
+                    true,
+                ),
+            };
         let new_path = if given.contains('$') {
-            PathTest::Prefix(rewritten.to.split('{').next()?.to_owned())
+            PathTest::Prefix(rewritten.to.split(['{', '?']).next()?.to_owned())
         } else {
             PathTest::Exact(given.to_owned())
         };
