@@ -92,6 +92,11 @@ def got_index(difference: Difference) -> bool:
     return got_file(difference) and difference.new["body"].endswith("index.html")
 
 
+def is_directory_redirect(difference: Difference) -> bool:
+    has_slash = urlsplit(difference.old.get(LOCATION, "")).path.endswith("/")
+    return difference.old["outcome"] == "301" and has_slash and not difference.request.path.endswith("/")
+
+
 ROUTING = "outcome|pool"
 HEADERS = "(request|response) header .*"
 
@@ -159,6 +164,7 @@ ANNOUNCEMENTS = [
     Announcement(r"HEAD get status 405", "outcome", lambda it: it.request.method != "GET" and becomes("405")(it)),
     Announcement(r"`Expires` is not set", "response header expires", is_missing),
     Announcement(r"media types and ETags", "response header (content-type|etag)", got_file),
+    Announcement(r"only with its final slash", "outcome", is_directory_redirect),
     Announcement(r"dot files", ROUTING, lambda it: "/." in it.request.path and it.old.get("pool") == FILE),
     Announcement(
         r"only requests for HTML get the fallback", "outcome", lambda it: becomes("404")(it) and not wants_html(it)
@@ -181,6 +187,7 @@ ANNOUNCEMENTS = [
 ]
 # The only notes that excuse a request which reaches a server although the old proxy kept it out.
 OPENINGS = [
+    Announcement(r"only with its final slash", LET_IN, is_directory_redirect),
     Announcement(r"PROTECTION LOST: .*several lines", LET_IN, repeats_a_header),
     Announcement(
         r"servers get all methods but GET",

@@ -208,7 +208,7 @@ fn rules_route_redirect_respond_and_limit() -> Result<()> {
         let edited = [
             "get /x?y http/1.1",
             "host: api.internal",
-            "!www.test",
+            "!\nhost: www.test",
             "x-from: 127.0.0.1",
             "x-path: /api/x\r\n",
         ];

@@ -16,7 +16,7 @@ fn targets(text: &str) -> Vec<String> {
 #[test]
 fn the_service_has_the_settings_for_servers_and_no_guards_or_edits() {
     let inherited = "algorithm = 'least-connections'\nhttp.response_timeout = '9s'";
-    let others = "check.type = 'http'\nclients = '10.0.0.0/8'\nhttp.cookie = 'id'\nhttp.basic_auth = '/users'\n\
+    let others = "servers = ['10.1.0.1:80']\ncheck.type = 'http'\nclients = '10.0.0.0/8'\nhttp.cookie = 'id'\nhttp.basic_auth = '/users'\n\
                   [defaults.http]\nrequest_rate = '5/1s'\nresponse_headers.A.add = 'b'";
     let mut config = parsed(&site(&format!("{inherited}\n{others}"), "{ path = '/api', @ }"));
     assert_eq!(ineffective_settings(&config), []);

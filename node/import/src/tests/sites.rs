@@ -197,3 +197,20 @@ fn a_rewrite_can_move_a_capture_into_the_query() {
     let rules = rules("location / { rewrite ^/u/(.+)$ /user?id=$1 break; PASS }");
     assert_eq!(rules.iter().find_map(|rule| rule.rewrite.as_ref()).unwrap().to_string(), "/user?id={1}");
 }
+
+#[test]
+fn an_application_keeps_its_directories_and_its_scripts_stay_compressed() {
+    let servers = "server { root /srv; gzip on; gzip_types application/javascript; location / { try_files $uri @a; } location @a { PASS } }";
+    let (outcome, cluster) = nginx(servers);
+    let directories = cluster.services[0].rules.iter().find(|rule| rule.forwards()).unwrap();
+    assert!(directories.files.is_none() && directories.when.has_path());
+    assert!(outcome.text("cluster.toml").unwrap().contains("text/javascript"));
+}
+
+#[test]
+fn a_redirect_loop_over_the_slash_of_a_directory_is_reported() {
+    let (outcome, _) = nginx(
+        "server { root /srv; rewrite ^/(.*)/$ /$1 permanent; location / { try_files $uri $uri/index.html =404; } }",
+    );
+    assert_eq!(&*outcome.sites[0].message, "some requests fail");
+}

@@ -28,6 +28,8 @@ pub struct Wanted {
     pub path: Option<PathBuf>,
     /// Whether the path ends with a slash.
     pub is_directory: bool,
+    /// Whether a path without that slash may name a directory too.
+    pub may_lack_slash: bool,
     pub fallback: Option<PathBuf>,
     /// Whether the client accepts each of [`PRECOMPRESSED`].
     pub accepts: [bool; 2],
@@ -43,6 +45,7 @@ impl Wanted {
         Self {
             path: relative(&decoded),
             is_directory: decoded.ends_with(b"/"),
+            may_lack_slash: true,
             // A missing script must not get a page with status 200.
             fallback: fallback
                 .filter(|_| super::lines::accepts_html(fields))

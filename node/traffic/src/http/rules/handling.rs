@@ -214,10 +214,13 @@ impl<T: Target> Handling<T> {
             Some(Fallback::File(file)) => Some(file.as_str()),
             _ => None,
         };
+        let has_servers = files.fallback == Some(Fallback::Servers);
+        // An application that removes final slashes would undo the redirect to a directory forever.
+        let may_lack_slash = !has_servers;
         Ok(FileRequest {
             root: Arc::clone(&files.root),
-            wanted: Wanted::new(path, fallback, variables.request.fields),
-            has_servers: files.fallback == Some(Fallback::Servers),
+            wanted: Wanted { may_lack_slash, ..Wanted::new(path, fallback, variables.request.fields) },
+            has_servers,
         })
     }
 }

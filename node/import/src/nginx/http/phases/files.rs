@@ -18,8 +18,8 @@ use crate::nginx::http::rules::{Action, NOT_TRANSLATED};
 use crate::nginx::http::{limits, pages, responses};
 use crate::nginx::tree::Statement;
 use crate::nginx::{access, catalog};
-use crate::pcre;
 use crate::protection::FORBIDDEN;
+use crate::{Value, pcre};
 
 const INDEX: &str = "index.html";
 
@@ -68,6 +68,9 @@ impl<'w, 'a> Writer<'w, 'a> {
             return self.refuse(when, NOT_TRANSLATED, root, "the path of the files has no translation");
         };
         self.note_files(root, route, &mapping.directory);
+        if let Some(try_files) = try_files {
+            self.treat_directories((try_files, named), when, rewritten, logins);
+        }
         for (directories, other) in self.directories_of_others(when, route, rewritten) {
             let own = self.mapping(root, &directories, route, rewritten).filter(|it| {
                 named.is_none() && rewritten.is_none() && it.when.is_expressible() && takes_each_index(other)
@@ -85,17 +88,14 @@ impl<'w, 'a> Writer<'w, 'a> {
                     other.statement.directive,
                     "its headers do not apply to a request for a directory",
                 ),
-                // nginx looks for an index only with `$uri/`.
-                (false, _, Some(named)) => {
-                    if try_files.is_some_and(|it| it.has("$uri/") || it.has("$uri/index.html")) {
-                        self.context.notes.different(
-                            other.statement.directive,
-                            "a directory whose index it would get goes to the named location",
-                        );
-                    }
+                (false, _, Some(named)) if !try_files.is_some_and(tries_index) || !is_guarded(other) => {
+                    self.context.notes.different(
+                        other.statement.directive,
+                        "a directory whose index it could get goes to the named location",
+                    );
                     self.add_named_location(&directories, named, rewritten, logins);
                 }
-                (false, _, None) => self.refuse(
+                (false, ..) => self.refuse(
                     &directories,
                     FORBIDDEN,
                     other.statement,
@@ -119,6 +119,32 @@ impl<'w, 'a> Writer<'w, 'a> {
         self.add(when, Action::respond(NOT_FOUND), &[statement.directive]);
     }
 
+    /// Cygnet always looks for the index of a directory, and nginx only if `try_files` says so.
+    fn treat_directories(
+        &mut self,
+        (try_files, named): (&Statement, Option<&'a Statement>),
+        when: &Conditions,
+        rewritten: Option<&NewPath>,
+        logins: &Logins,
+    ) {
+        let removes_slash = self.rules.iter().any(|rule| {
+            rule.action.get("redirect").is_some()
+                && rule.when.paths().any(|test| test.matches("/a/") && !test.matches("/a"))
+        });
+        let directories = PathTest::from_regex("/$", false).and_then(|test| when.and(Test::Path(test)));
+        let is_exact = !tries_index(try_files)
+            && rewritten.is_none()
+            && directories.as_ref().is_none_or(Conditions::is_expressible);
+        let (notes, directive) = (&mut self.context.notes, try_files.directive);
+        match named {
+            Some(named) if is_exact => directories.iter().for_each(|when| self.add_named_location(when, named, None, logins)),
+            Some(_) => notes.different(directive, "a directory with an `index.html` is served only with its final slash, and otherwise goes to the named location"),
+            None if try_files.has("$uri/") => {}
+            None if removes_slash => notes.broken(directive, "a directory with an `index.html` is redirected in a loop: Cygnet adds the slash that a `rewrite` removes"),
+            None => notes.different(directive, "a directory with an `index.html` is served, after a redirect that adds its slash"),
+        }
+    }
+
     /// `sender` is the location from which nginx sends the file in the end.
     fn files_action(&mut self, mapping: &Mapping, route: &Route<'_>, sender: &Route<'_>) -> Action {
         let notes = &mut self.context.notes;
@@ -127,7 +153,10 @@ impl<'w, 'a> Writer<'w, 'a> {
             ..Action::default()
         };
         action.set("files", mapping.directory.clone());
-        action.keys.extend(responses::compression(&sender.scope, notes).map(|types| ("compress", types)));
+        action.keys.extend(
+            responses::compression(&sender.scope, notes)
+                .map(|types| ("compress", with_own_script_type(types))),
+        );
         action
             .keys
             .extend(limits::request_rate(&route.scope, notes).map(|rate| ("request_rate", rate.into())));
@@ -146,12 +175,6 @@ impl<'w, 'a> Writer<'w, 'a> {
             notes.lost(
                 try_files.directive,
                 "Cygnet looks only for the requested file, and for `index.html` in a directory",
-            );
-        }
-        if !try_files.has("$uri/") {
-            notes.different(
-                try_files.directive,
-                "a directory with an `index.html` is served, after a redirect that adds its slash",
             );
         }
         try_files.has("$uri")
@@ -205,7 +228,7 @@ impl<'w, 'a> Writer<'w, 'a> {
 
     fn note_files(&mut self, root: &Statement, route: &Route<'_>, directory: &str) {
         let notes = &mut self.context.notes;
-        notes.different(root.directive, "dot files, links that leave the directory, and directories without an index get status 404; media types and ETags are Cygnet's");
+        notes.different(root.directive, "dot files, links that leave the directory, and directories without an index count as missing; media types and ETags are Cygnet's");
         notes.minor(
             root.directive,
             "methods other than GET and HEAD get status 405 also where no file exists",
@@ -357,6 +380,26 @@ impl<'w, 'a> Writer<'w, 'a> {
             action.pattern.clone_from(&files.pattern);
         }
     }
+}
+
+/// nginx calls a script `application/javascript`, and Cygnet `text/javascript` (RFC 9239).
+fn with_own_script_type(mut types: Value) -> Value {
+    if let Value::List(all) = &mut types
+        && all.contains(&"application/javascript".into())
+        && !all.contains(&"text/javascript".into())
+    {
+        all.push("text/javascript".into());
+    }
+    types
+}
+
+fn is_guarded(location: &Route<'_>) -> bool {
+    !location.is_simple()
+        || !location.scope.own().any_of(&["deny", "auth_basic", "auth_request", "limit_except"]).is_empty()
+}
+
+fn tries_index(try_files: &Statement) -> bool {
+    try_files.has("$uri/") || try_files.has("$uri/index.html")
 }
 
 fn root_of<'a>(route: &Route<'a>) -> Option<&'a Statement> {

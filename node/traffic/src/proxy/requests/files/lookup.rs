@@ -79,7 +79,9 @@ impl Root<'_> {
             {
                 return Ok(Some(found));
             }
-            if let Some(found) = self.load(&path.join(INDEX), wanted)? {
+            if (wanted.is_directory || wanted.may_lack_slash)
+                && let Some(found) = self.load(&path.join(INDEX), wanted)?
+            {
                 return Ok(Some(Found { is_index: true, ..found }));
             }
         }

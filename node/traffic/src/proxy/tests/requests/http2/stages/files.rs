@@ -80,7 +80,7 @@ fn directories_siblings_and_the_fallback_are_found() {
 
 #[test]
 fn the_servers_get_all_but_the_reads_of_existing_files() {
-    let top = release(&[("a.js", "<js>")]);
+    let top = release(&[("a.js", "<js>"), ("docs/index.html", "<docs>")]);
     for_each_pair(&rule(&top, ", fallback = 'servers'"), |pair| {
         assert_eq!(get(pair, "/ui/a.js", "").body, "<js>");
         for line in ["GET /ui/b.js", "GET /ui/docs", "DELETE /ui/a.js"] {
