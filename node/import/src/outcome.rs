@@ -28,7 +28,7 @@ pub struct Outcome {
     pub virtual_addresses: usize,
     /// The number of services and sites in the cluster file.
     pub services: usize,
-    /// What became of each site and listening service, beginning with the worst.
+    /// The result for each site and listening service, beginning with the worst.
     pub sites: Vec<SiteSummary>,
     /// At least one note for each directive.
     pub notes: Vec<Note>,

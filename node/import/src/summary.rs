@@ -7,14 +7,14 @@ use serde::Serialize;
 use crate::protection::is_closed;
 use crate::{Directive, Notes, Severity, Table, Value};
 
-/// What became of a site, or of a service that listens.
+/// The result for a site, or for a service that listens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SiteSummary {
     /// Its name in the cluster file.
     pub name: String,
     /// The worst verdict on its directives.
     pub severity: Severity,
-    /// What that means for its clients.
+    /// The effect on its clients.
     pub message: String,
 }
 

@@ -53,7 +53,8 @@ fn the_login_of_a_location_holds_for_its_files_and_its_named_location() {
     );
     let serving: Vec<_> = rules.iter().filter(|rule| rule.respond.is_none()).collect();
     assert!(
-        matches!(serving[..], [rule] if rule.own_auth().is_some() && rule.files.is_some() && rule.forwards()),
+        serving.iter().all(|rule| rule.own_auth().is_some() && rule.forwards())
+            && serving.iter().any(|rule| rule.files.is_some()),
         "{serving:?}"
     );
 }

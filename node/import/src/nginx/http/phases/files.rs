@@ -23,7 +23,7 @@ use crate::{Value, pcre};
 
 const INDEX: &str = "index.html";
 
-/// Where the files for some requests are.
+/// The directory and path of the files for some requests.
 struct Mapping {
     when: Conditions,
     directory: String,
