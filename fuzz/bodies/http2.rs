@@ -3,17 +3,19 @@
 
 use cygnet_ha::time::Time;
 use cygnet_traffic::http::message::{BodyLength, ParsedRequest};
-use cygnet_traffic::http2::{ClientSession, Progress, Request, ServerSession, Wakeups};
+use cygnet_traffic::http2::{BufferPool, ClientSession, Progress, Request, ServerSession, Wakeups};
+use percent_encoding::percent_decode;
 
 /// The preface with empty settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// The requests in a client's bytes, with their heads as text.
 fn accept(bytes: &[u8]) -> (ServerSession, Vec<(Request, Vec<u8>)>) {
-    let (mut server, mut requests) = (ServerSession::new(&Wakeups::default(), 0, 100), Vec::new());
-    server.receive(bytes);
+    let (mut server, mut requests) = (ServerSession::new(&BufferPool::default(), 100), Vec::new());
+    server.receive(bytes, Time::ZERO);
     loop {
-        let progress = server.advance(&mut Vec::new(), Time::ZERO);
+        server.receive(b"", Time::ZERO);
+        let progress = server.advance();
         let mut head = Vec::new();
         while let Some(request) = server.accept(&mut head) {
             requests.push((request, head.clone()));
@@ -62,7 +64,7 @@ pub fn request(fields: &[(&[u8], &[u8])], has_body: bool) -> bool {
     assert!(count(b'\n') <= regular + 4 && count(b'\r') == count(b'\n') && count(0) == 0, "{head:?}");
     assert_eq!(head.windows(4).position(|bytes| bytes == b"\r\n\r\n"), Some(head.len() - 4));
 
-    let (None, Ok(parsed)) = (request.malformed, ParsedRequest::parse(&head)) else { return false };
+    let (None, Ok(parsed)) = (request.fault, ParsedRequest::parse(&head)) else { return false };
     let has_length = fields.iter().take(50).any(|(name, _)| *name == b"content-length");
     match parsed.facts.body {
         BodyLength::None => assert!(!has_body || has_length),
@@ -72,13 +74,17 @@ pub fn request(fields: &[(&[u8], &[u8])], has_body: bool) -> bool {
     if let Some(again) = forward(&head, !has_body) {
         let again = ParsedRequest::parse(&again);
         let meaning = |request: ParsedRequest<'_>| {
-            (request.method().to_vec(), request.target().to_vec(), request.facts.body)
+            (
+                request.method().to_vec(),
+                percent_decode(request.target()).collect::<Vec<_>>(),
+                request.facts.body,
+            )
         };
         if !parsed.host().is_empty() {
             assert_eq!(again.map(meaning), Ok(meaning(parsed)));
             let lines = sorted_lines(&head);
             assert!(
-                again.is_ok_and(|again| sorted_lines(again.head).iter().all(|line| lines.contains(line)))
+                again.is_ok_and(|again| sorted_lines(again.lines()).iter().all(|line| lines.contains(line)))
             );
         }
     }
@@ -100,9 +106,8 @@ pub fn http2(bytes: &[u8]) {
     forward(bytes, true);
     let get = b"\0\0\x03\x01\x05\0\0\0\x01\x82\x86\x84";
     let (mut server, requests) = accept(&[PREFACE, get].concat());
-    for (Request { mut stream, .. }, _) in requests {
+    if let Some(mut stream) = server.stream(requests[0].0.slot) {
         let _ = stream.send_head(bytes, false);
-        let _ = stream.send_trailers(bytes);
-        server.advance(&mut Vec::new(), Time::ZERO);
+        stream.send_end(bytes);
     }
 }

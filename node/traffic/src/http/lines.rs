@@ -40,10 +40,11 @@ pub(super) fn accepts_html(head: &[u8]) -> bool {
     values(head, b"accept").any(|list| accepts(list, "text/html") == Some(true))
 }
 
-pub(super) fn append(name: &[u8], value: &[u8], head: &mut Vec<u8>) {
-    for part in [name, b": ", value, b"\r\n"] {
-        head.extend_from_slice(part);
-    }
+pub(crate) fn append(name: &[u8], value: &[u8], head: &mut Vec<u8>) {
+    head.extend_from_slice(name);
+    head.extend_from_slice(b": ");
+    head.extend_from_slice(value);
+    head.extend_from_slice(b"\r\n");
 }
 
 /// Removes the lines whose name `removes` selects.

@@ -36,11 +36,13 @@ use cygnet_config::model::{Forwarded, Http};
 pub use date::write_date;
 pub use exchange::{Exchange, Exchanges, LOGGED_VALUE_MAX, logged_values};
 pub use filter::{Filter, Hosts};
+pub(crate) use lines::append as append_line;
 pub use output::{Output, Segment};
 pub use redirect::Redirects;
 pub use refusal::{Fault, HEAD_TIMEOUT, NO_ROOM_FOR_HEAD, NO_SERVER, Refusal};
 pub use response::status_class;
 pub use response_parser::{ResponseBody, ResponseParser};
+pub(crate) use section::{content_length, has_control, is_token};
 
 /// How the heads of a service are changed.
 #[derive(Clone, Debug, Default)]

@@ -150,7 +150,7 @@ const HOST: u8 = 2;
 static CLASSES: [u8; 256] = classes();
 
 /// Whether all bytes are allowed in a method or a field's name; false when there are none.
-pub(super) fn is_token(bytes: &[u8]) -> bool {
+pub(crate) fn is_token(bytes: &[u8]) -> bool {
     !bytes.is_empty() && bytes.iter().all(|byte| CLASSES[usize::from(*byte)] & TOKEN != 0)
 }
 
@@ -160,7 +160,7 @@ pub(super) fn is_host(bytes: &[u8]) -> bool {
 }
 
 /// Whether a line has a control character other than a tab, for example a bare CR or NUL.
-pub(super) fn has_control(bytes: &[u8]) -> bool {
+pub(crate) fn has_control(bytes: &[u8]) -> bool {
     // Without an early exit, so that the compiler can vectorize it.
     bytes.iter().fold(false, |found, byte| found | ((*byte < b' ') & (*byte != b'\t')) | (*byte == 0x7f))
 }
@@ -243,7 +243,7 @@ pub(super) fn name_of(name: &[u8]) -> Option<(Name, bool)> {
 
 /// The value of a Content-Length (RFC 9110 section 8.6): digits only, and within
 /// [`LENGTH_MAX`](super::body::LENGTH_MAX).
-pub(super) fn content_length(value: &[u8]) -> Option<u64> {
+pub(crate) fn content_length(value: &[u8]) -> Option<u64> {
     const DIGITS_MAX: usize = 19;
     if value.is_empty() || value.len() > DIGITS_MAX || !value.iter().all(u8::is_ascii_digit) {
         return None;

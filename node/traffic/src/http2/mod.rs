@@ -1,39 +1,48 @@
-//! HTTP/2 (RFC 9113) without sockets, towards clients and servers. The frames are those of the `h2` crate, whose types
-//! stay inside this module. `docs/reference/http2.md` states the limits.
+//! HTTP/2 (RFC 9113) without sockets. `docs/reference/http2.md` states the limits.
 //!
 //! ```text
-//!           bytes                    HTTP/1.1 heads, data, trailers                    bytes
-//! client <---------> ServerSession <--- Stream ---> request <--- Stream ---> ClientSession <---------> server
+//!           bytes                       HTTP/1.1 heads, data, trailers                       bytes
+//! client <---------> ServerSession <--- ServerStream ---> request <--- Stream ---> ClientSession <---------> server
 //! ```
 //!
-//! Heads enter and leave as HTTP/1.1 text (heads.rs). So one parser checks the requests of both versions against
-//! smuggling, and the rules see no difference.
-//!
-//! `h2` is written for an async runtime, but spawns no task and sets no timer. Here it reads and writes memory
-//! (pipe.rs), and its wakers only note a token in the worker's [`Wakeups`]. A [`Stream`] works without access to its
-//! session, so a request owns one as it would own a socket.
+//! Towards clients the frames are our own (server/), and towards servers those of the `h2` crate (client/). Heads enter
+//! and leave as HTTP/1.1 text. So one parser checks the requests of both versions against smuggling, and the rules see no
+//! difference.
 
+mod body;
 mod client;
 mod error;
-mod frames;
+mod frame;
 mod grpc;
-mod heads;
-mod link;
-mod pipe;
-mod receiver;
+mod hpack;
 mod server;
-mod stream;
 mod wakeups;
 
-pub use client::ClientSession;
+pub use body::Body;
+pub use client::{ClientSession, Stream};
 pub use error::{Error, Reset};
 pub use grpc::{GRPC_TRUNCATED, write_grpc_error};
-pub use heads::Malformed;
-pub use link::Progress;
-pub use receiver::Body;
-pub use server::{Request, ServerSession};
-pub use stream::Stream;
+pub use server::{BufferPool, KEPT_WHEN_IDLE, Request, ServerSession, ServerStream};
 pub use wakeups::Wakeups;
+
+/// The state of a session after it has advanced. In each of them, the output has to be sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// All input is processed, and nothing more can be sent.
+    Idle,
+    /// Work is left. Advance again once the output is sent.
+    More,
+    /// The connection has ended with GOAWAY.
+    Closed,
+    Failed(Error),
+}
+
+/// The output of a session after which further data has to wait, bytes.
+const OUTPUT_MAX: usize = 128 * 1024;
+
+/// The framing lines for a message that has no length in HTTP/2.
+const CHUNKED: &[u8] = b"transfer-encoding: chunked\r\n";
+const EMPTY: &[u8] = b"content-length: 0\r\n";
 
 /// The protocol's name in ALPN.
 pub const ALPN: &[u8] = b"h2";

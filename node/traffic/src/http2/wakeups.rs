@@ -57,10 +57,6 @@ impl Signal {
         self.pending.load(Ordering::Relaxed)
     }
 
-    pub(super) fn session_pending(&self) -> usize {
-        self.session.as_deref().map_or(0, Self::pending)
-    }
-
     pub(super) fn add_pending(&self, count: usize) {
         self.pending.fetch_add(count, Ordering::Relaxed);
         if let Some(session) = &self.session {

@@ -61,11 +61,6 @@ impl BodyShare {
     pub(super) fn is_excessive(&self, budget: &BodyBudget) -> bool {
         self.is_charged() && budget.is_used_up()
     }
-
-    /// Whether the connection holds bodies, and nothing is left beyond its allowance.
-    pub(super) fn is_tight(&self, budget: &BodyBudget) -> bool {
-        self.held > 0 && budget.is_used_up()
-    }
 }
 
 #[cfg(test)]

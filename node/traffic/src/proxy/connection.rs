@@ -156,8 +156,8 @@ impl Connection {
     /// Continues after an event of one of the client's requests.
     pub(super) fn on_exchange(&mut self, owner: Owner, local: &mut Local) -> Option<Outcome> {
         let State::Http2(http) = &mut self.state else { return self.advance(owner.connection, local) };
-        http.on_exchange(owner, &mut self.client, local);
-        None
+        let step = http.on_exchange(owner, &mut self.client, local);
+        self.take_step(step, owner.connection, local)
     }
 
     /// Makes a client whose requests are balanced leave with its next response, or after it was idle for `grace`.
@@ -325,7 +325,7 @@ impl Connection {
     ) -> Option<Outcome> {
         local.timeouts.set(key.index(), None);
         self.state = if is_http2 {
-            State::Http2(Box::new(Http2Client::new(&input, &mut self.client, key, local)))
+            State::Http2(Box::new(Http2Client::new(&input, &mut self.client, local)))
         } else {
             State::Http1(Box::new(Http1Client::new(input, &mut self.client)))
         };

@@ -33,7 +33,7 @@ pub(crate) fn set_quiet(is_quiet: bool) {
 /// # Errors
 /// Standard error is closed.
 pub(crate) fn start() -> io::Result<()> {
-    // `h2` warns once for each connection that floods. The proxy reports those itself, at a limited rate.
+    // `h2` warns once for each server that violates its limits. The proxy reports those itself, at a limited rate.
     let filter = EnvFilter::try_from_env(FILTER_VARIABLE).unwrap_or_else(|_| EnvFilter::new("info,h2=error"));
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)

@@ -33,7 +33,7 @@ impl Field<'_> {
     }
 
     /// Whether the field concerns only one connection, whatever `Connection` lists (RFC 9110 section 7.6.1).
-    pub(in crate::http) fn is_hop_by_hop(&self) -> bool {
+    pub(crate) fn is_hop_by_hop(&self) -> bool {
         match self.name.len() {
             2 => self.is("te"),
             7 => self.is("upgrade"),

@@ -18,7 +18,7 @@ fn both_directions_run_at_once_with_interim_responses_and_trailers() {
     assert_eq!(read_body(&mut server), ("one".into(), Ok(Body::More)));
 
     client.send_trailers(b"").unwrap();
-    server.send_trailers(b"Grpc-Status: 0\r\n").unwrap();
+    server.send_end(b"Grpc-Status: 0\r\n");
     pair.settle();
     assert_eq!(read_body(&mut server), (String::new(), Ok(Body::End)));
     assert_eq!(read_body(&mut client), (String::new(), Ok(Body::Trailers(b"grpc-status: 0\r\n".to_vec()))));
@@ -34,13 +34,12 @@ fn tokens_are_woken_for_output_input_and_resets_and_not_otherwise() {
     assert!(pair.wakeups.is_empty());
 
     server.send_head(OK, false).unwrap();
-    assert_eq!(woken(&pair.wakeups), [SERVER]);
     pair.settle();
     assert_eq!(woken(&pair.wakeups), [CLIENT_STREAM]);
     drop(client);
     assert_eq!(woken(&pair.wakeups), [CLIENT]);
     pair.settle();
-    assert!(woken(&pair.wakeups).contains(&SERVER_STREAM) && server.is_cancelled());
+    assert!(pair.server.woken().contains(&server.slot) && server.is_cancelled());
 }
 
 #[test]
@@ -65,7 +64,7 @@ fn a_window_opens_only_for_released_bytes_and_a_full_one_stalls_no_other_stream(
         pair.settle();
     }
     assert!(stalled.iter().all(|(_, server, _)| server.pending() == 7));
-    assert_eq!(server.session_pending(), 7 * stalled.len());
+    assert_eq!(server.with(|stream| stream.session_pending()), 7 * stalled.len());
 }
 
 #[test]
@@ -77,10 +76,10 @@ fn a_stream_is_woken_when_its_last_pending_byte_is_written() {
     pair.settle();
     read_head(&mut client).unwrap();
     assert_eq!(read_body(&mut client).1, Ok(Body::More));
-    assert!(!woken(&pair.wakeups).contains(&SERVER_STREAM));
+    assert!(!pair.server.woken().contains(&server.slot));
     client.release();
     pair.settle();
-    assert!(woken(&pair.wakeups).contains(&SERVER_STREAM) && server.pending() == 0);
+    assert!(pair.server.woken().contains(&server.slot) && server.pending() == 0);
 }
 
 #[test]
@@ -90,7 +89,7 @@ fn a_truncated_message_never_looks_complete() {
     server.send_head(OK, false).unwrap();
     server.send_data(b"half", false);
     pair.settle();
-    server.reset(Reset::Internal);
+    server.with(|stream| stream.reset(Reset::Internal));
     pair.settle();
     read_head(&mut client).unwrap();
     assert_eq!(read_body(&mut client), ("half".into(), Err(Error::Remote(2))));
@@ -98,6 +97,7 @@ fn a_truncated_message_never_looks_complete() {
     let (mut client, mut server, _) = pair.open(POST);
     client.send_data(b"half", false);
     pair.settle();
+    pair.server.get().close();
     drop(pair);
     assert_eq!(read_body(&mut server), ("half".into(), Err(Error::Closed)));
     assert_eq!(read_head(&mut client), Err(Error::Closed));
@@ -144,7 +144,7 @@ fn a_connection_to_a_server_has_room_up_to_the_limit_of_the_server() {
 #[test]
 fn a_graceful_shutdown_serves_the_requests_in_flight_and_then_closes() {
     let mut scripted = Scripted::new();
-    scripted.server.go_away();
+    scripted.server.get().go_away();
     let frames = scripted.send(&[]);
     assert_eq!(codes(&frames, GOAWAY), [0]);
     let ping = frames.iter().find(|frame| frame.kind == PING).unwrap();
@@ -154,7 +154,7 @@ fn a_graceful_shutdown_serves_the_requests_in_flight_and_then_closes() {
 
     let (mut request, _) = scripted.accept().unwrap();
     assert_eq!(scripted.progress, Progress::Idle);
-    request.stream.send_head(OK, true).unwrap();
+    request.send_head(OK, true).unwrap();
     assert_eq!(scripted.send(&[])[0].kind, wire::HEADERS);
     assert_eq!(scripted.progress, Progress::Closed);
 }

@@ -78,7 +78,7 @@ use crate::ending::{By, End, Phase};
 use crate::http::Fault;
 use crate::http::compression::Encoders;
 use crate::http::message::ParsedRequest;
-use crate::http2::Wakeups;
+use crate::http2::{BufferPool, Wakeups};
 use crate::plan::{ServerPlan, ServerState, ServicePlan};
 
 /// How many exchanges are kept for reuse.
@@ -96,6 +96,7 @@ pub(super) struct Requests {
     sleeping: HashSet<Key>,
     router: Router,
     encoders: Encoders,
+    http2_buffers: BufferPool,
     /// The memory of the bodies that are being buffered, bytes.
     buffered: usize,
     pub(super) pool: Pool,
@@ -137,6 +138,7 @@ impl Requests {
             sleeping: HashSet::new(),
             router: Router::new(plans),
             encoders: Encoders::default(),
+            http2_buffers: BufferPool::default(),
             buffered: 0,
             pool: Pool::new(wakeups),
         }
@@ -294,7 +296,7 @@ impl ExchangeId {
         self.with(local, Exchange::half_close);
     }
 
-    /// Does the work that is possible now, with at most one read from the server. Overwrites [`Buffers::plain`].
+    /// Does the work that is possible now, for about the capacity of `sink`. Overwrites [`Buffers::plain`].
     pub(super) fn advance(
         self,
         sink: &mut impl ResponseSink,

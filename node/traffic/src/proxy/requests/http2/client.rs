@@ -7,7 +7,7 @@ use cygnet_ha::time::Time;
 use super::request::Request;
 use crate::ending::{By, End, Phase};
 use crate::http::{Fault, HEAD_TIMEOUT, NO_ROOM_FOR_HEAD};
-use crate::http2::{Error, Malformed, Progress, ServerSession};
+use crate::http2::{Error, KEPT_WHEN_IDLE, Progress, ServerSession, ServerStream};
 use crate::proxy::body_budget::BodyShare;
 use crate::proxy::buffers::Buffers;
 use crate::proxy::client::Client;
@@ -24,6 +24,8 @@ use crate::proxy::stream::StreamError;
 
 /// The most that is read at a time, before the other connections of the worker get their turn.
 const READ_MAX: usize = 64 * 1024;
+/// Output of this size is sent before the end of the turn, so that the data of other streams need not be queued.
+const EARLY_WRITE: usize = 64 * 1024;
 /// The part of each head that does not count against the head budget. Compression lets a client fill all its streams with
 /// long heads at little cost, so the allowance of a connection is not granted for each stream.
 const UNCHARGED_HEAD: usize = 4 * 1024;
@@ -41,7 +43,7 @@ const NO_ROOM_FOR_BODY: Fault =
 
 pub(in crate::proxy) struct Http2Client {
     session: ServerSession,
-    /// Indexed by [`Owner::stream`].
+    /// Indexed by the slot of the stream, which is [`Owner::stream`].
     requests: Vec<Option<Request>>,
     /// The sum of [`Request::charge`].
     long_heads: usize,
@@ -51,8 +53,8 @@ pub(in crate::proxy) struct Http2Client {
     bodies: BodyShare,
     /// Whether the client is not read, because its bodies hold too much memory.
     is_paused: bool,
-    /// The turn of the last read.
-    read_at: Time,
+    /// Whether the connection runs again at the end of this turn.
+    is_woken: bool,
     client_eof: bool,
     has_served: bool,
     /// When a GOAWAY is sent although streams are open; `None` if none is waiting.
@@ -77,10 +79,10 @@ enum Timer {
 
 impl Http2Client {
     /// `input` was read before the protocol was known.
-    pub(in crate::proxy) fn new(input: &[u8], client: &mut Client, key: Key, local: &Local) -> Self {
+    pub(in crate::proxy) fn new(input: &[u8], client: &mut Client, local: &Local) -> Self {
         let max_streams = client.service.settings.http.as_ref().map_or(1, |http| http.max_streams);
-        let mut session = ServerSession::new(&local.wakeups, Token::Client(key).to_bits(), max_streams);
-        session.receive(input);
+        let mut session = ServerSession::new(&local.requests.http2_buffers, max_streams);
+        session.receive(input, local.now);
         client.bytes_in += input.len() as u64;
         Self {
             session,
@@ -89,7 +91,7 @@ impl Http2Client {
             charged: 0,
             bodies: BodyShare::default(),
             is_paused: false,
-            read_at: Time::ZERO,
+            is_woken: false,
             client_eof: false,
             has_served: false,
             go_away_at: None,
@@ -122,8 +124,17 @@ impl Http2Client {
     }
 
     /// Continues one request, after an event of its exchange or its stream.
-    pub(in crate::proxy) fn on_exchange(&mut self, owner: Owner, client: &mut Client, local: &mut Local) {
+    pub(in crate::proxy) fn on_exchange(
+        &mut self,
+        owner: Owner,
+        client: &mut Client,
+        local: &mut Local,
+    ) -> Step {
         local.with_buffers(|buffers, local| self.serve(owner, client, buffers, local));
+        if self.session.output().len() < EARLY_WRITE {
+            return Step::Continue;
+        }
+        self.advance(client, owner.connection, local)
     }
 
     pub(in crate::proxy) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
@@ -147,7 +158,7 @@ impl Http2Client {
         if self.timer == Timer::Idle && self.has_served {
             self.timer = Timer::Off;
         }
-        local.wakeups.wake(Token::Client(key).to_bits());
+        self.wake(key, local);
     }
 
     pub(in crate::proxy) fn client_eof(&self) -> bool {
@@ -168,6 +179,7 @@ impl Http2Client {
         key: Key,
         local: &mut Local,
     ) -> Result<Step, StreamError> {
+        self.is_woken = false;
         self.is_paused = self.lacks_memory(local) && !self.free_memory(client, buffers, key, local);
         let pending = client.stream.pending();
         client.stream.flush()?;
@@ -181,10 +193,11 @@ impl Http2Client {
             let has_failed = client.stream.socket.ready().any(Ready::ERROR);
             return if has_failed { Err(StreamError::Socket) } else { Ok(Step::Continue) };
         }
-        if self.session.wants_input() && client.stream.may_have_input() && self.may_read(local) {
-            self.read_at = local.now;
+        if !self.session.wants_input() {
+            self.session.receive(b"", local.now);
+        } else if client.stream.may_have_input() && !self.client_eof && !self.is_paused {
             let read = client.stream.read_at_most(READ_MAX, buffers, false)?;
-            self.session.receive(&buffers.plain[..read.count]);
+            self.session.receive(&buffers.plain[..read.count], local.now);
             client.bytes_in += read.count as u64;
             self.client_eof = read.eof;
         }
@@ -196,6 +209,10 @@ impl Http2Client {
             // The last frames may be those that cancel the open streams.
             _ if self.client_eof && self.session.wants_input() => return Ok(self.close(client, key, local)),
             Progress::Idle | Progress::More => {}
+        }
+        // Cancelled requests free their servers before the new ones select theirs.
+        while let Some(slot) = self.session.next_woken() {
+            self.serve(owner(key, slot), client, buffers, local);
         }
         self.accept(client, buffers, key, local);
         let incomplete = self.session.incomplete_head().map_or(0, |(_, length)| length);
@@ -209,6 +226,9 @@ impl Http2Client {
         let is_due = |at: &mut Time| self.has_served && (self.requests.is_empty() || *at <= local.now);
         if self.go_away_at.take_if(is_due).is_some() {
             self.session.go_away();
+        }
+        if !self.session.output().is_empty() {
+            self.wake(key, local);
         }
         let has_input = client.stream.may_have_input() && !self.is_paused;
         if client.stream.pending() == 0 && (progress == Progress::More || has_input) {
@@ -225,12 +245,12 @@ impl Http2Client {
         key: Key,
         local: &mut Local,
     ) -> Result<Progress, StreamError> {
-        let Buffers { response: output, scratch, .. } = buffers;
-        output.clear();
-        let progress = self.session.advance(output, local.now);
+        let progress = self.session.advance();
+        let output = self.session.output();
         if !output.is_empty() {
-            client.stream.write(output, false, scratch)?;
+            client.stream.write(output, false, &mut buffers.scratch)?;
             client.bytes_out += output.len() as u64;
+            self.session.clear_output();
             if self.timer == Timer::Off {
                 local.timeouts.touch(key.index());
             }
@@ -241,18 +261,17 @@ impl Http2Client {
     /// Starts the requests of the last read. The session has seen the whole read, so it knows which are cancelled.
     fn accept(&mut self, client: &mut Client, buffers: &mut Buffers, key: Key, local: &mut Local) {
         while let Some(mut request) = self.session.accept(&mut buffers.edited) {
-            let index = self.requests.iter().position(Option::is_none).unwrap_or_else(|| {
-                self.requests.push(None);
-                self.requests.len() - 1
-            });
-            let owner = Owner { connection: key, stream: index as u32, is_http2: true };
+            if self.requests.len() <= request.slot {
+                self.requests.resize_with(request.slot + 1, || None);
+            }
+            let owner = owner(key, request.slot);
             let mut charge = buffers.edited.len().saturating_sub(UNCHARGED_HEAD);
             if charge > 0 && !local.head_budget.charge(&mut self.charged, self.long_heads + charge) {
-                let Fault { status, reason } = NO_ROOM_FOR_HEAD;
-                (request.malformed, charge) = (Some(Malformed { status, reason }), 0);
+                (request.fault, charge) = (Some(NO_ROOM_FOR_HEAD), 0);
             }
             self.long_heads += charge;
-            self.requests[index] = Some(Request::start(request, &buffers.edited, charge, owner, local));
+            self.requests[request.slot] =
+                Some(Request::start(request.fault, &buffers.edited, charge, owner, local));
             self.has_served = true;
             self.serve(owner, client, buffers, local);
         }
@@ -262,9 +281,15 @@ impl Http2Client {
     }
 
     fn serve(&mut self, owner: Owner, client: &mut Client, buffers: &mut Buffers, local: &mut Local) {
-        let Some(Some(request)) = self.requests.get_mut(owner.stream as usize) else { return };
+        let slot = owner.stream as usize;
+        let (Some(Some(request)), Some(mut stream)) =
+            (self.requests.get_mut(slot), self.session.stream(slot))
+        else {
+            return;
+        };
         let held = request.held;
-        request.advance(client, buffers, local);
+        request.advance(&mut stream, client, buffers, local);
+        let has_pending = stream.pending() > 0;
         self.bodies.update(held, request.held, &local.worker.body_budget);
         // The session has to be read again, or to start its checks.
         let affects_memory = if self.is_paused {
@@ -275,16 +300,15 @@ impl Http2Client {
         if request.ends_connection() {
             self.session.go_away();
         }
-        // The session is not woken by data that has no window, nor by the end of a cancelled stream.
-        if !request.has_exchange() || request.has_pending() || affects_memory {
-            local.wakeups.wake(Token::Client(owner.connection).to_bits());
+        if !request.has_exchange() || has_pending || affects_memory || !self.session.output().is_empty() {
+            self.wake(owner.connection, local);
         }
     }
 
-    /// The streams count the data of a read only at the end of the turn, so with little memory one read has to do.
-    fn may_read(&self, local: &Local) -> bool {
-        let is_uncounted = self.read_at == local.now && self.bodies.is_tight(&local.worker.body_budget);
-        !self.client_eof && !self.is_paused && !is_uncounted
+    fn wake(&mut self, key: Key, local: &Local) {
+        if !std::mem::replace(&mut self.is_woken, true) {
+            local.wakeups.wake(Token::Client(key).to_bits());
+        }
     }
 
     fn lacks_memory(&self, local: &Local) -> bool {
@@ -300,11 +324,11 @@ impl Http2Client {
         key: Key,
         local: &mut Local,
     ) -> bool {
-        for request in self.requests.iter_mut().flatten() {
+        for_each(&mut self.requests, &mut self.session, |request, stream| {
             let held = request.held;
-            request.shrink(local);
+            request.shrink(stream, local);
             self.bodies.update(held, request.held, &local.worker.body_budget);
-        }
+        });
         if !self.lacks_memory(local) {
             return true;
         }
@@ -328,21 +352,26 @@ impl Http2Client {
                 client.peer,
                 NO_ROOM_FOR_BODY.reason,
             );
-            self.serve(Owner { connection: key, stream, is_http2: true }, client, buffers, local);
+            self.serve(owner(key, stream), client, buffers, local);
         }
         !self.lacks_memory(local)
     }
 
     /// Drops the requests that have ended.
     fn settle(&mut self, local: &Local) {
-        for entry in &mut self.requests {
-            if let Some(request) = entry.take_if(|request| request.settle(local.now)) {
+        for (slot, entry) in self.requests.iter_mut().enumerate() {
+            let Some(mut stream) = self.session.stream(slot) else { continue };
+            if let Some(request) = entry.take_if(|request| request.settle(&mut stream, local.now)) {
+                self.session.remove(slot);
                 self.long_heads -= request.charge;
                 self.bodies.update(request.held, 0, &local.worker.body_budget);
             }
         }
         while self.requests.pop_if(|entry| entry.is_none()).is_some() {
             self.idle.since = local.now;
+        }
+        if self.requests.is_empty() {
+            self.requests.shrink_to(KEPT_WHEN_IDLE);
         }
     }
 
@@ -358,9 +387,9 @@ impl Http2Client {
         if client.stream.pending() > 0 {
             return (local.now.since(self.received_at) >= limit).then_some(Step::End(Outcome::TimedOut));
         }
-        for request in self.requests.iter_mut().flatten() {
-            request.expire(limit, self.received_at, client, local);
-        }
+        for_each(&mut self.requests, &mut self.session, |request, stream| {
+            request.expire(stream, limit, self.received_at, client, local);
+        });
         let is_late = |(began, _): (Time, usize)| local.now.since(began) >= head_timeout;
         // The rest of the head may be in the socket, which was not read while output waited.
         if self.session.incomplete_head().is_some_and(is_late) && !client.stream.may_have_input() {
@@ -374,9 +403,9 @@ impl Http2Client {
         let mut needs_check = client.stream.pending() > 0 || self.session.incomplete_head().is_some();
         needs_check |= self.is_paused || self.bodies.is_charged();
         needs_check |= self.go_away_at.is_some() && !self.requests.is_empty();
-        for request in self.requests.iter_mut().flatten() {
-            needs_check |= request.track_stall(local.now);
-        }
+        for_each(&mut self.requests, &mut self.session, |request, stream| {
+            needs_check |= request.track_stall(stream.pending(), local.now);
+        });
         let (timer, limit) = if needs_check {
             (Timer::Check, Some(CHECK_INTERVAL))
         } else if self.requests.is_empty() {
@@ -411,6 +440,22 @@ impl Http2Client {
         }
         local.timeouts.set(key.index(), Some(STALL_TIMEOUT));
         Step::Close(Close::Respond(Vec::new().into()))
+    }
+}
+
+fn owner(connection: Key, slot: usize) -> Owner {
+    Owner { connection, stream: slot as u32, is_http2: true }
+}
+
+fn for_each(
+    requests: &mut [Option<Request>],
+    session: &mut ServerSession,
+    mut visit: impl FnMut(&mut Request, &mut ServerStream<'_>),
+) {
+    for (slot, entry) in requests.iter_mut().enumerate() {
+        if let (Some(request), Some(mut stream)) = (entry, session.stream(slot)) {
+            visit(request, &mut stream);
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use cygnet_ha::time::Time;
 
 use crate::http::Fault;
 use crate::http::message::check_trailers;
-use crate::http2::{Body, Stream};
+use crate::http2::{Body, ServerStream};
 use crate::proxy::local::Local;
 use crate::proxy::requests::ExchangeId;
 
@@ -22,7 +22,7 @@ impl Upload {
     /// Passes the body on, once the server has taken its earlier part. Returns whether the client is awaited.
     pub(super) fn feed(
         &mut self,
-        stream: &mut Stream,
+        stream: &mut ServerStream<'_>,
         exchange: ExchangeId,
         data: &mut Vec<u8>,
         local: &mut Local,
@@ -50,11 +50,16 @@ impl Upload {
     }
 
     /// Notes the server's progress after an advance. Returns the bytes of memory that the body holds.
-    pub(super) fn measure(&mut self, stream: &mut Stream, exchange: ExchangeId, local: &mut Local) -> usize {
+    pub(super) fn measure(
+        &mut self,
+        stream: &ServerStream<'_>,
+        exchange: ExchangeId,
+        local: &mut Local,
+    ) -> usize {
         let unsent = exchange.unsent(local);
         let unchanged = self.backlog.filter(|(before, _)| *before == unsent);
         self.backlog = (unsent > 0).then(|| unchanged.unwrap_or((unsent, local.now)));
-        let waiting = if unsent > 0 { unsent.max(self.piece) + stream.buffer_body() } else { 0 };
+        let waiting = if unsent > 0 { unsent.max(self.piece) + stream.unread_memory() } else { 0 };
         waiting + exchange.spare(local)
     }
 

@@ -1,7 +1,7 @@
 //! Sends a response on a client's stream.
 
 use crate::http::message::BodyLength;
-use crate::http2::{GRPC_TRUNCATED, Reset, Stream, write_grpc_error};
+use crate::http2::{GRPC_TRUNCATED, Reset, ServerStream, write_grpc_error};
 use crate::proxy::requests::sides::{ClientReuse, ResponseHead, ResponseSink};
 
 /// The most response data of one stream that waits for the client's window, bytes.
@@ -10,10 +10,13 @@ const PENDING_MAX: usize = 64 * 1024;
 const SESSION_PENDING_MAX: usize = 1024 * 1024;
 const SMALL_PIECE: usize = 8 * 1024;
 
-pub(super) struct Writer {
-    pub(super) stream: Stream,
-    /// The data of one advance, which becomes one frame however many chunks it came in.
-    data: Vec<u8>,
+pub(super) struct Writer<'a, 'b> {
+    pub(super) stream: &'a mut ServerStream<'b>,
+    pub(super) response: &'a mut Response,
+}
+
+/// The state of one response between its advances.
+pub(super) struct Response {
     state: State,
     is_head: bool,
     is_grpc: bool,
@@ -30,38 +33,37 @@ enum State {
     Ended,
 }
 
-impl Writer {
-    pub(super) fn new(stream: Stream, is_head: bool, is_grpc: bool) -> Self {
-        Self { stream, data: Vec::new(), state: State::Head, is_head, is_grpc, ends_connection: false }
+impl Response {
+    pub(super) fn new(is_head: bool, is_grpc: bool) -> Self {
+        Self { state: State::Head, is_head, is_grpc, ends_connection: false }
     }
+}
 
-    pub(super) fn flush(&mut self) {
-        self.stream.send_data(std::mem::take(&mut self.data), false);
-    }
-
+impl Writer<'_, '_> {
     /// Ends a response that cannot be completed. Returns the reset that has to follow the pending data, if any.
     pub(super) fn truncate(&mut self) -> Option<Reset> {
-        if self.state == State::Messages {
+        if self.response.state == State::Messages {
             self.end(GRPC_TRUNCATED);
         }
-        (self.state != State::Ended).then_some(Reset::Internal)
+        (self.response.state != State::Ended).then_some(Reset::Internal)
     }
 
     fn send_head(&mut self, lines: &[u8], next: State) {
-        self.state = next;
+        self.response.state = next;
         if self.stream.send_head(lines, next == State::Ended).is_err() {
             self.stream.reset(Reset::Internal);
         }
     }
 }
 
-impl ResponseSink for Writer {
+impl ResponseSink for Writer<'_, '_> {
     fn capacity(&self) -> usize {
-        match (self.stream.pending(), self.stream.session_pending()) {
+        let piece = match (self.stream.pending(), self.stream.session_pending()) {
             (1.., _) => 0,
             (0, SESSION_PENDING_MAX..) => SMALL_PIECE,
             (0, _) => PENDING_MAX,
-        }
+        };
+        piece.max(self.stream.room())
     }
 
     fn interim(&mut self, lines: &[u8]) {
@@ -69,35 +71,28 @@ impl ResponseSink for Writer {
     }
 
     fn head(&mut self, head: &ResponseHead<'_>) {
-        self.ends_connection = head.reuse == ClientReuse::Forbidden;
-        if let Some(reason) = head.own_error.filter(|_| self.is_grpc) {
+        self.response.ends_connection = head.reuse == ClientReuse::Forbidden;
+        if let Some(reason) = head.own_error.filter(|_| self.response.is_grpc) {
             let mut lines = Vec::new();
             write_grpc_error(head.status, reason, &mut lines);
             return self.send_head(&lines, State::Ended);
         }
         let next = match head.body {
             // The exchange of a refused request does not know its method.
-            _ if self.is_head => State::Ended,
+            _ if self.response.is_head => State::Ended,
             BodyLength::None => State::Ended,
-            BodyLength::Unknown if self.is_grpc && head.status == 200 => State::Messages,
+            BodyLength::Unknown if self.response.is_grpc && head.status == 200 => State::Messages,
             BodyLength::Known(_) | BodyLength::Unknown => State::Body,
         };
         self.send_head(head.lines, next);
     }
 
     fn data(&mut self, data: &[u8]) {
-        if self.state != State::Ended {
-            self.data.extend_from_slice(data);
-        }
+        self.stream.send_data(data);
     }
 
     fn end(&mut self, trailers: &[u8]) {
-        if std::mem::replace(&mut self.state, State::Ended) == State::Ended {
-            return;
-        }
-        self.stream.send_data(std::mem::take(&mut self.data), trailers.is_empty());
-        if !trailers.is_empty() && self.stream.send_trailers(trailers).is_err() {
-            self.stream.reset(Reset::Internal);
-        }
+        self.response.state = State::Ended;
+        self.stream.send_end(trailers);
     }
 }

@@ -122,6 +122,23 @@ fn a_truncated_response_ends_with_a_reset_after_its_data() {
     }
 }
 
+/// nghttp2 refuses such lengths.
+#[test]
+fn a_response_loses_the_lengths_that_only_http1_tolerates() {
+    let (stand, [origin]) = running(|_| {});
+    let mut client = Client::connect(&stand);
+    for (response, lengths) in [
+        ("200 OK\r\nContent-Length: 1\r\nContent-Length: 1", 1),
+        ("200 OK\r\nContent-Length: 1\r\nTransfer-Encoding: chunked", 0),
+        ("204 No Content\r\nContent-Length: 0", 0),
+        ("103 Early Hints\r\nContent-Length: 0", 0),
+    ] {
+        let mut stream = client.request(GET);
+        origin.accept().serve(&format!("HTTP/1.1 {response}\r\nConnection: close\r\n\r\n"));
+        assert_eq!(client.head(&mut stream).unwrap().head.matches("content-length").count(), lengths);
+    }
+}
+
 #[test]
 fn ntlm_is_sent_back_to_http1_before_a_server_sees_it() {
     let (stand, [origin]) = running(|_| {});

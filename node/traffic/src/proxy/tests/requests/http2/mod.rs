@@ -10,8 +10,9 @@ mod versions;
 use cygnet_ha::time::Time;
 
 use super::*;
+use crate::http2::tests::served::{Receives, Served, Serving};
 use crate::http2::tests::wire::{self, Frame};
-use crate::http2::{Body, ClientSession, Error, Progress, ServerSession, Stream, Wakeups};
+use crate::http2::{Body, ClientSession, Error, Progress, Stream, Wakeups};
 
 const CHUNKED_POST: &str = "POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n";
 const GRPC_CALL: &str =
@@ -57,7 +58,7 @@ trait Endpoint {
     }
 
     /// The next `count` bytes of a body, or all of it with how it ends.
-    fn body(&mut self, stream: &mut Stream, count: usize) -> (String, Result<Body, Error>) {
+    fn body(&mut self, stream: &mut impl Receives, count: usize) -> (String, Result<Body, Error>) {
         let mut data = Vec::new();
         let next = self.until("a body", |_| {
             let next = stream.read_body(&mut data);
@@ -67,7 +68,7 @@ trait Endpoint {
         (text(data), next)
     }
 
-    fn whole_body(&mut self, stream: &mut Stream) -> (String, Result<Body, Error>) {
+    fn whole_body(&mut self, stream: &mut impl Receives) -> (String, Result<Body, Error>) {
         self.body(stream, usize::MAX)
     }
 }
@@ -115,22 +116,21 @@ impl Endpoint for Client {
 
 struct Server {
     socket: TcpStream,
-    session: ServerSession,
+    session: Serving,
 }
 
 impl Server {
     fn new(peer: Peer) -> Self {
-        let mut session = ServerSession::new(&Wakeups::default(), 0, 100);
-        session.receive(peer.0.buffer());
+        let session = Serving::new();
+        session.get().receive(peer.0.buffer(), Time::ZERO);
         Self { socket: polled(peer.0.into_inner()), session }
     }
 
-    fn accept(&mut self) -> (Stream, String) {
-        let mut head = Vec::new();
-        (self.until("a request", |server| server.session.accept(&mut head)).stream, text(head))
+    fn accept(&mut self) -> (Served, String) {
+        self.until("a request", |server| server.session.accept())
     }
 
-    fn respond(&mut self, stream: &mut Stream, body: &str) {
+    fn respond(&mut self, stream: &mut Served, body: &str) {
         stream.send_head(OK_HEAD, false).unwrap();
         stream.send_data(body, true);
         self.until("the response to be sent", |_| (stream.pending() == 0).then_some(()));
@@ -145,10 +145,9 @@ impl Server {
 
 impl Endpoint for Server {
     fn pump(&mut self) -> bool {
-        let (input, mut output) = (arrived(&mut self.socket), Vec::new());
-        self.session.receive(input.as_deref().unwrap_or_default());
-        let is_open =
-            matches!(self.session.advance(&mut output, Time::ZERO), Progress::Idle | Progress::More);
+        let input = arrived(&mut self.socket);
+        let (output, progress) = self.session.turn(input.as_deref().unwrap_or_default(), Time::ZERO);
+        let is_open = matches!(progress, Progress::Idle | Progress::More);
         self.socket.write_all(&output).is_ok() && input.is_some() && is_open
     }
 }

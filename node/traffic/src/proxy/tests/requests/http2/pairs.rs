@@ -92,7 +92,7 @@ impl Pair {
 pub(super) enum Party {
     Http1(Peer),
     Client(Client, Stream),
-    Server(Server, Stream),
+    Server(Server, Served),
 }
 
 impl Party {
@@ -110,9 +110,8 @@ impl Party {
         let head = format!("HTTP/1.1 {status} X\r\n{lines}{framing}\r\n");
         match self {
             Self::Http1(peer) => peer.send(&head),
-            Self::Client(_, stream) | Self::Server(_, stream) => {
-                stream.send_head(head.as_bytes(), false).unwrap();
-            }
+            Self::Client(..) => panic!("a client sends no response"),
+            Self::Server(_, stream) => stream.send_head(head.as_bytes(), false).unwrap(),
         }
         self.pump();
     }
@@ -120,7 +119,8 @@ impl Party {
     pub(super) fn send(&mut self, data: &str) {
         match self {
             Self::Http1(peer) => peer.send(&format!("{:x}\r\n{data}\r\n", data.len())),
-            Self::Client(_, stream) | Self::Server(_, stream) => stream.send_data(data, false),
+            Self::Client(_, stream) => stream.send_data(data, false),
+            Self::Server(_, stream) => stream.send_data(data, false),
         }
         self.pump();
     }
@@ -128,9 +128,8 @@ impl Party {
     pub(super) fn end(&mut self, trailers: &str) {
         match self {
             Self::Http1(peer) => peer.send(&format!("0\r\n{trailers}\r\n")),
-            Self::Client(_, stream) | Self::Server(_, stream) => {
-                stream.send_trailers(trailers.as_bytes()).unwrap();
-            }
+            Self::Client(_, stream) => stream.send_trailers(trailers.as_bytes()).unwrap(),
+            Self::Server(_, stream) => stream.send_end(trailers.as_bytes()),
         }
         self.pump();
     }

@@ -21,7 +21,7 @@ fn clients_share_a_connection_and_one_that_leaves_cancels_only_its_stream() {
     assert_eq!(server.whole_body(&mut first), ("data".into(), Ok(Body::End)));
 
     let leaving = stand.client(GET);
-    let (mut second, _) = server.accept();
+    let (second, _) = server.accept();
     leaving.reset();
     server.until("the cancellation", |_| second.is_cancelled().then_some(()));
     let long = "x".repeat(1024 * 1024);
@@ -60,7 +60,7 @@ fn a_call_runs_in_both_directions_at_once_without_a_response_timeout() {
         server.pump();
         assert_eq!(client.body(&mut call, 3).0, message);
     }
-    stream.send_trailers(b"grpc-status: 0\r\n").unwrap();
+    stream.send_end(b"grpc-status: 0\r\n");
     server.pump();
     assert_eq!(client.whole_body(&mut call).1, Ok(Body::Trailers(b"grpc-status: 0\r\n".to_vec())));
 

@@ -65,7 +65,7 @@ fn a_server_that_closes_after_an_error_fails_no_later_request() {
         let (mut client, mut server) = begin(pair, GET);
         if let Party::Server(server, _) = &mut server {
             // HTTP/2 has no close without an announcement.
-            server.session.go_away();
+            server.session.get().go_away();
         }
         complete(&mut client, &mut server, 500, "");
         post_anew(pair);
@@ -77,7 +77,7 @@ fn a_server_that_goes_away_completes_its_request_and_gets_no_other() {
     for_each_pair("", |pair| {
         let (mut client, mut server) = begin(pair, GET);
         if let Party::Server(server, _) = &mut server {
-            server.session.go_away();
+            server.session.get().go_away();
         }
         complete(&mut client, &mut server, 200, "Connection: close\r\n");
         post_anew(pair);
@@ -160,22 +160,20 @@ fn unusual_targets_reach_the_server_unchanged() {
 }
 
 #[test]
-fn characters_that_h2_refuses_are_encoded_for_a_server_and_logged_for_a_client() {
+fn json_in_a_query_passes_and_is_encoded_only_for_an_http2_server() {
     const TARGET: &str = "/?filter={\"id\":1}";
     for_each_pair("", |pair| {
-        if pair.is_client_http2 {
-            let mut client = Raw::connect(&pair.stand);
+        let mut client = TcpStream::connect(pair.stand.listen).unwrap();
+        let request = if pair.is_client_http2 {
             let mut fields = wire::GET;
             fields[2].1 = TARGET;
-            client.send(&headers(1, END_STREAM, &fields));
-            client.take(RST_STREAM);
-            assert_eq!(pair.logged(1)[0]["state"], "PR");
-            assert_eq!(pair.stand.events_with("percent-encode"), 1);
+            [wire::preface(), headers(1, END_STREAM, &fields)].concat()
         } else {
-            let _client = pair.request(&GET.replace("/ ", &format!("{TARGET} ")));
-            let expected = if pair.is_server_http2 { "/?filter={%22id%22:1}" } else { TARGET };
-            assert_eq!(pair.accept().1.split(' ').nth(1), Some(expected));
-        }
+            GET.replace("/ ", &format!("{TARGET} ")).into()
+        };
+        client.write_all(&request).unwrap();
+        let expected = if pair.is_server_http2 { "/?filter={%22id%22:1}" } else { TARGET };
+        assert_eq!(pair.accept().1.split(' ').nth(1), Some(expected));
     });
 }
 

@@ -23,7 +23,7 @@ fn numbers(length: usize) -> String {
 /// The next piece of a body of unknown length; empty at its end.
 fn piece(party: &mut Party) -> Vec<u8> {
     let mut data = Vec::new();
-    let mut read = |stream: &mut Stream| {
+    let mut read = |stream: &mut dyn Receives| {
         let next = stream.read_body(&mut data).unwrap();
         stream.release();
         (next != Body::More || !data.is_empty()).then_some(())
@@ -57,7 +57,7 @@ fn heads(pair: &Pair, request: &str, status: u16, headers: &str) -> (String, Str
     let mut client = pair.request(request);
     let (mut server, received) = pair.accept();
     if let Party::Server(server, _) = &mut server {
-        server.session.go_away();
+        server.session.get().go_away();
     }
     let lines: String = headers.split_terminator('|').flat_map(|header| [header, "\r\n"]).collect();
     server.respond(status, &format!("{lines}Connection: close\r\n"));

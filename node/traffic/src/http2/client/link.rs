@@ -1,32 +1,17 @@
-//! The part of a session that is the same in both roles: running `h2` over its pipe.
+//! Runs `h2` over its pipe.
 
 use std::mem;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
 
-use super::error::Error;
-use super::frames::Frames;
-use super::pipe::{OUTPUT_MAX, Pipe};
+use super::pipe::Pipe;
 use super::receiver::Receiver;
-use super::wakeups::{Signal, Wakeups, lock};
-
-/// The state of a session after it has advanced. In each of them, the output has to be sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
-    /// All input is processed, and nothing more can be sent. The session's token is woken when that changes.
-    Idle,
-    /// Work is left. Advance again once the output is sent.
-    More,
-    /// The connection has ended with GOAWAY.
-    Closed,
-    Failed(Error),
-}
+use crate::http2::wakeups::{NO_TOKEN, Signal, Wakeups, lock};
+use crate::http2::{Error, OUTPUT_MAX, Progress};
 
 /// The state that the streams of a connection share with it. Each open stream has one reference.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
-    /// The streams that the peer has cancelled since the session last looked.
-    pub(super) cancelled: u32,
     receivers: Vec<Weak<Mutex<Receiver>>>,
 }
 
@@ -47,10 +32,10 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(frames: Frames, wakeups: &Wakeups, token: u64) -> Self {
-        let signal = wakeups.signal(token, None);
+    pub(super) fn new(wakeups: &Wakeups) -> Self {
+        let signal = wakeups.signal(NO_TOKEN, None);
         let waker = Arc::clone(&signal).into();
-        Self { pipe: Pipe::new(frames), wakeups: wakeups.clone(), shared: Arc::default(), signal, waker }
+        Self { pipe: Pipe::new(), wakeups: wakeups.clone(), shared: Arc::default(), signal, waker }
     }
 
     pub(super) fn receive(&self, bytes: &[u8]) {
@@ -77,9 +62,9 @@ impl Link {
         output.append(&mut mem::take(&mut buffers.output));
         mem::swap(&mut buffers.output, output);
         (buffers.limit, buffers.is_full) = (if has_room { OUTPUT_MAX } else { 0 }, false);
-        if buffers.frames.is_after_burst() {
+        if buffers.bursts.is_after_burst() {
             // A gRPC stream of small messages to a slow reader is legitimate, and must not exhaust the budget.
-            buffers.frames.resume();
+            buffers.bursts.resume();
             let shared = lock(&self.shared);
             for receiver in shared.receivers.iter().filter_map(Weak::upgrade) {
                 lock(&receiver).collect();

@@ -1,4 +1,15 @@
 //! A connection to a server, which the requests of many clients share.
+//!
+//! `h2` is written for an async runtime, but spawns no task and sets no timer. Here it reads and writes memory
+//! (pipe.rs), and its wakers only note a token in the worker's [`Wakeups`]. A [`Stream`] works without access to its
+//! session, so a request owns one as it would own a socket.
+
+mod bursts;
+mod heads;
+mod link;
+mod pipe;
+mod receiver;
+mod stream;
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -7,14 +18,12 @@ use std::task::{Context, Poll, Waker};
 use h2::client::{Builder, Connection, SendRequest};
 use http::Method;
 
-use super::STREAMS_MAX;
-use super::error::Error;
-use super::frames::Frames;
-use super::heads;
-use super::link::{Link, Progress};
-use super::pipe::Pipe;
-use super::stream::{Chunk, Stream};
-use super::wakeups::{NO_TOKEN, Wakeups};
+use self::link::Link;
+use self::pipe::Pipe;
+use self::stream::Chunk;
+pub use self::stream::Stream;
+use super::wakeups::Wakeups;
+use super::{Error, Progress, STREAMS_MAX};
 
 /// The longest decoded head, bytes, as in HTTP/1.1.
 const HEAD_MAX: u32 = 64 * 1024;
@@ -36,7 +45,7 @@ impl ClientSession {
     /// # Errors
     /// None in practice: `h2` only writes the preface to memory.
     pub fn new(wakeups: &Wakeups) -> Result<Self, Error> {
-        let link = Link::new(Frames::default(), wakeups, NO_TOKEN);
+        let link = Link::new(wakeups);
         let mut builder = Builder::new();
         builder
             .enable_push(false)

@@ -1,82 +1,14 @@
 //! Translates heads and trailers between HTTP/2 and the text of HTTP/1.1 (RFC 9113 section 8).
-//!
-//! The types of the `http` crate admit no CR, LF or NUL, no colon in a name, and no space in a method or target. So each
-//! field becomes exactly one line. All other checks are left to the parser of HTTP/1.1, unless the text cannot show the fault.
 
-use http::header::{CONTENT_LENGTH, COOKIE, HOST, TE};
-use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request, response,
-};
+use http::header::{CONTENT_LENGTH, HOST, TE};
+use http::uri::{Authority, Scheme};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, response};
 
-const CHUNKED: &[u8] = b"transfer-encoding: chunked\r\n";
-const EMPTY: &[u8] = b"content-length: 0\r\n";
+use crate::http::append_line;
+use crate::http2::{CHUNKED, EMPTY};
+
 /// A map with room for this many fields need not grow for most heads.
 const USUAL_FIELDS: usize = 12;
-
-/// Why a request is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Malformed {
-    pub status: u16,
-    pub reason: &'static str,
-}
-
-/// Appends the head of a request. The text is complete even after an error, for the log.
-pub(super) fn write_request(
-    head: &request::Parts,
-    has_body: bool,
-    text: &mut Vec<u8>,
-) -> Result<(), Malformed> {
-    let authority = head.uri.authority().map(Authority::as_str);
-    let target = head.uri.path_and_query().map(PathAndQuery::as_str).or(authority).unwrap_or_default();
-    for part in [head.method.as_str(), " ", target, " HTTP/1.1\r\n"] {
-        text.extend_from_slice(part.as_bytes());
-    }
-    if let Some(authority) = authority {
-        write_field(HOST.as_str(), authority.as_bytes(), text);
-    }
-    let (mut has_blanks, mut has_other_host, mut has_cookie) = (false, false, false);
-    for (name, value) in &head.headers {
-        let value = value.as_bytes();
-        has_blanks |= value.trim_ascii().len() != value.len();
-        match authority {
-            Some(authority) if name == HOST => {
-                has_other_host |= !value.eq_ignore_ascii_case(authority.as_bytes());
-            }
-            // The values of one name follow each other, so the last line is the cookie's.
-            _ if name == COOKIE && std::mem::replace(&mut has_cookie, true) => {
-                text.truncate(text.len() - 2);
-                for part in [b"; ", value, b"\r\n"] {
-                    text.extend_from_slice(part);
-                }
-            }
-            _ => write_field(name.as_str(), value, text),
-        }
-    }
-    if !head.headers.contains_key(CONTENT_LENGTH) {
-        if has_body {
-            text.extend_from_slice(CHUNKED);
-        } else if [Method::POST, Method::PUT, Method::PATCH].contains(&head.method) {
-            // Some servers respond with 411 otherwise.
-            text.extend_from_slice(EMPTY);
-        }
-    }
-    text.extend_from_slice(b"\r\n");
-
-    let has_path = target.starts_with('/') && !head.uri.path().is_empty();
-    let (status, reason) = if head.method == Method::CONNECT {
-        (501, "CONNECT is supported only over HTTP/1.1")
-    } else if !(has_path || target == "*" && head.method == Method::OPTIONS) {
-        (400, "invalid :path")
-    } else if has_other_host {
-        (400, "Host differs from :authority")
-    } else if has_blanks {
-        (400, "a header value begins or ends with a space")
-    } else {
-        return Ok(());
-    };
-    Err(Malformed { status, reason })
-}
 
 /// Appends the head of a response.
 pub(super) fn write_response(
@@ -93,7 +25,7 @@ pub(super) fn write_response(
     for part in ["HTTP/1.1 ", status.as_str(), " ", status.canonical_reason().unwrap_or_default(), "\r\n"] {
         text.extend_from_slice(part.as_bytes());
     }
-    head.headers.iter().for_each(|(name, value)| write_field(name.as_str(), value.as_bytes(), text));
+    head.headers.iter().for_each(|(name, value)| append_line(name.as_ref(), value.as_bytes(), text));
     let is_bodiless = is_head_request || matches!(status.as_u16(), 100..=199 | 204 | 304);
     if !is_bodiless && !head.headers.contains_key(CONTENT_LENGTH) {
         text.extend_from_slice(if has_body { CHUNKED } else { EMPTY });
@@ -103,15 +35,8 @@ pub(super) fn write_response(
 
 pub(super) fn write_trailers(fields: &HeaderMap) -> Vec<u8> {
     let mut text = Vec::new();
-    fields.iter().for_each(|(name, value)| write_field(name.as_str(), value.as_bytes(), &mut text));
+    fields.iter().for_each(|(name, value)| append_line(name.as_ref(), value.as_bytes(), &mut text));
     text
-}
-
-fn write_field(name: &str, value: &[u8], text: &mut Vec<u8>) {
-    text.reserve(name.len() + value.len() + 4);
-    for part in [name.as_bytes(), b": ", value, b"\r\n"] {
-        text.extend_from_slice(part);
-    }
 }
 
 /// Parses a head that the parser of HTTP/1.1 has accepted.
@@ -147,23 +72,6 @@ fn encode_strictly(target: &[u8]) -> Vec<u8> {
         }
     }
     encoded
-}
-
-/// Parses a head that the parser of HTTP/1.1 has accepted, or that the proxy has written.
-pub(super) fn parse_response(text: &[u8]) -> Option<Response<()>> {
-    let (line, fields) = text.split_at(memchr::memchr(b'\n', text)?);
-    let status = StatusCode::from_bytes(line.trim_ascii_end().split(|byte| *byte == b' ').nth(1)?).ok()?;
-    let mut headers = Fields::parse(fields)?.headers;
-    if status == StatusCode::SWITCHING_PROTOCOLS {
-        return None;
-    }
-    if status.is_informational() || status == StatusCode::NO_CONTENT {
-        // Clients of HTTP/2 treat a length here as a protocol error.
-        headers.remove(CONTENT_LENGTH);
-    }
-    let mut response = Response::new(());
-    (*response.status_mut(), *response.headers_mut()) = (status, headers);
-    Some(response)
 }
 
 pub(super) fn parse_trailers(text: &[u8]) -> Option<HeaderMap> {

@@ -8,11 +8,9 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::frames::Frames;
-use super::wakeups::lock;
-
-/// The output after which `h2` has to wait, bytes. One more frame may exceed it.
-pub(super) const OUTPUT_MAX: usize = 128 * 1024;
+use super::bursts::Bursts;
+use crate::http2::OUTPUT_MAX;
+use crate::http2::wakeups::lock;
 
 /// `h2` owns one clone and never returns it, so the buffers are shared.
 #[derive(Clone, Debug)]
@@ -23,7 +21,7 @@ pub(super) struct Buffers {
     pub(super) input: Vec<u8>,
     /// The bytes of `input` that `h2` has read.
     consumed: usize,
-    pub(super) frames: Frames,
+    pub(super) bursts: Bursts,
     pub(super) output: Vec<u8>,
     /// The length of `output` at which `h2` has to wait.
     pub(super) limit: usize,
@@ -32,8 +30,8 @@ pub(super) struct Buffers {
 }
 
 impl Pipe {
-    pub(super) fn new(frames: Frames) -> Self {
-        Self(Arc::new(Mutex::new(Buffers { frames, limit: OUTPUT_MAX, ..Buffers::default() })))
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Mutex::new(Buffers { limit: OUTPUT_MAX, ..Buffers::default() })))
     }
 
     pub(super) fn buffers(&self) -> MutexGuard<'_, Buffers> {
@@ -47,9 +45,9 @@ impl AsyncRead for Pipe {
         _: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Buffers { input, consumed, frames, .. } = &mut *self.buffers();
+        let Buffers { input, consumed, bursts, .. } = &mut *self.buffers();
         let unread = &input[*consumed..];
-        let count = frames.scan(&unread[..unread.len().min(buffer.remaining())]);
+        let count = bursts.scan(&unread[..unread.len().min(buffer.remaining())]);
         if count == 0 {
             return Poll::Pending;
         }
