@@ -29,6 +29,7 @@ pub mod hash;
 pub mod health;
 pub mod http;
 pub mod http2;
+mod local_arc;
 pub mod log;
 pub mod observer;
 pub mod plan;

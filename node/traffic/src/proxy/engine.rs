@@ -19,11 +19,13 @@ use super::requests::http2::Sessions;
 use super::requests::pool::Pool;
 use super::requests::{ExchangeId, Signal};
 use super::slots::{Key, Slots};
+use super::splice::PipeLimits;
 use super::stage::Outcome;
 use super::sweep::Sweeper;
 use super::udp::{self, Udp};
 use super::upstream::Requester;
 use super::worker::{Command, Worker};
+use crate::local_arc;
 use crate::log::Queue;
 use crate::plan::{self, ServerState, ServicePlan};
 
@@ -40,7 +42,7 @@ const WAKEUP_ROUNDS: usize = 4;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// Pipes for splicing.
-    pub(super) pipes: usize,
+    pub(super) pipes: PipeLimits,
     /// UDP flows.
     pub(super) flows: udp::Limits,
 }
@@ -139,6 +141,7 @@ impl Engine {
         self.local.worker.counters.last_turn.store(self.local.now.0, Ordering::Relaxed);
         let (mut was_woken, has_ticked) = (false, self.local.reactor.has_ticked());
         if has_ticked {
+            local_arc::release_unused();
             self.local.timeouts.tick();
             self.local.requests.timeouts.tick();
         }

@@ -11,10 +11,10 @@ use super::disk::Disk;
 use super::handshake::limit::HandshakeLimit;
 use super::head_budget::HeadBudget;
 use super::reactor::Reactor;
-use super::relay::splice::PipePool;
 use super::requests::Requests;
 use super::requests::reconnect::Reconnects;
 use super::slots::Key;
+use super::splice::{PipeLimits, PipePool};
 use super::timeouts::Timeouts;
 use super::upstream::queue::LocalQueues;
 use super::worker::Worker;
@@ -63,7 +63,7 @@ impl Local {
         reactor: Reactor,
         worker: Arc<Worker>,
         plans: Arc<Plans>,
-        pipes: usize,
+        pipes: PipeLimits,
         log: Queue,
     ) -> Self {
         let wakeups = Wakeups::default();

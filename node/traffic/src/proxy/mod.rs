@@ -52,6 +52,7 @@ mod requests;
 mod results;
 mod slots;
 mod socket;
+mod splice;
 mod stage;
 mod stats;
 mod stream;

@@ -152,11 +152,11 @@ impl Socket {
         }
     }
 
-    /// Writes as many bytes as the socket takes, possibly 0. With `is_last` a shutdown follows at once, and its FIN may
+    /// Writes as many bytes as the socket takes, possibly 0. With `has_more`, data or a FIN follows at once, and may
     /// share a segment with these bytes.
-    pub(super) fn send(&mut self, bytes: &[u8], is_last: bool) -> Result<usize, Errno> {
+    pub(super) fn send(&mut self, bytes: &[u8], has_more: bool) -> Result<usize, Errno> {
         self.prepare_send()?;
-        let more = if is_last { SendFlags::MORE } else { SendFlags::empty() };
+        let more = if has_more { SendFlags::MORE } else { SendFlags::empty() };
         loop {
             match send(&self.fd, bytes, SendFlags::NOSIGNAL | more) {
                 Ok(count) => {

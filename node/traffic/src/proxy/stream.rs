@@ -9,6 +9,7 @@ use rustix::net::sockopt::socket_domain;
 use super::buffers::{Buffers, Read};
 use super::reactor::Ready;
 use super::socket::Socket;
+use super::splice::{FilledPipe, PipePool};
 use crate::tls::{Handshake, INPUT_LEN, ReadOutcome, Scratch, Session, TlsError};
 
 /// How long a handshake with a client or a server may take in all.
@@ -177,11 +178,34 @@ impl Stream {
         Ok(sent?)
     }
 
+    /// Writes `bytes` and then the content of `pipe`, without TLS. The part that the socket does not take is copied to the
+    /// pending output, so a slow peer holds no pipe.
+    pub(super) fn write_spliced(
+        &mut self,
+        bytes: &[u8],
+        mut pipe: FilledPipe,
+        pipes: &mut PipePool,
+    ) -> Result<(), StreamError> {
+        let mut write = || {
+            self.send_raw(bytes, true)?;
+            if self.pending() == 0 && self.socket.ready().any(Ready::WRITE) {
+                pipe.send(&mut self.socket)?;
+            }
+            if pipe.length() > 0 {
+                pipe.read(&mut self.layer.get_or_insert_default().output)?;
+            }
+            Ok(())
+        };
+        let written = write();
+        pipe.release(pipes);
+        written
+    }
+
     /// Sends the pending output and then `bytes`, bypassing TLS, and keeps what the socket does not take.
-    pub(super) fn send_raw(&mut self, bytes: &[u8], is_last: bool) -> Result<(), Errno> {
+    pub(super) fn send_raw(&mut self, bytes: &[u8], has_more: bool) -> Result<(), Errno> {
         self.flush()?;
         let may_send = self.pending() == 0 && self.socket.ready().any(Ready::WRITE) && !bytes.is_empty();
-        let count = if may_send { self.socket.send(bytes, is_last)? } else { 0 };
+        let count = if may_send { self.socket.send(bytes, has_more)? } else { 0 };
         if count < bytes.len() {
             self.layer.get_or_insert_default().output.extend_from_slice(&bytes[count..]);
         }

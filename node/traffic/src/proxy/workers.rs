@@ -26,8 +26,8 @@ use super::engine::{Engine, Limits};
 use super::inherited::InheritedSockets;
 use super::open::{ConnectionFilter, OpenConnection};
 use super::reactor::{Reactor, Waker};
-use super::relay::splice::PIPES_MAX;
 use super::requests::{DirectoryId, SpoolSpace};
+use super::splice::PipeLimits;
 use super::stats::{self, ServiceTimings, Stats};
 use super::sweep::Sweep;
 use super::timeouts::TICK;
@@ -160,23 +160,23 @@ impl Workers {
     /// Starts the threads. They serve nothing before the first [`Workers::apply`].
     pub fn start(settings: Settings, clients: &Arc<ClientTable>) -> io::Result<Self> {
         let clock = Clock::start();
+        let count = settings.workers.clamp(1, WORKERS_MAX);
+        let pipes = PipeLimits::per_worker(count, descriptors());
         let capacity = Arc::new(match settings.connections_max {
             Some(max) => Capacity::new(max.min(CONNECTIONS_MAX)),
-            None => Capacity::new(connections_by_descriptors()).within(descriptors_for_clients()),
+            None => Capacity::new(connections_by_descriptors())
+                .within(descriptors_for_clients() - pipes.extra_descriptors),
         });
         let plans = Arc::new(Plans::new(Arc::new(Plan::default())));
         let body_budget = Arc::new(BodyBudget::new(settings.body_memory));
         let private = settings.state_dir.as_deref().map(DirectoryId::at).transpose()?;
         let spool = Arc::new(SpoolSpace::new(settings.state_dir.unwrap_or_else(std::env::temp_dir)));
-        let count = settings.workers.clamp(1, WORKERS_MAX);
         let (pending, accepts) = (
             pending_per_worker(settings.pending_max, count),
             settings.accepts_max.unwrap_or(ACCEPTS_PER_TURN),
         );
-        let limits = Limits {
-            pipes: PIPES_MAX.div_ceil(count),
-            flows: udp::Limits::per_worker(count, settings.connections_max, descriptors()),
-        };
+        let limits =
+            Limits { pipes, flows: udp::Limits::per_worker(count, settings.connections_max, descriptors()) };
         let (log, mut queues) = Log::new(count + 1);
         let kernel_log = Mutex::new(queues.pop());
         let threads = queues
@@ -349,8 +349,14 @@ impl Workers {
     /// The current counters. Takes no lock that a connection needs.
     #[must_use]
     pub fn stats(&self) -> Stats {
+        self.stats_of(|_| true)
+    }
+
+    /// The same with only some of the services.
+    #[must_use]
+    pub fn stats_of(&self, is_wanted: impl Fn(&ServicePlan) -> bool) -> Stats {
         let workers = self.threads.iter().map(|thread| &*thread.worker);
-        stats::collect(&self.plans.current(), workers, self.clock.now())
+        stats::collect(&self.plans.current(), is_wanted, workers, self.clock.now())
     }
 
     /// How long connections take, and how they end. Takes no lock that a connection needs.

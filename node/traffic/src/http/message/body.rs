@@ -58,6 +58,15 @@ impl BodyDecoder {
         self.body == Body::UntilClose
     }
 
+    pub(super) fn known_rest(&self) -> Option<u64> {
+        if let Body::Length(rest) = self.body { Some(rest) } else { None }
+    }
+
+    /// Returns whether the body is complete.
+    pub(super) fn skip(&mut self, count: u64) -> bool {
+        self.body.passed(count) == Next::End
+    }
+
     /// Delivers the data and the end in `input` from `at` on, and advances `at`. Returns whether the body is complete.
     ///
     /// # Errors

@@ -180,6 +180,17 @@ impl ResponseReader {
         Ok(at)
     }
 
+    /// The bytes that remain of a body with a `Content-Length`.
+    #[must_use]
+    pub fn known_rest(&self) -> Option<u64> {
+        self.body.as_ref()?.known_rest()
+    }
+
+    /// Records that `count` bytes of [`Self::known_rest`] have passed unread.
+    pub fn skip(&mut self, count: u64) {
+        self.body.take_if(|body| body.skip(count));
+    }
+
     /// Handles an orderly end of the connection, which completes a body without a length.
     pub fn read_end(&mut self, deliver: &mut dyn FnMut(Part<'_>)) {
         if self.body.take_if(|body| body.ends_with_connection()).is_some() {

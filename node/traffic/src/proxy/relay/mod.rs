@@ -11,7 +11,6 @@ mod half;
 mod layered;
 mod observe;
 mod plain;
-pub(super) mod splice;
 
 use std::os::fd::AsRawFd;
 use std::sync::Arc;

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use super::duplex::{Duplex, Flow};
 use super::half::{Half, Want};
-use super::splice::{BorrowedPipes, PipePool};
 use crate::observer::Observer;
 use crate::proxy::client::Client;
 use crate::proxy::local::Local;
@@ -12,6 +11,7 @@ use crate::proxy::proxy_protocol;
 use crate::proxy::reactor::{Ready, Token};
 use crate::proxy::slots::Key;
 use crate::proxy::socket::Socket;
+use crate::proxy::splice::{BorrowedPipes, PipePool};
 use crate::proxy::stage::{Outcome, Step};
 
 /// Reads of one direction before the other connections of the worker get their turn: 1 MiB copied, some more spliced.

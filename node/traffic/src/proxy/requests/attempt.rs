@@ -67,7 +67,7 @@ impl Request<'_> {
     }
 
     fn add_session(&self, stream: Stream, position: usize, local: &mut Local) -> Option<Key> {
-        let (service, scope) = (Arc::clone(&self.route.service), self.scope_of_new(position));
+        let (service, scope) = (self.route.service.clone(), self.scope_of_new(position));
         let timeout = self.route.http().map(|http| http.pool_timeout);
         let mut connection = Idle {
             stream,

@@ -371,7 +371,7 @@ impl Exchange {
     fn log(&mut self, client: &Client, local: &mut Local) {
         let tx = &mut self.tx;
         let (logged_by, service, peer) = match &tx.route {
-            Some(route) => (route.logger(), &route.service, route.origin.client),
+            Some(route) => (route.logger(), &*route.service, route.origin.client),
             None => (Some(&client.service).filter(|service| service.is_logged), &client.service, client.peer),
         };
         let Some(logged_by) = logged_by else { return };

@@ -15,7 +15,7 @@ use super::awaited::{Awaited, BODY_TIMED_OUT};
 use super::responder::Context;
 use super::route::Route;
 use super::selection::Selection;
-use super::sides::{Broken, Progress, ResponseSink};
+use super::sides::{Broken, Progress, ResponseSink, Transport};
 use super::transaction::{Signals, Step, Transaction};
 use super::{InFlight, Signal};
 use crate::ending::{By, End, Phase};
@@ -32,6 +32,8 @@ use crate::proxy::stage::Stage;
 use crate::proxy::upstream::{self, Downstream, Upstream};
 
 const RESPONSE_TIMEOUT: Fault = Fault { status: 504, reason: "the server did not respond in time" };
+/// The first read of a response whose body may be spliced. A longer one would copy the body as well.
+const FIRST_READ: usize = 16 * 1024;
 
 #[derive(Default)]
 pub(super) struct Forwarding {
@@ -320,7 +322,6 @@ impl Forwarding {
         &mut self,
         tx: &mut Transaction,
         sink: &mut impl ResponseSink,
-
         buffers: &mut Buffers,
         local: &mut Local,
     ) -> Result<bool, Broken> {
@@ -350,6 +351,25 @@ impl Forwarding {
         let (limit, responder) = (sink.capacity(), &mut tx.responder);
         if limit == 0 {
             return Ok(false);
+        }
+        if let Some(server) = attempt.http1().filter(|server| server.is_plain() && sink.pipe().is_some()) {
+            if !responder.has_begun() {
+                let has_more = server.receive(FIRST_READ, buffers, local, &mut |part| {
+                    responder.forward(part, &context, sink)
+                })?;
+                if !has_more || responder.is_complete {
+                    return Ok(has_more);
+                }
+            }
+            if let Some(pipe) = sink.pipe()
+                && let Some((filled, is_last)) = server.splice(limit, &mut local.pipes)
+            {
+                responder.bytes += pipe.insert(filled).length() as u64;
+                if is_last {
+                    responder.send_end(b"", sink);
+                }
+                return Ok(true);
+            }
         }
         attempt
             .transport()

@@ -13,6 +13,7 @@ use cygnet_ha::time::Time;
 use super::host::HostId;
 use super::http2::Sessions;
 use crate::http2::Wakeups;
+use crate::local_arc::LocalArc;
 use crate::plan::{Plan, ServerPlan, ServerState, ServicePlan};
 use crate::proxy::buffers::{Buffers, Read};
 use crate::proxy::local::Local;
@@ -53,7 +54,7 @@ pub(super) struct Idle {
     pub(super) scope: Scope,
     pub(super) host: Option<HostId>,
     /// The service in the current plan, and the server's position in it.
-    pub(super) service: Arc<ServicePlan>,
+    pub(super) service: LocalArc<ServicePlan>,
     pub(super) position: usize,
     pub(super) since: Time,
     /// How long it may stay idle; `None` for as long as its client stays.
@@ -166,7 +167,7 @@ impl Idle {
         let Some(position) = service.servers.iter().position(is_same).filter(|_| is_alike) else {
             return false;
         };
-        (self.service, self.position) = (Arc::clone(service), position);
+        (self.service, self.position) = (LocalArc::new(service), position);
         true
     }
 }

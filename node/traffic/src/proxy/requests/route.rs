@@ -17,6 +17,7 @@ use crate::balance::NoServer;
 use crate::http::Fault;
 use crate::http::message::{BodyLength, ParsedRequest, RequestChanges};
 use crate::http::rules::{self, FileRequest, History, Origin, Scratch};
+use crate::local_arc::LocalArc;
 use crate::plan::admission::{Coverage, coverage_of, leads_elsewhere};
 use crate::plan::{Action, Forward, Plan, ServicePlan, ServiceState, dispatch, dispatch_routed};
 use crate::proxy::accept::Plans;
@@ -57,11 +58,11 @@ struct ClientEntry {
 /// The services of a request.
 pub(super) struct Route {
     /// The site or service that the client has addressed.
-    pub(super) site: Arc<ServicePlan>,
+    pub(super) site: LocalArc<ServicePlan>,
     /// The position of the site's rule that matched.
     rule: Option<usize>,
     /// The service whose servers get the request: the same, or the one that a rule names.
-    pub(super) service: Arc<ServicePlan>,
+    pub(super) service: LocalArc<ServicePlan>,
     /// The generation of the plan that `service` is from.
     pub(super) generation: u64,
     pub(super) origin: Origin,
@@ -104,9 +105,9 @@ impl Route {
     pub(super) fn unknown(site: &Arc<ServicePlan>, client: &Client) -> Self {
         Self {
             origin: direct(client),
-            site: Arc::clone(site),
+            site: LocalArc::new(site),
             rule: None,
-            service: Arc::clone(site),
+            service: LocalArc::new(site),
             generation: 0,
             max_body: None,
             host: None,
@@ -141,7 +142,7 @@ impl Route {
 
     /// The service whose log gets the request's line: the site, or else the service that its rule names.
     pub(super) fn logger(&self) -> Option<&Arc<ServicePlan>> {
-        [&self.site, &self.service].into_iter().find(|service| service.is_logged)
+        [&*self.site, &*self.service].into_iter().find(|service| service.is_logged)
     }
 
     /// The HTTP settings of [`Self::logger`].
@@ -206,10 +207,10 @@ impl Router {
             _ => (site, None),
         };
         let mut route = Route {
-            site: Arc::clone(site),
+            site: LocalArc::new(site),
             rule: decision.rule,
             origin: decision.origin,
-            service: Arc::clone(service),
+            service: LocalArc::new(service),
             generation: entry.generation,
             max_body,
             host: None,

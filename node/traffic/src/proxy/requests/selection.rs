@@ -1,7 +1,5 @@
 //! The selection of a server for one request, over all its attempts.
 
-use std::sync::Arc;
-
 use cygnet_ha::time::Time;
 
 use super::attempt::Request;
@@ -13,6 +11,7 @@ use crate::balance::Choice;
 use crate::ending::{By, End, Phase};
 use crate::http::message::cookie;
 use crate::http::{Fault, NO_SERVER};
+use crate::local_arc::LocalArc;
 use crate::plan::{Plan, ServicePlan};
 use crate::proxy::client::Client;
 use crate::proxy::events;
@@ -96,7 +95,7 @@ impl Selection {
             upstream.change_service(&route.service, newer);
             let server = last.and_then(|position| route.service.servers.get(position as usize));
             *last = server.and_then(|server| newer.position(server.id)).map(|position| position as u32);
-            (route.service, route.generation) = (Arc::clone(newer), plan.generation);
+            (route.service, route.generation) = (LocalArc::new(newer), plan.generation);
         }
     }
 

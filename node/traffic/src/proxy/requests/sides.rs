@@ -6,6 +6,7 @@ use super::outgoing::Outgoing;
 use crate::http::message::{BodyLength, Part};
 use crate::proxy::buffers::Buffers;
 use crate::proxy::local::Local;
+use crate::proxy::splice::FilledPipe;
 
 /// The client's side: takes the response of one exchange.
 pub(in crate::proxy) trait ResponseSink {
@@ -18,6 +19,11 @@ pub(in crate::proxy) trait ResponseSink {
     fn head(&mut self, head: &ResponseHead<'_>);
 
     fn data(&mut self, data: &[u8]);
+
+    /// Takes data that stays in the kernel, if the sink does not need the bytes. Only the end may follow in that advance.
+    fn pipe(&mut self) -> Option<&mut Option<FilledPipe>> {
+        None
+    }
 
     /// Ends a complete response. Not called for a truncated one.
     fn end(&mut self, trailers: &[u8]);

@@ -100,7 +100,7 @@ impl Transaction {
     }
 
     pub(super) fn service(&self) -> Option<&ServicePlan> {
-        self.route.as_ref().map(|route| &*route.service)
+        self.route.as_ref().map(|route| &**route.service)
     }
 
     pub(super) fn sent_bytes_of_client(&self) -> u64 {

@@ -14,6 +14,7 @@ use cygnet_config::model::{Change, HeaderEdit, Http};
 use super::variables::Variables;
 use crate::http::section::is_same_name;
 use crate::http::{lines, wildcard};
+use crate::local_arc::LocalArc;
 pub(super) use location::Relocation;
 pub(super) use reserved::{Reserved, overrides_path};
 use step::Step;
@@ -169,13 +170,13 @@ pub struct ExpandedEdits<'a> {
 /// Keeps [`ExpandedEdits`] until the response's head arrives. Reusing the value reuses its memory.
 #[derive(Debug, Default)]
 pub struct ResponseEdits {
-    edits: Option<Arc<HeaderEdits>>,
+    edits: Option<LocalArc<HeaderEdits>>,
     values: Vec<u8>,
 }
 
 impl ResponseEdits {
     pub fn prepare(&mut self, ExpandedEdits { edits, values }: ExpandedEdits<'_>) {
-        self.edits = (!edits.is_empty()).then(|| Arc::clone(edits));
+        self.edits = (!edits.is_empty()).then(|| LocalArc::new(edits));
         values.clone_into(&mut self.values);
     }
 

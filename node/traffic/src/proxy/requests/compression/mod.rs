@@ -10,6 +10,7 @@ use super::transaction::{Step, Transaction};
 use crate::http::compression::{Coding, Encoder, Encoders, Negotiation};
 use crate::http::message::BodyLength;
 use crate::proxy::local::Local;
+use crate::proxy::splice::FilledPipe;
 
 /// The most input at a time, so that other clients get their turn.
 const INPUT_MAX: usize = 32 * 1024;
@@ -104,6 +105,10 @@ impl<S: ResponseSink> ResponseSink for Compressing<'_, S> {
             Some(encoder) => encoder.write(data, |data| self.client.data(data)),
             None => self.client.data(data),
         }
+    }
+
+    fn pipe(&mut self) -> Option<&mut Option<FilledPipe>> {
+        self.client.pipe().filter(|_| !self.stage.may_compress)
     }
 
     fn end(&mut self, trailers: &[u8]) {

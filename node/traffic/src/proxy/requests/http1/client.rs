@@ -20,6 +20,7 @@ use crate::proxy::reactor::Ready;
 use crate::proxy::requests::reconnect::IdleTime;
 use crate::proxy::requests::{ExchangeId, Owner, Progress};
 use crate::proxy::slots::Key;
+use crate::proxy::splice::FilledPipe;
 use crate::proxy::stage::{Close, Outcome, Step};
 use crate::proxy::stream::StreamError;
 use crate::proxy::upstream::ServerConnection;
@@ -384,16 +385,22 @@ impl Http1Client {
         let mut writer = Writer {
             framing,
             out: &mut out,
+            spliced: None,
+            is_tls: client.stream.tls().is_some(),
             is_blocked: client.stream.pending() > 0,
             is_early: body.is_some(),
             is_leaving: self.idle.is_leaving(),
         };
         let progress = exchange.advance(&mut writer, client, buffers, local);
+        let spliced = writer.spliced;
         let is_last = progress == Progress::Complete && framing.is_last;
         let mut written = Ok(());
-        if !out.is_empty() || is_last {
-            written = client.stream.write(&out, is_last, &mut buffers.scratch);
-            client.bytes_out += out.len() as u64;
+        if !out.is_empty() || spliced.is_some() || is_last {
+            client.bytes_out += (out.len() + spliced.as_ref().map_or(0, FilledPipe::length)) as u64;
+            written = match spliced {
+                Some(pipe) => client.stream.write_spliced(&out, pipe, &mut local.pipes),
+                None => client.stream.write(&out, is_last, &mut buffers.scratch),
+            };
             local.timeouts.touch(key.index());
         }
         buffers.response = out;

@@ -1,6 +1,5 @@
 //! An HTTP/1.1 connection to a server, while it carries an attempt of an exchange.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::http::message::{
@@ -15,10 +14,13 @@ use crate::proxy::requests::pool::{Idle, Pool, Scope, is_quiet};
 use crate::proxy::requests::route::Route;
 use crate::proxy::requests::sides::{Broken, Transport};
 use crate::proxy::slots::Key;
+use crate::proxy::splice::{FilledPipe, PipePool};
 use crate::proxy::stream::Stream;
 
 /// How long before the server's own `Keep-Alive` timeout a connection is closed.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
+/// A shorter rest of a body is copied, which takes fewer system calls.
+const SPLICE_MIN: u64 = 16 * 1024;
 
 pub(in crate::proxy::requests) struct Http1Server {
     /// The connection's entry in the pool.
@@ -71,6 +73,24 @@ impl Http1Server {
         matches!(self.scope, Scope::Pinned(_))
     }
 
+    pub(in crate::proxy::requests) fn is_plain(&self) -> bool {
+        self.stream.tls().is_none()
+    }
+
+    /// Moves at most `limit` bytes of a plain body of known length into a pipe, and returns whether they are its last.
+    /// After `None`, [`Transport::receive`] finds the data, the end of stream or the error, if there is any.
+    pub(in crate::proxy::requests) fn splice(
+        &mut self,
+        limit: usize,
+        pipes: &mut PipePool,
+    ) -> Option<(FilledPipe, bool)> {
+        let rest =
+            self.reader.known_rest().filter(|rest| *rest >= SPLICE_MIN && self.stream.may_have_input())?;
+        let filled = pipes.fill(&mut self.stream.socket, rest.min(limit as u64) as usize)?;
+        self.reader.skip(filled.length() as u64);
+        Some((filled, self.reader.is_complete()))
+    }
+
     /// Shuts the sending direction down, once the server has the whole request.
     pub(in crate::proxy::requests) fn half_close(&mut self, buffers: &mut Buffers) {
         if self.has_sent_all() {
@@ -109,7 +129,7 @@ impl Http1Server {
             && response.keep_alive
             && timeout != Some(Duration::ZERO)
             && is_quiet(&mut self.stream, buffers);
-        let (key, scope, service) = (self.key, self.scope, Arc::clone(&route.service));
+        let (key, scope, service) = (self.key, self.scope, route.service.clone());
         let (stream, is_suspect) = (self.stream, response.status >= 500);
         let mut idle = Idle {
             stream,

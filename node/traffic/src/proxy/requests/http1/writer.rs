@@ -2,6 +2,7 @@
 
 use crate::http::message::{BodyLength, RequestFacts, write_chunk, write_last_chunk};
 use crate::proxy::requests::sides::{ClientReuse, ResponseHead, ResponseSink};
+use crate::proxy::splice::FilledPipe;
 use crate::tls::INPUT_LEN;
 
 /// The state of one response between the turns of its connection.
@@ -23,6 +24,9 @@ impl Framing {
 pub(super) struct Writer<'a> {
     pub(super) framing: &'a mut Framing,
     pub(super) out: &'a mut Vec<u8>,
+    /// Data that follows `out`.
+    pub(super) spliced: Option<FilledPipe>,
+    pub(super) is_tls: bool,
     /// Whether earlier output still waits for the client.
     pub(super) is_blocked: bool,
     /// Whether the request's body is incomplete. The client may send the rest or not, so its next bytes are ambiguous.
@@ -72,6 +76,10 @@ impl ResponseSink for Writer<'_> {
 
     fn data(&mut self, data: &[u8]) {
         if self.framing.is_chunked { write_chunk(data, self.out) } else { self.out.extend_from_slice(data) }
+    }
+
+    fn pipe(&mut self) -> Option<&mut Option<FilledPipe>> {
+        (!self.is_tls && !self.framing.is_chunked).then_some(&mut self.spliced)
     }
 
     fn end(&mut self, trailers: &[u8]) {

@@ -3,6 +3,7 @@
 mod admission;
 mod affinity;
 mod http2;
+mod large_bodies;
 mod limits;
 mod messages;
 mod pool;
