@@ -1,6 +1,7 @@
 //! The servers' side of the scripts, and servers that die.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,12 +10,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use tokio::io::{AsyncReadExt, split};
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
 use super::client::{Control, Halves, Socket, Way, both};
 use super::script::{DOWN, NUMBER_LEN, UP};
-use super::{At, Ending, Script, Seen, Settings};
+use super::{At, End, Ending, Script, Seen, Settings};
 
 /// Clients that wait to be accepted.
 const BACKLOG: u32 = 1024;
@@ -32,6 +34,8 @@ struct Shared {
     settings: Settings,
     seen: Mutex<HashMap<u64, Seen>>,
     active: AtomicUsize,
+    /// The number of connections that the servers have served to a clean end.
+    completed: watch::Sender<u64>,
 }
 
 impl Servers {
@@ -40,25 +44,39 @@ impl Servers {
     /// # Errors
     /// If one cannot listen.
     pub fn start(settings: &Settings, at: &[At]) -> Result<Self> {
-        let seen = Mutex::default();
-        let shared = Arc::new(Shared { settings: settings.clone(), seen, active: AtomicUsize::new(0) });
+        let shared = Arc::new(Shared {
+            settings: settings.clone(),
+            seen: Mutex::default(),
+            active: AtomicUsize::new(0),
+            completed: watch::Sender::new(0),
+        });
         let tasks = at.iter().map(|at| serve(&shared, at)).collect::<Result<_>>()?;
         Ok(Self { at: at.to_vec(), tasks: Mutex::new(tasks), shared })
     }
 
-    /// Kills a server: its connections are reset, and its port is closed. After `pause` it listens again.
+    /// Kills and restarts one server after the other, each time after `step` more connections have completed. A death
+    /// resets the server's connections, and closes its port.
     ///
     /// # Errors
-    /// If it cannot listen again.
-    pub async fn kill(&self, which: usize, pause: Duration) -> Result<()> {
-        let which = which % self.at.len();
-        let dies = std::mem::replace(&mut lock(&self.tasks)[which], tokio::spawn(async {}));
-        dies.abort();
-        // Then its listener is closed, on a busy machine too.
-        let _ = dies.await;
-        sleep(pause).await;
-        let again = serve(&self.shared, &self.at[which])?;
-        lock(&self.tasks)[which] = again;
+    /// If a server cannot listen again.
+    pub async fn kill_in_turn(&self, step: u64) -> Result<Infallible> {
+        loop {
+            for (which, at) in self.at.iter().enumerate() {
+                self.wait_for_completed(step).await?;
+                let dies = std::mem::replace(&mut lock(&self.tasks)[which], tokio::spawn(async {}));
+                dies.abort();
+                // Then its listener is closed, on a busy machine too.
+                let _ = dies.await;
+                self.wait_for_completed(step).await?;
+                lock(&self.tasks)[which] = serve(&self.shared, at)?;
+            }
+        }
+    }
+
+    async fn wait_for_completed(&self, more: u64) -> Result<()> {
+        let mut completed = self.shared.completed.subscribe();
+        let target = *completed.borrow() + more;
+        completed.wait_for(|count| *count >= target).await?;
         Ok(())
     }
 
@@ -167,5 +185,8 @@ async fn play(shared: Arc<Shared>, socket: Socket, control: Control) {
     }
     drop(halves);
     lock(&shared.seen).insert(script.number, seen);
+    if !breaks && seen.end == End::Eof {
+        shared.completed.send_modify(|count| *count += 1);
+    }
     drop(active);
 }

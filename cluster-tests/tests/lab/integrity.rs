@@ -4,13 +4,12 @@
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::figures::figure;
-use cygnet_lab::integrity::{At, Dress, Outcome, Servers, Settings, datagrams, run};
+use cygnet_lab::integrity::{At, Dress, Ending, Outcome, Script, Servers, Settings, datagrams, run};
 use cygnet_lab::solo::{Solo, service};
 
 /// Set these variables to repeat a run, or to run longer: `CYGNET_CONNECTIONS=10000`.
@@ -24,7 +23,10 @@ const FLOWS_SHORT: u64 = 1_000;
 const FILES_SCARCE: u32 = 2000;
 /// Flows at once.
 const FLOWS_TOGETHER: usize = 110;
-/// Between two deaths, and how long a server is dead: about.
+/// Connections that complete before a server dies, and again before it returns. A death breaks at most the 100 open
+/// ones, so more than a tenth of all stay whole at any speed of the machine.
+const DEATH_STEP: u64 = 12;
+/// The mean time until a UDP server dies, and until it returns. Its clients retry, so none is lost on a slow machine.
 const DEATHS_EVERY: Duration = Duration::from_millis(150);
 
 /// A random time between half of [`DEATHS_EVERY`] and one and a half times that. With a fixed period, a client that retries
@@ -71,36 +73,33 @@ fn unix(name: &str) -> At {
 fn through(what: &str, settings: &Settings, front: &At, servers: &[At]) -> Result<Outcome> {
     let (of_service, of_servers) = settings.dress.keys();
     let listen = front.text();
-    let keys = format!("listen = [{listen:?}]\nblacklist = \"1s\"\nconnect_timeout = \"3s\"\n{of_service}");
+    let keys = format!("listen = [{listen:?}]\nblacklist = \"1s\"\nconnect_timeout = \"30s\"\n{of_service}");
     let mut cluster = service(&keys, &servers.iter().map(At::text).collect::<Vec<_>>());
     cluster = cluster.replace("[[service.server]]\n", &format!("[[service.server]]\n{of_servers}"));
     let _solo = Solo::start(&cluster)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(async {
-        let servers = Arc::new(Servers::start(settings, servers)?);
-        let over = Arc::new(AtomicBool::new(false));
-        let killer = settings.deaths.then(|| tokio::spawn(deaths(Arc::clone(&servers), Arc::clone(&over))));
-        let outcome = run(settings, front, &servers).await?;
-        over.store(true, Ordering::Relaxed);
-        if let Some(killer) = killer {
-            killer.await??;
+        let servers = Servers::start(settings, servers)?;
+        tokio::select! {
+            outcome = run(settings, front, &servers) => outcome,
+            Err(error) = servers.kill_in_turn(DEATH_STEP), if settings.deaths => Err(error),
         }
-        anyhow::Ok(outcome)
     })?;
     figure(&format!("integrity, {what}"), &format!("{} (seed {})", outcome.text(), settings.seed));
     outcome.check(settings)?;
     Ok(outcome)
 }
 
-/// Kills and restarts one server after the other.
-async fn deaths(servers: Arc<Servers>, over: Arc<AtomicBool>) -> Result<()> {
-    for which in 0.. {
-        if over.load(Ordering::Relaxed) {
-            break;
-        }
-        tokio::time::sleep(DEATHS_EVERY).await;
-        servers.kill(which, DEATHS_EVERY).await?;
-    }
+/// A run in which some connections must complete, and the deaths must break others.
+fn through_dying_servers(what: &str, settings: Settings) -> Result<()> {
+    let settings = Settings { deaths: true, ..settings };
+    let outcome = through(what, &settings, &tcp(8000), &servers())?;
+    let scripted_resets = (0..settings.connections)
+        .map(|number| Script::new(&settings, number).ending)
+        .filter(|ending| matches!(ending, Ending::ClientResets | Ending::ServerResets))
+        .count();
+    ensure!(outcome.whole > settings.connections / 10, "{}", outcome.text());
+    ensure!(outcome.broken > scripted_resets as u64, "no death has broken a connection: {}", outcome.text());
     Ok(())
 }
 
@@ -126,12 +125,7 @@ fn every_byte_arrives_over_unix_sockets_on_both_sides() -> Result<()> {
 
 #[test]
 fn no_byte_is_wrong_and_no_end_comes_too_early_while_servers_die() -> Result<()> {
-    enter::once(|| {
-        let settings = Settings { deaths: true, ..settings() };
-        let outcome = through("tcp, servers die", &settings, &tcp(8000), &servers())?;
-        ensure!(outcome.whole > settings.connections / 10, "{}", outcome.text());
-        Ok(())
-    })
+    enter::once(|| through_dying_servers("tcp, servers die", settings()))
 }
 
 /// All servers.
@@ -161,12 +155,7 @@ fn every_byte_arrives_through_tls_to_servers() -> Result<()> {
 
 #[test]
 fn no_byte_is_wrong_through_tls_on_both_sides_while_servers_die() -> Result<()> {
-    enter::once(|| {
-        let settings = Settings { deaths: true, ..layered_settings(true, true, false)? };
-        let outcome = through("tls both ways, servers die", &settings, &tcp(8000), &servers())?;
-        ensure!(outcome.whole > settings.connections / 10, "{}", outcome.text());
-        Ok(())
-    })
+    enter::once(|| through_dying_servers("tls both ways, servers die", layered_settings(true, true, false)?))
 }
 
 #[test]
@@ -191,12 +180,7 @@ fn every_body_arrives_through_http_over_tls_on_both_sides() -> Result<()> {
 
 #[test]
 fn no_body_is_wrong_or_looks_finished_through_http_over_tls_while_servers_die() -> Result<()> {
-    enter::once(|| {
-        let settings = Settings { deaths: true, ..layered_settings(true, false, true)? };
-        let outcome = through("http over tls, servers die", &settings, &tcp(8000), &servers())?;
-        ensure!(outcome.whole > settings.connections / 10, "{}", outcome.text());
-        Ok(())
-    })
+    enter::once(|| through_dying_servers("http over tls, servers die", layered_settings(true, false, true)?))
 }
 
 /// Flows of datagrams, with a node of its own that can hold few of them.
