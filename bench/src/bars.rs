@@ -26,15 +26,14 @@ pub(super) const fn of(contender: Contender, workload: Workload) -> Option<f64> 
         Workload::SiteKeepAlive | Workload::SiteTls => (0.85, 0.85),
         Workload::SiteConnection => (0.95, 0.95),
         // The responses of a connection share a TLS record and a write.
-        Workload::SiteH2Eight => (0.90, 0.90),
-        // With one stream nothing is shared, and the crate h2 costs as much as HAProxy.
-        Workload::SiteH2One => (1.15, 1.15),
-        Workload::SiteLarge => (1.0, 1.0),
+        Workload::SiteH2Eight => (0.85, 0.85),
+        Workload::SiteH2One => (0.90, 0.90),
+        // The body is spliced.
+        Workload::SiteLarge => (0.70, 0.70),
         Workload::SiteLargeTls | Workload::SiteLargeH2 => (0.85, 0.85),
         Workload::SiteIdle => (1.1, 1.1),
         Workload::SiteIdleTls => (15.0, 15.0),
-        // The crate h2 keeps 28 KiB of buffers for each connection.
-        Workload::SiteIdleH2 => (55.0, 55.0),
+        Workload::SiteIdleH2 => (20.0, 20.0),
         Workload::SiteFile
         | Workload::SiteFileLarge
         | Workload::SiteFileLargeTls
@@ -47,7 +46,7 @@ pub(super) const fn of(contender: Contender, workload: Workload) -> Option<f64> 
     match contender {
         Contender::Cygnet => Some(system),
         Contender::CygnetFast => Some(fast),
-        Contender::Haproxy | Contender::Nginx | Contender::Pen => None,
+        Contender::Haproxy | Contender::Nginx | Contender::Pen | Contender::CygnetOld => None,
     }
 }
 

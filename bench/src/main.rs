@@ -12,6 +12,7 @@ mod bars;
 mod calls;
 mod echo;
 mod forward;
+mod instructions;
 mod latency;
 mod load;
 mod markdown;
@@ -51,6 +52,8 @@ enum Command {
     Run(RunArgs),
     /// System calls per operation: exact, immune to noise, with limits that fail.
     Calls(CallsArgs),
+    /// Instructions per request in user space, beside HAProxy: repeatable on a busy machine; about a minute.
+    Instructions(instructions::InstructionsArgs),
     /// Latency at half the capacity: at rest, and during an apply, a renewal and scrapes of the metrics.
     Latency(latency::LatencyArgs),
     /// Start, change, memory and idle CPU with up to 10,000 sites, beside HAProxy and Caddy; about eight minutes.
@@ -108,6 +111,7 @@ fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Run(args) => rounds::run(&args),
         Command::Calls(args) => calls::run(&args),
+        Command::Instructions(args) => instructions::run(&args),
         Command::Latency(args) => latency::run(&args),
         Command::Sites(args) => sites::run(&args),
         Command::Forward(args) => forward::run(&args),

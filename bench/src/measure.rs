@@ -1,5 +1,6 @@
 //! One measurement: servers, one proxy, proof that it carries right data, then load and counters.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use super::process::Running;
 use super::request::Request;
 use super::site::features::{Feature, GZIP_BYTES};
 use super::workload::Front;
-use super::{Contender, Workload, calls, echo, latency, origin, remember, sandbox, site};
+use super::{Contender, Workload, calls, echo, instructions, latency, origin, remember, sandbox, site};
 
 /// Fewer operations than this are no measurement; of bulk, each is many.
 const FEWEST_OPERATIONS: u64 = 100;
@@ -28,6 +29,8 @@ const OPENERS: usize = 8;
 /// Idle clients of a site that are opened at once. Each request in flight takes buffers and a server connection, which
 /// would count as the clients' memory.
 const VISITORS_TOGETHER: usize = 20;
+/// The time limit for the clients of a memory load, which send up to 300,000 requests.
+const MEMORY_SECONDS_MAX: u32 = 180;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct MeasureArgs {
@@ -52,6 +55,9 @@ pub(super) struct MeasureArgs {
     pub(super) proxy: super::sites::Proxy,
     #[arg(long, default_value_t = 0)]
     pub(super) sites: usize,
+    /// For instructions: the folder that keeps the profile.
+    #[arg(long)]
+    pub(super) profiles: Option<PathBuf>,
 }
 
 /// The kind of measurement.
@@ -61,6 +67,8 @@ pub(super) enum What {
     Cost,
     /// System calls.
     Calls,
+    /// Instructions in user space.
+    Instructions,
     /// The cost of remembering clients.
     Clients,
     /// Latency at a fixed rate.
@@ -110,20 +118,19 @@ pub(super) fn run(args: &MeasureArgs) -> Result<ExitCode> {
     // The measurement changes addresses and settings, so it must never run on the machine itself.
     ensure!(std::process::id() == 1, "measure runs only as the first process of its own namespaces");
     let text = match args.what {
-        What::Cost => serde_json::to_string(&cost(args).map_err(|error| format!("{error:#}"))),
-        What::Calls => serde_json::to_string(
-            &calls::count(args.contender, args.workload).map_err(|error| format!("{error:#}")),
-        ),
-        What::Clients => {
-            serde_json::to_string(&remember::measure(args).map_err(|error| format!("{error:#}")))
-        }
-        What::Latency => serde_json::to_string(&latency::measure(args).map_err(|error| format!("{error:#}"))),
-        What::Sites => {
-            serde_json::to_string(&super::sites::measure(args).map_err(|error| format!("{error:#}")))
-        }
+        What::Cost => json(cost(args)),
+        What::Calls => json(calls::count(args.contender, args.workload)),
+        What::Instructions => json(instructions::count(args)),
+        What::Clients => json(remember::measure(args)),
+        What::Latency => json(latency::measure(args)),
+        What::Sites => json(super::sites::measure(args)),
     };
     println!("{}", text.context("cannot write the result")?);
     Ok(ExitCode::SUCCESS)
+}
+
+fn json(result: Result<impl Serialize>) -> serde_json::Result<String> {
+    serde_json::to_string(&result.map_err(|error| format!("{error:#}")))
 }
 
 /// Runs one measurement of costs in fresh namespaces. `is_pinned`: the proxy has one worker, and a processor to itself.
@@ -139,7 +146,8 @@ pub(super) fn in_sandbox(
         .chain(["--seconds".to_owned(), seconds.to_string()])
         .chain(is_pinned.then(|| "--pinned".to_owned()))
         .collect::<Vec<_>>();
-    sandbox::measure(&arguments, Duration::from_secs(u64::from(seconds + WARM_UP_SECONDS)))
+    let load_seconds = if workload.is_memory() { MEMORY_SECONDS_MAX } else { seconds + WARM_UP_SECONDS };
+    sandbox::measure(&arguments, Duration::from_secs(load_seconds.into()))
 }
 
 /// Servers and proxy, ready.
@@ -212,7 +220,7 @@ fn cost(args: &MeasureArgs) -> Result<Measured> {
         Workload::SiteIdleTls => {
             idle(&stage, count / VISITORS_TOGETHER, || Kept::tls(VISITORS_TOGETHER, 2, request))
         }
-        Workload::SiteIdleH2 => idle(&stage, count, || Http2Client::open(request)),
+        Workload::SiteIdleH2 => idle(&stage, count, || Http2Client::load_page(request)),
         Workload::SiteSlowUploads => peak(&stage, count, |proxy| slow::uploads(proxy, count)),
         Workload::SiteSlowDownloads => peak(&stage, count, |proxy| slow::downloads(proxy, count, request)),
         _ => under_load(args, &stage),

@@ -69,8 +69,8 @@ impl Document {
 /// `X-Forwarded` headers.
 const ECHO: &str =
     "$server_addr:$server_port $connection_requests $http_x_forwarded_for $http_x_forwarded_proto";
-/// How long a server or a proxy may take until it responds correctly.
-const START_DEADLINE: Duration = Duration::from_secs(20);
+/// How long a server or a proxy may take until it responds correctly, also under valgrind.
+const START_DEADLINE: Duration = Duration::from_secs(80);
 /// How long one fetch may take.
 const FETCH_DEADLINE: Duration = Duration::from_secs(5);
 /// Fetches of each document through the proxy before anything is counted: enough for each worker and each server.

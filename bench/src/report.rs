@@ -180,10 +180,14 @@ fn memory(workload: Workload, rows: &[Row]) -> String {
 
 /// The result as one Markdown table: the medians of all contenders, and Cygnet's ratio to the best peer with its limit.
 pub(super) fn summary(contenders: &[Contender], tables: &[(Workload, Vec<Row>)]) -> String {
-    let ours = || contenders.iter().filter(|contender| !contender.is_peer());
+    let ours = || contenders.iter().filter(|it| matches!(it, Contender::Cygnet | Contender::CygnetFast));
+    let has_old = contenders.contains(&Contender::CygnetOld);
     let mut header = vec!["workload".to_owned(), "unit".to_owned()];
     header.extend(contenders.iter().map(|contender| contender.title().to_owned()));
     header.extend(ours().map(|contender| format!("{} to the best peer (limit)", contender.title())));
+    if has_old {
+        header.push("Cygnet to the old one".to_owned());
+    }
     let mut lines = Vec::new();
     for (workload, rows) in tables {
         let row_of = |contender: &Contender| rows.iter().find(|row| row.contender == *contender);
@@ -205,11 +209,15 @@ pub(super) fn summary(contenders: &[Contender], tables: &[(Workload, Vec<Row>)])
             let unit = if workload.is_memory() { " KiB" } else { "" };
             format!("{figure:.2}{unit} ({limit:.2}{})", if kept { "" } else { ", missed" })
         }));
+        if has_old {
+            let old = row_of(&Contender::CygnetOld);
+            line.push(row_of(&Contender::Cygnet).map_or_else(|| "-".to_owned(), |row| ratio(row, old)));
+        }
         lines.push(line);
         if workload.is_memory() {
             let mut line = vec![format!("{name}, base size"), "MiB".to_owned()];
             line.extend(cells(&|row| Some(row.measured().next()?.memory.as_ref()?.base_mib())));
-            line.extend(ours().map(|_| "-".to_owned()));
+            line.resize(header.len(), "-".to_owned());
             lines.push(line);
         }
     }
@@ -326,6 +334,15 @@ mod tests {
             missed(Workload::KeepAlive, &slow),
             ["keep-alive Cygnet: 1.00 of the best peer, at most 0.95"]
         );
+    }
+
+    #[test]
+    fn an_old_cygnet_is_no_peer_and_has_a_ratio_of_its_own() {
+        let rows =
+            [row(Contender::Pen, &[10]), row(Contender::Cygnet, &[6]), row(Contender::CygnetOld, &[8])];
+        let contenders = rows.each_ref().map(|row| row.contender);
+        let text = summary(&contenders, &[(Workload::KeepAlive, rows.into())]);
+        assert!(text.ends_with("| 8.00 | 0.60 (0.95) | 0.75 (0.75..0.75) |\n"), "{text}");
     }
 
     #[test]

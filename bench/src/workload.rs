@@ -8,6 +8,8 @@ use super::load::Done;
 use super::origin::{self, Document};
 use super::site::features::{self, Feature};
 
+const MEMORY_UNIT: &str = "KiB/conn";
+
 /// A load, with the operation that it counts.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -68,7 +70,7 @@ pub(crate) enum Workload {
     SiteIdle,
     /// A site: memory of a TLS client that has sent a request and is idle.
     SiteIdleTls,
-    /// A site: memory of an HTTP/2 client that has sent a request and is idle.
+    /// A site: memory of an HTTP/2 client that has loaded a page and is idle.
     #[value(name = "site-idle-h2")]
     SiteIdleH2,
     /// A site: a file of 512 bytes on 64 connections.
@@ -206,17 +208,8 @@ impl Workload {
     }
 
     /// Whether the load measures memory instead of time.
-    pub(super) const fn is_memory(self) -> bool {
-        matches!(
-            self,
-            Self::Idle
-                | Self::IdleTls
-                | Self::SiteIdle
-                | Self::SiteIdleTls
-                | Self::SiteIdleH2
-                | Self::SiteSlowUploads
-                | Self::SiteSlowDownloads
-        )
+    pub(super) fn is_memory(self) -> bool {
+        self.unit() == MEMORY_UNIT
     }
 
     /// Connections (UDP: datagrams on their way) at once.
@@ -283,7 +276,7 @@ impl Workload {
             Self::SiteLargeH2 => "a site, 100 KiB responses over HTTP/2, 16 connections with 8 streams",
             Self::SiteIdle => "a site, memory of an idle client, 9,500 of them",
             Self::SiteIdleTls => "a site, memory of an idle TLS client, 9,500 of them",
-            Self::SiteIdleH2 => "a site, memory of an idle HTTP/2 client, 9,500 of them",
+            Self::SiteIdleH2 => "a site, memory of an idle HTTP/2 client after a page, 9,500 of them",
             Self::SiteFile => "a site, a file of 512 bytes, 64 connections",
             Self::SiteFileLarge => "a site, a file of 1 MB, 64 connections",
             Self::SiteFileLargeTls => "a site, a file of 1 MB, 64 TLS connections",
@@ -321,7 +314,7 @@ impl Workload {
             | Self::SiteIdleTls
             | Self::SiteIdleH2
             | Self::SiteSlowUploads
-            | Self::SiteSlowDownloads => "KiB/conn",
+            | Self::SiteSlowDownloads => MEMORY_UNIT,
         }
     }
 

@@ -51,6 +51,8 @@ impl Sites {
         let intermediate = issue("intermediate", Some(&root), 800)?;
         let mut client = SslConnector::builder(SslMethod::tls_client())?;
         client.cert_store_mut().add_cert(root.0)?;
+        // The system may prefer P-384, which would take most of a handshake's time.
+        client.set_groups_list("X25519:P-256")?;
         let sites = Self { count, folder: folder.join("certificates"), client: client.build() };
         fs::create_dir_all(&sites.folder)?;
         let chain = intermediate.0.to_pem()?;

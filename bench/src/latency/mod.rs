@@ -26,11 +26,15 @@ const QUANTILES: [(&str, usize); 4] = [("p50", 500), ("p99", 990), ("p99.9", 999
 #[derive(Args, Clone, Debug)]
 pub(super) struct LatencyArgs {
     /// The programs to measure.
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["haproxy", "nginx", "cygnet"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = default_contenders())]
     contenders: Vec<Contender>,
     /// How often each is measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
+}
+
+fn default_contenders() -> Vec<Contender> {
+    Contender::all().into_iter().filter(|contender| contender.serves(WORKLOAD)).collect()
 }
 
 /// The latencies in one situation.

@@ -1,4 +1,4 @@
-//! A minimal HTTP/2 client, because h2load cannot leave a connection idle.
+//! A minimal HTTP/2 client, because h2load cannot leave a connection idle, or send its requests in rounds.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -18,11 +18,20 @@ const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 /// `:status: 200` in the static table of HPACK.
 const STATUS_200: u8 = 0x88;
+/// The start of each header block: `:method: GET`, `:scheme: https`, and the name `:path` for a literal that is not indexed.
+const BLOCK_START: [u8; 3] = [0x82, 0x87, 0x04];
+/// The indexed field for the newest entry of the dynamic table.
+const NEWEST_ENTRY: u8 = 0x80 + 62;
+/// More than a connection ever receives, so one WINDOW_UPDATE suffices.
+const WINDOW_BYTES: u32 = 1 << 30;
+/// The styles, scripts and images of a page, which a browser requests at once.
+const PAGE_REQUESTS: usize = 30;
 
 thread_local! {
     /// Creating a context takes longer than a handshake.
@@ -32,6 +41,7 @@ thread_local! {
 /// A connection that has carried a request.
 pub(in super::super) struct Http2Client {
     stream: SslStream<TcpStream>,
+    /// The header block of the next request.
     block: Vec<u8>,
     next_stream: u32,
 }
@@ -40,22 +50,35 @@ impl Http2Client {
     pub(in super::super) fn open(request: &Request) -> Result<Self> {
         let tls = TLS.with(|tls| tls.as_ref().ok().cloned()).context("cannot create a TLS context")?;
         let mut stream = tls.connect_http2(connect(FRONT)?)?;
-        stream.write_all(&[PREFACE, &frame(SETTINGS, 0, 0, b"")].concat())?;
-        let mut client = Self { stream, block: header_block(request)?, next_stream: 1 };
+        let window = frame(WINDOW_UPDATE, 0, 0, &WINDOW_BYTES.to_be_bytes());
+        stream.write_all(&[PREFACE, &frame(SETTINGS, 0, 0, b""), &window].concat())?;
+        let mut client = Self { stream, block: first_block(request)?, next_stream: 1 };
         client.repeat()?;
+        client.block = later_block(request)?;
         Ok(client)
     }
-}
 
-impl Idle for Http2Client {
-    fn count(&self) -> usize {
-        1
+    /// Opens a connection, and loads a page as a browser does, so that the proxy's tables and buffers have grown.
+    pub(in super::super) fn load_page(request: &Request) -> Result<Self> {
+        let mut client = Self::open(request)?;
+        client.send(PAGE_REQUESTS)?;
+        client.receive(PAGE_REQUESTS)?;
+        Ok(client)
     }
 
-    fn repeat(&mut self) -> Result<()> {
-        self.stream.write_all(&frame(HEADERS, END_STREAM | END_HEADERS, self.next_stream, &self.block))?;
-        self.next_stream += 2;
-        loop {
+    /// Sends `count` requests in one TLS record.
+    pub(in super::super) fn send(&mut self, count: usize) -> Result<()> {
+        let mut frames = Vec::new();
+        for _ in 0..count {
+            frames.extend(frame(HEADERS, END_STREAM | END_HEADERS, self.next_stream, &self.block));
+            self.next_stream += 2;
+        }
+        self.stream.write_all(&frames).context("cannot send a request")
+    }
+
+    /// Reads until `count` responses have ended.
+    pub(in super::super) fn receive(&mut self, mut count: usize) -> Result<()> {
+        while count > 0 {
             let mut header = [0; 9];
             self.stream.read_exact(&mut header).context("cannot read a frame")?;
             let [high, middle, low, kind, flags, ..] = header;
@@ -65,10 +88,22 @@ impl Idle for Http2Client {
             match kind {
                 SETTINGS if flags & ACK == 0 => self.stream.write_all(&frame(SETTINGS, ACK, 0, b""))?,
                 HEADERS => ensure!(payload.first() == Some(&STATUS_200), "the status is not 200"),
-                DATA if flags & END_STREAM != 0 => return Ok(()),
+                DATA if flags & END_STREAM != 0 => count -= 1,
                 _ => {}
             }
         }
+        Ok(())
+    }
+}
+
+impl Idle for Http2Client {
+    fn count(&self) -> usize {
+        1
+    }
+
+    fn repeat(&mut self) -> Result<()> {
+        self.send(1)?;
+        self.receive(1)
     }
 }
 
@@ -77,19 +112,31 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// Each field is a literal that enters the proxy's table, as those of a browser's first request do (RFC 7541 section 6.2.1).
-fn header_block(request: &Request) -> Result<Vec<u8>> {
-    let pseudo =
-        [(":method", "GET"), (":scheme", "https"), (":authority", request.host), (":path", request.path)];
-    let mut block = Vec::new();
-    for (name, value) in pseudo.into_iter().chain(request.headers.iter().filter_map(|it| it.split_once(": ")))
-    {
+/// The host and the headers enter the proxy's table, as those of a browser's first request do (RFC 7541 section 6.2.1).
+fn first_block(request: &Request) -> Result<Vec<u8>> {
+    let mut block = BLOCK_START.to_vec();
+    push_string(&mut block, request.path)?;
+    let headers = request.headers.iter().filter_map(|header| header.split_once(": "));
+    for (name, value) in [(":authority", request.host)].into_iter().chain(headers) {
         block.push(0x40);
-        for text in [&name.to_ascii_lowercase(), value] {
-            block
-                .push(u8::try_from(text.len()).ok().filter(|length| *length < 127).context("a long header")?);
-            block.extend_from_slice(text.as_bytes());
-        }
+        push_string(&mut block, &name.to_ascii_lowercase())?;
+        push_string(&mut block, value)?;
     }
     Ok(block)
+}
+
+/// Refers to the entries that [`first_block`] has added.
+fn later_block(request: &Request) -> Result<Vec<u8>> {
+    let mut block = BLOCK_START.to_vec();
+    push_string(&mut block, request.path)?;
+    let oldest_entry = NEWEST_ENTRY + u8::try_from(request.headers.len())?;
+    block.extend((NEWEST_ENTRY..=oldest_entry).rev());
+    Ok(block)
+}
+
+fn push_string(block: &mut Vec<u8>, text: &str) -> Result<()> {
+    ensure!(text.len() < 127, "a header is too long for a length of one byte: {text}");
+    block.push(text.len() as u8);
+    block.extend_from_slice(text.as_bytes());
+    Ok(())
 }

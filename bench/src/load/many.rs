@@ -49,7 +49,7 @@ fn burst(address: SocketAddr, count: usize) -> Result<Done> {
     let (mut numbers, mut left) = (Vec::new(), count);
     while left > 0 {
         ready.wait(Duration::from_millis(100), &mut numbers)?;
-        ensure!(started.elapsed() < 3 * RESPONSE_TIMEOUT, "{left} of {count} connections are not through");
+        ensure!(started.elapsed() < RESPONSE_TIMEOUT, "{left} of {count} connections are not through");
         for &number in &numbers {
             let Some(connection) = waiting.get_mut(number).and_then(Option::as_mut) else { continue };
             if connection.read()? {

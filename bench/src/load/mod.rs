@@ -31,8 +31,8 @@ use super::workload::Handshake;
 
 /// Seconds of load before the measured one: connections, caches and allocators have settled.
 pub(super) const WARM_UP_SECONDS: u32 = 1;
-/// How long a response may take.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a response may take, also while valgrind translates the proxy's code.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The counts of one run of a load.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

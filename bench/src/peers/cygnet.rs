@@ -13,10 +13,8 @@ use crate::sandbox::{API_SERVER, FRONT, METRICS, PROXY, SERVERS};
 use crate::site::{COOKIE, HSTS, OFFICE};
 use crate::workload::Front;
 
-/// How long a node of its own may take to elect itself and accept a configuration.
-const APPLY_DEADLINE: Duration = Duration::from_secs(20);
-/// Where a binary built with the feature `fast-tls` is named.
-pub(super) const FAST_VARIABLE: &str = "CYGNET_FAST_BIN";
+/// How long a node of its own may take to elect itself and accept a configuration, also under valgrind.
+const APPLY_DEADLINE: Duration = Duration::from_secs(80);
 
 pub(super) fn start(contender: Contender, setup: &Setup, log: &Path) -> Result<Running> {
     start_with(contender, setup, &[PROXY], "", log)
@@ -36,6 +34,10 @@ pub(in super::super) fn start_with(
     let mut said = String::new();
     wait_for("the node to accept its configuration", APPLY_DEADLINE, || {
         running.check()?;
+        // Commands that can only fail would take CPU time from the start.
+        if !api(&setup.folder, 0).exists() {
+            return Ok(None);
+        }
         let apply = apply(contender, setup)?;
         said = String::from_utf8_lossy(&apply.stderr).trim().to_owned();
         Ok(apply.status.success().then_some(()))
@@ -95,7 +97,7 @@ insecure = true
     );
     let file = setup.folder.join(format!("node{number}.toml"));
     write(&file, &text)?;
-    let mut command = Command::new(program(contender)?);
+    let mut command = setup.command(&program(contender)?);
     command.arg("run").arg("--config").arg(file);
     Ok(command)
 }
@@ -160,9 +162,18 @@ http = {{ balance = "request" }}
     )
 }
 
-/// `CYGNET_BIN`, or the program built beside this one; for AWS-LC, only what is named.
+/// The environment variable that names the program of a build.
+pub(super) const fn variable(contender: Contender) -> &'static str {
+    match contender {
+        Contender::CygnetFast => "CYGNET_FAST_BIN",
+        Contender::CygnetOld => "CYGNET_OLD_BIN",
+        _ => "CYGNET_BIN",
+    }
+}
+
+/// The program that the build's variable names. The usual build may also lie beside this program.
 pub(in super::super) fn program(contender: Contender) -> Result<PathBuf> {
-    let variable = if contender == Contender::CygnetFast { FAST_VARIABLE } else { "CYGNET_BIN" };
+    let variable = variable(contender);
     if let Some(path) = std::env::var_os(variable) {
         let path = PathBuf::from(path);
         if !path.is_file() {
@@ -170,8 +181,8 @@ pub(in super::super) fn program(contender: Contender) -> Result<PathBuf> {
         }
         return Ok(path);
     }
-    if contender == Contender::CygnetFast {
-        bail!("{variable} names no program built with the feature fast-tls");
+    if contender != Contender::Cygnet {
+        bail!("{variable} must name the program of {}", contender.title());
     }
     let here = std::env::current_exe().context("cannot find this program")?;
     let beside = here.with_file_name("cygnet");

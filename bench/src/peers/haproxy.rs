@@ -27,7 +27,7 @@ pub(super) fn start(setup: &Setup, log: &Path) -> Result<Running> {
     let config = Contender::Haproxy.configuration(setup);
     write(&config, &if setup.workload.is_site() { site(setup) } else { configuration(setup) })?;
     let master = setup.is_operated.then_some("-W");
-    Running::start(Command::new(find("haproxy")?).args(master).arg("-db").arg("-f").arg(config), log)
+    Running::start(setup.command(&find("haproxy")?).args(master).arg("-db").arg("-f").arg(config), log)
 }
 
 /// Writes the configuration of one of the `nodes`, which share a stick table, and returns the command that runs it.

@@ -36,6 +36,8 @@ pub(crate) enum Contender {
     Cygnet,
     /// Cygnet built with AWS-LC (`CYGNET_FAST_BIN`).
     CygnetFast,
+    /// An older Cygnet (`CYGNET_OLD_BIN`).
+    CygnetOld,
 }
 
 /// The workload of a measurement, and the folder of its files.
@@ -49,6 +51,8 @@ pub(super) struct Setup {
     pub(super) workers: usize,
     /// Whether the proxy can be reloaded, and serves metrics at [`METRICS`](super::sandbox::METRICS).
     pub(super) is_operated: bool,
+    /// The command under which HAProxy or Cygnet runs, such as valgrind; usually empty.
+    pub(super) launcher: Vec<String>,
 }
 
 impl Setup {
@@ -64,31 +68,43 @@ impl Setup {
     /// A setup for plain connections.
     pub(super) fn plain(folder: &Path) -> Self {
         let (workload, folder) = (Workload::Connection, folder.to_path_buf());
-        Self { workload, folder, identity: None, workers: 2, is_operated: false }
+        Self { workload, folder, identity: None, workers: 2, is_operated: false, launcher: Vec::new() }
+    }
+
+    /// The command that runs `program`, under the launcher if there is one.
+    fn command(&self, program: &Path) -> Command {
+        let Some((launcher, options)) = self.launcher.split_first() else { return Command::new(program) };
+        let mut command = Command::new(launcher);
+        command.args(options).arg(program);
+        command
     }
 }
 
 impl Contender {
     /// All contenders, in the order in which they take turns.
     pub(super) fn all() -> Vec<Self> {
-        let is_there =
-            |one: &Self| *one != Self::CygnetFast || std::env::var_os(cygnet::FAST_VARIABLE).is_some();
-        Self::value_variants().iter().copied().filter(is_there).collect()
+        Self::value_variants().iter().copied().filter(|contender| contender.is_default()).collect()
+    }
+
+    /// Whether the contender takes part by default. Another build of Cygnet does if its variable is set.
+    pub(super) fn is_default(self) -> bool {
+        self.is_peer() || self == Self::Cygnet || std::env::var_os(cygnet::variable(self)).is_some()
     }
 
     /// Whether the contender takes part in a load: HAProxy balances no UDP, Pen no requests, and the TLS library is
-    /// irrelevant without TLS. Only nginx has all features of a site.
+    /// irrelevant without TLS. Only nginx and the current Cygnet have all features of a site.
     pub(super) fn serves(self, workload: Workload) -> bool {
         match (self, workload.front()) {
             (Self::Haproxy, front) => front != Front::Udp && workload.feature().is_none(),
             (Self::Pen, _) => !workload.is_site(),
             (Self::CygnetFast, front) => matches!(front, Front::Tls(_)),
+            (Self::CygnetOld, _) => workload.feature().is_none(),
             _ => true,
         }
     }
 
     pub(super) const fn is_peer(self) -> bool {
-        !matches!(self, Self::Cygnet | Self::CygnetFast)
+        !matches!(self, Self::Cygnet | Self::CygnetFast | Self::CygnetOld)
     }
 
     /// The contender's common name.
@@ -99,6 +115,7 @@ impl Contender {
             Self::Pen => "Pen",
             Self::Cygnet => "Cygnet",
             Self::CygnetFast => "Cygnet/AWS-LC",
+            Self::CygnetOld => "Cygnet/old",
         }
     }
 
@@ -116,7 +133,7 @@ impl Contender {
                 bail!("{STREAM_MODULE} is not there: make bench-deps")
             }
             Self::Nginx => find("nginx").map(drop),
-            Self::Cygnet | Self::CygnetFast => cygnet::program(self).map(drop),
+            Self::Cygnet | Self::CygnetFast | Self::CygnetOld => cygnet::program(self).map(drop),
         }
     }
 
@@ -126,7 +143,9 @@ impl Contender {
             Self::Haproxy => find("haproxy").map(|program| (program, "-v")),
             Self::Nginx => find("nginx").map(|program| (program, "-v")),
             Self::Pen => return debian_version("pen"), // it has no option for that
-            Self::Cygnet | Self::CygnetFast => cygnet::program(self).map(|program| (program, "--version")),
+            Self::Cygnet | Self::CygnetFast | Self::CygnetOld => {
+                cygnet::program(self).map(|program| (program, "--version"))
+            }
         };
         let Ok((program, option)) = command else { return "not found".to_owned() };
         let Ok(output) = Command::new(program).arg(option).output() else { return "unknown".to_owned() };
@@ -141,7 +160,7 @@ impl Contender {
             Self::Haproxy => haproxy::start(setup, &log),
             Self::Nginx => nginx::start(setup, &log),
             Self::Pen => pen::start(setup, &log),
-            Self::Cygnet | Self::CygnetFast => cygnet::start(self, setup, &log),
+            Self::Cygnet | Self::CygnetFast | Self::CygnetOld => cygnet::start(self, setup, &log),
         };
         self.served(setup, started.with_context(|| self.log_tail(&log))?, &log)
     }

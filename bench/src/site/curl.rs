@@ -8,6 +8,7 @@ use crate::peers::Setup;
 use crate::process::find;
 use crate::request::Request;
 use crate::sandbox::FRONT;
+use crate::tls::GROUPS;
 
 /// How long one request may take, in seconds.
 const TIMEOUT: &str = "5";
@@ -44,7 +45,7 @@ impl<'a> Curl<'a> {
         }
         let scheme = match &self.setup.identity {
             Some(identity) => {
-                command.arg("--cacert").arg(&identity.certificate_file);
+                command.arg("--cacert").arg(&identity.certificate_file).args(["--curves", GROUPS]);
                 "https"
             }
             None => "http",

@@ -32,7 +32,7 @@ const TIMED_REQUESTS: usize = 101;
 #[derive(Args, Clone, Debug)]
 pub(super) struct SitesArgs {
     /// The programs to measure.
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["haproxy", "caddy", "cygnet"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Proxy::all())]
     proxies: Vec<Proxy>,
     /// The numbers of sites.
     #[arg(long, value_delimiter = ',', default_values = ["100", "1000", "10000"], value_parser = clap::value_parser!(u16).range(1..=13_000))]
@@ -132,7 +132,7 @@ pub(super) fn measure(args: &MeasureArgs) -> Result<Figures> {
         proxy.reload(folder, &running)?;
         wait_for_server(&mut running, NEW_SERVER).map(|()| began.elapsed())
     })?;
-    let upgrade = (proxy == Proxy::Cygnet).then(|| sites.failures_during(front, || proxy::upgrade(folder)));
+    let upgrade = proxy.is_cygnet().then(|| sites.failures_during(front, || proxy.upgrade(folder)));
     Ok(Figures {
         start,
         change,

@@ -22,22 +22,41 @@ pub(crate) enum Proxy {
     Haproxy,
     Caddy,
     Cygnet,
+    CygnetFast,
+    CygnetOld,
 }
 
 impl Proxy {
-    pub(super) const fn title(self) -> &'static str {
+    /// The proxies that take part by default.
+    pub(super) fn all() -> Vec<Self> {
+        let all = Self::value_variants().iter().copied();
+        all.filter(|proxy| proxy.contender().is_none_or(Contender::is_default)).collect()
+    }
+
+    /// The same program in the other benchmarks, which do not have Caddy.
+    const fn contender(self) -> Option<Contender> {
         match self {
-            Self::Haproxy => "HAProxy",
-            Self::Caddy => "Caddy",
-            Self::Cygnet => "Cygnet",
+            Self::Haproxy => Some(Contender::Haproxy),
+            Self::Caddy => None,
+            Self::Cygnet => Some(Contender::Cygnet),
+            Self::CygnetFast => Some(Contender::CygnetFast),
+            Self::CygnetOld => Some(Contender::CygnetOld),
         }
+    }
+
+    pub(super) const fn is_cygnet(self) -> bool {
+        !matches!(self, Self::Haproxy | Self::Caddy)
+    }
+
+    pub(super) fn title(self) -> &'static str {
+        self.contender().map_or("Caddy", Contender::title)
     }
 
     pub(super) fn configure(self, folder: &Path, sites: &Sites, servers: Servers<'_>) -> Result<()> {
         let text = match self {
             Self::Haproxy => haproxy(sites, servers),
             Self::Caddy => caddy(sites, servers),
-            Self::Cygnet => sites.tables(FRONT.parse()?, servers),
+            Self::Cygnet | Self::CygnetFast | Self::CygnetOld => sites.tables(FRONT.parse()?, servers),
         };
         Ok(fs::write(file(folder), text)?)
     }
@@ -46,7 +65,7 @@ impl Proxy {
         let arguments: &[&str] = match self {
             Self::Haproxy => &["-W", "-db", "-f"],
             Self::Caddy => &["run", "--config"],
-            Self::Cygnet => &["run"],
+            Self::Cygnet | Self::CygnetFast | Self::CygnetOld => &["run"],
         };
         Running::start(self.command(folder)?.args(arguments).arg(file(folder)), &folder.join("proxy.log"))
     }
@@ -55,26 +74,26 @@ impl Proxy {
         match self {
             Self::Haproxy => running.signal("USR2"),
             Self::Caddy => succeed(self.command(folder)?.args(["reload", "--config"]).arg(file(folder))),
-            Self::Cygnet => running.signal("HUP"),
+            Self::Cygnet | Self::CygnetFast | Self::CygnetOld => running.signal("HUP"),
         }
+    }
+
+    /// Replaces Cygnet's process.
+    pub(super) fn upgrade(self, folder: &Path) -> Result<()> {
+        let socket = folder.join(".local/state/cygnet/cygnet.sock");
+        succeed(self.command(folder)?.arg("--api").arg(socket).arg("upgrade"))
     }
 
     /// The program, with its state in `folder`.
     fn command(self, folder: &Path) -> Result<Command> {
-        let mut command = Command::new(match self {
-            Self::Haproxy => find("haproxy")?,
-            Self::Caddy => find("caddy")?,
-            Self::Cygnet => cygnet::program(Contender::Cygnet)?,
+        let mut command = Command::new(match self.contender() {
+            None => find("caddy")?,
+            Some(Contender::Haproxy) => find("haproxy")?,
+            Some(build) => cygnet::program(build)?,
         });
         command.env_clear().env("HOME", folder);
         Ok(command)
     }
-}
-
-/// Replaces Cygnet's process.
-pub(super) fn upgrade(folder: &Path) -> Result<()> {
-    let socket = folder.join(".local/state/cygnet/cygnet.sock");
-    succeed(Proxy::Cygnet.command(folder)?.arg("--api").arg(socket).arg("upgrade"))
 }
 
 fn file(folder: &Path) -> PathBuf {
