@@ -169,6 +169,12 @@ apps-check: ## Django, Gitea, Radicale and oauth2-proxy behind nginx and behind 
 	$(if $(CYGNET_BIN),,cargo build --locked -p cygnet)
 	@scripts/apps-check.sh
 
+http2-check: ## Chromium, Firefox, curl, Go, Java and gRPC over HTTP/2, across an apply and an upgrade (installs them; ARGS=firefox)
+	@scripts/deps.sh http2
+	$(if $(CYGNET_BIN),,cargo build --locked -p cygnet)
+	cd cluster-tests && CYGNET_BIN=$(abspath $(or $(CYGNET_BIN),$(TARGET)/debug/cygnet)) \
+		/usr/bin/python3 -B -m web.http2 $(abspath $(TARGET))/http2-check $(ARGS)
+
 page-check: page-lint ## the status page in Chromium, before a real pair in trouble (PICTURES=folder keeps screenshots)
 	@scripts/deps.sh page
 	cargo build --locked -p cygnet
@@ -237,18 +243,23 @@ vagrant-check: release ## the Vagrantfile, and its provisioning in a chroot (roo
 
 BENCH = CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-bench
 
-bench-deps: ## install the peers, wrk and strace
+bench-deps: ## install the peers, wrk, strace and valgrind
 	@scripts/deps.sh bench
 
 bench: bench-deps release-lab $(AWS_LC_PROGRAM) ## CPU and memory per operation, with OpenSSL and AWS-LC, beside HAProxy, nginx and Pen (docs/develop/benchmarks.md)
 	CYGNET_FAST_BIN=$(AWS_LC) $(BENCH) run $(ARGS)
 	$(if $(ARGS),,$(BENCH) run --pinned --workloads site-keep-alive,site-tls,site-large,site-h2-8,site-h2-1)
-	$(if $(ARGS),,$(BENCH) latency)
-	$(if $(ARGS),,$(BENCH) sites)
+	$(if $(ARGS),,CYGNET_FAST_BIN=$(AWS_LC) $(BENCH) latency)
+	$(if $(ARGS),,CYGNET_FAST_BIN=$(AWS_LC) $(BENCH) sites)
 	$(if $(ARGS),,$(BENCH) forward)
 
-bench-quick: bench-deps release-lab ## system calls per request, connection and datagram, with limits that fail
+bench-quick: bench-deps release-lab ## system calls per request, connection and datagram, with limits that fail; then instructions
 	$(BENCH) calls $(ARGS)
+	$(if $(ARGS),,$(BENCH) instructions)
+
+bench-instructions: bench-deps $(PROGRAM) ## instructions per request beside HAProxy, of the release build or CYGNET_BIN (ARGS="--profiles FOLDER")
+	cargo build --locked -p cygnet-bench
+	CYGNET_BIN=$(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet) $(TARGET)/debug/cygnet-bench instructions $(ARGS)
 
 matrix: bench-deps release-lab ## each fault on Cygnet, keepalived + HAProxy and ucarp + Pen: docs/develop/failure-matrix.md (50 minutes; ARGS="--runs 3 --rows stopped", or ARGS=--spread, ARGS=--settings)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-lab matrix --write docs/develop/failure-matrix.md $(ARGS)

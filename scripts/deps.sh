@@ -10,7 +10,7 @@
 #   lab        test, and the peers and servers of `make test-lab` and `make test-full`
 #   check      build, and the linters of `make check`
 #   all        lab and check: the default
-#   bench, fast-tls, page, apps, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
+#   bench, fast-tls, page, apps, http2, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
 #   debian, ansible, qemu, vagrant    for the checks of packages, of the role, of arm64 and of vagrant/
 #   site                              the server and the CA of grow-check and compose-check
 #   server, client                    for the machines of vagrant/
@@ -110,6 +110,7 @@ want_lab() {
     want iperf3 have iperf3
     want tcpdump have tcpdump
     want sslscan have sslscan
+    want valgrind have valgrind
     want openssh-client have ssh
     # They judge the unit files and the metrics.
     want systemd have systemd-analyze
@@ -157,6 +158,22 @@ want_apps() {
     want nginx-light have nginx
     want chromium have chromium
     want python3-venv python3 -c 'import ensurepip'
+}
+
+want_http2() {
+    want_demo
+    want openssl have openssl
+    # The test machine mounts over its folders.
+    want nginx-light have nginx
+    want chromium have chromium
+    want haproxy have haproxy
+    want firefox-esr have firefox-esr
+    want libnss3-tools have certutil
+    want golang-go have go
+    want python3-pycurl /usr/bin/python3 -c 'import pycurl'
+    want python3-grpcio /usr/bin/python3 -c 'import grpc'
+    # Older versions fail all open streams at a GOAWAY (JDK-8335181).
+    want openjdk-17-jdk-headless dpkg --compare-versions "$(javac -version 2>/dev/null | cut -d' ' -f2)" ge 17.0.17
 }
 
 want_spread() {
@@ -314,6 +331,7 @@ for level; do
         fast-tls) want_fast_tls ;;
         page) want_page ;;
         apps) want_apps ;;
+        http2) want_http2 ;;
         spread) want_spread ;;
         firewalls) want_firewalls ;;
         kernels) want_kernels ;;
