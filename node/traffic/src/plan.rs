@@ -25,9 +25,11 @@ pub mod roots;
 mod routes;
 mod rule_state;
 mod schedule;
+mod shards;
 mod sites;
 mod slow_start;
 mod state;
+mod tls_stamps;
 mod unknown_hosts;
 mod warnings;
 
@@ -70,6 +72,7 @@ pub use slow_start::SlowStart;
 pub use state::{
     Admission, Counter, EventLimiter, Lease, ServerShard, ServerState, ServiceShard, ServiceState, Standing,
 };
+pub use tls_stamps::TlsStamps;
 pub use warnings::warnings;
 
 /// Into how many parts the `sticky` time is divided: a client that connects again and again has its entry

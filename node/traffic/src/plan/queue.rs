@@ -23,7 +23,9 @@ pub struct Queue {
     /// Clients that wait.
     waiting: AtomicU32,
     tickets: AtomicU64,
-    slots: Box<[WorkerSlot]>,
+    workers: usize,
+    /// Allocated when the first client waits.
+    slots: OnceLock<Box<[WorkerSlot]>>,
     connections: ConnectionCount,
 }
 
@@ -51,15 +53,11 @@ impl fmt::Debug for WorkerSlot {
 
 impl Queue {
     pub(super) fn new(workers: usize) -> Arc<Self> {
-        let slot = |_| WorkerSlot {
-            first: AtomicU64::new(NO_TICKET),
-            is_notified: AtomicBool::new(false),
-            waker: OnceLock::new(),
-        };
         Arc::new(Self {
             waiting: AtomicU32::new(0),
             tickets: AtomicU64::new(0),
-            slots: (0..workers.max(1)).map(slot).collect(),
+            workers: workers.max(1),
+            slots: OnceLock::new(),
             connections: ConnectionCount::default(),
         })
     }
@@ -95,8 +93,8 @@ impl Queue {
     /// Whether no other worker has a client with an earlier ticket.
     #[must_use]
     pub fn is_first(&self, worker: usize, ticket: u64) -> bool {
-        let own = worker % self.slots.len();
-        let mut others = self.slots.iter().enumerate().filter(|(n, _)| *n != own);
+        let own = worker % self.workers;
+        let mut others = self.slots().iter().enumerate().filter(|(n, _)| *n != own);
         others.all(|(_, slot)| slot.first.load(Ordering::SeqCst) > ticket)
     }
 
@@ -105,7 +103,7 @@ impl Queue {
         if self.waiting() == 0 {
             return;
         }
-        let first = self.slots.iter().min_by_key(|slot| slot.first.load(Ordering::SeqCst));
+        let first = self.slots().iter().min_by_key(|slot| slot.first.load(Ordering::SeqCst));
         if let Some(slot) = first.filter(|slot| slot.first.load(Ordering::SeqCst) != NO_TICKET)
             && !slot.is_notified.swap(true, Ordering::SeqCst)
             && let Some(waker) = slot.waker.get()
@@ -121,8 +119,17 @@ impl Queue {
         notified.load(Ordering::Relaxed) && notified.swap(false, Ordering::SeqCst)
     }
 
+    fn slots(&self) -> &[WorkerSlot] {
+        let slot = |_| WorkerSlot {
+            first: AtomicU64::new(NO_TICKET),
+            is_notified: AtomicBool::new(false),
+            waker: OnceLock::new(),
+        };
+        self.slots.get_or_init(|| (0..self.workers).map(slot).collect())
+    }
+
     fn slot(&self, worker: usize) -> &WorkerSlot {
-        &self.slots[worker % self.slots.len()]
+        &self.slots()[worker % self.workers]
     }
 
     /// Counts a connection against the service's limit. Returns false if `max` is reached.

@@ -185,7 +185,12 @@ impl Registry {
     #[must_use]
     pub fn refresh_files(&self) -> Refreshed {
         let contexts = self.kept.lock().unwrap_or_else(PoisonError::into_inner).files.contexts();
-        let mut found = contexts.refresh();
+        self.refresh_rule_files(contexts.refresh())
+    }
+
+    /// The part of [`Self::refresh_files`] that reads no TLS file. Adds its results to `found`.
+    #[must_use]
+    pub fn refresh_rule_files(&self, mut found: Refreshed) -> Refreshed {
         let readers = self.kept.lock().unwrap_or_else(PoisonError::into_inner).rules.readers();
         rule_state::refresh(&readers, &mut found);
         let roots = self.kept.lock().unwrap_or_else(PoisonError::into_inner).roots.clone();

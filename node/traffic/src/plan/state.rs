@@ -8,12 +8,14 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use tokio::sync::Notify;
 
+use super::shards::Shards;
 use super::unknown_hosts::UnknownHosts;
 use super::{
     Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, ServiceResults, SlowStart,
 };
 use crate::clients::Rates;
 use crate::ending::{By, End};
+use crate::local_arc::LocalArc;
 
 /// A counter that any thread can read. Relaxed, because the figures are for people: no decision depends on
 /// them.
@@ -142,7 +144,7 @@ pub struct ServerState {
     pub bound_request: super::LastTime,
     /// Limits the events about this server.
     pub reports: EventLimiter,
-    shards: Box<[ServerShard]>,
+    shards: Shards<ServerShard>,
 }
 
 /// [`Time::ZERO`] as a stamp. The computed start of a blacklisting may lie before time zero.
@@ -171,7 +173,7 @@ impl ServerState {
             slow_start: SlowStart::new(late),
             bound_request: super::LastTime::default(),
             reports: EventLimiter::default(),
-            shards: (0..shards.max(1)).map(|_| ServerShard::default()).collect(),
+            shards: Shards::new(shards),
         })
     }
 
@@ -188,7 +190,7 @@ impl ServerState {
         self.connections
             .fetch_update(Ordering::SeqCst, Ordering::Relaxed, |now| (now < limit).then(|| now + 1))
             .ok()
-            .map(|_| Lease { server: Arc::clone(self), counted: true, counts_against_service: false })
+            .map(|_| Lease { server: LocalArc::new(self), counted: true, counts_against_service: false })
     }
 
     /// Like [`ServerState::reserve`], but the connection is only counted when the connect has completed, as
@@ -196,7 +198,7 @@ impl ServerState {
     #[must_use]
     pub fn admit(self: &Arc<Self>, max: u32) -> Option<Lease> {
         let below = max == 0 || self.connections() < max;
-        below.then(|| Lease { server: Arc::clone(self), counted: false, counts_against_service: false })
+        below.then(|| Lease { server: LocalArc::new(self), counted: false, counts_against_service: false })
     }
 
     pub fn set_admission(&self, admission: Admission) {
@@ -356,7 +358,13 @@ impl ServerState {
     /// The counters of one worker.
     #[must_use]
     pub fn shard(&self, worker: usize) -> &ServerShard {
-        &self.shards[worker % self.shards.len()]
+        self.shards.get(worker)
+    }
+
+    /// Whether any worker has counters. Until then, all sums are zero.
+    #[must_use]
+    pub fn is_used(&self) -> bool {
+        self.shards.is_used()
     }
 
     /// The HTTP responses over all workers, from 1xx to 5xx.
@@ -380,7 +388,7 @@ fn stamp_of(now: Time, time: Duration, blacklist_time: Duration) -> u64 {
 /// One connection of a server, counted against its limit until it is dropped.
 #[derive(Debug)]
 pub struct Lease {
-    server: Arc<ServerState>,
+    server: LocalArc<ServerState>,
     counted: bool,
     /// Whether the connection also counts against the `max` of its service.
     counts_against_service: bool,
@@ -520,7 +528,7 @@ pub struct ServiceState {
     pub(super) unknown_hosts: UnknownHosts,
     rates: OnceLock<Box<Rates>>,
     queue: Arc<Queue>,
-    shards: Box<[ServiceShard]>,
+    shards: Shards<ServiceShard>,
 }
 
 impl ServiceState {
@@ -545,7 +553,7 @@ impl ServiceState {
             unknown_hosts: UnknownHosts::default(),
             rates: OnceLock::new(),
             queue: Queue::new(shards),
-            shards: (0..shards.max(1)).map(|_| ServiceShard::default()).collect(),
+            shards: Shards::new(shards),
         })
     }
 
@@ -595,7 +603,13 @@ impl ServiceState {
     /// The counters of one worker.
     #[must_use]
     pub fn shard(&self, worker: usize) -> &ServiceShard {
-        &self.shards[worker % self.shards.len()]
+        self.shards.get(worker)
+    }
+
+    /// Whether any worker has counters. Until then, all sums are zero.
+    #[must_use]
+    pub fn is_used(&self) -> bool {
+        self.shards.is_used()
     }
 
     /// One histogram over all workers.

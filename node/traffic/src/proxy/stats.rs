@@ -131,10 +131,15 @@ pub(super) fn timings(plan: &Plan) -> Vec<ServiceTimings> {
     proxied.map(timing).collect()
 }
 
-pub(super) fn collect<'a>(plan: &Plan, workers: impl Iterator<Item = &'a Worker>, now: Time) -> Stats {
+pub(super) fn collect<'a>(
+    plan: &Plan,
+    is_wanted: impl Fn(&ServicePlan) -> bool,
+    workers: impl Iterator<Item = &'a Worker>,
+    now: Time,
+) -> Stats {
     Stats {
         generation: plan.generation,
-        services: plan.services.iter().map(|service| service_stats(service, now)).collect(),
+        services: plan.services.iter().filter(|it| is_wanted(it)).map(|it| service_stats(it, now)).collect(),
         workers: workers.map(|worker| worker_stats(worker, now)).collect(),
     }
 }
