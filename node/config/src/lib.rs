@@ -55,6 +55,7 @@ mod server;
 mod server_url;
 mod service;
 mod site;
+pub mod size;
 mod spread;
 mod standalone;
 mod sync_group;

@@ -43,6 +43,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/types/health.rs",
     "node/daemon/src/features/health/core.rs",
     "node/daemon/src/features/health/peers.rs",
+    "node/daemon/src/features/health/rotation.rs",
     "node/daemon/src/features/health/saved.rs",
     "node/daemon/src/features/health/service.rs",
     "node/traffic/src/health/pool/",

@@ -33,6 +33,11 @@ impl Throttle {
         (Self { next: Some(Instant::now() + pause.min(PAUSE_MAX)) }, result)
     }
 
+    /// Makes the pause last at least this long from now.
+    pub(crate) fn extend_to(&mut self, pause: Duration) {
+        self.next = self.next.max(Some(Instant::now() + pause));
+    }
+
     /// The time until the work may run again.
     pub(crate) fn remaining(&self) -> Duration {
         self.next.map_or(Duration::ZERO, |next| next.saturating_duration_since(Instant::now()))

@@ -152,6 +152,7 @@ impl Node {
             page: page.subscribe(),
             unserved_vips: unserved_vips.subscribe(),
             last_survey: Mutex::default(),
+            focus: Mutex::default(),
             conditions: conditions.subscribe(),
         });
         let switchover = Arc::new(Switchover {

@@ -24,6 +24,10 @@ impl Meter {
         let (mut own, mut shared) = (Pass::over(own), Pass::over(shared));
         let (mut growth, mut position) = (Tally::default(), 0);
         for service in &plan.services {
+            if !service.state.is_used() && !service.servers.iter().any(|server| server.state.is_used()) {
+                position += service.servers.len();
+                continue;
+            }
             let (state, is_http) = (&service.state, service.settings.http.is_some());
             let mut of_service = own.growth(state, read_service(state, is_http));
             for server in &service.servers {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig, Service};
+use cygnet_config::size::Size;
 use cygnet_config::{PROBLEMS_MAX, Problem, vip_settings};
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::VipSettings;
@@ -119,6 +120,10 @@ pub(crate) fn evaluate(node: &NodeConfig, replicated: &Replicated, running: &Run
 }
 
 impl Running {
+    pub(crate) fn size(&self) -> Size {
+        Size { services: self.cluster.services.len(), servers: self.sources.len() }
+    }
+
     /// Whether this node may hold addresses, and why. A node that can serve nothing may not; one that serves
     /// most services is better than none.
     pub(crate) fn readiness(&self) -> (bool, String) {
@@ -139,6 +144,9 @@ impl Running {
             self.cluster.services.iter().flat_map(|service| service.listeners().map(move |at| (service, at)))
         };
         let wanted = all().count();
+        if self.listen_problems.is_empty() {
+            return (wanted, wanted);
+        }
         let open = all().filter(|(service, at)| self.listen_problem(service, at).is_none()).count();
         (open, wanted)
     }

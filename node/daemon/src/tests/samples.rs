@@ -266,6 +266,7 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
         to_client: 50_000,
         check: None,
         silence: None,
+        connect_check_age_ms: None,
         health: None,
         backup: false,
         deposed: false,

@@ -174,6 +174,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
         to_client: 5,
         check: None,
         silence: None,
+        connect_check_age_ms: None,
         health: None,
         backup: false,
         deposed: false,

@@ -80,6 +80,9 @@ pub struct ServerView {
     /// Set if the server has no health checks, and accepts no connection from here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,
+    /// The time since the server's last connect check; `None` if it has had none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connect_check_age_ms: Option<u64>,
     /// Set if the server's machine is drained in all services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineDrain>,

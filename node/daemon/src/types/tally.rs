@@ -20,7 +20,7 @@ const BUCKETS: usize = RESPONSES + 5;
 const LENGTH: usize = BUCKETS + BOUNDS.len() + 1;
 
 /// Maximum number of servers with figures, in the order of the configuration.
-pub(crate) const SERVERS_MAX: usize = 4096;
+pub(crate) const SERVERS_MAX: usize = cygnet_config::size::SMALL_SERVERS_MAX;
 /// Maximum size of a part of a [`Reading`] in JSON, which leaves room in a message to another node.
 const PART_BYTES_MAX: usize = 768 * 1024;
 

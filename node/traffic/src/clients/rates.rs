@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cygnet_config::model::ClientRate;
+use cygnet_config::size::SMALL_SERVICES_MAX;
 use cygnet_ha::time::Time;
 
 use super::bucket::{Bucket, Entry, PackedKey, Written};
@@ -18,8 +19,6 @@ use super::{Buckets, allocate_buckets};
 /// Maximum number of clients that are counted at a time, in 2.3 MiB. Beyond that, the client that was quiet for the
 /// longest time is forgotten, and starts again at zero.
 const TRACKED_CLIENTS_MAX: usize = 1 << 16;
-/// With more services than this, each counts fewer clients, so that all together take no more memory.
-const SERVICES_AT_FULL_SIZE: usize = 256;
 
 /// The counters of one service.
 pub struct Rates {
@@ -52,7 +51,8 @@ impl Rates {
     /// The counters for a limit in a configuration with this number of services.
     #[must_use]
     pub fn for_one_of(services: usize) -> Self {
-        let parts = services.div_ceil(SERVICES_AT_FULL_SIZE).next_power_of_two();
+        // In a large configuration each service counts fewer clients, so that all together take no more memory.
+        let parts = services.div_ceil(SMALL_SERVICES_MAX).next_power_of_two();
         Self {
             buckets: allocate_buckets(TRACKED_CLIENTS_MAX / parts),
             hasher: RandomState::new(),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cygnet_config::model::CLUSTER_CERTIFICATE;
@@ -102,6 +102,18 @@ impl ExpiryMonitor {
         facts.sort_by(|one, other| (one.not_after, &one.file).cmp(&(other.not_after, &other.file)));
         facts.truncate(CERTIFICATES_SHOWN);
         facts
+    }
+
+    /// The services with a certificate that expires soon or has expired, or with a file that could not be loaded again.
+    pub(crate) fn troubled(&self) -> Vec<Arc<str>> {
+        let now = unix_s();
+        let mut services: Vec<Arc<str>> = self.latest_reload_errors().into_keys().map(Arc::from).collect();
+        for (service, files) in self.known().iter() {
+            if files.iter().any(|(file, (lifetime, _))| stage(file, *lifetime, now) != Stage::Good) {
+                services.push(service.as_str().into());
+            }
+        }
+        services
     }
 
     /// The time until the next certificate, CA or revocation list has expired.

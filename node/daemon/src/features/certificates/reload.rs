@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::events::{EventLog, Severity};
-use cygnet_traffic::plan::Fault;
+use cygnet_traffic::plan::{Fault, Refreshed, TlsStamps};
 use cygnet_traffic::tls::{KeptCertificates, TICKET_ROTATION};
 use tokio::time::{Instant, sleep};
 
@@ -13,10 +13,25 @@ use super::expiry::ExpiryMonitor;
 use crate::base::costly::Throttle;
 use crate::features::countries;
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::running::Running;
 
-/// How often the files are checked, and so how soon a renewed certificate is in use. A check costs a few
-/// `stat` calls per certificate; with thousands of them, its throttle doubles the interval.
+/// How often the files are checked, and so how soon a renewed certificate is in use. Thousands of them double the interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the certificates of a large configuration are reviewed while their files stay as they are, and none expires.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(120);
+
+/// The inputs of the last review of a large configuration, in which all files were usable.
+struct Reviewed {
+    generation: u64,
+    stamps: TlsStamps,
+    until: Instant,
+}
+
+impl Reviewed {
+    fn is_current(&self, running: &Running) -> bool {
+        self.generation == running.generation && Instant::now() < self.until && self.stamps.are_current()
+    }
+}
 
 /// Keeps certificates, OCSP responses, the country database and ticket keys up to date, forever.
 pub(crate) async fn watch(
@@ -26,6 +41,7 @@ pub(crate) async fn watch(
     expiry: Arc<ExpiryMonitor>,
 ) {
     let mut pause = Duration::ZERO;
+    let mut reviewed: Option<Reviewed> = None;
     let mut rotated = Instant::now();
     let (mut issued, mut kept) = (kept.acme.watch_issued(), kept.watch());
     let (mut running, mut version) = (node.running.clone(), 0);
@@ -34,33 +50,70 @@ pub(crate) async fn watch(
         let next_expiry = expiry.next_expiry().filter(|left| *left <= pause);
         tokio::select! {
             () = sleep(pause) => {}
-            () = sleep(next_expiry.unwrap_or_default()), if next_expiry.is_some() => {}
+            () = sleep(next_expiry.unwrap_or_default()), if next_expiry.is_some() => reviewed = None,
             true = async { running.wait_for(|it| it.version != version).await.is_ok() } => {}
             // Changes of the certificates that the cluster stores are applied at once. The sender lives as
             // long as the node.
-            _ = kept.changed() => {}
-            _ = issued.changed() => {}
+            _ = kept.changed() => reviewed = None,
+            _ = issued.changed() => reviewed = None,
         }
-        version = running.borrow().version;
+        let current = Arc::clone(&running.borrow());
+        version = current.version;
+        pause = POLL_INTERVAL.max(2 * current.size().pause());
         let rotate = rotated.elapsed() >= TICKET_ROTATION;
         if rotate {
             rotated = Instant::now();
         }
         let (node, traffic, expiry) = (Arc::clone(&node), Arc::clone(&traffic), Arc::clone(&expiry));
+        let last = reviewed.take();
         // Files may be on a slow disk, or on another machine.
-        let reload = move || Throttle::run(|| reload(&node, &traffic, &expiry, version, rotate)).0;
-        let throttle = tokio::task::spawn_blocking(reload).await;
-        pause = throttle.as_ref().map_or(POLL_INTERVAL, |it| it.remaining().max(POLL_INTERVAL));
-        if throttle.is_err() {
+        let pass = tokio::task::spawn_blocking(move || {
+            Throttle::run(|| {
+                let (reloaded, reviewed) = match last {
+                    Some(last) if last.is_current(&current) => {
+                        (traffic.registry.refresh_rule_files(Refreshed::default()), Some(last))
+                    }
+                    _ => review(&node, &traffic, &expiry, &current),
+                };
+                finish(&node, &traffic, &expiry, reloaded, rotate);
+                reviewed
+            })
+        });
+        if let Ok((throttle, next)) = pass.await {
+            pause = pause.max(throttle.remaining());
+            reviewed = next;
+        } else {
             tracing::error!("internal error while reloading the node's files");
         }
     }
 }
 
-fn reload(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, version: u64, rotate: bool) {
-    let reloaded = traffic.registry.refresh_files();
+/// Reads all files that have changed, and judges all certificates.
+fn review(
+    node: &NodeContext,
+    traffic: &Traffic,
+    expiry: &ExpiryMonitor,
+    running: &Running,
+) -> (Refreshed, Option<Reviewed>) {
+    // The stamps come first, so that a file that changes during the review causes another one.
+    let stamps = if running.size().is_large() { TlsStamps::take(&running.cluster) } else { None };
+    let deadline =
+        || Instant::now() + expiry.next_expiry().map_or(REVIEW_INTERVAL, |it| it.min(REVIEW_INTERVAL));
+    let former_deadline = deadline();
+    let mut reloaded = traffic.registry.refresh_files();
     expiry.update(&node.events, traffic.registry.certificates());
-    expiry.flaws.update(version, reloaded.reviews);
+    expiry.flaws.update(running.version, std::mem::take(&mut reloaded.reviews));
+    // A file can become usable without a change, for example when its validity begins.
+    if !reloaded.unusable.is_empty() || !running.faults.is_empty() {
+        return (reloaded, None);
+    }
+    // A certificate may have expired during the review.
+    let until = deadline().min(former_deadline);
+    (reloaded, stamps.map(|stamps| Reviewed { generation: running.generation, stamps, until }))
+}
+
+/// Reports the results, reloads the country database, and rotates the ticket keys.
+fn finish(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, reloaded: Refreshed, rotate: bool) {
     record(&node.events, &reloaded.faults);
     // New settings whose files are missing leave the old ones in use, too.
     let kept = node.running.borrow().faults.iter().filter(|fault| fault.kept).cloned().collect::<Vec<_>>();

@@ -89,11 +89,20 @@ pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
             }
         }
         hosts.set_replacements(replacements);
+        if !has_host_names(&cluster) {
+            drop(cluster);
+            // An error means that the node is about to end.
+            let _ = hosts.node.running.clone().wait_for(|running| has_host_names(&running.cluster)).await;
+        }
         tokio::select! {
             Ok(()) = changes.changed() => {}
             () = sleep(POLL_INTERVAL) => {}
         }
     }
+}
+
+fn has_host_names(cluster: &ClusterConfig) -> bool {
+    cluster.services.iter().flat_map(all_servers).any(|server| server.host.is_some())
 }
 
 /// The names to test, each with whether one of its servers has failed.

@@ -117,6 +117,8 @@ struct Ruleset {
     generation: u64,
     /// The generation of the plan whose names the other tasks have.
     named: u64,
+    /// The forwarded addresses of that plan.
+    listen: Listen,
     paths: Paths,
     refusals: Refusals,
     no_response: NoResponse,
@@ -146,6 +148,7 @@ impl Ruleset {
         }
         if std::mem::replace(&mut self.named, plan.generation) != plan.generation {
             state.services.send_if_modified(|services| services.follow_names(&plan.services));
+            self.listen = rules::listen(rules::forwarded(plan));
         }
         let is_first_report = !self.has_report && has_peer_report(node);
         self.has_report |= is_first_report;
@@ -162,7 +165,7 @@ impl Ruleset {
             self.last_slow_poll = Some(Instant::now());
             self.adopt_former_services(handles);
         }
-        let listen = rules::listen(rules::forwarded(plan));
+        let listen = self.listen.clone();
         if listen.is_empty() {
             // `block_in_place` costs a thread, which a node without rules need not have.
             match self.has_traces {

@@ -310,10 +310,10 @@ impl ForwardState {
 
     /// Why the kernel of this node could not forward a new client of a service now.
     pub(crate) fn problem(&self, service: &Service) -> Option<String> {
-        let shared = self.shared();
         if service.data_path() != DataPath::Kernel {
             return None;
         }
+        let shared = self.shared();
         if shared.problem.is_some() || service.direct_return {
             return shared.problem.clone();
         }

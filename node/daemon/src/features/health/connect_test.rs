@@ -32,8 +32,6 @@ const TIMEOUT: Duration = Duration::from_millis(900);
 const NEIGHBOUR_DELAY: Duration = Duration::from_millis(20);
 /// Maximum number of concurrent tests.
 const CONCURRENT_MAX: usize = 128;
-/// Maximum number of targets in a round.
-const ROUND_MAX: usize = 1024;
 /// A round begins no test after this time, so that it ends before the next one is due.
 const ROUND_TIME: Duration = INTERVAL.saturating_sub(TIMEOUT);
 /// Maximum number of services that are tested on request. Their tests all run at once.
@@ -91,53 +89,6 @@ impl TestTarget {
 
 /// The results of one round.
 pub(super) type Results = HashMap<TestTarget, Outcome>;
-
-/// Selects the targets of each round. Pure.
-#[derive(Debug, Default)]
-pub(super) struct Rotation {
-    /// The longest untested first. The servers of a service stay together, so that its loss shows within two rounds.
-    queue: Vec<TestTarget>,
-    /// The targets whose last test has failed, and whether the one before has too.
-    failed: HashMap<TestTarget, bool>,
-}
-
-impl Rotation {
-    /// Keeps the order of known targets, or frequent plans would leave the last ones untested.
-    pub(super) fn configure(&mut self, targets: impl Iterator<Item = TestTarget>) {
-        let positions: HashMap<TestTarget, usize> = self.queue.drain(..).zip(0..).collect();
-        let mut seen = HashSet::new();
-        self.queue = targets.filter(|target| seen.insert(target.clone())).collect();
-        self.queue.sort_by_cached_key(|target| positions.get(target).copied());
-        self.failed.retain(|target, _| seen.contains(target));
-    }
-
-    /// The suspects come first: those that have failed once, and those that clients have failed to reach. The dead ones then
-    /// alternate with the others, so that neither kind delays the other.
-    pub(super) fn next_round<'t>(
-        &'t self,
-        blacklisted: impl Iterator<Item = &'t TestTarget>,
-    ) -> Vec<TestTarget> {
-        let with =
-            |state: Option<bool>| self.queue.iter().filter(move |it| self.failed.get(*it).copied() == state);
-        let suspects = with(Some(false)).chain(blacklisted.filter(|it| !self.failed.contains_key(*it)));
-        let (mut dead, mut others) = (with(Some(true)), with(None));
-        let in_turn = (0..ROUND_MAX).flat_map(|_| [dead.next(), others.next()]).flatten();
-        let mut seen = HashSet::new();
-        suspects.chain(in_turn).filter(|target| seen.insert(*target)).take(ROUND_MAX).cloned().collect()
-    }
-
-    pub(super) fn record(&mut self, round: &Results) {
-        let tested: Vec<TestTarget> =
-            self.queue.extract_if(.., |target| round.contains_key(target)).collect();
-        for target in tested {
-            let had_failed = self.failed.remove(&target).is_some();
-            if matches!(round.get(&target), Some(Outcome::Failed(_))) {
-                self.failed.insert(target.clone(), had_failed);
-            }
-            self.queue.push(target);
-        }
-    }
-}
 
 async fn test_port(address: SocketAddr, source: IpAddr) -> Outcome {
     match timeout(TIMEOUT, syn_probe(address, Origin::Address(source))).await {
@@ -282,26 +233,5 @@ mod tests {
         listener.set_nonblocking(true).unwrap();
         assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
         assert_eq!(test_socket(directory.path()), Outcome::Failed(REFUSED.to_owned()));
-    }
-
-    #[test]
-    fn many_targets_take_turns_and_one_that_has_failed_is_in_every_round() {
-        let target =
-            |port| TestTarget::Port { address: SocketAddr::from(([10, 0, 0, 1], port)), source: SOURCE };
-        let mut rotation = Rotation::default();
-        let (dead, blacklisted) = (target(7), target(4000));
-        let outcome =
-            |it: &TestTarget| if *it == dead { Outcome::Failed(REFUSED.to_owned()) } else { PASSED };
-        let mut tested = HashSet::new();
-        for _ in 0..5 {
-            rotation.configure((0..5000).map(target));
-            let round = rotation.next_round([&blacklisted].into_iter());
-            assert!(
-                round.len() == ROUND_MAX && round[..9].contains(&dead) && round[..2].contains(&blacklisted)
-            );
-            rotation.record(&round.iter().map(|it| (it.clone(), outcome(it))).collect());
-            tested.extend(round);
-        }
-        assert_eq!(tested.len(), 5000);
     }
 }

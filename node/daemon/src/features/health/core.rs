@@ -3,11 +3,12 @@
 //! The plan, the view of the cluster and the outcomes of checks go in. Checks to run, this node's report and a [`Round`] of
 //! actions come out. Admissions are set in the plan, where the workers read them.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{ClusterConfig, Endpoint, Role, Vip};
+use cygnet_config::size::Size;
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::health::{
@@ -16,8 +17,9 @@ use cygnet_traffic::health::{
 };
 use cygnet_traffic::plan::Plan;
 
-use super::connect_test::{Results, Rotation, TestTarget};
+use super::connect_test::{Results, TestTarget};
 use super::peers::{Contact, Duty};
+use super::rotation::Rotation;
 use super::saved::{Claims, HandOver, Saved, follow_renames};
 use super::server::Server;
 use super::service::{EjectionChange, Service, Upstream, is_shared, key};
@@ -31,9 +33,7 @@ use crate::types::health::{CLAIMS_REPORTED, HealthReport, Passing, TERMS_REPORTE
 pub const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between two rounds of decisions, so that a thousand servers that fail together cost few rounds.
 const DECISION_GAP: Duration = Duration::from_millis(20);
-/// Up to so many servers, each observation decides again for all.
-const SWEEP_ALL_MAX: usize = 2048;
-/// With more, it does so for this many of those that no clock or peer affects.
+/// In a large configuration, each observation decides again for only this many of the servers that no clock or peer affects.
 const SWEEP_SERVERS: usize = 256;
 /// A connect test counts as `rise = 1` and `fall = 2`.
 const TEST_ROWS: (u32, u32) = (1, 2);
@@ -63,7 +63,8 @@ pub struct Core {
 /// The services whose state must be decided again.
 enum Due {
     All,
-    Only(HashSet<Arc<str>>),
+    /// Their positions. A new plan makes all due.
+    Only(BTreeSet<usize>),
 }
 
 /// The actions that follow from new decisions.
@@ -229,9 +230,19 @@ impl Core {
             servers.map(|(service, server)| format!("{} {} {}", service.name, server.name, server.address)),
         );
         self.schedule(now.time, plan, &cluster.vips);
-        let servers = self.services.iter().flat_map(|service| &service.servers);
-        self.tests.configure(servers.filter_map(|server| server.tested.clone()));
+        let mut tested = Vec::new();
+        for (position, service) in self.services.iter().enumerate() {
+            tested.extend(
+                service.servers.iter().filter_map(|server| Some((server.tested.as_ref()?, position))),
+            );
+        }
+        self.tests.configure(&tested, self.is_large());
         self.decide_all(now, worker_time);
+    }
+
+    fn is_large(&self) -> bool {
+        let servers = self.services.last().map_or(0, |last| last.offset + last.servers.len());
+        Size { services: self.services.len(), servers }.is_large()
     }
 
     fn schedule(&mut self, now: Time, plan: &Plan, vips: &[Vip]) {
@@ -255,9 +266,10 @@ impl Core {
     }
 
     pub(super) fn next_tests(&self) -> Vec<TestTarget> {
-        let servers = self.services.iter().flat_map(|service| &service.servers);
+        let servers = self.services.iter().filter(|it| it.is_volatile).flat_map(|service| &service.servers);
         let blacklisted = servers.filter(|server| server.decision.cause == Cause::Blacklist);
-        self.tests.next_round(blacklisted.filter_map(|server| server.tested.as_ref()))
+        let busy = self.services.iter().flat_map(Service::busy_targets);
+        self.tests.next_round(blacklisted.filter_map(|server| server.tested.as_ref()), busy)
     }
 
     /// The targets that are most likely to pass, without those of drained servers; `None` if the service has none.
@@ -271,9 +283,11 @@ impl Core {
 
     pub(super) fn record_tests(&mut self, times: (Time, Time), round: &Results) {
         self.tests.record(round);
-        for service in &mut self.services {
+        let tested: BTreeSet<usize> =
+            round.keys().flat_map(|target| self.tests.services_of(target)).collect();
+        for position in tested {
             let mut has_news = false;
-            for server in &mut service.servers {
+            for server in &mut self.services[position].servers {
                 let Some(outcome) = server.tested.as_ref().and_then(|target| round.get(target)).cloned()
                 else {
                     continue;
@@ -289,7 +303,7 @@ impl Core {
             if let Due::Only(due) = &mut self.due
                 && has_news
             {
-                due.insert(Arc::clone(&service.plan.name));
+                due.insert(position);
             }
         }
         self.sweep(|_| false);
@@ -297,18 +311,19 @@ impl Core {
 
     /// Makes the services due whose decisions may have changed without a check, and some of the others in turn.
     fn sweep(&mut self, is_affected: impl Fn(&Service) -> bool) {
-        let is_small =
-            self.services.last().is_none_or(|last| last.offset + last.servers.len() <= SWEEP_ALL_MAX);
-        let Due::Only(due) = &mut self.due else { return };
-        if is_small {
+        if !self.is_large() {
             self.due = Due::All;
-            return;
         }
+        let Due::Only(due) = &mut self.due else { return };
         let rest = self.services.get(self.swept..).filter(|rest| !rest.is_empty()).unwrap_or(&self.services);
         let count = rest.partition_point(|service| service.offset < rest[0].offset + SWEEP_SERVERS);
         self.swept = self.services.len() - rest.len() + count;
-        let volatile = self.services.iter().filter(|service| service.is_volatile || is_affected(service));
-        due.extend(rest[..count].iter().chain(volatile).map(|service| Arc::clone(&service.plan.name)));
+        due.extend(self.swept - count..self.swept);
+        for (position, service) in self.services.iter().enumerate() {
+            if service.is_volatile || is_affected(service) {
+                due.insert(position);
+            }
+        }
     }
 
     /// The checks to run now. Each outcome must be passed to [`Self::record`].
@@ -322,7 +337,7 @@ impl Core {
         if let Due::Only(services) = &mut self.due
             && (flip.is_some() || self.checks.is_watched(&key))
         {
-            services.insert(Arc::clone(&key.0));
+            services.extend(self.positions.get(&key.0));
         }
         self.round.flips.extend(flip.map(|flip| (key, flip)));
     }
@@ -357,7 +372,7 @@ impl Core {
             heard().unwrap_or(ActiveReport::Nothing)
         });
         if let Due::Only(due) = &mut self.due {
-            due.extend(flips.iter().map(|((service, _), _)| Arc::clone(service)));
+            due.extend(flips.iter().filter_map(|((service, _), _)| self.positions.get(service)));
         }
         self.round.flips.extend(flips);
         self.sweep(|_| false);
@@ -378,7 +393,7 @@ impl Core {
     pub fn poll(&mut self, now: Now, worker_time: Time) -> Option<Round> {
         self.decision_due().filter(|due| *due <= now.time)?;
         self.decided = now.time;
-        let due = std::mem::replace(&mut self.due, Due::Only(HashSet::new()));
+        let due = std::mem::replace(&mut self.due, Due::Only(BTreeSet::new()));
         self.decide(now, worker_time, &due);
         let round = std::mem::take(&mut self.round);
         let has_changed = round.has_changed || !round.flips.is_empty();
@@ -392,13 +407,14 @@ impl Core {
     }
 
     fn decide(&mut self, now: Now, worker_time: Time, due: &Due) {
-        let is_due = |service: &Service| match due {
-            Due::All => true,
-            Due::Only(services) => services.contains(&service.plan.name),
+        let due: Vec<usize> = match due {
+            Due::All => (0..self.services.len()).collect(),
+            Due::Only(positions) => positions.iter().copied().collect(),
         };
-        let has_readers = |it: &Service| it.plan.settings.role() == Role::Replica && is_due(it);
-        let writers = if self.services.iter().any(has_readers) { self.writers() } else { HashMap::new() };
-        for service in self.services.iter_mut().filter(|service| is_due(service)) {
+        let has_readers = due.iter().any(|at| self.services[*at].plan.settings.role() == Role::Replica);
+        let writers = if has_readers { self.writers() } else { HashMap::new() };
+        for position in due {
+            let service = &mut self.services[position];
             service.judge_datagrams(worker_time, &mut self.round.ejections);
             service.clear_doubts(now.time, worker_time, &mut self.checks);
             let before = (service.pool.claim(), service.pool.refused().count());
@@ -469,3 +485,6 @@ impl Core {
         })
     }
 }
+
+#[cfg(test)]
+mod tests;

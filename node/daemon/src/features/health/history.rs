@@ -60,6 +60,9 @@ impl History {
     pub(super) fn record(&mut self, events: &EventLog, core: &Core, now: Time) {
         let mut before = std::mem::take(&mut self.recorded);
         self.limit.close(now);
+        if core.checks.is_empty() {
+            return;
+        }
         for service in
             core.services.iter().filter(|service| core.contact.duty.holds || !service.is_behind_vip)
         {

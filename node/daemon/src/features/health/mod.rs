@@ -17,11 +17,13 @@ pub(crate) mod history;
 mod lifecycle;
 pub(crate) mod local;
 pub mod peers;
+mod rotation;
 pub mod saved;
 mod server;
 pub mod service;
 pub(crate) mod target;
 
+use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -135,6 +137,14 @@ impl Monitor {
         servers.enumerate().map(|server| decision(server).unwrap_or_default()).collect()
     }
 
+    /// The services in which some server has another decision than the default, which is up.
+    pub(crate) fn not_all_up(&self) -> HashSet<Arc<str>> {
+        let core = self.core();
+        let differs =
+            |service: &&Service| service.servers.iter().any(|it| it.decision != Decision::default());
+        core.services.iter().filter(differs).map(|service| Arc::clone(&service.plan.name)).collect()
+    }
+
     /// Each service with the number of its servers that can get new clients.
     pub(crate) fn usable_servers(&self, worker_time: Time) -> Vec<(Arc<ServicePlan>, usize)> {
         self.core().services.iter().map(|it| (Arc::clone(&it.plan), it.usable_servers(worker_time))).collect()
@@ -216,6 +226,12 @@ impl Monitor {
             for_ms: milliseconds(self.now().since(test.row().first)),
             why: test.reason()?.to_string(),
         })
+    }
+
+    /// The time since a server's last connect test began; `None` if it has had none.
+    pub(crate) fn connect_test_age(&self, service: &str, server: &str) -> Option<Duration> {
+        let row = self.core().server(service, server)?.test.as_ref()?.row();
+        (row.count > 0).then(|| self.now().since(row.last))
     }
 
     /// Whether connect tests have found all servers of a service down that are not drained.

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Endpoint, Role, Transport};
+use cygnet_config::model::{DataPath, Endpoint, Role, Transport};
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::datagrams::{self, Finding};
 use cygnet_traffic::health::{
@@ -42,6 +42,8 @@ pub(super) struct Service {
     pub(super) offset: usize,
     /// Whether the time or the other nodes can change a decision.
     pub(super) is_volatile: bool,
+    /// Whether a client's failed connect blacklists its server, which is then tested at once.
+    clients_find_failures: bool,
 }
 
 /// A server that may have sessions.
@@ -90,6 +92,9 @@ impl Service {
             former: Vec::new(),
             offset,
             is_volatile: true,
+            clients_find_failures: plan.settings.data_path() == DataPath::Proxy
+                && plan.settings.transport == Transport::Tcp
+                && !plan.settings.blacklist.is_zero(),
         }
     }
 
@@ -204,6 +209,16 @@ impl Service {
                 || state.is_suspect()
                 || state.passive.streak(self.plan.settings.max_fails) != Streak::Clean
         })
+    }
+
+    /// The targets whose failure would harm clients until a connect test finds it.
+    pub(super) fn busy_targets(&self) -> impl Iterator<Item = &TestTarget> {
+        let is_unused = self.clients_find_failures && !self.plan.state.is_used();
+        let servers = if is_unused { &[] } else { &self.servers[..] };
+        let servers = servers.iter().zip(&self.plan.servers);
+        servers
+            .filter(|(_, plan)| !self.clients_find_failures || plan.state.connections() > 0)
+            .filter_map(|(server, _)| server.tested.as_ref())
     }
 
     /// The number of regular servers that can get new clients.
@@ -400,8 +415,11 @@ impl Service {
         let is_timed = |it: &Decision| {
             matches!(it.cause, Cause::Blacklist | Cause::Requests) || it.admission == Admission::Pending
         };
+        // Sessions end when the peers confirm a failure.
+        let closes = self.plan.check.as_ref().map_or(!self.clients_find_failures, |check| check.closes);
         self.is_volatile = self.plan.settings.role() != Role::Any
             || self.plan.settings.transport == Transport::Udp
+            || (closes && decisions.iter().any(|it| it.health != Health::Up))
             || decisions.iter().any(is_timed);
         let mut has_changed = false;
         for ((plan, server), decision) in self.plan.servers.iter().zip(&mut self.servers).zip(decisions) {

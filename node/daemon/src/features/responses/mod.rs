@@ -38,7 +38,8 @@ pub(crate) struct ResponseMonitor {
     traffic: Option<Arc<Traffic>>,
     health: Arc<Monitor>,
     peers: Arc<Peers>,
-    window: Mutex<Window>,
+    /// By the serial numbers of the services.
+    windows: Mutex<BTreeMap<u64, Window>>,
     stalls: Mutex<Stalls>,
     outages: Mutex<Vec<Outage>>,
 }
@@ -50,33 +51,47 @@ impl ResponseMonitor {
         health: Arc<Monitor>,
         peers: Arc<Peers>,
     ) -> Self {
-        let (window, stalls, outages) = Default::default();
-        Self { node, traffic, health, peers, window, stalls, outages }
+        let (windows, stalls, outages) = Default::default();
+        Self { node, traffic, health, peers, windows, stalls, outages }
     }
 
     /// Samples the counters. Runs until it is dropped.
     pub(crate) async fn record(self: Arc<Self>) {
+        let Some(traffic) = &self.traffic else { return std::future::pending().await };
         let mut tick = interval(STEP);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut results = BTreeMap::new();
         loop {
             tick.tick().await;
-            let totals = self.count(|by_class| *by_class != [0; 5]);
-            self.window().record(totals);
-            let activities = self.activities();
+            let plan = traffic.workers.plan();
+            let used: Vec<&ServicePlan> =
+                plan.services.iter().filter(|it| it.state.is_used()).map(Arc::as_ref).collect();
+            self.step_windows(plan.generation, &used);
+            let activities = activities(&used);
             self.stalls().record(activities);
-            let outages = self.find_outages(&mut results);
+            let outages = self.find_outages(&used, &mut results);
             *self.outages.lock().unwrap_or_else(PoisonError::into_inner) = outages;
         }
     }
 
+    fn step_windows(&self, generation: u64, services: &[&ServicePlan]) {
+        let mut windows = self.windows();
+        let mut before = std::mem::take(&mut *windows);
+        for service in services.iter().filter(|service| service.settings.http.is_some()) {
+            let mut window = before.remove(&service.state.serial).unwrap_or_default();
+            let total = counters(service).flat_map(|(_, by_class)| by_class).sum();
+            window.step((generation, total), || totals(service));
+            windows.insert(service.state.serial, window);
+        }
+    }
+
     /// Takes a sample of each service into `all`, which has the services by their serial numbers.
-    fn find_outages(&self, all: &mut BTreeMap<u64, Results>) -> Vec<Outage> {
-        let Some(traffic) = &self.traffic else { return Vec::new() };
-        let (plan, mut before, mut outages) = (traffic.workers.plan(), std::mem::take(all), Vec::new());
+    fn find_outages(&self, services: &[&ServicePlan], all: &mut BTreeMap<u64, Results>) -> Vec<Outage> {
+        let mut before = std::mem::take(all);
+        let mut outages = Vec::new();
         let cluster = Arc::clone(&self.node.running.borrow().cluster);
         let referrers = LazyCell::new(|| cluster.referrers());
-        for service in &plan.services {
+        for service in services {
             let mut results = before.remove(&service.state.serial).unwrap_or_default();
             let vips = || vips_of(&cluster, &referrers, &service.settings);
             results.record(sample(service), || self.situation(service, &vips()));
@@ -116,49 +131,16 @@ impl ResponseMonitor {
         self.outages.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn activities(&self) -> Vec<((String, String), Activity)> {
-        let Some(traffic) = &self.traffic else { return Vec::new() };
-        let (plan, mut activities) = (traffic.workers.plan(), Vec::new());
-        for service in plan.services.iter().filter(|service| service.settings.http.is_some()) {
-            for server in service.servers.iter().filter(|it| it.state.sum(|shard| &shard.abandoned) > 0) {
-                let activity = Activity {
-                    abandoned: server.state.sum(|shard| &shard.abandoned),
-                    response_heads: server.state.sum(|shard| &shard.first_bytes),
-                    in_flight: server.state.connections().into(),
-                };
-                activities.push(((service.name.to_string(), server.name.to_string()), activity));
-            }
-        }
-        activities
-    }
-
     /// The responses since the start of this process, of all HTTP services and their servers.
     pub(crate) fn totals(&self) -> Vec<ResponseCount> {
-        self.count(|_| true)
-    }
-
-    fn count(&self, is_wanted: impl Fn(&[u64; 5]) -> bool) -> Vec<ResponseCount> {
-        let Some(plan) = self.traffic.as_ref().map(|traffic| traffic.workers.plan()) else {
-            return Vec::new();
-        };
-        let mut totals = Vec::new();
-        for service in plan.services.iter().filter(|service| service.settings.http.is_some()) {
-            let of_servers = service.servers.iter().map(|it| (Some(&*it.name), it.state.responses()));
-            let all = std::iter::once((None, service.state.responses())).chain(of_servers);
-            totals.extend(all.filter(|(_, by_class)| is_wanted(by_class)).map(|(server, by_class)| {
-                ResponseCount {
-                    service: service.name.to_string(),
-                    server: server.map(str::to_owned),
-                    by_class,
-                }
-            }));
-        }
-        totals
+        let Some(traffic) = &self.traffic else { return Vec::new() };
+        let plan = traffic.workers.plan();
+        plan.services.iter().filter(|it| it.settings.http.is_some()).flat_map(|it| totals(it)).collect()
     }
 
     /// The recent responses through this node.
     pub(crate) fn recent_here(&self) -> Vec<ResponseCount> {
-        let mut counts = sum(self.window().counts());
+        let mut counts = sum(self.windows().values().filter(|it| it.is_active()).flat_map(Window::counts));
         counts.truncate(COUNTS_MAX);
         counts
     }
@@ -180,7 +162,7 @@ impl ResponseMonitor {
     /// dealt with.
     pub(crate) fn erring_servers(&self) -> Vec<ErringServer> {
         let mut servers: Vec<ErringServer> = self.stalls().stalled_servers().collect();
-        servers.extend(self.window().erring_servers());
+        servers.extend(self.windows().values().filter(|it| it.is_active()).flat_map(Window::erring_servers));
         // A stall is kept rather than the timeouts that it causes.
         servers.sort_by(|one, other| (&one.service, &one.server).cmp(&(&other.service, &other.server)));
         servers.dedup_by(|one, other| (&one.service, &one.server) == (&other.service, &other.server));
@@ -189,13 +171,44 @@ impl ResponseMonitor {
     }
 
     // A poisoned lock spoils half a minute at most.
-    fn window(&self) -> MutexGuard<'_, Window> {
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    fn windows(&self) -> MutexGuard<'_, BTreeMap<u64, Window>> {
+        self.windows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn stalls(&self) -> MutexGuard<'_, Stalls> {
         self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The responses of a service, and of each of its servers with its name.
+fn counters(service: &ServicePlan) -> impl Iterator<Item = (Option<&str>, [u64; 5])> {
+    let of_servers = service.servers.iter().map(|it| (Some(&*it.name), it.state.responses()));
+    std::iter::once((None, service.state.responses())).chain(of_servers)
+}
+
+fn totals(service: &ServicePlan) -> Vec<ResponseCount> {
+    counters(service)
+        .map(|(server, by_class)| ResponseCount {
+            service: service.name.to_string(),
+            server: server.map(str::to_owned),
+            by_class,
+        })
+        .collect()
+}
+
+fn activities(services: &[&ServicePlan]) -> Vec<((String, String), Activity)> {
+    let mut activities = Vec::new();
+    for service in services.iter().filter(|service| service.settings.http.is_some()) {
+        for server in service.servers.iter().filter(|it| it.state.sum(|shard| &shard.abandoned) > 0) {
+            let activity = Activity {
+                abandoned: server.state.sum(|shard| &shard.abandoned),
+                response_heads: server.state.sum(|shard| &shard.first_bytes),
+                in_flight: server.state.connections().into(),
+            };
+            activities.push(((service.name.to_string(), server.name.to_string()), activity));
+        }
+    }
+    activities
 }
 
 fn sample(service: &ServicePlan) -> Sample {

@@ -17,9 +17,17 @@ const PERCENT_MIN: u64 = 25;
 /// and if they are spread over this many steps, unlike the burst of a restart.
 pub(super) const ERRING_STEPS_MIN: usize = 5;
 
-/// The histories by service and server.
+/// The histories of a service and of its servers.
 #[derive(Debug, Default)]
-pub(super) struct Window(BTreeMap<(String, Option<String>), History>);
+pub(super) struct Window {
+    histories: BTreeMap<(String, Option<String>), History>,
+    fingerprint: Fingerprint,
+    /// The steps for which the fingerprint has stayed the same.
+    quiet_steps: usize,
+}
+
+/// The generation of the plan, and the sum of the counters. These only grow, so it changes with each of them.
+type Fingerprint = (u64, u64);
 
 #[derive(Debug, Default)]
 struct History {
@@ -30,24 +38,37 @@ struct History {
 }
 
 impl Window {
-    /// Takes a sample of all counters. Services and servers that are missing from it are forgotten.
-    pub(super) fn record(&mut self, totals: Vec<ResponseCount>) {
-        let mut before = std::mem::take(&mut self.0);
+    /// Takes a sample, unless it would add an empty step to a window that has only such.
+    pub(super) fn step(&mut self, fingerprint: Fingerprint, totals: impl FnOnce() -> Vec<ResponseCount>) {
+        let is_same = std::mem::replace(&mut self.fingerprint, fingerprint) == fingerprint;
+        self.quiet_steps = if is_same { self.quiet_steps.saturating_add(1) } else { 0 };
+        if self.is_active() {
+            self.record(totals());
+        }
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.quiet_steps <= STEPS
+    }
+
+    /// Servers that are missing from `totals` are forgotten.
+    fn record(&mut self, totals: Vec<ResponseCount>) {
+        let mut before = std::mem::take(&mut self.histories);
         for ResponseCount { service, server, by_class } in totals.into_iter().filter(|it| it.total() > 0) {
             let key = (service, server);
             let mut history = before.remove(&key).unwrap_or_default();
             history.record(by_class);
-            self.0.insert(key, history);
+            self.histories.insert(key, history);
         }
     }
 
     /// The services and servers that had responses within [`PERIOD`].
     pub(super) fn counts(&self) -> impl Iterator<Item = ResponseCount> {
-        self.0.iter().map(|(key, history)| history.count(key)).filter(|count| count.total() > 0)
+        self.histories.iter().map(|(key, history)| history.count(key)).filter(|count| count.total() > 0)
     }
 
     pub(super) fn erring_servers(&self) -> impl Iterator<Item = ErringServer> {
-        self.0.iter().filter(|(_, history)| history.erring_steps() >= ERRING_STEPS_MIN).filter_map(
+        self.histories.iter().filter(|(_, history)| history.erring_steps() >= ERRING_STEPS_MIN).filter_map(
             |(key, history)| {
                 let count = history.count(key);
                 let (errors, percent) = (count.errors(), count.errors() * 100 / count.total());
@@ -125,6 +146,26 @@ mod tests {
             assert!(reported(&steps(11)).is_empty());
         }
         assert_eq!(window_of(&[vec![(5, 5)], vec![(0, 0); STEPS]].concat()).counts().count(), 0);
+    }
+
+    #[test]
+    fn a_window_that_rests_has_the_counts_of_one_that_takes_every_sample() {
+        let mut resting = Window::default();
+        let mut full = Window::default();
+        let mut errors = 0;
+        for pause in 1..STEPS + 5 {
+            errors += 1;
+            let totals = || {
+                vec![ResponseCount { service: "web".into(), server: None, by_class: [0, 0, 0, 0, errors] }]
+            };
+            for _ in 0..pause {
+                resting.step((1, errors), totals);
+                full.record(totals());
+                assert!(resting.counts().eq(full.counts()));
+                assert!(resting.is_active() || full.counts().count() == 0);
+            }
+        }
+        resting.step((1, errors), || panic!("a needless sample"));
     }
 
     #[test]

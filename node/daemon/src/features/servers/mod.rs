@@ -18,7 +18,8 @@ use cygnet_config::model::Server;
 use cygnet_ha::clock::{unix_ms, unix_s};
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::{self, DrainedMachine};
-use cygnet_traffic::health::Cause;
+use cygnet_ha::time::milliseconds;
+use cygnet_traffic::health::{Cause, Decision};
 use cygnet_traffic::plan::ServicePlan;
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
 
@@ -56,7 +57,11 @@ pub(crate) struct Servers {
 impl Servers {
     /// The counters of all services, including those of the kernel and of old processes; `None` on a witness.
     pub(crate) fn stats(&self) -> Option<Stats> {
-        let mut stats = self.traffic.as_ref()?.workers.stats();
+        self.stats_of(|_| true)
+    }
+
+    fn stats_of(&self, is_wanted: impl Fn(&ServicePlan) -> bool) -> Option<Stats> {
+        let mut stats = self.traffic.as_ref()?.workers.stats_of(is_wanted);
         self.forward.add_counters(&mut stats);
         self.old.add_to(&mut stats);
         Some(stats)
@@ -97,6 +102,10 @@ impl Servers {
                     to_client: server.to_client,
                     check: self.health.cluster_view(&peers, &service.name, &server.name),
                     silence: self.health.connect_failure(&service.name, &server.name),
+                    connect_check_age_ms: self
+                        .health
+                        .connect_test_age(&service.name, &server.name)
+                        .map(milliseconds),
                     health: Some(decision.health),
                     backup: decision.cause == Cause::Backup,
                     deposed: decision.cause == Cause::Deposed,
@@ -137,6 +146,7 @@ impl Servers {
     fn inabilities_with(&self, running: &Running, hung_worker: Option<usize>) -> Inabilities {
         let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
         let (views, now) = (self.node.vip_views(), unix_s());
+        let not_all_up = self.health.not_all_up();
         let inputs = Inputs {
             local_problem: &|service| plan.as_ref()?.local_problem(&service.name, now),
             certificate_problem: &|service| running.without_certificate(&service.name),
@@ -149,7 +159,10 @@ impl Servers {
                 Some(problem) => vec![problem; service.listen.len()],
                 None => service.listen.iter().filter_map(|at| running.listen_problem(service, at)).collect(),
             },
-            state: &|service, server| self.health.decision(&service.name, &server.name),
+            state: &|service, server| match not_all_up.contains(&*service.name) {
+                true => self.health.decision(&service.name, &server.name),
+                false => Decision::default(),
+            },
             program_problem: &|vip| {
                 local::problem(&self.health, vip).or_else(|| holder_problem(&views, &vip.name))
             },

@@ -2,15 +2,17 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use cygnet_config::model::Role;
 use cygnet_traffic::health::{Cause, Decision, Health};
+use cygnet_traffic::plan::ServicePlan;
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
 
 use super::Servers;
 use crate::base::age::age;
 use crate::features::health::service::SILENT;
-use crate::shared::ability::vips_of;
+use crate::shared::ability::{Inabilities, vips_of};
 use crate::shared::running::Running;
 use crate::types::facts::{CHECKS_SHOWN, DirectFacts, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble};
 use crate::types::health::{CHECK_THE_SERVER, CheckView, ServerCheck};
@@ -20,9 +22,38 @@ pub(crate) const EJECTED: &str = "out of the rotation";
 
 /// The status of all services, with the problems of their servers.
 pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts> {
-    let Some(stats) = servers.stats() else { return Vec::new() };
+    selected(servers, running, servers.inabilities(running), |_| true)
+}
+
+/// The status of the `named` services, and of those that may have a problem on this node.
+pub(crate) fn suspect_services(
+    servers: &Servers,
+    running: &Running,
+    mut named: HashSet<Arc<str>>,
+) -> Vec<ServiceFacts> {
+    let inabilities = servers.inabilities(running);
+    named.extend(inabilities.keys().map(|service| service.as_str().into()));
+    named.extend(running.address_check.missing.iter().map(|(service, _)| service.as_str().into()));
+    named.extend(servers.health.not_all_up());
+    named.extend(servers.expiry.troubled());
+    selected(servers, running, inabilities, |service| {
+        named.contains(&service.name)
+            // Other nodes and Sentinels may disagree with a check that passes.
+            || service.check.is_some()
+            || service.direct.is_some()
+            || (!running.listen_problems.is_empty() && !running.listen_problems_of(&service.settings).is_empty())
+    })
+}
+
+fn selected(
+    servers: &Servers,
+    running: &Running,
+    mut inabilities: Inabilities,
+    is_wanted: impl Fn(&ServicePlan) -> bool,
+) -> Vec<ServiceFacts> {
+    let Some(stats) = servers.stats_of(is_wanted) else { return Vec::new() };
     let mut services = Vec::with_capacity(stats.services.len());
-    let (peers, mut inabilities) = (servers.node.peer_reports(), servers.inabilities(running));
+    let peers = servers.node.peer_reports();
     let (by_name, referrers) = (running.cluster.services_by_name(), running.cluster.referrers());
     let mut missing: HashMap<&str, Vec<IpAddr>> = HashMap::new();
     for (service, address) in &running.address_check.missing {

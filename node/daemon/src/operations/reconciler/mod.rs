@@ -41,8 +41,6 @@ const LOG_ENDED: Fault = Fault::alert(
 
 /// How often conditions without a notification are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A plan with more services than this leaves enough free memory behind to return it to the kernel.
-const TRIM_ABOVE_SERVICES: usize = 256;
 
 /// The parts of the node that the reconciler reads or configures.
 pub(crate) struct Inputs {
@@ -158,7 +156,8 @@ impl Reconciler {
         if has_news {
             self.publish.send_replace(Arc::new(self.running.clone()));
         }
-        if has_new_vips && self.running.cluster.services.len() > TRIM_ABOVE_SERVICES {
+        // A large plan leaves enough free memory behind to return it to the kernel.
+        if has_new_vips && self.running.size().is_large() {
             tokio::task::spawn_blocking(cygnet_netlink::process::heap::trim);
         }
     }

@@ -4,6 +4,7 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap};
 
+use cygnet_config::size::SMALL_SERVICES_MAX;
 use cygnet_ha::events::ConditionKind as Kind;
 
 use super::marks::{self, Key};
@@ -11,9 +12,8 @@ use crate::types::facts::ServiceFacts;
 use crate::types::findings::{Condition, Reason, Subject};
 use crate::types::report::ConditionsReport;
 
-/// Up to so many services are announced one by one, for each kind.
-const SERVICES_MAX: usize = 256;
-/// The same for those that have lost the server at one address. Such a summary hides no other server, so it can begin earlier.
+/// Up to so many services that have lost the server at one address are announced one by one. Their summary hides no other
+/// server, so it begins earlier than that of the cluster.
 const SERVICES_OF_SERVER_MAX: usize = 10;
 
 /// The conditions to announce, of these, which have the worst first. Those in this node's `marks` stay, because
@@ -29,7 +29,9 @@ pub(super) fn sum_up(
         let mark = known.by_key.get(&Key::of(&it.kind, &it.subject));
         mark.is_some_and(|it| it.seen || it.count % 2 == 1) || has_own_hook(&it.subject)
     };
-    merge(&mut conditions, SERVICES_MAX, stays, |it| it.about().service().map(|_| "cluster".to_owned()));
+    merge(&mut conditions, SMALL_SERVICES_MAX, stays, |it| {
+        it.about().service().map(|_| "cluster".to_owned())
+    });
 
     let addresses: HashMap<&str, &str> =
         services.iter().filter_map(|it| Some((&*it.name, &*it.troubles.first()?.address))).collect();

@@ -19,7 +19,6 @@ use crate::reporting::status::collect::StatusCollector;
 use crate::reporting::status::{Status, local};
 use crate::shared::context::NodeContext;
 use crate::shared::lifecycle::{End, Lifecycle};
-use crate::types::facts::FactSource as _;
 use crate::types::report::ConditionsReport;
 
 /// The file with the open conditions, in the state directory.
@@ -78,7 +77,7 @@ impl Alerts {
         loop {
             let (began, collector, is_caught_up) = (Instant::now(), Arc::clone(&status), *caught_up.borrow());
             // With thousands of servers this takes too long for the threads that serve the links between the nodes.
-            let status = spawn_blocking(move || Status::of(collector.facts())).await;
+            let status = spawn_blocking(move || collector.evaluate()).await;
             let took = began.elapsed();
             if let Ok(status) = status {
                 self.step(status, is_caught_up);
@@ -88,7 +87,8 @@ impl Alerts {
             sleep(took.clamp(BUSY_INTERVAL, INTERVAL_MAX)).await;
             let is_changing = self.core().as_ref().is_some_and(Core::is_changing);
             if !is_changing {
-                let idle = (took * IDLE_FACTOR).clamp(IDLE_INTERVAL, INTERVAL_MAX);
+                let pause = running.borrow().size().pause();
+                let idle = (took * IDLE_FACTOR).max(pause).clamp(IDLE_INTERVAL, INTERVAL_MAX);
                 tokio::select! {
                     Ok(()) = health.changed() => {}
                     Ok(()) = running.changed() => {}

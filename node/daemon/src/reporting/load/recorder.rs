@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
+use cygnet_config::size::SMALL_SERVICES_MAX;
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::Distribution;
 use cygnet_traffic::proxy::{ServerStats, ServiceTimings, Stats};
@@ -14,8 +15,6 @@ use crate::types::load::Point;
 pub(super) const STEP: Duration = Duration::from_secs(60);
 /// How many points are kept of each service: six hours, in 20 KiB.
 pub(super) const POINTS_MAX: usize = 360;
-/// Maximum number of services with points. The others have only the current one.
-const SERVICES_MAX: usize = 256;
 /// A point that is still growing is shown from this age on.
 const PARTIAL_POINT_AFTER: Duration = Duration::from_secs(3);
 
@@ -92,7 +91,7 @@ impl Recorder {
         }
         ranked.sort_by_key(|(service, _)| Reverse(service.rank()));
         for (position, (service, point)) in ranked.into_iter().enumerate() {
-            if position < SERVICES_MAX {
+            if position < SMALL_SERVICES_MAX {
                 service.ring.push(point);
             } else {
                 service.ring = Ring::default();

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use cygnet_config::size::SMALL_SERVICES_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::types::stats::{Graph, Point};
@@ -19,8 +20,6 @@ const GRAPH_MS: u64 = 30 * STEP_MS;
 /// How long steps are kept. The minute that contains the oldest one is shown as a whole.
 const STEPS_KEPT_MS: u64 = GRAPH_MS + MINUTE_MS;
 const MINUTES_KEPT_MS: u64 = 360 * MINUTE_MS;
-/// Maximum number of services with a history, each of some 30 KB.
-const SERVICES_MAX: usize = 256;
 /// A service displaces another one only if it is this many times as busy, so that similar ones do not take turns.
 const DISPLACING_FACTOR: u64 = 2;
 
@@ -194,7 +193,7 @@ impl History {
         }
     }
 
-    /// Begins a series for those services that find room or displace a quieter one, and returns them.
+    /// Begins a series, of some 30 KB, for those services that find room or displace a quieter one, and returns them.
     fn admit<'s>(&mut self, mut newcomers: Vec<(u64, &'s Subject)>, end_ms: u64) -> Vec<&'s Subject> {
         let kept = self.series.iter().filter(|(subject, _)| is_service(subject));
         let mut kept: Vec<(u64, Subject)> = kept.map(|(it, series)| (series.peak(), it.clone())).collect();
@@ -202,7 +201,7 @@ impl History {
         newcomers.sort_by_key(|(load, _)| Reverse(*load));
         let (known_from_ms, mut admitted) = (self.dropped_ms, Vec::new());
         for (load, subject) in newcomers {
-            if kept.len() + admitted.len() >= SERVICES_MAX {
+            if kept.len() + admitted.len() >= SMALL_SERVICES_MAX {
                 self.dropped_ms = end_ms;
                 let Some((_, quietest)) = kept.pop().filter(|(peak, _)| load > peak * DISPLACING_FACTOR)
                 else {
@@ -395,7 +394,7 @@ mod tests {
             growth.add(service(1), &Counters::of_events(surge, 0));
             history.record(START_MS + step * STEP_MS, &growth, |_| 0, &subjects);
         }
-        assert_eq!(history.series.len(), SERVICES_MAX + 1);
+        assert_eq!(history.series.len(), SMALL_SERVICES_MAX + 1);
         let shown = |n| {
             let subject = service(n);
             (history.graph(&subject).total, history.points(&subject).len(), history.is_complete(&subject))

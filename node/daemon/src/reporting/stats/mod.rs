@@ -73,8 +73,6 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(600);
 /// How long a request waits for a process that is starting.
 const START_TIMEOUT: Duration = Duration::from_millis(1500);
 const STARTING: &str = "it is starting";
-/// A configuration with more services than this, or more than [`SERVERS_MAX`] servers, is large.
-const SMALL_SERVICES_MAX: usize = 256;
 /// The time between two looks at the states of a large configuration, while no server changes its own.
 const LARGE_STATES_INTERVAL: Duration = Duration::from_secs(60);
 /// A catalog is used for this multiple of the time that it took to build, up to a step.
@@ -177,8 +175,7 @@ impl Statistics {
     }
 
     fn is_large(&self) -> bool {
-        let running = self.sources.node.running.borrow();
-        running.cluster.services.len() > SMALL_SERVICES_MAX || running.sources.len() > SERVERS_MAX
+        self.sources.node.running.borrow().size().is_large()
     }
 
     /// All nodes read each other at the end of a step. In a large configuration they share one reading.
@@ -236,9 +233,11 @@ impl Statistics {
         let (mut health, mut running) =
             (self.sources.servers.health.changes(), self.sources.node.running.clone());
         loop {
-            let snapshot = aside(|| self.snapshot());
+            health.mark_unchanged();
+            running.mark_unchanged();
+            let states = aside(|| self.current_states());
             let mut locked = records.lock().await;
-            aside(move || locked.states.update(unix_ms(), snapshot.states()));
+            aside(move || locked.states.update(unix_ms(), states.into_iter()));
             let step = Duration::from_millis(STEP_MS);
             let (pause, interval) =
                 if self.is_large() { (step, LARGE_STATES_INTERVAL) } else { (STATES_PAUSE, step) };
@@ -251,10 +250,28 @@ impl Statistics {
         }
     }
 
+    /// The same as [`Snapshot::states`], without describing every service and server.
+    fn current_states(&self) -> Vec<(Subject, &'static str)> {
+        let Sources { servers, status, .. } = &self.sources;
+        let Some(traffic) = &servers.traffic else { return Vec::new() };
+        let plan = traffic.workers.plan();
+        let names = plan.services.iter().map(|service| &*service.name);
+        let mut states = Vec::new();
+        for (service, state) in plan.services.iter().zip(view::service_states(&status.evaluate(), names)) {
+            states.push((Subject::service(&service.name), state.word()));
+            let names = service.servers.iter().map(|server| &*server.name);
+            for (name, decision) in names.clone().zip(servers.health.decisions(&service.name, names)) {
+                states.push((Subject::server(&service.name, name), decision.health.word()));
+            }
+        }
+        states
+    }
+
     fn snapshot(&self) -> Snapshot {
         let status = Status::of(self.sources.status.facts());
         let servers = self.sources.servers.list().unwrap_or_default();
-        Snapshot { states: view::service_states(&status), status, servers }
+        let states = view::service_states(&status, status.facts.services.iter().map(|it| &*it.name));
+        Snapshot { states, status, servers }
     }
 
     /// Reads all nodes, unless that was done within `age_max`.

@@ -21,14 +21,14 @@ use crate::types::stats::{
     AddressStats, CertificateSource, CertificateStats, CheckResult, ServerStats, ServiceKind, ServiceState,
 };
 
-/// The state of each service, in the order of the status.
-pub(super) fn service_states(status: &Status) -> Vec<ServiceState> {
+/// The state of each of these services.
+pub(super) fn service_states<'n>(status: &Status, names: impl Iterator<Item = &'n str>) -> Vec<ServiceState> {
     let mut worst: HashMap<&str, Verdict> = HashMap::new();
     for condition in &status.conditions {
         let verdict = worst.entry(&condition.subject).or_insert(Verdict::Ok);
         *verdict = condition.reason.verdict.max(*verdict);
     }
-    let states = status.facts.services.iter().map(|service| match worst.get(&*subject(&service.name)) {
+    let states = names.map(|name| match worst.get(&*subject(name)) {
         None | Some(Verdict::Ok) => ServiceState::Up,
         Some(Verdict::Degraded) => ServiceState::Degraded,
         Some(Verdict::Down) => ServiceState::Down,

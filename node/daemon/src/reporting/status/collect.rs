@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use cygnet_config::model::Service;
+use cygnet_config::model::{ClusterConfig, Service};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::{self, MemberStatus};
 use cygnet_ha::events::Event;
@@ -17,6 +17,8 @@ use cygnet_traffic::plan::{LastTime, ServiceState};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::Status;
+use super::focus::Focus;
 use crate::base::costly::{Throttle, aside};
 use crate::features::acme::Acme;
 use crate::features::certificates::expiry::ExpiryMonitor;
@@ -28,9 +30,10 @@ use crate::features::forward::ForwardState;
 use crate::features::health::Monitor;
 use crate::features::hooks::Hooks;
 use crate::features::old_processes::OldProcesses;
+use crate::features::probes::Closed;
 use crate::features::responses::ResponseMonitor;
 use crate::features::servers::Servers;
-use crate::features::servers::status::services;
+use crate::features::servers::status::{services, suspect_services};
 use crate::features::spread::limits;
 use crate::features::{countries, events, machines};
 use crate::operations::configuration::cluster_file::ClusterFile;
@@ -58,9 +61,6 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// report.
 const REPORT_DELAY: Duration = Duration::from_millis(50);
 
-/// With more servers than this, a report may repeat the last [`Survey`].
-const SURVEY_SERVERS_MAX: usize = 2048;
-
 /// Reads the state of every feature that has a part in the status.
 pub(crate) struct StatusCollector {
     pub(crate) node: Arc<NodeContext>,
@@ -79,6 +79,7 @@ pub(crate) struct StatusCollector {
     pub(crate) page: watch::Receiver<PortFacts>,
     pub(crate) unserved_vips: watch::Receiver<Vec<String>>,
     pub(crate) last_survey: Mutex<LastSurvey>,
+    pub(crate) focus: Mutex<Focus>,
     /// The conditions for which this process has raised alerts; `None` until it is in charge of alerts.
     pub(crate) conditions: watch::Receiver<Option<ConditionsReport>>,
 }
@@ -203,11 +204,28 @@ struct Survey {
 pub(crate) struct LastSurvey {
     survey: Survey,
     throttle: Throttle,
-    /// The inputs of the survey: the running state, the count of changes of health, and whether this node held an address.
-    inputs: (Weak<Running>, u64, bool),
+    running: Weak<Running>,
+    /// The count of changes of health, whether this node held an address, and the ports that probes had found closed.
+    inputs: (u64, bool, Vec<Closed>),
 }
 
 impl StatusCollector {
+    /// The status for periodic readers of its conditions. In a large configuration, its facts lack most healthy services.
+    pub(crate) fn evaluate(&self) -> Status {
+        let running = Arc::clone(&self.node.running.borrow());
+        // The condition of the connection limit names the busiest service.
+        let is_at_limit = self.traffic.as_ref().is_some_and(|it| it.workers.reached_limit().is_some());
+        if !running.size().is_large() || is_at_limit {
+            return Status::of(self.facts());
+        }
+        let mut focus = self.focus.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut facts = Facts { faults: self.traffic_faults(), ..self.node_facts() };
+        facts.services = suspect_services(&self.servers, &running, focus.select(&running.cluster, &facts));
+        let status = Status::of(facts);
+        focus.record(&status.conditions);
+        status
+    }
+
     fn survey(&self, running: &Arc<Running>, holds: bool) -> Survey {
         let Some(traffic) = &self.traffic else { return Survey::default() };
         let survey = || Survey {
@@ -219,17 +237,20 @@ impl StatusCollector {
                 ..rates::report(traffic, holds)
             },
         };
-        if running.sources.len() <= SURVEY_SERVERS_MAX {
+        if !running.size().is_large() {
             return survey();
         }
         aside(|| {
             let mut last = self.last_survey.lock().unwrap_or_else(PoisonError::into_inner);
-            let inputs = (Arc::downgrade(running), *self.health.changes().borrow(), holds);
-            let is_same =
-                last.inputs.0.ptr_eq(&inputs.0) && (last.inputs.1, last.inputs.2) == (inputs.1, inputs.2);
+            let closed = self.servers.probes.changes().borrow().clone();
+            let inputs = (*self.health.changes().borrow(), holds, closed);
+            let is_same = last.running.ptr_eq(&Arc::downgrade(running)) && last.inputs == inputs;
             if !is_same || last.throttle.is_due() {
-                let (throttle, survey) = Throttle::run(survey);
-                *last = LastSurvey { survey, throttle, inputs };
+                let (mut throttle, survey) = Throttle::run(survey);
+                if !shares_limits(&running.cluster) {
+                    throttle.extend_to(running.size().pause());
+                }
+                *last = LastSurvey { survey, throttle, running: Arc::downgrade(running), inputs };
             }
             last.survey.clone()
         })
@@ -351,7 +372,8 @@ impl StatusCollector {
                 Ok(()) = conditions.changed() => {}
                 // Until the others have the new roles, their status shows two holders or none.
                 () = self.roles_change(&report.roles) => {}
-                () = sleep(REPORT_INTERVAL) => {}
+                // A standalone node accepts no peer that could read it.
+                () = sleep(REPORT_INTERVAL), if !self.node.config.standalone => {}
             }
         }
     }
@@ -365,6 +387,12 @@ impl StatusCollector {
         }
         std::future::pending::<()>().await;
     }
+}
+
+/// Whether other nodes may enforce limits by the counts in this node's report.
+fn shares_limits(cluster: &ClusterConfig) -> bool {
+    cluster.vips.iter().any(|vip| vip.spread.is_some())
+        || cluster.services.iter().any(|it| it.client_rate.is_some())
 }
 
 fn roles_of(views: &[VipView]) -> BTreeMap<String, Role> {

@@ -7,6 +7,7 @@
 //! 4. `incidents` groups the conditions by their cause, for the status page.
 
 pub(crate) mod collect;
+mod focus;
 mod incidents;
 mod listeners;
 pub(crate) mod local;

@@ -1,0 +1,87 @@
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use cygnet_config::parse_cluster;
+use cygnet_traffic::clients::ClientTable;
+use cygnet_traffic::plan::{Admin, Registry, SourceAddress};
+
+use super::*;
+
+/// Services that share some of their servers with their neighbours.
+fn configure(core: &mut Core, registry: &Registry, time: Time, numbers: std::ops::Range<usize>) -> Plan {
+    let table = |n: usize| {
+        let [listen, own, shared] = [10_000 + n, 20_000 + n, 30_000 + n / 3];
+        let check = if n.is_multiple_of(50) { "check = { type = 'tcp', on_down = 'close' }" } else { "" };
+        format!(
+            "[[service]]\nname = 's{n}'\nlisten = ['192.0.2.1:{listen}']\nservers = ['10.1.0.1:{own}', '10.1.0.2:{shared}']\n{check}\n"
+        )
+    };
+    let cluster = parse_cluster(&numbers.map(table).collect::<Vec<_>>().concat(), "c").unwrap();
+    let source = SourceAddress::Fixed([10, 1, 0, 9].into());
+    let plan = registry.plan(&cluster, &ClientTable::new(64), &|_, _| Admin::Ready, &|_, _| Ok(source));
+    core.configure(Now { time, unix_ms: 0 }, time, &plan, &cluster);
+    plan
+}
+
+fn new_core() -> Core {
+    Core::new(Time::ZERO, 1, Saved { stored: Claims::new(), hand_over: None })
+}
+
+fn servers(core: &Core) -> impl Iterator<Item = &Server> {
+    core.services.iter().flat_map(|service| &service.servers)
+}
+
+#[test]
+fn a_small_configuration_tests_all_servers_in_each_round_and_a_large_one_those_with_clients() {
+    let mut core = new_core();
+    let registry = Registry::new(1);
+    configure(&mut core, &registry, Time::ZERO, 0..256);
+    let round = core.next_tests();
+    assert!(servers(&core).filter_map(|it| it.tested.as_ref()).all(|it| round.contains(it)));
+
+    let plan = configure(&mut core, &registry, Time::ZERO, 0..257);
+    let target = TestTarget::of(&plan.services[222], 0).unwrap();
+    assert!(!core.next_tests().contains(&target));
+    plan.services[222].state.shard(0).accepted.add(1);
+    let _lease = plan.services[222].servers[0].state.reserve(0);
+    assert!(core.next_tests().contains(&target));
+}
+
+#[test]
+fn a_full_pass_changes_no_decision_of_a_large_configuration() {
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    let outcome = |hash: u64| match hash % 20 {
+        0..3 => Outcome::Failed("it does not answer".to_owned()),
+        _ => Outcome::Passed(Duration::ZERO),
+    };
+    let mut core = new_core();
+    let registry = Registry::new(1);
+    let mut plan = configure(&mut core, &registry, Time::ZERO, 0..1200);
+    for step in 1..40 {
+        let time = Time::ZERO + Duration::from_secs(2 * step);
+        let now = Now { time, unix_ms: 0 };
+        let period = step / 6;
+        if step == 20 {
+            plan = configure(&mut core, &registry, time, 100..1300);
+        }
+        let service = &plan.services[hasher.hash_one(step) as usize % plan.services.len()];
+        service.servers[0].state.blacklist(time, service.settings.blacklist);
+        core.invalidate();
+        for ticket in core.start_checks(time) {
+            let found = outcome(hasher.hash_one((&ticket.service, &ticket.server, period)));
+            core.record(time, ticket, found);
+        }
+        let tests = core.next_tests().into_iter();
+        let round: Results = tests.map(|it| (it.clone(), outcome(hasher.hash_one((it, period))))).collect();
+        core.record_tests((time, time), &round);
+        for server in servers(&core).filter(|it| it.tested.as_ref().is_some_and(|it| round.contains_key(it)))
+        {
+            assert_eq!(server.test.as_ref().map(|test| test.row().last), Some(time));
+        }
+        core.observe(time, &ClusterView::default(), Duty::default(), |_, _| false);
+        core.poll(now, time).unwrap();
+
+        core.decide(now, time, &Due::All);
+        assert!(!core.round.has_changed, "step {step}");
+    }
+    assert!(servers(&core).any(|server| server.decision.health == Health::Down));
+}
