@@ -1,4 +1,4 @@
-//! Loads many certificates on several threads: OpenSSL 3 needs 1.5 ms for each.
+//! Loads many certificates on several threads: OpenSSL 3 needs half a millisecond for each.
 
 use std::thread;
 

@@ -16,7 +16,7 @@ use openssl::x509::{X509, X509Ref, X509StoreContext, X509VerifyResult};
 
 use super::error::{ContextError, reason};
 use super::kept::Kept;
-use super::pem;
+use super::{pem, typed_key};
 
 /// The longest PEM file that is read, bytes: the authorities of a whole system are 220 KiB.
 pub(super) const PEM_MAX: u64 = 4 << 20;
@@ -69,9 +69,8 @@ pub(super) fn are_pair(one: &PKey<Private>, other: &PKey<Private>) -> bool {
 }
 
 /// The keys of a file after the first one, as far as they can be read.
-pub(super) fn further_keys(path: &Path, content: &[u8]) -> Vec<PKey<Private>> {
-    let blocks = pem::blocks(content);
-    super::parsed::key_blocks(&blocks).skip(1).filter_map(|block| key(path, block.as_bytes()).ok()).collect()
+pub(super) fn further_keys(path: &Path, blocks: &str) -> Vec<PKey<Private>> {
+    super::parsed::key_blocks(blocks).skip(1).filter_map(|block| key(path, block).ok()).collect()
 }
 
 /// The files in which the parts may be.
@@ -96,14 +95,17 @@ impl Credentials {
     /// The credentials of the first key, and those of each further key if it has a certificate.
     fn load_all(paths: &Paths) -> Result<(Self, Vec<Option<Self>>), ContextError> {
         let path = &paths.certificate;
-        let pem = match &paths.kept {
-            None => read(path, PEM_MAX, "a certificate")?,
-            Some(kept) => kept.pem(path)?.as_bytes().to_vec(),
+        let blocks = match &paths.kept {
+            None => pem::blocks(&read(path, PEM_MAX, "a certificate")?),
+            Some(kept) => pem::blocks(kept.pem(path)?.as_bytes()),
         };
-        let certificates = parse(path, &pem)?;
-        let key_path = paths.key.as_ref().unwrap_or(path);
-        let key_pem = if paths.key.is_some() { read(key_path, PEM_MAX, "a key")? } else { pem };
-        let (first, further) = (key(key_path, &key_pem)?, further_keys(key_path, &key_pem));
+        let certificates = parse_blocks(path, &blocks)?;
+        let (key_path, key_blocks) = match &paths.key {
+            Some(file) => (file, pem::blocks(&read(file, PEM_MAX, "a key")?)),
+            None => (path, blocks),
+        };
+        let first = key(key_path, &key_blocks)?;
+        let further = further_keys(key_path, &key_blocks);
         let has_key = |certificate: &X509| {
             certificate
                 .public_key()
@@ -204,6 +206,11 @@ pub(super) fn of_key(
 /// Refuses a key with explicit curve parameters. Clients refuse it, too, unless they trust this very
 /// certificate (X509_V_ERR_EC_KEY_EXPLICIT_PARAMS).
 fn names_its_curve(path: &Path, certificate: &X509) -> Result<(), ContextError> {
+    // Such parameters are a sequence. Most certificates are thus spared the copy of their key that `ec_key` leaves in them.
+    let explicit = [typed_key::EC, &[typed_key::SEQUENCE]].concat();
+    if memchr::memmem::find(&certificate.to_der()?, &explicit).is_none() {
+        return Ok(());
+    }
     let curve = certificate.public_key().and_then(|public| public.ec_key());
     let spelled_out = curve.is_ok_and(|key| key.group().asn1_flag() != Asn1Flag::NAMED_CURVE);
     if spelled_out && !is_root(certificate) {
@@ -213,16 +220,23 @@ fn names_its_curve(path: &Path, certificate: &X509) -> Result<(), ContextError> 
 }
 
 pub(super) fn parse(path: &Path, pem: &[u8]) -> Result<Vec<X509>, ContextError> {
+    parse_blocks(path, &pem::blocks(pem))
+}
+
+fn parse_blocks(path: &Path, blocks: &str) -> Result<Vec<X509>, ContextError> {
     let none = |reason| ContextError::NoCertificate { path: path.to_owned(), reason };
-    let found = super::parsed::certificates(&pem::blocks(pem)).map_err(|stack| none(reason(&stack)))?;
+    let found = super::parsed::certificates(blocks).map_err(|stack| none(reason(&stack)))?;
     if found.is_empty() { Err(none("no start line".to_owned())) } else { Ok(found) }
 }
 
-/// The first key in the content of the file at `path`.
-pub(super) fn key(path: &Path, pem: &[u8]) -> Result<PKey<Private>, ContextError> {
+/// The first key in the [`pem::blocks`] of the file at `path`.
+pub(super) fn key(path: &Path, blocks: &str) -> Result<PKey<Private>, ContextError> {
     let mut needs_passphrase = false;
-    // Without this callback the library would ask for the passphrase at the terminal.
-    let key = super::parsed::key(&pem::blocks(pem), |block| {
+    let key = super::parsed::key(blocks, |block| {
+        if let Some(key) = typed_key::parse(block) {
+            return Ok(key);
+        }
+        // Without this callback the library would ask for the passphrase at the terminal.
         PKey::private_key_from_pem_callback(block, |_| {
             needs_passphrase = true;
             Err(ErrorStack::get())

@@ -18,11 +18,12 @@ use super::expiry::Stage;
 use super::flaws::{Assessment, Cause, FlawKind, Review};
 use super::issued::{Assignment, EXPIRY_MARGIN_S, IssuedCertificate};
 use super::kept::{Kept, KeptCertificates};
+use super::lazy::LazyContexts;
 use super::local::LOCAL_CERTIFICATE_PREFIX;
 use super::names::Files;
 use super::ocsp::Staple;
 use super::peer::{ClientPolicy, Verification};
-use super::rules::{Contexts, Rules};
+use super::rules::Rules;
 use super::session::server_ssl;
 use super::stamp::Stamp;
 use super::trust::{Peers, Trust, expiry};
@@ -30,9 +31,9 @@ use super::{scope, trial};
 
 /// One certificate, ready for handshakes.
 pub(super) struct Entry {
-    contexts: Contexts,
+    contexts: LazyContexts,
     /// The contexts for clients without ECDSA, if there is a second certificate.
-    rsa: Option<Contexts>,
+    rsa: Option<LazyContexts>,
     pub(super) presented: Presented,
     pub(super) assessment: Assessment,
     pub(super) verification: Verification,
@@ -48,8 +49,12 @@ pub(super) struct Entry {
 impl Entry {
     /// The library's session for a client with this hello.
     pub(super) fn ssl(&self, hello: Option<&Fields<'_>>) -> Result<Ssl, TlsError> {
-        let rsa = self.rsa.as_ref().filter(|_| !hello.is_some_and(Fields::supports_ecdsa));
-        let ssl = server_ssl(rsa.unwrap_or(&self.contexts).choose(hello))?;
+        let rsa = self.rsa.as_ref().zip(self.presented.rsa.as_ref());
+        let rsa = rsa.filter(|_| !hello.is_some_and(Fields::supports_ecdsa));
+        let (contexts, credentials) = rsa.unwrap_or((&self.contexts, &self.presented.preferred));
+        let contexts =
+            contexts.get(&self.file, credentials).map_err(|error| TlsError::Library(error.to_string()))?;
+        let ssl = server_ssl(contexts.choose(hello))?;
         #[cfg(feature = "fast-tls")]
         let ssl = if rsa.is_some() { ssl } else { self.stapled(ssl)? };
         Ok(ssl)
@@ -237,10 +242,10 @@ impl Sources {
         let (file, staple) = (self.paths.certificate.clone(), Staple::default());
         let (authorities, directory) = (authorities.as_ref(), stamp.directory);
         let rules = Rules { listen, tickets, authorities, directory, staple: &staple };
-        let contexts = rules.contexts(&file, &presented.preferred)?;
+        let contexts = LazyContexts::new(&rules, &file, &presented.preferred)?;
         // The OCSP response is about the preferred certificate.
         let unstapled = Rules { staple: &Staple::default(), ..rules };
-        let rsa = presented.rsa.as_ref().map(|rsa| unstapled.contexts(&file, rsa)).transpose()?;
+        let rsa = presented.rsa.as_ref().map(|rsa| LazyContexts::new(&unstapled, &file, rsa)).transpose()?;
         let defect = trial::defect(&rules, &file, &presented.preferred)?;
         let mut assessment = Assessment::of(&presented.preferred, self.is_staging, defect)?;
         // ACME watches and replaces its own RSA certificates.

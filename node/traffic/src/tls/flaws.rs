@@ -247,6 +247,19 @@ pub(super) fn verify(
 ) -> Result<Option<&'static str>, ErrorStack> {
     let certificate: &X509Ref = &credentials.certificate;
     let anchor = chain.last().copied().or(credentials.issuer.as_deref()).unwrap_or(certificate);
+    let mut input = purpose.as_raw().to_be_bytes().to_vec();
+    for member in [certificate, anchor].iter().chain(chain) {
+        input.extend(member.to_der()?);
+    }
+    super::parsed::verdict(&input, || verify_with(anchor, certificate, chain, purpose))
+}
+
+fn verify_with(
+    anchor: &X509Ref,
+    certificate: &X509Ref,
+    chain: &[&X509Ref],
+    purpose: X509PurposeId,
+) -> Result<Option<&'static str>, ErrorStack> {
     let mut store = X509StoreBuilder::new()?;
     store.add_cert(anchor.to_owned())?;
     store.set_flags(X509VerifyFlags::PARTIAL_CHAIN | X509VerifyFlags::NO_CHECK_TIME)?;

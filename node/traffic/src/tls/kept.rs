@@ -97,14 +97,15 @@ pub fn bundle(parts: &Parts<'_>) -> Result<PrivatePem, ContextError> {
     let (path, pem) = parts.certificate;
     let certificates = parse(path, pem)?;
     let (key_path, key_pem) = parts.key.unwrap_or(parts.certificate);
-    let key = key(key_path, key_pem)?;
+    let key_blocks = super::pem::blocks(key_pem);
+    let key = key(key_path, &key_blocks)?;
     let (own, mut chain) = of_key(&key, certificates, path, key_path)?;
     valid_now(path, &own)?;
     if let Some((path, pem)) = parts.chain {
         chain.extend(parse(path, pem)?);
     }
     let mut made = to_pem(&own, &chain, &key)?;
-    if let Some(second) = further_keys(key_path, key_pem).iter().find(|other| are_pair(&key, other)) {
+    if let Some(second) = further_keys(key_path, &key_blocks).iter().find(|other| are_pair(&key, other)) {
         made = PrivatePem::new([made.as_bytes(), &second.private_key_to_pem_pkcs8()?].concat());
     }
     try_out(path, &made)?;

@@ -23,6 +23,7 @@ mod expiry;
 mod flaws;
 mod issued;
 mod kept;
+mod lazy;
 mod local;
 mod names;
 mod needed;
@@ -40,6 +41,7 @@ mod stamp;
 mod tickets;
 mod trial;
 mod trust;
+mod typed_key;
 mod wire;
 
 pub use cygnet_netlink::tls::ssl::{TICKET_KEY_LEN, TICKET_KEYS_MAX, TicketKey, TicketKeys};

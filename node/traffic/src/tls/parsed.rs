@@ -1,4 +1,5 @@
-//! Remembers recently parsed certificates, keys and revocation lists by the digest of their PEM.
+//! Remembers recently parsed certificates, keys and revocation lists by the digest of their PEM, and likewise
+//! verified chains and accepted settings.
 //!
 //! Parsing is most of the time that OpenSSL 3 needs to load a certificate. A change loads each one for its warnings, its
 //! preflight and its plan, and all certificates of one authority have the same chain.
@@ -13,6 +14,9 @@ use openssl::sha::sha256;
 use openssl::x509::store::{X509Store, X509StoreBuilder};
 use openssl::x509::{X509, X509Crl};
 
+use super::error::ContextError;
+use super::lazy::SharedSettings;
+
 /// Longer than the steps of the largest change.
 const KEPT_FOR: Duration = Duration::from_secs(120);
 /// Maximum number of entries of each kind.
@@ -22,6 +26,8 @@ static CERTIFICATES: LazyLock<Cache<Vec<X509>>> = LazyLock::new(Cache::new);
 static KEYS: LazyLock<Cache<PKey<Private>>> = LazyLock::new(Cache::new);
 static LISTS: LazyLock<Cache<Arc<X509Crl>>> = LazyLock::new(Cache::new);
 static SYSTEM: LazyLock<Cache<Arc<X509Store>>> = LazyLock::new(Cache::new);
+static VERDICTS: LazyLock<Cache<Option<&str>>> = LazyLock::new(Cache::new);
+static SETTINGS: LazyLock<Cache<Arc<SharedSettings>>> = LazyLock::new(Cache::new);
 
 type Entries<T> = HashMap<[u8; 32], (T, Instant)>;
 
@@ -36,12 +42,12 @@ impl<T: Clone> Cache<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn get(&self, pem: &str, parse: impl FnOnce(&[u8]) -> Result<T, ErrorStack>) -> Result<T, ErrorStack> {
-        let digest = sha256(pem.as_bytes());
+    fn get<E>(&self, input: impl AsRef<[u8]>, parse: impl FnOnce(&[u8]) -> Result<T, E>) -> Result<T, E> {
+        let digest = sha256(input.as_ref());
         if let Some((known, _)) = self.entries().get(&digest) {
             return Ok(known.clone());
         }
-        let parsed = parse(pem.as_bytes())?;
+        let parsed = parse(input.as_ref())?;
         let mut entries = self.entries();
         if entries.len() < ENTRIES_MAX {
             entries.insert(digest, (parsed.clone(), Instant::now()));
@@ -93,12 +99,30 @@ pub(super) fn system_authorities() -> Result<Arc<X509Store>, ErrorStack> {
     })
 }
 
+/// The result of `verify`, which must depend on nothing but `input`.
+pub(super) fn verdict(
+    input: &[u8],
+    verify: impl FnOnce() -> Result<Option<&'static str>, ErrorStack>,
+) -> Result<Option<&'static str>, ErrorStack> {
+    VERDICTS.get(input, |_| verify())
+}
+
+/// The settings that `description` lists in full.
+pub(super) fn settings(
+    description: &str,
+    build: impl FnOnce() -> Result<Arc<SharedSettings>, ContextError>,
+) -> Result<Arc<SharedSettings>, ContextError> {
+    SETTINGS.get(description, |_| build())
+}
+
 /// Frees what no change in progress needs.
 pub(crate) fn forget_parsed() {
     CERTIFICATES.forget_old();
     KEYS.forget_old();
     LISTS.forget_old();
     SYSTEM.forget_old();
+    VERDICTS.forget_old();
+    SETTINGS.forget_old();
 }
 
 fn each_block(blocks: &str) -> impl Iterator<Item = &str> {

@@ -29,10 +29,6 @@ pub(super) struct Rules<'a> {
     pub(super) authorities: Option<&'a Authorities>,
     /// The digest of their directory.
     pub(super) directory: Option<[u8; 32]>,
-    #[cfg_attr(
-        feature = "fast-tls",
-        expect(dead_code, reason = "AWS-LC has no callback: sessions get a copy")
-    )]
     pub(super) staple: &'a Staple,
 }
 
@@ -92,18 +88,30 @@ impl Rules<'_> {
         credentials: &Credentials,
         suites: &str,
     ) -> Result<SslContext, ContextError> {
+        let mut context = self.builder(suites)?;
+        install(&mut context, credentials).map_err(|stack| ContextError::refused(path, &stack))?;
+        self.clients(&mut context)?;
+        self.sessions(&mut context, credentials)?;
+        self.server_extensions(&mut context)?;
+        Ok(context.build())
+    }
+
+    /// A context without a certificate or client authorities, to find out what the library refuses.
+    pub(super) fn probe(&self) -> Result<SslContext, ContextError> {
+        let own = self.listen.ciphersuites.as_deref().map(supported_suites).transpose()?;
+        Ok(self.builder(own.as_deref().unwrap_or(SUITES))?.build())
+    }
+
+    /// Applies all settings that the library may refuse.
+    fn builder(&self, suites: &str) -> Result<SslContextBuilder, ContextError> {
         let mut context = SslContextBuilder::new(SslMethod::tls_server())?;
         harden(&mut context);
         self.protocols(&mut context)?;
         set_ciphersuites(&mut context, suites)
             .map_err(|stack| ContextError::setting("ciphersuites", suites, &stack))?;
         self.ciphers(&mut context)?;
-        install(&mut context, credentials).map_err(|stack| ContextError::refused(path, &stack))?;
-        self.clients(&mut context)?;
-        self.sessions(&mut context, credentials)?;
         self.alpn(&mut context)?;
-        self.server_extensions(&mut context)?;
-        Ok(context.build())
+        Ok(context)
     }
 
     fn protocols(&self, context: &mut SslContextBuilder) -> Result<(), ContextError> {

@@ -78,3 +78,25 @@ fn ciphers_that_do_not_fit_the_key_are_found_by_a_handshake() {
     listen.newest = Some(TlsVersion::Tls12);
     assert_eq!(kinds(&listen), [FlawKind::Refused]);
 }
+
+#[cfg(not(feature = "fast-tls"))]
+#[test]
+fn a_key_below_the_security_level_is_refused_before_any_handshake() {
+    use super::super::{ContextError, TicketKeys};
+    use std::sync::Arc;
+
+    let pki = Pki::new();
+    let tickets = Arc::new(TicketKeys::random().unwrap());
+    // The weak key is the second of its file, which gets no trial handshake.
+    let strong = pki.leaf("a.test");
+    let key = PKey::from_rsa(Rsa::generate(1024).unwrap()).unwrap();
+    let weak = issue_for("a.test", &key, Some(&pki.authority), LEAF);
+    let both = [strong, weak].map(|pair| std::fs::read(pki.store_together("one.pem", &pair)).unwrap());
+    let listen = TlsListen::new(pki.write("both.pem", &both.concat()));
+    let load = |level: u8| {
+        let ciphers = Some(format!("HIGH:@SECLEVEL={level}"));
+        ServerContext::new(&TlsListen { ciphers, ..listen.clone() }, &tickets, &Arc::default())
+    };
+    load(1).unwrap();
+    assert!(matches!(load(2), Err(ContextError::Refused { .. })));
+}

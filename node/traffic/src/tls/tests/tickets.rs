@@ -4,15 +4,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cygnet_config::host_patterns::HostMap;
 use cygnet_config::model::TlsListen;
 use cygnet_ha::consensus::TicketSet;
 use openssl::ssl::{
-    ShutdownState, Ssl, SslContext, SslMethod, SslSession, SslSessionCacheMode, SslStream, SslVerifyMode,
-    SslVersion,
+    ShutdownState, Ssl, SslContext, SslMethod, SslOptions, SslSession, SslSessionCacheMode, SslStream,
+    SslVerifyMode, SslVersion,
 };
 
 use super::super::{ServerContext, Session, TICKET_KEYS_MAX, TicketKey, TicketKeys, Tickets, TlsError};
-use super::pki::{DAY, LEAF, Pair, Pki, Wish, issue, now};
+use super::pki::{DAY, LEAF, Pair, Pki, Wish, issue, now, revocation_list};
 use super::{End, serve_one_octet, server_with};
 
 /// A client of the library that keeps the last session it got.
@@ -28,12 +29,17 @@ impl Resuming {
 
     /// A client with a certificate.
     fn showing(own: Option<&Pair>, version: SslVersion) -> Self {
+        Self::with_options(own, version, SslOptions::empty())
+    }
+
+    fn with_options(own: Option<&Pair>, version: SslVersion, options: SslOptions) -> Self {
         let kept = Arc::new(Mutex::new(None));
         let mut builder = SslContext::builder(SslMethod::tls_client()).unwrap();
         if let Some(own) = own {
             builder.set_certificate(&own.certificate).unwrap();
             builder.set_private_key(&own.key).unwrap();
         }
+        builder.set_options(options);
         builder.set_verify(SslVerifyMode::NONE);
         builder.set_max_proto_version(Some(version)).unwrap();
         builder.set_session_cache_mode(SslSessionCacheMode::CLIENT);
@@ -53,7 +59,11 @@ impl Resuming {
         let (there, here) = std::os::unix::net::UnixStream::pair().unwrap();
         let context = server.clone();
         let peer = std::thread::spawn(move || {
-            serve_one_octet(&mut End::new(Session::accept(&context).unwrap()), here)
+            let mut end = End::new(Session::accept(&context).unwrap());
+            let is_resumed = serve_one_octet(&mut end, here)?;
+            // The library forgets the id of a session that was not closed.
+            end.session.close(&mut end.scratch);
+            Ok(is_resumed)
         });
         let mut ssl = Ssl::new(&self.context).unwrap();
         ssl.set_hostname(name).unwrap();
@@ -183,6 +193,49 @@ fn a_session_is_not_resumed_at_a_service_with_other_rules_for_clients() {
                 assert_eq!(client.connect(second, "a.test"), from == to, "{version:?} from {from} to {to}");
             }
         }
+    }
+}
+
+#[test]
+fn neither_tickets_nor_ids_resume_at_another_site_of_the_port() {
+    let pki = Pki::new();
+    let alice = issue("alice", Some(&pki.root), LEAF);
+    let keys = Arc::new(TicketKeys::random().unwrap());
+    // All but the last have one certificate, so only their guards differ.
+    let open = pki.listen("*.a.test");
+    let optional = TlsListen { client_authorities: Some(pki.path("root.pem")), ..open.clone() };
+    let required = TlsListen { client_required: true, ..optional.clone() };
+    let list = pki.write("root.crl", &revocation_list(&pki.root, &[], LEAF.life));
+    let revoking = TlsListen { client_revocations: Some(list), ..required.clone() };
+    let sites = [
+        ("open.a.test", open),
+        ("optional.a.test", optional),
+        ("required.a.test", required),
+        ("revoking.a.test", revoking),
+        ("b.test", TlsListen::new(pki.store_together("b.pem", &pki.leaf("b.test")))),
+    ];
+    let new_port = || {
+        let contexts = sites.iter().map(|(name, listen)| (*name, Some(server_with(listen, &keys))));
+        server_with(&sites[0].1, &keys).with_sites(HostMap::new(contexts))
+    };
+    let port = new_port();
+    let with_tickets = VERSIONS.map(|version| (version, SslOptions::empty()));
+    for (version, options) in with_tickets.into_iter().chain([(SslVersion::TLS1_2, SslOptions::NO_TICKET)]) {
+        // A node without any handshake so far, as after a failover.
+        let standby = new_port();
+        for (from, _) in &sites {
+            for (to, _) in &sites {
+                let case = format!("{version:?}, {options:?}, from {from} to {to}");
+                for (node, has_session) in [(&port, true), (&standby, options.is_empty())] {
+                    let client = Resuming::with_options(Some(&alice), version, options);
+                    assert!(!client.connect(&port, from), "{case}");
+                    assert_eq!(client.connect(node, to), has_session && from == to, "{case}");
+                }
+            }
+        }
+        let stranger = Resuming::with_options(None, version, options);
+        assert!(!stranger.connect(&port, "open.a.test"));
+        assert!(matches!(stranger.attempt(&port, "required.a.test"), Err(TlsError::Certificate(_))));
     }
 }
 
