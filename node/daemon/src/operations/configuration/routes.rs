@@ -300,13 +300,24 @@ pub(crate) fn difference<A: ConfigApi>(
     new_text: &str,
 ) -> ConfigDiff {
     let old = parsed(running);
+    ConfigDiff { changes: diff(&old, new), ..consequences(api, running, new, new_text) }
+}
+
+/// The [`difference`] without its list of changes, which has each field of each new site and server.
+pub(crate) fn consequences<A: ConfigApi>(
+    api: &A,
+    running: &ConfigVersion,
+    new: &ClusterConfig,
+    new_text: &str,
+) -> ConfigDiff {
+    let old = parsed(running);
     let losses = losses(&old, new);
     let mut warnings = loss_warnings(&losses, running.entry.version, &old, new);
     warnings.extend(api.warnings(&old, new));
     ConfigDiff {
         version: running.entry.version,
         changed: running.text != new_text,
-        changes: diff(&old, new),
+        changes: Vec::new(),
         excessive: excessive(&old, new).iter().map(ToString::to_string).collect(),
         resets: resets(&old, new),
         side_effects: [

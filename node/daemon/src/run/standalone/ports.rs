@@ -4,6 +4,7 @@
 //! person at its terminal, and is often started beside other servers of the same user, with which `SO_REUSEPORT` would
 //! share a port unnoticed.
 
+use std::collections::HashSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
@@ -36,6 +37,7 @@ pub(super) fn obstacles(new: &ClusterConfig, running: &ClusterConfig) -> Vec<Obs
     found
 }
 
+/// Each port once, with the first table that has it: thousands of sites may share one.
 fn ports(cluster: &ClusterConfig) -> Vec<Port> {
     let mut all = Vec::new();
     for service in cluster.services.iter().filter(|service| service.data_path() == DataPath::Proxy) {
@@ -49,6 +51,8 @@ fn ports(cluster: &ClusterConfig) -> Vec<Port> {
     let of_page =
         |&address| Port { table: "page".to_owned(), key: "listen", address, transport: Transport::Tcp };
     all.extend(cluster.page.iter().flat_map(|page| &page.listen).map(of_page));
+    let mut seen = HashSet::new();
+    all.retain(|port| seen.insert((port.transport, port.address)));
     all
 }
 

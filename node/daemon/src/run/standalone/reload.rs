@@ -24,17 +24,20 @@ use crate::base::process::{exit_status, logging, systemd};
 use crate::features::dns;
 use crate::operations::configuration::ConfigManager;
 use crate::operations::configuration::cluster_file::{self, ClusterFile, Content};
-use crate::operations::configuration::routes::{ConfigApi as _, admit, difference, preflight};
+use crate::operations::configuration::routes::{ConfigApi as _, admit, consequences, difference, preflight};
 use crate::operations::configuration::source::Source;
 use crate::reporting::page::PortFacts;
 use crate::shared::parsed;
 use crate::shared::running::problem_lines;
-use crate::types::configuration::{ApplyConfig, ConfigDiff, ConfigText, Reloaded};
+use crate::types::configuration::{ApplyConfig, ConfigDiff, ConfigText, ConfigVersion, Reloaded};
 
 /// How long the start waits for the page, to print its address.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of services in the greeting.
 const SERVICES_SHOWN: usize = 40;
+
+/// [`difference`], or only [`consequences`] at the start, which prints no changes.
+type Compare = fn(&ConfigManager, &ConfigVersion, &ClusterConfig, &str) -> ConfigDiff;
 
 pub(crate) struct Reloader {
     pub(crate) configuration: Arc<ConfigManager>,
@@ -81,7 +84,7 @@ impl Refusal {
 impl Reloader {
     /// Commits the file. This must precede the reconciler's start, so that the stored configuration is never served.
     pub(crate) async fn load(&self) -> anyhow::Result<()> {
-        self.commit(&self.read().await, AUTHOR).await.map(drop).map_err(|refusal| {
+        self.commit(&self.read().await, AUTHOR, consequences).await.map(drop).map_err(|refusal| {
             let error = anyhow!("the file cannot be served\n{}", refusal.why());
             if refusal.is_temporary { error } else { exit_status::mark(error) }
         })
@@ -104,7 +107,7 @@ impl Reloader {
         let _reloading = self.reloading.lock().await;
         let (node, content) = (&self.configuration.node, self.read().await);
         let shown = self.file.path().display();
-        let mut committed = self.commit(&content, author).await;
+        let mut committed = self.commit(&content, author, difference).await;
         self.file.set_refused(committed.as_ref().err().map(|refusal| (content, refusal.why())));
         let running = node.running.borrow().version;
         match &mut committed {
@@ -153,11 +156,11 @@ impl Reloader {
     /// Fails as a reload of this text would. The caller may have read files that the node cannot.
     pub(crate) async fn rehearse(&self, role: Role, read: &ConfigText) -> Result<ConfigDiff, Refusal> {
         self.readable(&self.read().await)?;
-        self.check(role, read).await
+        self.check(role, read, difference).await
     }
 
     /// Runs all checks of a text, and returns what it would change.
-    async fn check(&self, role: Role, read: &ConfigText) -> Result<ConfigDiff, Refusal> {
+    async fn check(&self, role: Role, read: &ConfigText, compare: Compare) -> Result<ConfigDiff, Refusal> {
         let (manager, ConfigText { text, file }) = (&*self.configuration, read);
         manager.agreed().await?;
         let committed = manager.config(None).await?;
@@ -170,15 +173,15 @@ impl Reloader {
         self.check_ports(Arc::clone(&new), file, text).await?;
         match preflight(manager, text, file).await?.into_iter().find_map(|check| check.objection) {
             Some(objection) => Err(Refusal::permanent(objection)),
-            None => Ok(difference(manager, &committed, &new, text)),
+            None => Ok(compare(manager, &committed, &new, text)),
         }
     }
 
     /// Checks the file, and commits it unless the log has its text.
-    async fn commit(&self, content: &Content, author: &str) -> Result<Reloaded, Refusal> {
+    async fn commit(&self, content: &Content, author: &str, compare: Compare) -> Result<Reloaded, Refusal> {
         let manager = &*self.configuration;
         let read = self.readable(content)?.config_text().map_err(ApiError::invalid)?;
-        let difference = self.check(Role::Host, &read).await?;
+        let difference = self.check(Role::Host, &read, compare).await?;
         // A trial of `config apply --confirm-within` would block the file, or replace it at its deadline.
         if let Some(trial) = manager.node.log.status().confirmation {
             manager.confirm_config(trial.version, author).await?;
