@@ -120,7 +120,7 @@ impl RequestHead {
         let Some((name, value)) = field(line) else {
             return Err(bad("invalid header name"));
         };
-        if has_control(value) {
+        if has_control(line) {
             return Err(bad("a control character in a header field"));
         }
         match name_of(name) {

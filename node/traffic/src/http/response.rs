@@ -95,7 +95,7 @@ impl ResponseHead {
         let Some((name, value)) = field(line) else {
             return Err(bad_response("the server sends an invalid header name"));
         };
-        if has_control(value) {
+        if has_control(line) {
             return Err(bad_response("the server sends a control character in a header field"));
         }
         match name_of(name) {

@@ -161,8 +161,14 @@ pub(super) fn is_host(bytes: &[u8]) -> bool {
 
 /// Whether a line has a control character other than a tab, for example a bare CR or NUL.
 pub(crate) fn has_control(bytes: &[u8]) -> bool {
-    // Without an early exit, so that the compiler can vectorize it.
-    bytes.iter().fold(false, |found, byte| found | ((*byte < b' ') & (*byte != b'\t')) | (*byte == 0x7f))
+    // Blocks of a fixed length without an early exit become a few vector instructions. The last block overlaps.
+    let in_block = |block: &[u8]| {
+        block.iter().fold(false, |found, byte| found | ((*byte < b' ') & (*byte != b'\t')) | (*byte == 0x7f))
+    };
+    match bytes.last_chunk::<16>() {
+        Some(last) => in_block(last) || bytes.as_chunks::<16>().0.iter().any(|block| in_block(block)),
+        None => in_block(bytes),
+    }
 }
 
 /// Splits a field line. `None`: it has no colon, or the name before it is no token.
@@ -201,7 +207,17 @@ pub(super) enum Name {
 /// The byte of a header's name as servers may read it. CGI and its kin give `X-User` and `X_User` the same name
 /// (`HTTP_X_USER`), and some do so for every character that is no letter or digit.
 fn canonical(byte: u8) -> u8 {
-    if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'-' }
+    static CANONICAL: [u8; 256] = {
+        let (mut table, mut byte) = ([b'-'; 256], 0_u8);
+        while byte.is_ascii() {
+            if byte.is_ascii_alphanumeric() {
+                table[byte as usize] = byte.to_ascii_lowercase();
+            }
+            byte += 1;
+        }
+        table
+    };
+    CANONICAL[usize::from(byte)]
 }
 
 /// Whether a server may take two header names for the same, so that a client could forge one with the other.
@@ -231,14 +247,8 @@ pub(super) fn name_of(name: &[u8]) -> Option<(Name, bool)> {
         25 => (b"strict-transport-security", Name::StrictTransportSecurity),
         _ => return None,
     };
-    let mut is_alias = false;
-    let same = name.iter().zip(text).all(|(byte, wanted)| {
-        byte.to_ascii_lowercase() == *wanted || {
-            is_alias = true;
-            canonical(*byte) == *wanted
-        }
-    });
-    same.then_some((found, is_alias))
+    let is_same = name.iter().zip(text).all(|(byte, wanted)| canonical(*byte) == *wanted);
+    is_same.then(|| (found, name.iter().zip(text).any(|(byte, wanted)| *wanted == b'-' && *byte != b'-')))
 }
 
 /// The value of a Content-Length (RFC 9110 section 8.6): digits only, and within

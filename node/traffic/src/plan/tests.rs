@@ -160,6 +160,7 @@ fn a_server_that_is_gone_is_forgotten_with_its_last_connection() {
     let again = plan_of(&registry, &config, &clients);
     assert_eq!(again.services[0].servers[0].state.connections(), 1, "a connection still counts");
     drop((lease, again));
+    crate::local_arc::release_unused();
     drop(plan_of(&registry, &empty, &clients));
     assert_eq!(registry.kept(), 0);
 }

@@ -5,7 +5,7 @@
 
 use openssl::sha::Sha256;
 
-use super::fields::fields;
+use crate::http::lines::values;
 use crate::http::section::trim;
 
 /// The hexadecimal digits of a token, and how many of them identify the service.
@@ -54,9 +54,8 @@ fn digest(key: &Key, names: &[&str]) -> [u8; 32] {
 
 /// The tokens in the cookie `name`, from a request's header lines.
 pub fn tokens<'a>(lines: &'a [u8], name: &'a str) -> impl Iterator<Item = Token> + 'a {
-    fields(lines)
-        .filter(|field| field.is("cookie"))
-        .flat_map(|field| field.value.split(|byte| *byte == b';'))
+    values(lines, b"cookie")
+        .flat_map(|value| value.split(|byte| *byte == b';'))
         .filter_map(|pair| trim(pair).strip_prefix(name.as_bytes())?.strip_prefix(b"="))
         .flat_map(|value| value.split(|byte| *byte == b'.'))
         .filter_map(Token::parse)

@@ -55,9 +55,24 @@ pub fn fields(mut lines: &[u8]) -> impl Iterator<Item = Field<'_>> {
     std::iter::from_fn(move || {
         let line;
         (line, lines) = split_line(lines);
-        let colon = line.iter().position(|byte| *byte == b':')?;
+        let colon = find_near(b':', line)?;
         Some(Field { name: &line[..colon], value: trim(&line[colon + 1..]), line })
     })
+}
+
+/// The position of a byte that is expected within a few words, where a call of `memchr` costs more than it saves.
+fn find_near(wanted: u8, bytes: &[u8]) -> Option<usize> {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let (words, rest) = bytes.as_chunks();
+    for (index, word) in words.iter().enumerate() {
+        let differences = u64::from_le_bytes(*word) ^ (ONES * u64::from(wanted));
+        // The lowest bit of the result lies in the first byte that is zero.
+        let zeros = differences.wrapping_sub(ONES) & !differences & (ONES << 7);
+        if zeros != 0 {
+            return Some(index * 8 + zeros.trailing_zeros() as usize / 8);
+        }
+    }
+    Some(words.len() * 8 + rest.iter().position(|byte| *byte == wanted)?)
 }
 
 /// Appends the field lines of a trailer, without those that only a head may have, and those that `removes` names.

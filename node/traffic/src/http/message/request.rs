@@ -315,9 +315,24 @@ impl<'a> ParsedRequest<'a> {
                 out.extend_from_slice(earlier.value);
                 out.extend_from_slice(b", ");
             }
-            let _ = write!(out, "{}\r\n", changes.client.to_canonical());
+            write_address(changes.client.to_canonical(), out);
+            out.extend_from_slice(b"\r\n");
         }
     }
+}
+
+/// `write!` takes a thousand instructions for an IPv4 address.
+fn write_address(address: IpAddr, out: &mut Vec<u8>) {
+    let IpAddr::V4(address) = address else {
+        // Writing to memory cannot fail.
+        let _ = write!(out, "{address}");
+        return;
+    };
+    for octet in address.octets() {
+        let text = [b'0' + octet / 100, b'0' + octet / 10 % 10, b'0' + octet % 10, b'.'];
+        out.extend_from_slice(&text[usize::from(octet < 100) + usize::from(octet < 10)..]);
+    }
+    out.pop();
 }
 
 /// The authority of a target in absolute form, and the path with the query (RFC 9112 section 3.2).
@@ -334,4 +349,18 @@ fn split_target(target: &[u8]) -> (Option<&[u8]>, &[u8]) {
 /// Whether a content type is gRPC's. gRPC-Web is ordinary HTTP.
 fn is_grpc(content_type: &[u8]) -> bool {
     matches!(content_type.strip_prefix(b"application/grpc"), Some([] | [b'+' | b';', ..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_written_as_it_is_displayed() {
+        for address in (0..=255).flat_map(|byte| [IpAddr::from([byte, 0, !byte, byte]), [byte; 16].into()]) {
+            let mut text = Vec::new();
+            write_address(address, &mut text);
+            assert_eq!(text, address.to_string().as_bytes());
+        }
+    }
 }

@@ -110,3 +110,19 @@ fn a_cookie_token_is_stable_and_depends_on_the_key() {
     assert_eq!(set(7), expected);
     assert_ne!(set(8), expected);
 }
+
+#[test]
+fn the_first_colon_and_any_control_character_are_found_at_each_position() {
+    for (name, value) in
+        (1..20).flat_map(|name| (0..35).map(move |value| ("n".repeat(name), ":".repeat(value))))
+    {
+        let head = format!("GET / HTTP/1.0\r\n{name}:{value}\r\n\r\n").into_bytes();
+        let field = fields(ParsedRequest::parse(&head).unwrap().lines()).next().unwrap();
+        assert_eq!((field.name, field.value), (name.as_bytes(), value.as_bytes()));
+        for position in (0..head.len() - 4).rev().take(value.len()) {
+            let mut broken = head.clone();
+            broken[position] = b'\r';
+            assert!(ParsedRequest::parse(&broken).is_err());
+        }
+    }
+}

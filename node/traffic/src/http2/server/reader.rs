@@ -122,7 +122,7 @@ impl Reader {
                 return Ok(());
             }
             (Expected::Any, _) | (Expected::Settings, Frame::Settings(_)) => {
-                connection.on_frame(header, frame, now)?
+                connection.on_frame(header, frame, now)?;
             }
             (Expected::Continuation(block), Frame::Continuation(fragment))
                 if header.stream == block.first.stream =>

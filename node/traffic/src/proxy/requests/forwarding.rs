@@ -355,7 +355,7 @@ impl Forwarding {
         if let Some(server) = attempt.http1().filter(|server| server.is_plain() && sink.pipe().is_some()) {
             if !responder.has_begun() {
                 let has_more = server.receive(FIRST_READ, buffers, local, &mut |part| {
-                    responder.forward(part, &context, sink)
+                    responder.forward(part, &context, sink);
                 })?;
                 if !has_more || responder.is_complete {
                     return Ok(has_more);
