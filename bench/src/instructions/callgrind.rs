@@ -35,8 +35,6 @@ impl Callgrind {
             find("valgrind")?.display().to_string(),
             "--tool=callgrind".to_owned(),
             "--instr-atstart=no".to_owned(),
-            // Threads run one at a time, and by default a busy one can starve the others.
-            "--fair-sched=yes".to_owned(),
             "--separate-threads=yes".to_owned(),
             format!("--callgrind-out-file={}/thread", self.profiles.display()),
             self.pipes_option.clone(),

@@ -4,11 +4,12 @@ mod callgrind;
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use cygnet_lab::cpu;
 use rustix::thread::sched_getaffinity;
 
 use super::load::Idle;
@@ -78,11 +79,15 @@ pub(super) fn count(args: &MeasureArgs) -> Result<f64> {
     sandbox::pin(&sched_getaffinity(None)?, 0)?;
     let (stage, callgrind) = Stage::set_with(args.workload, |setup| {
         let callgrind = Callgrind::new(&setup.folder)?;
-        let mut launcher = ["chrt", "--batch", "0"].map(str::to_owned).to_vec();
+        // A session has its own share of the processor, so other programs do not starve its demoted threads.
+        let mut launcher = ["setsid", "chrt", "--batch", "0"].map(str::to_owned).to_vec();
         launcher.extend(callgrind.launcher()?);
         let proxy = args.contender.start(&Setup { workers: 1, launcher, ..setup.clone() })?;
         Ok((proxy, callgrind))
     })?;
+    if !args.contender.is_peer() {
+        demote_control_threads(stage.proxy.pid())?;
+    }
     let mut round = connect(args.workload, &stage.request)?;
     callgrind.instrument()?;
     (0..WARM_UP_ROUNDS).try_for_each(|_| round())?;
@@ -95,6 +100,17 @@ pub(super) fn count(args: &MeasureArgs) -> Result<f64> {
     }
     let requests = COUNTED_ROUNDS * args.workload.together() * args.workload.streams().unwrap_or(1);
     Ok(profile.instructions as f64 / requests as f64)
+}
+
+/// valgrind runs one thread at a time, and so slowly that Cygnet's periodic tasks would starve its worker.
+fn demote_control_threads(pid: u32) -> Result<()> {
+    for thread in cpu::threads(pid)? {
+        // A thread may have ended meanwhile, so chrt may fail.
+        if fs::read_to_string(format!("/proc/{thread}/comm")).is_ok_and(|name| !name.starts_with("worker-")) {
+            Command::new("chrt").args(["--idle", "--pid", "0", &thread.to_string()]).output()?;
+        }
+    }
+    Ok(())
 }
 
 /// Opens the load's connections. Each call of the result is a round: a request on every stream, then all responses.
