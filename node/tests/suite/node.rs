@@ -13,13 +13,17 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// A generous timeout, because the machine may be busy.
-const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Polls until a condition holds.
-pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, condition: impl FnMut() -> bool) {
+    until_within(TEST_TIMEOUT, what, condition);
+}
+
+pub(crate) fn until_within(timeout: Duration, what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < TEST_TIMEOUT, "never came: {what}");
+        assert!(start.elapsed() < timeout, "never came: {what}");
         back_off(start);
     }
 }

@@ -100,6 +100,17 @@ fn an_ordinary_user_gets_from_the_readme_to_a_served_request() {
     assert!(user.get().is_err() && !user.state("pid").exists() && !user.state("cygnet.sock").exists());
 }
 
+/// The benchmark counts instructions with valgrind, which maps no vDSO and lacks some system calls.
+#[test]
+fn a_request_is_served_under_valgrind() {
+    let mut user = User::ordinary();
+    user.write("site.toml", &user.site(server("app")));
+    // valgrind reads all symbols and translates all code first.
+    user.start_within(Duration::from_secs(150), "valgrind --tool=none cygnet run site.toml");
+    assert_eq!(user.get().unwrap(), "app");
+    assert!(user.end("TERM").success(), "{}", user.log());
+}
+
 /// The TCP ports on which a process listens, sorted.
 fn listening_ports(pid: u32) -> Vec<u16> {
     let links = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();

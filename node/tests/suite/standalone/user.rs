@@ -13,7 +13,7 @@ use std::time::Duration;
 use cygnet_netlink::process::daemon::is_root;
 use tempfile::TempDir;
 
-use crate::node::{CommandOutput, answer, own_address, signal, until};
+use crate::node::{CommandOutput, TEST_TIMEOUT, answer, own_address, signal, until, until_within};
 
 const NOBODY: u32 = 65_534;
 /// The last line that a start prints.
@@ -106,12 +106,16 @@ impl User {
 
     /// Starts a command, and waits for the summary that the node prints.
     pub(super) fn start(&mut self, line: &str) {
+        self.start_within(TEST_TIMEOUT, line);
+    }
+
+    pub(super) fn start_within(&mut self, timeout: Duration, line: &str) {
         let log = File::create(self.path("log")).unwrap();
         let mut command = self.shell(&format!("exec {line}"));
         // A pipe that stays open, for `script`.
         command.stdin(Stdio::piped()).stdout(log.try_clone().unwrap()).stderr(log);
         self.child = Some(command.spawn().unwrap());
-        until("the node starts", || {
+        until_within(timeout, "the node starts", || {
             assert!(self.is_running(), "{}", self.log());
             self.log().contains(STARTED)
         });
