@@ -312,16 +312,21 @@ fn refusals_here(read: &ConfigText, cluster: &ClusterConfig, session: &Session<'
     // Only the node knows its ports, its stored certificates, and what its user may read.
     if !session.client.is_remote() && reload::setup(session).is_ok_and(|setup| setup.standalone) {
         let Err(error) = session.client.post::<ConfigDiff>("/v1/reload/check", read) else {
-            return Vec::new();
+            // A reload keeps the former versions of the files that are in use.
+            return describe_unusable(read, cluster, "a reload would pass, but this user cannot load a file");
         };
         if error.problems.is_empty() {
             return vec![format!("a reload would fail: {error}")];
         }
         return error.problems.iter().map(|problem| format!("a reload would fail: {problem}")).collect();
     }
+    describe_unusable(read, cluster, "a running node refuses it on this machine")
+}
+
+fn describe_unusable(read: &ConfigText, cluster: &ClusterConfig, consequence: &str) -> Vec<String> {
     let mut problems = unusable_files(cluster);
     cygnet_config::locate_all(&mut problems, cygnet_config::CLUSTER_FILE, &read.file, &read.text);
-    problems.iter().map(|problem| format!("a running node refuses it on this machine: {problem}")).collect()
+    problems.iter().map(|problem| format!("{consequence}: {problem}")).collect()
 }
 
 /// Parses a cluster file. A file with only comments and white space is valid, but has probably been truncated.

@@ -17,6 +17,7 @@ use crate::base::api;
 use crate::base::costly;
 use crate::features::acme::{self, Acme};
 use crate::features::certificates::expiry::ExpiryMonitor;
+use crate::features::certificates::lifecycle::CertificatesInUse;
 use crate::features::certificates::store::CertificateStore;
 use crate::features::connections::{self, OpenConnections};
 use crate::features::dns::{self, HostNames};
@@ -184,6 +185,7 @@ impl Node {
             .with(&stats);
         if let Some(traffic) = traffic.clone() {
             let (node, health, state) = (node.clone(), health.clone(), forward.clone());
+            features = features.with(&Arc::new(CertificatesInUse(Arc::clone(&traffic))));
             features = features.with(&Arc::new(forward::Handles { node, traffic, health, state }));
         }
         let configuration = Arc::new(ConfigManager {

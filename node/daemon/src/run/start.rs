@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::base::process::open_files;
+use crate::features::certificates::lifecycle::CertificatesInUse;
 use crate::features::cluster::identity;
 use crate::features::health::Monitor;
 use crate::operations::configuration::preflight::peer_handler;
@@ -63,6 +64,7 @@ pub(super) async fn open(
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
     let overlay = replica.overlay();
     let Inheritance { sockets, peers, state: inherited, sticky, level } = inheritance;
+    kept.inherited.store(Arc::new(inherited.of::<CertificatesInUse>().unwrap_or_default()));
     let security = identity::security(config)?;
     let parts = (replica, peer_handler(config, running.clone(), &kept), security.clone());
     let log = open_log(config, own, &events, parts, (peers, level))?;

@@ -1,6 +1,6 @@
 //! One certificate of a service: where it comes from, and its contexts for handshakes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cygnet_config::model::{ACME_CERTIFICATE, Certificate, KeyType, TlsListen};
@@ -40,6 +40,8 @@ pub(super) struct Entry {
     trust: Option<Trust>,
     pub(super) file: PathBuf,
     pub(super) stamp: Stamp,
+    /// The files of `stamp`.
+    files: Box<[PathBuf]>,
     /// The state of the files that verify clients.
     pub(super) client_stamp: Stamp,
     pub(super) ocsp: Option<PathBuf>,
@@ -86,6 +88,12 @@ impl Entry {
             is_worse.then(|| self.assessment.explain(cause, name.map(str::to_owned).as_slice()).0)
         };
         if names.is_empty() { judge(None) } else { names.iter().find_map(|name| judge(Some(name))) }
+    }
+
+    /// Whether the certificate is from files that have changed since. Blocks on them.
+    pub(super) fn has_changed_files(&self) -> bool {
+        self.stamp.kept.is_none()
+            && Stamp::of(self.files.iter().map(PathBuf::as_path)).files != self.stamp.files
     }
 
     /// Adds the findings that do not depend on the name.
@@ -192,12 +200,15 @@ impl Sources {
         Self { paths, authorities, ocsp: Some(files.ocsp.clone()), is_staging: false }
     }
 
-    pub(super) fn stamp(&self, directory: Option<[u8; 32]>) -> Stamp {
+    fn files(&self) -> impl Iterator<Item = &Path> {
         let paths = &self.paths;
         let certificate = Some(&paths.certificate).filter(|_| paths.kept.is_none());
         let files = [certificate, paths.key.as_ref(), self.authorities.as_ref()];
-        let files = Stamp::of(files.into_iter().flatten().chain(&paths.chain).map(PathBuf::as_path));
-        Stamp { kept: paths.kept.clone(), directory, ..files }
+        files.into_iter().flatten().chain(&paths.chain).map(PathBuf::as_path)
+    }
+
+    pub(super) fn stamp(&self, directory: Option<[u8; 32]>) -> Stamp {
+        Stamp { kept: self.paths.kept.clone(), directory, ..Stamp::of(self.files()) }
     }
 
     pub(super) fn client_stamp(&self, listen: &TlsListen, directory: Option<[u8; 32]>) -> Stamp {
@@ -220,6 +231,20 @@ impl Sources {
             _ => Presented::load(&self.paths)?,
         };
         self.load_with(presented, listen, tickets, stamp)
+    }
+
+    /// The version that the old process of an upgrade has passed on, with the names that it has served. Its stamp matches
+    /// no files, so each scan tries them.
+    pub(super) fn load_inherited(
+        &self,
+        listen: &TlsListen,
+        tickets: &Arc<TicketKeys>,
+        kept: &KeptCertificates,
+        directory: Option<[u8; 32]>,
+    ) -> Option<(Entry, Vec<String>)> {
+        let (presented, names) = kept.inherited.load().find(&self.paths.certificate)?;
+        let entry = self.load_with(presented, listen, tickets, Stamp { directory, ..Stamp::of([]) }).ok()?;
+        Some((entry, names))
     }
 
     /// Reads the files that verify clients, for certificates that are loaded already.
@@ -272,6 +297,7 @@ impl Sources {
             trust,
             file,
             stamp,
+            files: self.files().map(Path::to_owned).collect(),
             client_stamp,
             ocsp,
             staple,

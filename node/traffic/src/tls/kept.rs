@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use cygnet_config::model::{Certificate, TlsListen};
 use cygnet_ha::consensus::{CertificateSet, PrivatePem};
 use cygnet_netlink::tls::ssl::TicketKeys;
@@ -14,6 +15,7 @@ use super::credentials::{are_pair, further_keys, key, names, of_key, parse, to_p
 use super::error::ContextError;
 use super::expiry::Lifetime;
 use super::flaws::Flaw;
+use super::inherited::InheritedCertificates;
 use super::local::LocalIssuer;
 use super::server::ServerContext;
 
@@ -25,6 +27,8 @@ pub struct KeptCertificates {
     pub acme: AcmeState,
     /// The certificates for names that no configured authority issues.
     pub local: LocalIssuer,
+    /// Empty once the first plan after an upgrade has taken them.
+    pub inherited: ArcSwap<InheritedCertificates>,
 }
 
 /// A stored certificate, as a service finds it.

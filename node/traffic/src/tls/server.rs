@@ -22,6 +22,7 @@ use super::entry::{Entry, Sources};
 use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
 use super::flaws::{Cause, Flaw, Review, covers};
+use super::inherited::InheritedCertificates;
 use super::issued::{Assignment, CertificateIndex, IssuedCertificate};
 use super::kept::{Kept, KeptCertificates};
 use super::names::{Names, scan};
@@ -133,7 +134,8 @@ impl ServerContext {
         let directory =
             listen.client_authorities_directory.as_deref().map(authorities::digest).transpose()?;
         let load = |sources: &Sources| sources.load(listen, tickets, sources.stamp(directory));
-        let mut default = load(&sources);
+        let (inherited, served) = sources.load_inherited(listen, tickets, kept, directory).unzip();
+        let mut default = inherited.map_or_else(|| load(&sources), Ok);
         // An unusable certificate from ACME must not stop the listener that its renewal needs. `update` reports it.
         if let (Err(_), Some(Kept::Issued(pems))) = (&default, &mut sources.paths.kept) {
             pems.clear();
@@ -142,7 +144,7 @@ impl ServerContext {
         let (default, names, ordered) = (Arc::new(default?), Names::default(), Names::default());
         let inner = Inner {
             listen: listen.clone(),
-            served: ArcSwap::default(),
+            served: ArcSwap::from_pointee(served.unwrap_or_default()),
             tickets: tickets.clone(),
             kept: kept.clone(),
             loaded: ArcSwap::from_pointee(Loaded { default, local: None, names, assignments, ordered }),
@@ -190,6 +192,13 @@ impl ServerContext {
                 .map(|entry| Arc::new(entry.to_former()))
                 .collect(),
             false => loaded.issued().collect(),
+        }
+    }
+
+    /// Adds the certificates that a new process would not find in their files. Blocks on these.
+    pub fn hand_over(&self, certificates: &mut InheritedCertificates) {
+        for entry in self.0.loaded.load_full().entries().filter(|entry| entry.has_changed_files()) {
+            certificates.add(entry, &self.0.served.load());
         }
     }
 
@@ -474,6 +483,13 @@ impl Scan<'_> {
         ordered
     }
 
+    fn inherit(&mut self, sources: &Sources) -> Option<Arc<Entry>> {
+        let Inner { listen, tickets, kept, .. } = self.inner;
+        let (entry, _) = sources.load_inherited(listen, tickets, kept, self.directory)?;
+        self.found.changed += 1;
+        Some(Arc::new(entry))
+    }
+
     /// Reads the directory of names.
     fn names(&mut self, before: &Names) -> Names {
         let Some(directory) = self.inner.listen.names.as_deref() else { return Names::default() };
@@ -488,9 +504,8 @@ impl Scan<'_> {
         let mut names = Names::default();
         for files in files {
             let sources = Sources::of_name(&self.inner.listen, &files);
-            if let Some(entry) =
-                self.entry(&sources, before.get(&files.name), std::slice::from_ref(&files.name))
-            {
+            let former = before.get(&files.name).cloned().or_else(|| self.inherit(&sources));
+            if let Some(entry) = self.entry(&sources, former.as_ref(), std::slice::from_ref(&files.name)) {
                 names.insert(&files.name, entry);
             } else if self.inner.listen.verifies_clients() && files.has_authorities() {
                 let why = self.reported.get(&files.certificate).map_or("", Reported::text);

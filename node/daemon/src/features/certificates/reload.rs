@@ -43,7 +43,7 @@ pub(crate) async fn watch(
     let mut pause = Duration::ZERO;
     let mut reviewed: Option<Reviewed> = None;
     let mut rotated = Instant::now();
-    let (mut issued, mut kept) = (kept.acme.watch_issued(), kept.watch());
+    let (mut issued, mut stored) = (kept.acme.watch_issued(), kept.watch());
     let (mut running, mut version) = (node.running.clone(), 0);
     loop {
         // The nodes must notice a common expiry at the same moment, or one of them seems better than the others.
@@ -54,11 +54,15 @@ pub(crate) async fn watch(
             true = async { running.wait_for(|it| it.version != version).await.is_ok() } => {}
             // Changes of the certificates that the cluster stores are applied at once. The sender lives as
             // long as the node.
-            _ = kept.changed() => reviewed = None,
+            _ = stored.changed() => reviewed = None,
             _ = issued.changed() => reviewed = None,
         }
         let current = Arc::clone(&running.borrow());
         version = current.version;
+        if version > 0 {
+            // New settings must not pass their checks with a certificate that no file has.
+            kept.inherited.store(Arc::default());
+        }
         pause = POLL_INTERVAL.max(2 * current.size().pause());
         let rotate = rotated.elapsed() >= TICKET_ROTATION;
         if rotate {

@@ -142,12 +142,12 @@ fn held_vips(node: &NodeContext) -> Vec<Held> {
     node.vip_views().iter().filter(is_held).map(held).collect()
 }
 
-/// The new process reads all files itself, so it lacks those of which this one has kept a former version.
+/// The new process inherits the former versions of certificates, but of no other file.
 fn describe_unusable_files(upgrader: &Upgrader) -> Option<String> {
     let errors = upgrader.expiry.latest_reload_errors();
     let (services, why) = (Vec::from_iter(errors.keys()), errors.values().next()?);
     Some(format!(
-        "in the new process, {} may refuse clients until a file is repaired: {why}",
+        "the new process keeps the certificates in use, but with another unusable file {} may refuse clients: {why}",
         named(&services)
     ))
 }

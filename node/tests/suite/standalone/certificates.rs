@@ -1,0 +1,53 @@
+//! Certificate files that break while the node runs.
+
+use super::*;
+
+const SITES: [&str; 5] = ["good", "mismatched", "truncated", "deleted", "misnamed"];
+
+fn issue(user: &User, file: &str, name: &str, version: &str) {
+    let issued = user.run(&format!(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 99 -keyout {file}.key \
+         -out {file}.crt -subj /CN={name}-{version} -addext subjectAltName=DNS:{name}.test"
+    ));
+    assert!(issued.ok(), "{issued:?}");
+}
+
+fn all_present(user: &User, version: &str) -> bool {
+    SITES.iter().all(|name| {
+        let shown = user
+            .run(&format!("openssl s_client -connect {} -servername {name}.test </dev/null", user.listen));
+        shown.out.contains(&format!("{name}-{version}"))
+    })
+}
+
+#[test]
+fn upgrades_keep_the_certificates_whose_files_have_broken_until_these_are_repaired() {
+    let mut user = User::ordinary();
+    let (listen, server) = (user.listen, server("one"));
+    let sites = SITES.map(|name| {
+        issue(&user, name, name, "first");
+        format!(
+            "[[site]]\nnames = ['{name}.test']\nlisten = ['{listen}']\nservers = ['{server}']\n\
+             tls = {{ certificate = '{name}.crt', key = '{name}.key' }}\n"
+        )
+    });
+    user.serve(&sites.concat());
+    fs::copy(user.path("good.key"), user.path("mismatched.key")).unwrap();
+    fs::write(user.path("truncated.crt"), "-----BEGIN CERTIFICATE-----\nMIIB").unwrap();
+    fs::remove_file(user.path("deleted.crt")).unwrap();
+    issue(&user, "misnamed", "other", "first");
+
+    let checked = user.cygnet("config check site.toml");
+    assert!(
+        checked.ok() && SITES[1..4].iter().all(|name| checked.out.contains(&format!("{name}.crt"))),
+        "{checked:?}"
+    );
+    for _ in 0..2 {
+        let upgraded = user.cygnet("upgrade");
+        assert!(upgraded.ok() && all_present(&user, "first"), "{upgraded:?}\n{}", user.log());
+    }
+    let is_reported = || user.cygnet("status").out.contains("a file cannot be used");
+    until("the files are reported", is_reported);
+    SITES.iter().for_each(|name| issue(&user, name, name, "second"));
+    until("the repaired files are in use", || all_present(&user, "second") && !is_reported());
+}

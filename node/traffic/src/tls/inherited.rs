@@ -1,0 +1,63 @@
+//! The certificates that the old process of an upgrade presents although their files have changed, as after a failed
+//! renewal. They become the former versions in the new process, which replaces them as soon as their files are usable.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use cygnet_ha::consensus::PrivatePem;
+use serde::{Deserialize, Serialize};
+
+use super::credentials::{Paths, Presented};
+use super::entry::Entry;
+use super::kept::Kept;
+
+/// Some fifty certificates. With the rest of an upgrade's state, they fit into a message of any released version.
+const BYTES_MAX: usize = 192 * 1024;
+
+/// By the path of the certificate's file.
+#[derive(Default, Serialize, Deserialize)]
+pub struct InheritedCertificates(BTreeMap<String, Inherited>);
+
+#[derive(Serialize, Deserialize)]
+struct Inherited {
+    /// The certificates with their chains and keys.
+    pem: String,
+    /// The names for which a new version is judged.
+    names: Vec<String>,
+}
+
+impl Inherited {
+    fn size(&self) -> usize {
+        self.pem.len() + self.names.iter().map(String::len).sum::<usize>()
+    }
+}
+
+impl InheritedCertificates {
+    /// Adds a certificate if there is room.
+    pub(super) fn add(&mut self, entry: &Entry, names: &[String]) {
+        let all = std::iter::once(&entry.presented.preferred).chain(&entry.presented.rsa);
+        let pem = all.map(|it| String::from_utf8(it.to_pem().ok()?.as_bytes().to_vec()).ok()).collect();
+        let (Some(pem), Some(file)) = (pem, entry.file.to_str()) else { return };
+        let inherited = Inherited { pem, names: names.to_vec() };
+        if self.0.values().map(Inherited::size).sum::<usize>() + inherited.size() <= BYTES_MAX {
+            self.0.insert(file.to_owned(), inherited);
+        }
+    }
+
+    /// The former content of a file, and the names that it has served.
+    pub(super) fn find(&self, file: &Path) -> Option<(Presented, Vec<String>)> {
+        let Inherited { pem, names } = self.0.get(file.to_str()?)?;
+        let kept = Some(Kept::Open(PrivatePem::new(pem.clone().into_bytes())));
+        let presented =
+            Presented::load(&Paths { certificate: PathBuf::from(file), kept, ..Paths::default() });
+        Some((presented.ok()?, names.clone()))
+    }
+}
+
+/// Shows no key.
+impl fmt::Debug for InheritedCertificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
