@@ -138,16 +138,16 @@ fn a_certificate_given_to_one_node_serves_on_both_and_is_replaced_under_running_
 #[test]
 fn a_certificate_for_another_name_is_down_and_the_address_moves_only_to_a_better_node() -> Result<()> {
     enter::lab(|| {
-        let all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
+        let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         let install = |name: &str| -> Result<()> {
             let [certificate, key] = make_certificate(name)?.map(std::fs::read_to_string);
             std::fs::write(file("new"), certificate? + key?.as_str())?;
             Ok(std::fs::rename(file("new"), file("site.pem"))?)
         };
-        let both_say = |verdict: &str, words: &str| {
+        let both_say = |all: &CygnetPair, verdict: &str, words: &str| {
             all.nodes.iter().try_for_each(|node| {
                 wait::until(LIMIT, &format!("{} to say {verdict}: {words}", node.name), || {
-                    let status = node.get("/v1/status")?;
+                    let Ok(status) = node.get("/v1/status") else { return Ok(None) };
                     let is_said =
                         status["verdict"] == verdict && status["reasons"].to_string().contains(words);
                     Ok(is_said.then_some(()))
@@ -168,17 +168,22 @@ fn a_certificate_for_another_name_is_down_and_the_address_moves_only_to_a_better
             let said = String::from_utf8_lossy(&output.stdout);
             ensure!(output.status.success() && said.contains(reason), "{said}");
         }
-        both_say("DOWN", reason)?;
+        both_say(&all, "DOWN", reason)?;
         let stays = || Ok(all.pair.lab.holders(VIP)? == ["lb1"]);
         wait::holds_for(Duration::from_secs(6), "the address stays", stays)?;
 
         install("www.test")?;
-        both_say("OK", "")?;
+        both_say(&all, "OK", "")?;
         install("shop.test")?;
-        both_say("DEGRADED", "stays in use")?;
-        // Only the new process has to take the file as it is.
-        one.json(&["upgrade"])?;
-        all.holder_is("lb2")?;
-        both_say("DEGRADED", "lb1 cannot serve www.test: clients refuse")
+        both_say(&all, "DEGRADED", "stays in use")?;
+        // An upgrade keeps the former certificate, and a restart takes the file as it is.
+        all.node("lb2")?.json(&["upgrade"])?;
+        all.node_mut("lb1")?.stop()?;
+        all.restart("lb1")?;
+        both_say(&all, "DEGRADED", "lb1 cannot serve www.test: clients refuse")?;
+        all.node("lb2")?.json(&["node", "drain", "--force", "--yes"])?;
+        all.holder_is("lb1")?;
+        all.node("lb2")?.json(&["node", "ready"])?;
+        all.holder_is("lb2")
     })
 }
