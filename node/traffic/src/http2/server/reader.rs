@@ -1,4 +1,5 @@
-//! Finds the frames in a client's bytes, and joins the fragments of header blocks. Complete frames are not copied.
+//! Finds the frames in a client's bytes, and joins the fragments of header blocks.
+//! A read is copied only if it follows input that was held, such as an incomplete frame.
 
 use std::mem;
 

@@ -8,7 +8,7 @@
 //! | server.rs | one of their streams, as the server's side of an exchange |
 //!
 //! Streams only queue frames and wake their session. The worker handles the wake-ups at the end of its turn, so the
-//! frames of many streams share one TLS record and one `send`.
+//! frames of many streams share one TLS record and one `send`. Only a client's output of 64 KiB or more is sent earlier.
 
 mod client;
 mod request;

@@ -166,7 +166,7 @@ impl Request {
         is_done
     }
 
-    /// Notes the pending data after the session has written all it can. Returns whether a timeout is running.
+    /// Notes the pending data at the end of a run of the connection. Returns whether a timeout is running.
     pub(super) fn track_stall(&mut self, pending: usize, now: Time) -> bool {
         let unchanged = self.stall.filter(|(before, _)| *before == pending);
         self.stall = (pending > 0).then(|| unchanged.unwrap_or((pending, now)));
