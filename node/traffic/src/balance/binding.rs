@@ -49,6 +49,8 @@ impl Binding {
         }
         // Only such a client can find out by itself, and keeps the result. The others share the server's failures.
         let decides_itself = self == Self::Stored && service.settings.transport == Transport::Tcp;
-        decides_itself || !state.has_failed_for(service.settings.connect_retry)
+        // Datagrams cannot wait, and a drained server was stopped on purpose.
+        let is_stopped = server.admin == Admin::Drain && state.last_failure().is_some();
+        decides_itself || !(is_stopped || state.has_failed_for(service.settings.connect_retry))
     }
 }

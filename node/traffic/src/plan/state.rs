@@ -322,11 +322,15 @@ impl ServerState {
         (self.stamp.load(Ordering::Acquire) != 0).then(|| Time(self.last_failure.load(Ordering::Relaxed)))
     }
 
-    /// Whether the failures since the last success span `time` or more.
+    /// The time that the failures since the last success span.
+    #[must_use]
+    pub fn outage(&self) -> Option<Duration> {
+        self.last_failure().map(|last| last.since(Time(self.first_failure.load(Ordering::Relaxed))))
+    }
+
     #[must_use]
     pub fn has_failed_for(&self, time: Duration) -> bool {
-        self.last_failure()
-            .is_some_and(|last| last.since(Time(self.first_failure.load(Ordering::Relaxed))) >= time)
+        self.outage().is_some_and(|outage| outage >= time)
     }
 
     pub(crate) fn set_failed_in_tls(&self, has_failed: bool) {

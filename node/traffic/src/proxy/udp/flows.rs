@@ -17,7 +17,7 @@ use super::{Flow, Host, Token, Udp, binds_clients, is_transient};
 use crate::balance::{Choice, Pick, refresh};
 use crate::ending::{By, End, Phase};
 use crate::log::{Kind, Record, Spans};
-use crate::plan::{ServerPlan, ServerState, ServicePlan, SourceAddress};
+use crate::plan::{Admin, ServerPlan, ServerState, ServicePlan, SourceAddress};
 use crate::proxy::upstream::failure::is_local;
 use crate::proxy::upstream::source::connect_from;
 
@@ -292,22 +292,24 @@ impl Udp {
 }
 
 /// A blacklisted server is worth a retry too: in a rolling restart it is back when the next one stops. But a bound client
-/// leaves its own server only for a good one.
+/// leaves its own server only for a good one, and waits for its restart unless it is drained.
 fn next_retry(service: &ServicePlan, flow: &Flow, now: Time) -> Option<Retry> {
     let (settings, servers) = (&service.settings, service.regular());
+    let is_gone = flow.lease.server().has_failed_for(settings.connect_retry)
+        || servers.get(flow.server).is_some_and(|own| own.admin != Admin::Ready);
     let may_leave = !binds_clients(service)
-        || (flow.lease.server().has_failed_for(settings.connect_retry)
-            && servers.iter().any(|server| !server.is_away(now, settings.blacklist)));
+        || (is_gone && servers.iter().any(|server| !server.is_away(now, settings.blacklist)));
     let number = flow.retries + 1;
     (may_leave && !settings.stubborn && number <= RETRIES_MAX && usize::from(number) < servers.len())
         .then_some(Retry { number, refused_by: flow.server })
 }
 
-/// No test can bring a UDP server back. So one that may only be restarting gets its first trial early.
+/// No test can bring a UDP server back. So its trials begin early, and back off as its outage lasts.
 fn blacklist(server: &ServerState, service: &Service, now: Time) {
     server.blacklist(now, service.blacklist);
-    if !server.has_failed_for(service.connect_retry) {
-        server.blacklist_for(now, service.connect_retry.min(service.blacklist), service.blacklist);
+    if let Some(outage) = server.outage().filter(|_| !service.connect_retry.is_zero()) {
+        let pause = (outage / 2).max(service.connect_retry).min(service.blacklist);
+        server.blacklist_for(now, pause, service.blacklist);
     }
 }
 

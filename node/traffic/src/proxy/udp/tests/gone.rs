@@ -129,6 +129,20 @@ fn a_sticky_client_outlasts_a_restart_and_leaves_a_server_that_keeps_refusing() 
 }
 
 #[test]
+fn a_sticky_client_keeps_a_drained_server_until_that_stops_and_loses_no_datagram() {
+    let (own, other, client) = (mortal(), peer(), peer());
+    let mut stand = Stand::new(&[address(&own), address(&other)], 16);
+    stand.config.services[0].sticky = Some(Duration::from_secs(60));
+    stand.apply();
+    stand.ask(&client, b"1", &own);
+    stand.drained = Some(stand.config.services[0].servers[0].name.clone());
+    stand.apply();
+    stand.ask(&client, b"2", &own);
+    drop(own);
+    stand.ask(&client, b"3", &other);
+}
+
+#[test]
 fn an_open_flow_loses_and_repeats_no_datagram_when_its_server_stops() {
     for exchange in [Stand::ask, Stand::say] {
         let (own, other, client) = (mortal(), peer(), peer());
@@ -169,14 +183,15 @@ fn a_datagram_that_all_servers_refuse_is_given_up() {
 }
 
 #[test]
-fn a_server_that_may_only_restart_gets_one_early_trial() {
+fn the_trials_of_a_refusing_server_back_off_to_the_blacklist_time() {
     let gone = address(&mortal());
     let mut stand = Stand::new(&[gone], 16);
-    for stays_out in [false, true] {
+    for seconds in [2, 2, 2, 3, 5, 7, 11, 16, 24, 30, 30] {
         stand.be_refused(&peer());
-        assert!(stand.is_excluded(0));
-        stand.pass(stand.config.services[0].connect_retry);
-        assert_eq!(stand.is_excluded(0), stays_out);
+        stand.pass(Duration::from_secs(seconds - 1));
+        assert!(stand.is_excluded(0), "{seconds}");
+        stand.pass(Duration::from_secs(1));
+        assert!(!stand.is_excluded(0), "{seconds}");
     }
 }
 

@@ -66,6 +66,7 @@ struct Stand {
     poll: Poll,
     registry: Registry,
     config: ClusterConfig,
+    drained: Option<String>,
     listen: SocketAddr,
     now: Time,
 }
@@ -94,7 +95,7 @@ impl Stand {
         let now = Time::ZERO + Duration::from_secs(1);
         let clients = Arc::new(ClientTable::new(256));
         let udp = Udp::new(0, Arc::clone(&clients), UNIX, limits, Arc::new(Capacity::new(1)));
-        let mut stand = Self { udp, clients, poll, registry, config, listen, now };
+        let mut stand = Self { udp, clients, poll, registry, config, drained: None, listen, now };
         let service = stand.service();
         stand.udp.open(listen, listener, &service, &stand.poll).expect("registered");
         stand
@@ -105,7 +106,10 @@ impl Stand {
             let v6 = server.address.inet().is_some_and(|address| address.is_ipv6());
             Ok(if v6 { SourceAddress::Kernel } else { SourceAddress::Fixed(LOOPBACK) })
         };
-        self.registry.plan(&self.config, &self.clients, &|_, _| Admin::Ready, &source)
+        let admin = |_: &str, server: &str| {
+            if self.drained.as_deref() == Some(server) { Admin::Drain } else { Admin::Ready }
+        };
+        self.registry.plan(&self.config, &self.clients, &admin, &source)
     }
 
     fn service(&self) -> Arc<ServicePlan> {
