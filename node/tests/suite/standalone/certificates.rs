@@ -51,3 +51,30 @@ fn upgrades_keep_the_certificates_whose_files_have_broken_until_these_are_repair
     SITES.iter().for_each(|name| issue(&user, name, name, "second"));
     until("the repaired files are in use", || all_present(&user, "second") && !is_reported());
 }
+
+#[test]
+fn an_upgrade_keeps_the_broken_certificates_of_a_directory_and_warns_if_they_are_too_many() {
+    let mut user = User::ordinary();
+    assert!(user.run("mkdir names").ok());
+    issue(&user, "default", "default", "first");
+    SITES.iter().for_each(|name| issue(&user, &format!("names/{name}.test"), name, "first"));
+    let copies = || (0..300).map(|number| format!("names/copy{number}.test"));
+    for (copy, extension) in copies().flat_map(|copy| [(copy.clone(), "crt"), (copy, "key")]) {
+        let pem = fs::read_to_string(user.path(&format!("default.{extension}"))).unwrap();
+        user.write(&format!("{copy}.{extension}"), &pem);
+    }
+    user.serve(&format!(
+        "[[service]]\nname = 'web'\nlisten = ['{}']\nservers = ['{}']\n\
+         tls = {{ certificate = 'default.crt', key = 'default.key', names = 'names' }}\n",
+        user.listen,
+        server("one")
+    ));
+    fs::write(user.path("names/truncated.test.crt"), "").unwrap();
+    let upgraded = user.cygnet("upgrade");
+    assert!(upgraded.ok() && all_present(&user, "first"), "{upgraded:?}\n{}", user.log());
+    assert!(!format!("{upgraded:?}").contains("too many"), "{upgraded:?}");
+
+    copies().for_each(|copy| fs::write(user.path(&format!("{copy}.crt")), "").unwrap());
+    let rehearsed = user.cygnet("upgrade --dry-run");
+    assert!(format!("{rehearsed:?}").contains("too many certificate files"), "{rehearsed:?}");
+}

@@ -1,7 +1,7 @@
 //! The certificates that the old process of an upgrade presents although their files have changed, as after a failed
 //! renewal. They become the former versions in the new process, which replaces them as soon as their files are usable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -15,9 +15,15 @@ use super::kept::Kept;
 /// Some fifty certificates. With the rest of an upgrade's state, they fit into a message of any released version.
 const BYTES_MAX: usize = 192 * 1024;
 
-/// By the path of the certificate's file.
 #[derive(Default, Serialize, Deserialize)]
-pub struct InheritedCertificates(BTreeMap<String, Inherited>);
+#[serde(transparent)]
+pub struct InheritedCertificates {
+    /// By the path of the certificate's file.
+    by_file: BTreeMap<String, Inherited>,
+    /// The files whose certificates did not fit.
+    #[serde(skip)]
+    pub omitted: BTreeSet<String>,
+}
 
 #[derive(Serialize, Deserialize)]
 struct Inherited {
@@ -40,14 +46,16 @@ impl InheritedCertificates {
         let pem = all.map(|it| String::from_utf8(it.to_pem().ok()?.as_bytes().to_vec()).ok()).collect();
         let (Some(pem), Some(file)) = (pem, entry.file.to_str()) else { return };
         let inherited = Inherited { pem, names: names.to_vec() };
-        if self.0.values().map(Inherited::size).sum::<usize>() + inherited.size() <= BYTES_MAX {
-            self.0.insert(file.to_owned(), inherited);
+        if self.by_file.values().map(Inherited::size).sum::<usize>() + inherited.size() <= BYTES_MAX {
+            self.by_file.insert(file.to_owned(), inherited);
+        } else if !self.by_file.contains_key(file) {
+            self.omitted.insert(file.to_owned());
         }
     }
 
     /// The former content of a file, and the names that it has served.
     pub(super) fn find(&self, file: &Path) -> Option<(Presented, Vec<String>)> {
-        let Inherited { pem, names } = self.0.get(file.to_str()?)?;
+        let Inherited { pem, names } = self.by_file.get(file.to_str()?)?;
         let kept = Some(Kept::Open(PrivatePem::new(pem.clone().into_bytes())));
         let presented =
             Presented::load(&Paths { certificate: PathBuf::from(file), kept, ..Paths::default() });
@@ -58,6 +66,6 @@ impl InheritedCertificates {
 /// Shows no key.
 impl fmt::Debug for InheritedCertificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.0.keys()).finish()
+        f.debug_set().entries(self.by_file.keys()).finish()
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_ha::events::Severity;
+use cygnet_ha::names::FirstNames;
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::transfer::STRAGGLERS;
@@ -20,11 +21,13 @@ use super::binary::trusted;
 use super::retire::Retirement;
 use super::successor::{FIRST_STAGE, SUCCESSOR};
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::features::certificates::lifecycle::CertificatesInUse;
 use crate::features::old_processes::OLD_PROCESSES_MAX;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::handover::channel::{Channel, Received};
 use crate::shared::handover::message::{Go, Held, LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State};
 use crate::shared::handover::predecessor_machine::{PredecessorMachine, Step};
+use crate::shared::lifecycle::Lifecycle as _;
 use crate::types::findings::named;
 use crate::types::report::Phase;
 use crate::types::upgrade::{Upgrade, Upgraded};
@@ -144,6 +147,14 @@ fn held_vips(node: &NodeContext) -> Vec<Held> {
 
 /// The new process inherits the former versions of certificates, but of no other file.
 fn describe_unusable_files(upgrader: &Upgrader) -> Option<String> {
+    let omitted = Vec::from_iter(CertificatesInUse(upgrader.traffic.clone()?).hand_over().omitted);
+    if !omitted.is_empty() {
+        return Some(format!(
+            "too many certificate files have changed to pass all former versions on; the new process needs \
+             these to be usable: {}",
+            FirstNames(&omitted)
+        ));
+    }
     let errors = upgrader.expiry.latest_reload_errors();
     let (services, why) = (Vec::from_iter(errors.keys()), errors.values().next()?);
     Some(format!(
