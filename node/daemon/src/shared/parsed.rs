@@ -37,6 +37,10 @@ pub(crate) fn cluster(text: &str, file: &str) -> Result<Arc<ClusterConfig>, Vec<
         return Ok(model);
     }
     let model = Arc::new(parse_cluster(text, file)?);
+    // The configuration of a new node must not displace the model of its first change.
+    if text.is_empty() {
+        return Ok(model);
+    }
     let mut models = models();
     models.in_use.retain(|(_, model)| model.strong_count() > 0);
     models.in_use.push((digest, Arc::downgrade(&model)));
@@ -44,6 +48,11 @@ pub(crate) fn cluster(text: &str, file: &str) -> Result<Arc<ClusterConfig>, Vec<
     // Freeing a model takes a while, so the lock goes first.
     drop((models, former));
     Ok(model)
+}
+
+/// Like [`cluster`], for a text that is only compared. It does not displace the model of a change in progress.
+pub(crate) fn peek(text: &str) -> Option<Arc<ClusterConfig>> {
+    known(&digest(text)).or_else(|| parse_cluster(text, "").ok().map(Arc::new))
 }
 
 /// Like [`cluster`], and checks that this node can run it.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cygnet_config::{directory, parse_cluster};
+use cygnet_config::directory;
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::Configuration;
@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::source::Source;
 use super::stamps::Stamps;
 use crate::shared::context::NodeContext;
+use crate::shared::parsed;
 use crate::types::configuration::FileFacts;
 
 /// The usual name of the cluster file.
@@ -175,9 +176,8 @@ impl ClusterFile {
         let (shown, version) = (self.path().display(), self.node.replicated.borrow().version());
         if self.node.config.standalone {
             let (content, ..) = self.comparison().of.clone()?;
-            let is_valid = content.is_ok_and(|source| {
-                source.config_text().and_then(|it| parse_cluster(&it.text, FILE)).is_ok()
-            });
+            let is_valid = content
+                .is_ok_and(|source| source.config_text().is_ok_and(|it| parsed::peek(&it.text).is_some()));
             let what = format!("{shown} cannot be served, and v{version} still runs");
             return (!is_valid).then(|| (what, "correct it, and run `cygnet reload`".to_owned()));
         }
@@ -233,8 +233,8 @@ fn is_same(text: &str, other: &str) -> bool {
 
 /// A test whether another cluster file has the meaning of `text`. Comments and the order of keys do not matter.
 fn same_as(text: &str) -> impl Fn(&str) -> bool {
-    let model = std::cell::LazyCell::new(move || parse_cluster(text, FILE).ok());
-    move |other| text.trim() == other.trim() || (model.is_some() && *model == parse_cluster(other, FILE).ok())
+    let model = std::cell::LazyCell::new(move || parsed::peek(text));
+    move |other| text.trim() == other.trim() || (model.is_some() && *model == parsed::peek(other))
 }
 
 #[cfg(test)]

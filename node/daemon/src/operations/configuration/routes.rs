@@ -218,7 +218,7 @@ fn authorise<A: ConfigApi>(
 /// A text that this program cannot parse, because another version wrote it, counts as empty. So it grants nothing, and
 /// nothing counts as removed from it.
 fn parsed(running: &ConfigVersion) -> Arc<ClusterConfig> {
-    parsed::cluster(&running.text, "").unwrap_or_default()
+    parsed::peek(&running.text).unwrap_or_default()
 }
 
 /// How long the regular expressions in a reader's text may take to compile. Thousands of usual ones take less.
