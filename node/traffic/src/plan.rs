@@ -15,7 +15,7 @@ mod guard_warnings;
 mod histogram;
 mod last_time;
 mod lists;
-mod parallel;
+pub mod parallel;
 mod queue;
 mod registry;
 mod renames;

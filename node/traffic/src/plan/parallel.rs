@@ -1,4 +1,4 @@
-//! Loads many certificates on several threads: OpenSSL 3 needs half a millisecond for each.
+//! Spreads the preparation of a large plan over several threads. OpenSSL 3 needs half a millisecond for a certificate.
 
 use std::thread;
 
@@ -8,7 +8,7 @@ const ITEMS_PER_THREAD_MIN: usize = 64;
 const THREADS_MAX: usize = 8;
 
 /// The results of `work` for all items, in their order.
-pub(super) fn map<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+pub fn map<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let threads = || thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
     let run = |part: &[T]| part.iter().map(&work).collect::<Vec<R>>();
     if items.len() <= ITEMS_PER_THREAD_MIN {

@@ -1,5 +1,7 @@
 //! Lifetimes of certificates, and when to warn of their expiry.
 
+use std::sync::LazyLock;
+
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use openssl::error::ErrorStack;
 use openssl::x509::X509Ref;
@@ -83,7 +85,8 @@ impl Lifetime {
 }
 
 pub(super) fn unix(time: &Asn1TimeRef) -> Result<i64, ErrorStack> {
-    let since = Asn1Time::from_unix(0)?.diff(time)?;
+    static EPOCH: LazyLock<Result<Asn1Time, ErrorStack>> = LazyLock::new(|| Asn1Time::from_unix(0));
+    let since = EPOCH.as_ref().map_err(Clone::clone)?.diff(time)?;
     Ok(i64::from(since.days) * DAY + i64::from(since.secs))
 }
 

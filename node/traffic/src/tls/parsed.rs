@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Private};
-use openssl::sha::sha256;
+use openssl::sha::Sha256;
 use openssl::x509::store::{X509Store, X509StoreBuilder};
 use openssl::x509::{X509, X509Crl};
 
@@ -43,7 +43,10 @@ impl<T: Clone> Cache<T> {
     }
 
     fn get<E>(&self, input: impl AsRef<[u8]>, parse: impl FnOnce(&[u8]) -> Result<T, E>) -> Result<T, E> {
-        let digest = sha256(input.as_ref());
+        // The library's one-shot function looks the algorithm up each time, under a lock.
+        let mut hasher = Sha256::new();
+        hasher.update(input.as_ref());
+        let digest = hasher.finish();
         if let Some((known, _)) = self.entries().get(&digest) {
             return Ok(known.clone());
         }

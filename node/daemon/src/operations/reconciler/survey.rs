@@ -99,6 +99,10 @@ impl Survey {
             let all = service.servers.iter().chain(&service.emergency).chain(&service.abuse);
             all.map(move |server| (service, server))
         });
+        if *setting == Source::Auto && running.size().is_large() {
+            snapshot
+                .look_up_routes(servers.clone().filter_map(|(_, server)| Some(server.address.inet()?.ip())));
+        }
         let sourced = servers.filter_map(|(service, server)| {
             // With kernel forwarding, `source` is the virtual address that servers see, and health checks must not use
             // it.

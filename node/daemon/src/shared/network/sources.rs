@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::{ClusterConfig, Source, Vip};
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_netlink::network::source::{self, ResolvedRoute, RouteError};
+use cygnet_traffic::plan::parallel;
 
 /// How long the kernel's route to a server is cached without a notification. The kernel drops notifications if there
 /// are too many.
@@ -82,6 +83,18 @@ impl NetworkView {
     fn route(&self, target: IpAddr) -> Result<ResolvedRoute, RouteError> {
         let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
         routes.get(Instant::now(), target, source::resolve_route)
+    }
+
+    /// Fills the cache on several threads, because each lookup takes ten system calls.
+    pub(crate) fn look_up_routes(&self, targets: impl Iterator<Item = IpAddr>) {
+        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let missing: BTreeSet<IpAddr> =
+            targets.filter(|target| !routes.current.contains_key(target)).collect();
+        let look_up = |target: &IpAddr| (*target, source::resolve_route(*target));
+        let now = Instant::now();
+        for (target, route) in parallel::map(&Vec::from_iter(missing), look_up) {
+            let _ = routes.get(now, target, |_| route);
+        }
     }
 
     /// Identifies the cached routes: while it stays, no lookup has another result.
