@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use cygnet_config::model::Role;
 use cygnet_traffic::health::{Cause, Decision, Health};
-use cygnet_traffic::plan::ServicePlan;
-use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
+use cygnet_traffic::plan::{Admin, Plan, ServicePlan};
+use cygnet_traffic::proxy::{ServerStats, ServiceStats};
 
 use super::Servers;
 use crate::base::age::age;
@@ -103,7 +103,9 @@ fn selected(
             servers.expiry.reload_error(&service.name).filter(|_| service.unable.is_none());
         services.push(service);
     }
-    mark_whole_hosts(&mut services, &stats);
+    if let Some(traffic) = &servers.traffic {
+        mark_whole_hosts(&mut services, &traffic.workers.plan());
+    }
     services
 }
 
@@ -215,7 +217,7 @@ fn server_problem(
     Some(Trouble {
         server: server.name.clone(),
         address: server.address.clone(),
-        host: host_of(server),
+        host: host_of(&server.address),
         what,
         state: short_state(&servers.node.config.name, decision, check),
         cause: cause.unwrap_or_default(),
@@ -242,29 +244,62 @@ fn short_state(node: &str, decision: Decision, check: Option<&CheckView>) -> Str
     }
 }
 
-/// Marks the troubles of hosts on which no server is usable.
-fn mark_whole_hosts(services: &mut [ServiceFacts], stats: &Stats) {
-    let lost: HashSet<(String, String)> = services
+/// Marks the troubles of hosts on which no server is usable. `services` may lack those without a problem.
+fn mark_whole_hosts(services: &mut [ServiceFacts], plan: &Plan) {
+    let lost: HashSet<(&str, &str)> = services
         .iter()
         .flat_map(|service| service.troubles.iter().map(move |trouble| (service, trouble)))
         .filter(|(_, trouble)| trouble.here)
-        .map(|(service, trouble)| (service.name.clone(), trouble.server.clone()))
+        .map(|(service, trouble)| (service.name.as_str(), trouble.server.as_str()))
         .collect();
     if lost.is_empty() {
         return;
     }
-    let servers = stats.services.iter().flat_map(|service| {
-        service.servers.iter().filter(|server| !server.drained).map(move |server| (service, server))
-    });
-    let good =
-        servers.filter(|(service, server)| !lost.contains(&(service.name.clone(), server.name.clone())));
-    let good: HashSet<String> = good.map(|(_, server)| host_of(server)).collect();
+    let mut good = HashSet::new();
+    for service in &plan.services {
+        for server in service.servers.iter().filter(|server| server.admin == Admin::Ready) {
+            if !lost.contains(&(&*service.name, &*server.name)) {
+                good.insert(host_of(&server.address.to_string()));
+            }
+        }
+    }
     for trouble in services.iter_mut().flat_map(|service| &mut service.troubles) {
         trouble.whole_host = !good.contains(&trouble.host);
     }
 }
 
 /// The host of a server: the address without the port.
-fn host_of(server: &ServerStats) -> String {
-    server.address.parse().map_or_else(|_| server.address.clone(), |at: SocketAddr| at.ip().to_string())
+fn host_of(address: &str) -> String {
+    address.parse().map_or_else(|_| address.to_owned(), |at: SocketAddr| at.ip().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use cygnet_traffic::clients::ClientTable;
+    use cygnet_traffic::plan::{Registry, SourceAddress};
+
+    use super::*;
+    use crate::tests::fake::facts;
+
+    #[test]
+    fn a_host_is_not_down_while_it_serves_a_service_that_the_evaluation_leaves_out() {
+        let mut service = facts().services.remove(0);
+        let trouble = serde_json::json!({
+            "server": "s1", "address": "10.1.0.11:80", "host": "10.1.0.11", "what": "", "remedy": "", "here": true,
+        });
+        service.troubles = vec![serde_json::from_value(trouble).unwrap()];
+        for (other, is_down) in [("10.1.0.11:81", false), ("10.1.0.12:81", true)] {
+            let text = format!(
+                "[[service]]\nname = '{}'\nlisten = ['192.0.2.1:80']\n\
+                 server = [{{ name = 's1', address = '10.1.0.11:80' }}]\n\
+                 [[service]]\nname = 'other'\nlisten = ['192.0.2.1:81']\nservers = ['{other}']\n",
+                service.name
+            );
+            let cluster = cygnet_config::parse_cluster(&text, "c").unwrap();
+            let source = |_: &_, _: &_| Ok(SourceAddress::Kernel);
+            let plan = Registry::new(1).plan(&cluster, &ClientTable::new(64), &|_, _| Admin::Ready, &source);
+            mark_whole_hosts(std::slice::from_mut(&mut service), &plan);
+            assert_eq!(service.troubles[0].whole_host, is_down, "{other}");
+        }
+    }
 }
