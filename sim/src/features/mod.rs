@@ -5,6 +5,7 @@ pub mod alerts;
 pub mod connections;
 pub mod dns;
 pub mod fitness;
+pub mod many_services;
 pub mod primary;
 pub mod probes;
 pub mod view;
@@ -22,4 +23,5 @@ pub const ALL: &[Registration] = &[
     Registration::of::<dns::Dns>(),
     Registration::of::<probes::Probes>(),
     Registration::of::<fitness::Fitness>(),
+    Registration::of::<many_services::ManyServices>(),
 ];

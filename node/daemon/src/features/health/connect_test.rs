@@ -24,7 +24,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use super::Monitor;
 
 /// The time between two rounds.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
+pub const INTERVAL: Duration = Duration::from_secs(2);
 /// A server that does not accept within this time is unreachable. It need not be longer than the
 /// retransmission time of a lost SYN (1 s), because one failure does not count.
 const TIMEOUT: Duration = Duration::from_millis(900);
@@ -38,13 +38,13 @@ const ROUND_TIME: Duration = INTERVAL.saturating_sub(TIMEOUT);
 pub(crate) const REQUESTED_MAX: usize = 32;
 
 /// The reason if the server's host is alive, but nothing listens.
-pub(crate) const REFUSED: &str = "it refuses connections";
+pub const REFUSED: &str = "it refuses connections";
 const HOST_IS_SILENT: &str = "the host does not answer";
 const PASSED: Outcome = Outcome::Passed(Duration::ZERO);
 
 /// The subject of a test. Servers with the same target share one test.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum TestTarget {
+pub enum TestTarget {
     /// Without a `source`, there is no route to the server.
     Port {
         address: SocketAddr,
@@ -88,7 +88,7 @@ impl TestTarget {
 }
 
 /// The results of one round.
-pub(super) type Results = HashMap<TestTarget, Outcome>;
+pub type Results = HashMap<TestTarget, Outcome>;
 
 async fn test_port(address: SocketAddr, source: IpAddr) -> Outcome {
     match timeout(TIMEOUT, syn_probe(address, Origin::Address(source))).await {

@@ -265,7 +265,9 @@ impl Core {
         self.targets = targets.into_iter().map(|(key, target)| (key, Arc::new(target))).collect();
     }
 
-    pub(super) fn next_tests(&self) -> Vec<TestTarget> {
+    /// The targets of the next round of connect tests.
+    #[must_use]
+    pub fn next_tests(&self) -> Vec<TestTarget> {
         let servers = self.services.iter().filter(|it| it.is_volatile).flat_map(|service| &service.servers);
         let blacklisted = servers.filter(|server| server.decision.cause == Cause::Blacklist);
         let busy = self.services.iter().flat_map(Service::busy_targets);
@@ -281,7 +283,8 @@ impl Core {
         (!targets.is_empty()).then_some(targets)
     }
 
-    pub(super) fn record_tests(&mut self, times: (Time, Time), round: &Results) {
+    /// Takes the results of a round, with its start and its end.
+    pub fn record_tests(&mut self, times: (Time, Time), round: &Results) {
         self.tests.record(round);
         let tested: BTreeSet<usize> =
             round.keys().flat_map(|target| self.tests.services_of(target)).collect();
@@ -343,7 +346,7 @@ impl Core {
     }
 
     /// Notes that an input in the plan has changed, such as the blacklist.
-    pub(super) fn invalidate(&mut self) {
+    pub fn invalidate(&mut self) {
         self.sweep(Service::has_failures);
     }
 
@@ -398,6 +401,28 @@ impl Core {
         let round = std::mem::take(&mut self.round);
         let has_changed = round.has_changed || !round.flips.is_empty();
         Some(Round { has_changed, delays_reclaim: self.doubts_primary(), ..round })
+    }
+
+    /// Decides for all services, and returns the decisions that change, each with the former one. After [`Self::poll`],
+    /// these are updates that a large configuration has missed.
+    pub fn full_pass(&mut self, now: Now, worker_time: Time) -> Vec<(Key, Decision, Decision)> {
+        let servers = self.services.iter().flat_map(|service| &service.servers);
+        let before: Vec<Decision> = servers.map(|server| server.decision).collect();
+        self.decide(now, worker_time, &Due::All);
+        let mut changes = Vec::new();
+        for service in &self.services {
+            for (position, server) in service.servers.iter().enumerate() {
+                let former = before[service.offset + position];
+                if server.decision != former {
+                    changes.push((
+                        key(&service.plan, &service.plan.servers[position]),
+                        former,
+                        server.decision,
+                    ));
+                }
+            }
+        }
+        changes
     }
 
     /// Decides at once, and leaves the actions to the next round.

@@ -9,7 +9,7 @@
 //!
 //! A new kind of check changes nothing here: its protocol goes into `cygnet_traffic::health::protocol`.
 
-pub(crate) mod connect_test;
+pub mod connect_test;
 pub mod core;
 mod driver;
 mod events;

@@ -80,8 +80,7 @@ fn a_full_pass_changes_no_decision_of_a_large_configuration() {
         core.observe(time, &ClusterView::default(), Duty::default(), |_, _| false);
         core.poll(now, time).unwrap();
 
-        core.decide(now, time, &Due::All);
-        assert!(!core.round.has_changed, "step {step}");
+        assert_eq!(core.full_pass(now, time), [], "step {step}");
     }
     assert!(servers(&core).any(|server| server.decision.health == Health::Down));
 }
