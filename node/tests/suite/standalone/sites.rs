@@ -87,3 +87,17 @@ fn the_page_and_the_metrics_are_compressed() {
         assert!(got.ok() && got.out.contains("content-encoding: gzip") && got.out.contains(text), "{got:?}");
     }
 }
+
+#[test]
+fn a_large_response_passes_through_a_pipe() {
+    let mut user = User::ordinary();
+    user.serve(&user.site(server("x".repeat(1 << 20).leak())));
+    let pipes = || {
+        let descriptors = fs::read_dir(format!("/proc/{}/fd", user.pid())).unwrap();
+        let targets = descriptors.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+        targets.filter(|target| target.to_string_lossy().starts_with("pipe:")).count()
+    };
+    let before = pipes();
+    assert_eq!(user.get().unwrap().len(), 1 << 20);
+    assert!(pipes() > before);
+}

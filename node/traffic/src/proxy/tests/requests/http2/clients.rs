@@ -172,6 +172,24 @@ fn a_client_without_a_window_stops_the_server_and_then_loses_only_that_stream() 
 }
 
 #[test]
+fn a_client_that_keeps_reading_slowly_outlasts_the_timeout_of_a_stall() {
+    let (mut stand, [origin]) = balancer();
+    stand.service().idle_timeout = Some(Duration::from_secs(2));
+    stand.apply();
+    let mut client = Client::connect(&stand);
+    let mut stream = client.request(GET);
+    let mut server = origin.accept();
+    server.serve("HTTP/1.1 200 OK\r\n\r\n");
+    std::thread::spawn(move || while server.0.get_mut().write_all(&[b'x'; 16 * 1024]).is_ok() {});
+    client.head(&mut stream).unwrap();
+    for _ in 0..20 {
+        let (_, end) = client.body(&mut stream, 64 * 1024);
+        assert!(end.is_ok(), "{end:?}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+#[test]
 fn an_upload_gets_a_window_only_for_bytes_that_a_server_has_taken() {
     const LENGTH: usize = 1024 * 1024;
     let (mut stand, [origin]) = balancer();
