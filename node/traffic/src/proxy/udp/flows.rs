@@ -229,7 +229,7 @@ impl Udp {
         let may_blacklist = !service.settings.quirks.fixed_blacklist && !is_local(error);
         flow.lease.server().shard(self.worker).failed.add(1);
         if may_blacklist && (flow.responses == 0 || is_unreachable) {
-            blacklist(flow.lease.server(), &service.settings, now);
+            blacklist(flow.lease.server(), service, now);
         }
         host.failed(service, flow.server, error, now);
         if flow.responses > 0 && is_unreachable {
@@ -305,12 +305,15 @@ fn next_retry(service: &ServicePlan, flow: &Flow, now: Time) -> Option<Retry> {
 }
 
 /// No test can bring a UDP server back. So its trials begin early, and back off as its outage lasts.
-fn blacklist(server: &ServerState, service: &Service, now: Time) {
-    server.blacklist(now, service.blacklist);
-    if let Some(outage) = server.outage().filter(|_| !service.connect_retry.is_zero()) {
-        let pause = (outage / 2).max(service.connect_retry).min(service.blacklist);
-        server.blacklist_for(now, pause, service.blacklist);
+fn blacklist(server: &ServerState, service: &ServicePlan, now: Time) {
+    let Service { blacklist, connect_retry, .. } = *service.settings;
+    server.blacklist(now, blacklist);
+    let Some(outage) = server.outage() else { return };
+    // Once its bound clients have left, no trial may come, and an early end would only look like a recovery.
+    if connect_retry.is_zero() || (binds_clients(service) && outage >= connect_retry) {
+        return;
     }
+    server.blacklist_for(now, (outage / 2).max(connect_retry).min(blacklist), blacklist);
 }
 
 /// The log record of a flow; `flow` is `None` if no server took the client.

@@ -126,6 +126,8 @@ fn a_sticky_client_outlasts_a_restart_and_leaves_a_server_that_keeps_refusing() 
     (0..2).for_each(|_| stand.be_refused(&client));
     stand.pass(stand.config.services[0].connect_retry);
     stand.say(&client, b"3", &other);
+    stand.pass(stand.config.services[0].blacklist / 2);
+    assert!(stand.is_excluded(0));
 }
 
 #[test]
