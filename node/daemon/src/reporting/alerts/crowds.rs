@@ -25,45 +25,70 @@ pub(super) fn sum_up(
     marks: impl FnOnce() -> ConditionsReport,
 ) -> Vec<Condition> {
     let known = LazyCell::new(|| marks::decode(&marks()).unwrap_or_default());
+    let mark = |kind: &str, subject: &str| known.by_key.get(&Key::of(kind, subject));
+    let is_announced = |kind: &str, subject: &str| mark(kind, subject).is_some_and(|it| it.count % 2 == 1);
     let stays = |it: &Condition| {
-        let mark = known.by_key.get(&Key::of(&it.kind, &it.subject));
-        mark.is_some_and(|it| it.seen || it.count % 2 == 1) || has_own_hook(&it.subject)
+        is_announced(&it.kind, &it.subject)
+            || mark(&it.kind, &it.subject).is_some_and(|mark| mark.seen)
+            || has_own_hook(&it.subject)
     };
-    merge(&mut conditions, SMALL_SERVICES_MAX, stays, |it| {
-        it.about().service().map(|_| "cluster".to_owned())
-    });
-
     let addresses: HashMap<&str, &str> =
         services.iter().filter_map(|it| Some((&*it.name, &*it.troubles.first()?.address))).collect();
-    merge(&mut conditions, SERVICES_OF_SERVER_MAX, stays, |it| match Kind::from_word(&it.kind)? {
-        Kind::NoServer | Kind::ServerFailed | Kind::CannotServe => {
-            Some(Subject::Machine(addresses.get(it.about().service()?)?).to_string())
+
+    let mut crowds: BTreeMap<(String, String), Crowd> = BTreeMap::new();
+    for condition in &conditions {
+        let mut has_alert = is_announced(&condition.kind, &condition.subject);
+        for (subject, max) in common_subjects(condition, &addresses) {
+            let is_open = is_announced(&condition.kind, &subject);
+            let new = || Crowd { worst: condition.reason.clone(), count: 0, max, is_needed: false };
+            let crowd = crowds.entry((subject, condition.kind.clone())).or_insert_with(new);
+            crowd.count += 1;
+            // A summary must not be cleared before each remaining member has a narrower alert.
+            crowd.is_needed |= is_open && !has_alert;
+            has_alert |= is_open;
         }
-        _ => None,
+    }
+    conditions.retain(|condition| {
+        for (subject, _) in common_subjects(condition, &addresses).into_iter().rev() {
+            if let Some(crowd) = crowds.get_mut(&(subject, condition.kind.clone()))
+                && crowd.count > crowd.max
+            {
+                crowd.is_needed = true;
+                return stays(condition);
+            }
+        }
+        true
     });
+    for ((subject, kind), Crowd { worst, count, max, is_needed }) in crowds {
+        if is_needed || (count > max && is_announced(&kind, &subject)) {
+            let what = format!("{count} services are affected, such as: {}", worst.what);
+            conditions.push(Condition { kind, subject, reason: Reason { what, ..worst } });
+        }
+    }
     conditions
 }
 
-/// Replaces more than `max` conditions that have the same kind and common subject by one about that subject.
-fn merge(
-    conditions: &mut Vec<Condition>,
+/// The conditions of one kind that have a subject in common.
+struct Crowd {
+    worst: Reason,
+    count: usize,
+    /// Up to so many are announced one by one.
     max: usize,
-    stays: impl Fn(&Condition) -> bool,
-    common_subject: impl Fn(&Condition) -> Option<String>,
-) {
-    let key = |it: &Condition| Some((common_subject(it)?, it.kind.clone()));
-    let mut crowds: BTreeMap<_, (Reason, usize)> = BTreeMap::new();
-    for condition in conditions.iter() {
-        if let Some(key) = key(condition) {
-            crowds.entry(key).or_insert_with(|| (condition.reason.clone(), 0)).1 += 1;
-        }
+    /// Whether some member has no other alert than the summary.
+    is_needed: bool,
+}
+
+/// The subjects under which a condition can be summed up, the narrowest first, each with its [`Crowd::max`].
+fn common_subjects(condition: &Condition, addresses: &HashMap<&str, &str>) -> Vec<(String, usize)> {
+    let Some(service) = condition.about().service() else { return Vec::new() };
+    let mut subjects = Vec::new();
+    if let Some(Kind::NoServer | Kind::ServerFailed | Kind::CannotServe) = Kind::from_word(&condition.kind)
+        && let Some(address) = addresses.get(service)
+    {
+        subjects.push((Subject::Machine(address).to_string(), SERVICES_OF_SERVER_MAX));
     }
-    crowds.retain(|_, (_, count)| *count > max);
-    conditions.retain(|it| key(it).is_none_or(|key| !crowds.contains_key(&key)) || stays(it));
-    for ((subject, kind), (worst, count)) in crowds {
-        let what = format!("{count} services are affected, such as: {}", worst.what);
-        conditions.push(Condition { kind, subject, reason: Reason { what, ..worst } });
-    }
+    subjects.push(("cluster".to_owned(), SMALL_SERVICES_MAX));
+    subjects
 }
 
 #[cfg(test)]
@@ -99,6 +124,26 @@ mod tests {
             Vec::from_iter(all.iter().map(|it| &*it.subject)),
             ["service s7", "service s200", "machine a:80"]
         );
+    }
+
+    #[test]
+    fn a_summary_ends_only_when_its_remaining_services_have_narrower_alerts() {
+        let service = |n: usize| ServiceFacts {
+            name: format!("s{n}"),
+            troubles: vec![Trouble { address: format!("a:{}", n / 200), ..Trouble::default() }],
+            ..facts().services.remove(0)
+        };
+        let services: Vec<_> = (0..400).map(service).collect();
+        let subjects = |count, open: &[&str]| {
+            let open = open.iter().map(|it| (Key::of("no-server", it), Mark { count: 1, ..Mark::default() }));
+            let all = sum_up(conditions("no-server", count), &services, |_| false, || marks::encode(open));
+            Vec::from_iter(all.into_iter().map(|it| it.subject))
+        };
+        assert_eq!(subjects(400, &["machine a:0"]), ["cluster", "machine a:0"]);
+        assert_eq!(subjects(200, &["cluster"]), ["cluster", "machine a:0"]);
+        assert_eq!(subjects(200, &["cluster", "machine a:0"]), ["machine a:0"]);
+        assert_eq!(subjects(1, &["machine a:0"]), ["service s0", "machine a:0"]);
+        assert_eq!(subjects(1, &["machine a:0", "service s0"]), ["service s0"]);
     }
 
     #[test]
