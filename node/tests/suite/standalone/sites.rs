@@ -101,3 +101,13 @@ fn a_large_response_passes_through_a_pipe() {
     assert_eq!(user.get().unwrap().len(), 1 << 20);
     assert!(pipes() > before);
 }
+
+#[test]
+fn a_dead_server_stays_down_through_an_upgrade() {
+    let mut user = User::ordinary();
+    user.serve(&user.site("127.0.0.1:1".parse().unwrap()));
+    let is_down = || user.cygnet("status").out.contains("DOWN");
+    until("the server is down", is_down);
+    assert!(user.cygnet("upgrade").ok());
+    assert!(is_down());
+}

@@ -77,6 +77,16 @@ impl TestTarget {
         }
     }
 
+    /// Identifies the target to the new process of an upgrade.
+    pub(super) fn label(&self) -> String {
+        match self {
+            Self::Port { address, source: Some(source) } => format!("{address} from {source}"),
+            Self::Port { address, source: None } => address.to_string(),
+            Self::Socket(path) => path.display().to_string(),
+            Self::Host(host) => host.to_string(),
+        }
+    }
+
     async fn test(&self) -> Outcome {
         match self {
             Self::Port { address, source: Some(source) } => test_port(*address, *source).await,

@@ -3,7 +3,7 @@
 //! The plan, the view of the cluster and the outcomes of checks go in. Checks to run, this node's report and a [`Round`] of
 //! actions come out. Admissions are set in the plan, where the workers read them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ const DECISION_GAP: Duration = Duration::from_millis(20);
 const SWEEP_SERVERS: usize = 256;
 /// A connect test counts as `rise = 1` and `fall = 2`.
 const TEST_ROWS: (u32, u32) = (1, 2);
+/// Maximum number of failed connect tests that an upgrade passes on. Its message has a limit.
+const HANDED_TESTS_MAX: usize = 1024;
 
 pub struct Core {
     pub(super) checks: Checks,
@@ -51,6 +53,8 @@ pub struct Core {
     stored: Claims,
     /// The current and former primaries of an earlier process, until their services are configured.
     inherited: Vec<Upstream>,
+    /// The failed connect tests of an earlier process, likewise.
+    inherited_tests: BTreeMap<String, String>,
     contexts: local::Contexts,
     due: Due,
     /// The position of the service at which the next sweep begins.
@@ -88,9 +92,11 @@ impl Core {
     pub fn new(now: Time, seed: u64, Saved { mut stored, hand_over }: Saved) -> Self {
         let contact = Contact::new(now, hand_over.as_ref());
         let (mut checks, mut inherited) = (Checks::new(seed), Vec::new());
+        let mut inherited_tests = BTreeMap::new();
         if let Some(hand_over) = hand_over {
             checks = checks.inheriting(Inherited::new(hand_over.not_up(), hand_over.checked));
-            let HandOver { claims, primaries, former_primaries, .. } = hand_over;
+            let HandOver { claims, primaries, former_primaries, failed_tests, .. } = hand_over;
+            inherited_tests = failed_tests;
             stored = claims.unwrap_or(stored);
             inherited.extend(primaries.into_iter().chain(former_primaries).map(
                 |(service, name, address)| Upstream {
@@ -110,6 +116,7 @@ impl Core {
             digest: 0,
             stored,
             inherited,
+            inherited_tests,
             contexts,
             due: Due::All,
             swept: 0,
@@ -133,11 +140,39 @@ impl Core {
             down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
             states: Some(states),
             checked: Some(self.checks.fingerprints()),
+            failed_tests: self.failed_tests(),
             primaries: self.services.iter().filter_map(Service::writer).filter_map(entry).collect(),
             former_primaries: self.services.iter().flat_map(Service::former).filter_map(entry).collect(),
             holds: self.contact.duty.holds,
             doubts_primary: self.doubts_primary(),
             writers_wait_ms: Some(milliseconds(self.contact.remaining_wait(now))),
+        }
+    }
+
+    fn failed_tests(&self) -> BTreeMap<String, String> {
+        let failure = |server: &Server| {
+            let test = server.test.as_ref().filter(|test| test.state() == State::Down)?;
+            Some((server.tested.as_ref()?.label(), test.reason()?.to_string()))
+        };
+        let all: BTreeMap<_, _> =
+            self.services.iter().flat_map(|it| &it.servers).filter_map(failure).collect();
+        all.into_iter().take(HANDED_TESTS_MAX).collect()
+    }
+
+    /// Records the failures of an earlier process. An idle server of a large configuration would count as up for minutes.
+    fn inherit_tests(&mut self, now: Time) {
+        if self.services.is_empty() || self.inherited_tests.is_empty() {
+            return;
+        }
+        let reasons = std::mem::take(&mut self.inherited_tests);
+        let targets = self.services.iter().flat_map(|it| &it.servers).filter_map(|it| it.tested.as_ref());
+        let failure = |target: &TestTarget| {
+            reasons.get(&target.label()).map(|reason| (target.clone(), Outcome::Failed(reason.clone())))
+        };
+        let round: Results = targets.filter_map(failure).collect();
+        let (_, fall) = TEST_ROWS;
+        for _ in 0..fall {
+            self.record_tests((now, now), &round);
         }
     }
 
@@ -237,6 +272,7 @@ impl Core {
             );
         }
         self.tests.configure(&tested, self.is_large());
+        self.inherit_tests(now.time);
         self.decide_all(now, worker_time);
     }
 

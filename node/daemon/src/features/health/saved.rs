@@ -54,6 +54,8 @@ pub struct HandOver {
     pub(super) states: Option<Vec<(String, String, State)>>,
     /// The fingerprints of all checked servers: the states hold for these alone. Released versions do not send them.
     pub checked: Option<Vec<u32>>,
+    /// The targets that are down by their connect tests, each with the reason. Released versions do not send them.
+    pub(super) failed_tests: BTreeMap<String, String>,
     /// Primaries that have left the configuration, and may still have sessions: service, name and address.
     pub(super) former_primaries: Vec<(String, String, SocketAddr)>,
     /// The current primaries, in the same form. Their names may move before the new process has its first plan.
