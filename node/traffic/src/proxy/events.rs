@@ -131,8 +131,9 @@ pub(super) fn server_blacklisted(
     if let Some(suppressed) = server.state.reports.pass(now, REPORT_INTERVAL) {
         let (name, address, duration) = (&server.name, &server.address, service.settings.blacklist);
         let custom = service.observer.as_ref().and_then(|observer| observer.blacklisting(name, error));
-        let what = custom
-            .unwrap_or_else(|| format!("server {name} ({address}) gets no new connections for {duration:?}"));
+        let what = custom.unwrap_or_else(|| {
+            format!("server {name} ({address}) gets no new connections for up to {duration:?}")
+        });
         worker.events.record(
             Severity::Warning,
             &subject(service),

@@ -158,7 +158,7 @@ fn describe_unusable_files(upgrader: &Upgrader) -> Option<String> {
     let errors = upgrader.expiry.latest_reload_errors();
     let (services, why) = (Vec::from_iter(errors.keys()), errors.values().next()?);
     Some(format!(
-        "the new process keeps the certificates in use, but with another unusable file {} may refuse clients: {why}",
+        "a file of {} is unusable: {why}; the new process inherits certificates and keys, but needs all other files",
         named(&services)
     ))
 }

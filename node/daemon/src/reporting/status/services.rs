@@ -226,7 +226,7 @@ fn note_untried(service: &ServiceFacts, found: &mut Findings) {
         let what = format!(
             "{}: {} failed, and may still be down: no new flow has shown otherwise",
             subject(&service.name),
-            named(&service.servers_untried)
+            FirstNames(&service.servers_untried)
         );
         found.add_line(note(what, "check the server, or give the service a health check"));
     }
