@@ -40,7 +40,7 @@ pub(super) struct Service {
     former: Vec<(Upstream, Option<Time>)>,
     /// The number of servers in the services before it.
     pub(super) offset: usize,
-    /// Whether the time or the other nodes can change a decision.
+    /// Whether the time, the other nodes or a successful request can change a decision.
     pub(super) is_volatile: bool,
     /// Whether a client's failed connect blacklists its server, which is then tested at once.
     clients_find_failures: bool,
@@ -417,9 +417,13 @@ impl Service {
         };
         // Sessions end when the peers confirm a failure.
         let closes = self.plan.check.as_ref().map_or(!self.clients_find_failures, |check| check.closes);
+        // Such a server is ejected once another one succeeds, of which the workers send no notification.
+        let is_failing =
+            |it: &ServerPlan| it.state.passive.streak(self.plan.settings.max_fails) == Streak::Failing;
         self.is_volatile = self.plan.settings.role() != Role::Any
             || self.plan.settings.transport == Transport::Udp
             || (closes && decisions.iter().any(|it| it.health != Health::Up))
+            || self.plan.servers.iter().any(is_failing)
             || decisions.iter().any(is_timed);
         let mut has_changed = false;
         for ((plan, server), decision) in self.plan.servers.iter().zip(&mut self.servers).zip(decisions) {

@@ -2,7 +2,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use cygnet_config::parse_cluster;
 use cygnet_traffic::clients::ClientTable;
-use cygnet_traffic::plan::{Admin, Registry, SourceAddress};
+use cygnet_traffic::plan::{Admin, Registry, RequestFailure, SourceAddress};
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn configure(core: &mut Core, registry: &Registry, time: Time, numbers: std::ops
         let [listen, own, shared] = [10_000 + n, 20_000 + n, 30_000 + n / 3];
         let check = if n.is_multiple_of(50) { "check = { type = 'tcp', on_down = 'close' }" } else { "" };
         format!(
-            "[[service]]\nname = 's{n}'\nlisten = ['192.0.2.1:{listen}']\nservers = ['10.1.0.1:{own}', '10.1.0.2:{shared}']\n{check}\n"
+            "[[service]]\nname = 's{n}'\nlisten = ['192.0.2.1:{listen}']\nservers = ['10.1.0.1:{own}', '10.1.0.2:{shared}']\nmax_fails = 1\n{check}\n"
         )
     };
     let cluster = parse_cluster(&numbers.map(table).collect::<Vec<_>>().concat(), "c").unwrap();
@@ -83,4 +83,23 @@ fn a_full_pass_changes_no_decision_of_a_large_configuration() {
         assert_eq!(core.full_pass(now, time), [], "step {step}");
     }
     assert!(servers(&core).any(|server| server.decision.health == Health::Down));
+}
+
+#[test]
+fn a_failing_server_of_a_large_configuration_is_ejected_as_soon_as_another_succeeds() {
+    let mut core = new_core();
+    let plan = configure(&mut core, &Registry::new(1), Time::ZERO, 0..1200);
+    let servers = &plan.services[1199].servers;
+    let at = |seconds| Now { time: Time::ZERO + Duration::from_secs(seconds), unix_ms: 0 };
+    for server in servers {
+        server.state.count_failure(RequestFailure::Timeout, 1, at(1).time);
+    }
+    core.invalidate();
+    core.poll(at(1), at(1).time).unwrap();
+    assert_eq!(core.decision("s1199", &servers[0].name).health, Health::Up);
+
+    servers[1].state.count_success();
+    core.observe(at(2).time, &ClusterView::default(), Duty::default(), |_, _| false);
+    core.poll(at(2), at(2).time).unwrap();
+    assert_eq!(core.decision("s1199", &servers[0].name).cause, Cause::Requests);
 }
