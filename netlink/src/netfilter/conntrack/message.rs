@@ -104,6 +104,13 @@ pub(super) fn get(bytes: &mut Vec<u8>, connection: &Connection) {
     message(bytes, (IPCTNL_MSG_CT_GET, 0), 0, connection, |it| reply_tuple(it, connection));
 }
 
+/// Appends the request for the entry of a datagram. The kernel finds a tuple in either direction.
+pub(super) fn get_flow(bytes: &mut Vec<u8>, from: SocketAddr, to: SocketAddr) {
+    let header =
+        Header { kind: IPCTNL_MSG_CT_GET, flags: REQUEST, sequence: 0, family: family(from), resource: 0 };
+    append(bytes, header, |it| tuple(it, CTA_TUPLE_ORIG, Transport::Udp, from, to));
+}
+
 /// Appends the message that deletes a connection.
 pub(super) fn delete(bytes: &mut Vec<u8>, sequence: u32, connection: &Connection) {
     message(bytes, (IPCTNL_MSG_CT_DELETE, 0), sequence, connection, |it| reply_tuple(it, connection));
@@ -124,8 +131,12 @@ fn message(
     connection: &Connection,
     fill: impl FnOnce(&mut Attributes<'_>),
 ) {
-    let family = if connection.client.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 } as u8;
+    let family = family(connection.client);
     append(bytes, Header { kind, flags: REQUEST | flags, sequence, family, resource: 0 }, fill);
+}
+
+fn family(address: SocketAddr) -> u8 {
+    if address.is_ipv4() { libc::AF_INET as u8 } else { libc::AF_INET6 as u8 }
 }
 
 /// Identifies an entry by its reply tuple. The original tuple may belong to a newer connection to another server.

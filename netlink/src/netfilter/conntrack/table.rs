@@ -78,6 +78,18 @@ impl Table {
         Ok(found)
     }
 
+    /// Finds the translated UDP flow of a datagram, by its addresses as it arrives from either end.
+    pub(crate) fn flow(&self, from: SocketAddr, to: SocketAddr) -> io::Result<Option<Entry>> {
+        let (mut request, mut found) = (Vec::new(), None);
+        message::get_flow(&mut request, from, to);
+        self.netfilter.exchange(&request, |response| {
+            if response.kind == IPCTNL_MSG_CT_NEW {
+                found = message::entry(response.body);
+            }
+        })?;
+        Ok(found)
+    }
+
     /// Inserts copies of another node's connections. An existing copy is renewed, and an entry of the same client and
     /// ports to another server is replaced. Returns the connections that the kernel refused: its table is full, or an
     /// open connection uses their source port.

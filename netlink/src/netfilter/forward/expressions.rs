@@ -4,6 +4,7 @@ use super::BUCKETS;
 use super::hash::SEED;
 use super::probe::PROBE_SEQUENCE;
 use super::rules::{TCP, protocol};
+use super::sampler::SAMPLE_RATE;
 use crate::netfilter::conntrack::Transport;
 use crate::netfilter::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, SECOND, SYN, WORDS};
 use crate::netfilter::nft::set::Anonymous;
@@ -14,12 +15,18 @@ use crate::network::kernel::LOOPBACK;
 pub(super) const CT_STATE: u32 = 0;
 pub(super) const CT_DIRECTION: u32 = 1;
 pub(super) const CT_STATUS: u32 = 2;
+const CT_SOURCE_PORT: u32 = 11;
 const CT_PORT: u32 = 12;
 pub(super) const CT_LABELS: u32 = 13;
 pub(super) const CT_ZONE: u32 = 17;
 const CT_EVENTS: u32 = 18;
+const CT_SOURCE: u32 = 19;
 pub(super) const CT_ADDRESS: u32 = 20;
+const CT_SOURCE6: u32 = 21;
 pub(super) const CT_ADDRESS6: u32 = 22;
+/// The directions of a connection.
+pub(super) const ORIGINAL: u8 = 0;
+pub(super) const REPLY: u8 = 1;
 /// Keys of `meta`.
 pub(super) const META_PRIORITY: u32 = 2;
 pub(super) const META_IIF: u32 = 4;
@@ -29,6 +36,7 @@ pub(super) const META_OIFNAME: u32 = 7;
 /// The states `established` and `related`.
 pub(super) const KNOWN: u32 = 6;
 pub(super) const UNTRACKED: u32 = 64;
+pub(super) const IPS_SEEN_REPLY: u32 = 0x02;
 pub(super) const IPS_SRC_NAT: u32 = 0x10;
 pub(super) const IPS_DST_NAT: u32 = 0x20;
 const NF_NAT_RANGE_PROTO_SPECIFIED: u32 = 1 << 1;
@@ -69,6 +77,32 @@ impl Rule<'_, '_> {
         let (address, length) = if self.family == Family::Ip6 { (CT_ADDRESS6, 16) } else { (CT_ADDRESS, 4) };
         let after = WORDS + length / 4;
         self.connection(address, true).load_protocol(after).connection_to(after + 1, CT_PORT, true)
+    }
+
+    /// Loads the source of the connection's replies, with its protocol and port, into the first registers.
+    pub(super) fn reply_source(&mut self) -> &mut Self {
+        let (address, length) = if self.family == Family::Ip6 { (CT_SOURCE6, 16) } else { (CT_SOURCE, 4) };
+        let after = WORDS + length / 4;
+        self.load_of_reply(FIRST, address).load_protocol(after).load_of_reply(after + 1, CT_SOURCE_PORT)
+    }
+
+    fn load_of_reply(&mut self, register: u32, key: u32) -> &mut Self {
+        self.expression("ct", |it| {
+            // NFTA_CT_DREG, _KEY, _DIRECTION.
+            it.number(1, register);
+            it.number(2, key);
+            it.bytes(3, &[REPLY]);
+        })
+    }
+
+    pub(super) fn direction(&mut self, direction: u8) -> &mut Self {
+        self.connection(CT_DIRECTION, false).compare(Is::Equal, &[direction])
+    }
+
+    /// Matches ICMP port unreachable.
+    pub(super) fn port_unreachable(&mut self) -> &mut Self {
+        let (kind, code) = if self.family == Family::Ip6 { (1, 4) } else { (3, 3) };
+        self.icmp(kind, kind).load(Base::Transport, 1, 1, FIRST).compare(Is::Equal, &[code])
     }
 
     /// Matches TCP segments that do not begin a connection.
@@ -130,6 +164,17 @@ impl Rule<'_, '_> {
     /// Sends the packet to an NFLOG group, and drops it.
     pub(super) fn capture(&mut self, group: u16) -> &mut Self {
         self.expression("log", |it| it.bytes(1, &group.to_be_bytes())).verdict(Verdict::Drop)
+    }
+
+    /// Copies at most [`SAMPLE_RATE`] packets a second to an NFLOG group.
+    pub(super) fn sample(&mut self, group: u16) -> &mut Self {
+        self.expression("limit", |it| {
+            // NFTA_LIMIT_RATE, _UNIT, _BURST.
+            it.bytes(1, &u64::from(SAMPLE_RATE).to_be_bytes());
+            it.bytes(2, &1_u64.to_be_bytes());
+            it.number(3, SAMPLE_RATE);
+        });
+        self.expression("log", |it| it.bytes(1, &group.to_be_bytes()))
     }
 
     /// Replaces the destination, or the source, by the address in the first register. `ports`: the registers

@@ -14,7 +14,7 @@ use super::router::{Guarded, Router};
 use super::rules::{write_all, write_rules};
 use super::stale::StaleFlows;
 use super::untracked::{Proxied, has_firewall};
-use super::{Change, Counters, OURS, Service, Settings, TableCounters, trial, unknown, unreplied};
+use super::{Change, Counters, OURS, Sampling, Service, Settings, TableCounters, trial, unknown, unreplied};
 use crate::netfilter::conntrack::{Table, Transport};
 use crate::netfilter::nft::audit::{Audit, Finding};
 use crate::netfilter::nft::counter::new_counter;
@@ -43,6 +43,7 @@ pub struct Forward {
     /// How long a connection without an entry waits for its copy.
     copy_timeout: Duration,
     has_labels: bool,
+    sampling: Option<Sampling>,
     /// The former services, and the virtual addresses that their connections may use.
     former_services: BTreeSet<Endpoint>,
     former: BTreeSet<IpAddr>,
@@ -83,6 +84,7 @@ impl Forward {
             held: None,
             copy_timeout: Duration::ZERO,
             has_labels: trial::has_labels(),
+            sampling: None,
             former_services: BTreeSet::new(),
             former: BTreeSet::new(),
             made_for: None,
@@ -114,6 +116,13 @@ impl Forward {
     pub fn set_copy_timeout(&mut self, timeout: Duration) {
         if self.copy_timeout != timeout {
             (self.copy_timeout, self.made_for) = (timeout, None);
+        }
+    }
+
+    /// Sets the packets that a [`super::Sampler`] gets. Takes effect like [`Forward::set_held`].
+    pub fn set_sampling(&mut self, sampling: Option<Sampling>) {
+        if self.sampling != sampling {
+            (self.sampling, self.made_for) = (sampling, None);
         }
     }
 
@@ -318,6 +327,9 @@ impl Forward {
             let mut plan = plan(services, family, &host)?;
             if !plan.chains.is_empty() {
                 untracked.exempt(&mut plan, family, services);
+                if let Some(sampling) = &self.sampling {
+                    sampling.add_chains(&mut plan, family);
+                }
             } else if there.contains(&family)
                 || self.installed.contains_key(&family)
                 || guarded != Guarded::Nowhere

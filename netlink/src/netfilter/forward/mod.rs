@@ -21,6 +21,7 @@ mod rate;
 mod reject;
 mod router;
 mod rules;
+mod sampler;
 mod stale;
 mod tap;
 #[cfg(test)]
@@ -42,6 +43,7 @@ pub use install::Forward;
 pub use probe::{delete_dead, reset};
 pub use rate::Rate;
 pub use reject::{Rejected, Rejector};
+pub use sampler::{Sample, Sampler, Sampling};
 pub use trial::run_direct as try_direct_return;
 pub use untracked::Proxied;
 pub(crate) use untracked::has_legacy_tables;

@@ -12,6 +12,7 @@
 //! | `local` | nat input | the same for servers on this host |
 //! | `peer_in`, `peer_out` | filter prerouting, output | choose the conntrack zone for clients and servers on this host (`local.rs`) |
 //! | `fin_in`, `fin_out` | filter prerouting, output | label a connection with the ends that have sent a FIN |
+//! | `sample_in`, `sample_out` | filter prerouting, output | copy the packets that show whether a UDP server works (`sampler.rs`) |
 //! | `strays` | filter forward | for transparent services: drops responses that belong to no known connection |
 //! | `silent` | filter input | handles packets that were not translated: refuses new connections, and drops the rest |
 //! | `guard` | filter forward | only on hosts that were no routers: forwards nothing else |
@@ -44,7 +45,7 @@ const BEFORE_SOURCE: i32 = 95;
 pub(super) const BEFORE_FILTER: i32 = -5;
 pub(super) const BEFORE_TRACKING: i32 = -300;
 /// Before any filter: a FIN changes the state of its entry even if it is dropped afterwards.
-const AFTER_TRACKING: i32 = -199;
+pub(super) const AFTER_TRACKING: i32 = -199;
 
 /// An address and port, of TCP or UDP.
 pub(super) type Endpoint = (Transport, SocketAddr);
@@ -126,6 +127,10 @@ pub(super) enum RuleSpec {
     CaptureFlows(BTreeSet<(SocketAddr, SocketAddr)>, u16),
     /// Diverts a SYN-ACK or reset that acknowledges a probe to an NFLOG group.
     CaptureProbeReplies(u16),
+    /// Copies the ICMP errors by which servers refuse translated datagrams to an NFLOG group.
+    SampleRefusals(u16),
+    /// Copies the datagrams of translated flows with a response from one of these servers to an NFLOG group.
+    SampleFlows(BTreeSet<Endpoint>, u16),
     /// Accepts packets of established and related connections.
     AcceptKnown,
     /// Accepts the packets of known connections, and untracked packets.

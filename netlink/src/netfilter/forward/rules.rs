@@ -7,8 +7,9 @@ use std::ops::RangeInclusive;
 use super::access::Range;
 use super::counters::PASSED;
 use super::expressions::{
-    CT_ADDRESS, CT_ADDRESS6, CT_DIRECTION, CT_LABELS, CT_STATE, CT_STATUS, CT_ZONE, IPS_DST_NAT, IPS_SRC_NAT,
-    KNOWN, META_IIF, META_IIFNAME, META_OIF, META_OIFNAME, META_PRIORITY, UNTRACKED,
+    CT_ADDRESS, CT_ADDRESS6, CT_LABELS, CT_STATE, CT_STATUS, CT_ZONE, IPS_DST_NAT, IPS_SEEN_REPLY,
+    IPS_SRC_NAT, KNOWN, META_IIF, META_IIFNAME, META_OIF, META_OIFNAME, META_PRIORITY, ORIGINAL, REPLY,
+    UNTRACKED,
 };
 use super::local::PEER_ZONE;
 use super::plan::{Chain, Endpoint, Plan, RuleSpec};
@@ -130,6 +131,10 @@ impl Writer<'_, '_> {
             }
             RuleSpec::CaptureFlows(flows, group) => self.capture_flows(flows, *group),
             RuleSpec::CaptureProbeReplies(group) => self.rule(|it| _ = it.replies_to_probe().capture(*group)),
+            RuleSpec::SampleRefusals(group) => self.rule(|it| {
+                it.port_unreachable().has(CT_STATUS, IPS_DST_NAT).direction(REPLY).sample(*group);
+            }),
+            RuleSpec::SampleFlows(servers, group) => self.sample_flows(servers, *group),
             RuleSpec::Source { sources, udp_ports, counted } => {
                 self.source(sources, udp_ports.as_ref(), *counted);
             }
@@ -179,9 +184,19 @@ impl Writer<'_, '_> {
     fn label_fins(&mut self) {
         for (direction, label) in (0..).zip(FIN_LABELS) {
             self.rule(|it| {
-                it.flags(FIN, FIN).has(CT_STATUS, IPS_DST_NAT);
-                it.connection(CT_DIRECTION, false).compare(Is::Equal, &[direction]);
+                it.flags(FIN, FIN).has(CT_STATUS, IPS_DST_NAT).direction(direction);
                 it.value(FIRST, &label.to_ne_bytes()).set_connection(CT_LABELS);
+            });
+        }
+    }
+
+    /// Each direction has its own rule, so that requests cannot use up the rate of the responses.
+    fn sample_flows(&mut self, servers: &BTreeSet<Endpoint>, group: u16) {
+        for direction in [ORIGINAL, REPLY] {
+            let servers = self.endpoints(servers);
+            self.rule(|it| {
+                it.protocol(UDP).direction(direction).reply_source().lookup(servers, FIRST, false);
+                it.has(CT_STATUS, IPS_DST_NAT).has(CT_STATUS, IPS_SEEN_REPLY).sample(group);
             });
         }
     }

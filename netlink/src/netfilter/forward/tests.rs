@@ -6,6 +6,7 @@ mod probe;
 mod proxied;
 mod rate;
 mod router;
+mod sampler;
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
