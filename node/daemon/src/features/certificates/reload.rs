@@ -156,7 +156,9 @@ fn record_one(events: &EventLog, fault: &Fault) {
     let severity = if fault.kept { Severity::Warning } else { Severity::Alert };
     let what = match (&fault.server, fault.kept) {
         (None, true) => "a file cannot be used; its former version, if any, stays in use".to_owned(),
-        (None, false) => "the service does not listen, because it has no certificate".to_owned(),
+        (None, false) => {
+            "the service cannot serve TLS clients, because one of its files is unusable".to_owned()
+        }
         (Some(server), true) => {
             format!("a TLS file for {server} cannot be used; its former version stays in use")
         }

@@ -148,19 +148,22 @@ fn held_vips(node: &NodeContext) -> Vec<Held> {
 /// The new process inherits the former versions of certificates, but of no other file.
 fn describe_unusable_files(upgrader: &Upgrader) -> Option<String> {
     let omitted = Vec::from_iter(CertificatesInUse(upgrader.traffic.clone()?).hand_over().omitted);
+    let mut notes = Vec::new();
     if !omitted.is_empty() {
-        return Some(format!(
+        notes.push(format!(
             "too many certificate files have changed to pass all former versions on; the new process needs \
              these to be usable: {}",
             FirstNames(&omitted)
         ));
     }
     let errors = upgrader.expiry.latest_reload_errors();
-    let (services, why) = (Vec::from_iter(errors.keys()), errors.values().next()?);
-    Some(format!(
-        "a file of {} is unusable: {why}; the new process inherits certificates and keys, but needs all other files",
-        named(&services)
-    ))
+    if let Some(why) = errors.values().next() {
+        notes.push(format!(
+            "a file of {} is unusable: {why}; the new process inherits certificates and keys, but needs all other files",
+            named(&Vec::from_iter(errors.keys()))
+        ));
+    }
+    (!notes.is_empty()).then(|| notes.join("; "))
 }
 
 /// Waits for the end of moves that have no connections left. Others would take too long.
