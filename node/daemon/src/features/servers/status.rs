@@ -255,10 +255,13 @@ fn mark_whole_hosts(services: &mut [ServiceFacts], plan: &Plan) {
     if lost.is_empty() {
         return;
     }
-    let mut good = HashSet::new();
+    // There are far fewer hosts than servers, so only those are formatted.
+    let (mut good, mut seen) = (HashSet::new(), HashSet::new());
     for service in &plan.services {
         for server in service.servers.iter().filter(|server| server.admin == Admin::Ready) {
-            if !lost.contains(&(&*service.name, &*server.name)) {
+            if !lost.contains(&(&*service.name, &*server.name))
+                && server.address.inet().is_none_or(|address| seen.insert(address.ip()))
+            {
                 good.insert(host_of(&server.address.to_string()));
             }
         }
