@@ -12,6 +12,7 @@ mod nodes;
 mod ports;
 mod quiet;
 mod readiness;
+mod stranded;
 mod transparent;
 
 use std::net::{IpAddr, SocketAddr};

@@ -367,6 +367,7 @@ impl Node {
         tasks.spawn(self.when_in_charge(forward::ruleset::run(handles.clone())));
         tasks.spawn(self.when_in_charge(forward::sync::run(handles.clone())));
         tasks.spawn(self.when_in_charge(forward::sessions::run(handles.clone())));
+        tasks.spawn(self.when_in_charge(forward::failures::tcp::run(handles.clone())));
         tasks.spawn(self.when_in_charge(forward::keepalive::run(handles.clone())));
         tasks.spawn(self.when_in_charge(forward::readiness::run(handles, self.probes.clone())));
         tasks.spawn(certificates::reload::watch(

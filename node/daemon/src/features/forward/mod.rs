@@ -1,17 +1,19 @@
 //! Kernel forwarding (`forward = "kernel"`). All nodes have the same nftables rules at all times, and copies of each
 //! other's conntrack entries, so connections continue when a node dies. The rules stay when this process ends.
 //!
-//! Five tasks run side by side, so that none waits for another's calls into the kernel:
+//! Six tasks run side by side, so that none waits for another's calls into the kernel:
 //!
 //! | module | job |
 //! |---|---|
-//! | `ruleset` | installs the rules that `rules.rs` derives from the plan, and repairs them |
+//! | `ruleset` | installs the rules that `rules.rs` derives from the plan, repairs them, and moves UDP flows off failed servers |
+//! | `failures::tcp` | blacklists the servers that refuse connections |
 //! | `sync` | exchanges conntrack entries with the other nodes, frees source ports, and writes the log |
 //! | `sessions` | resets the connections of servers that are down, and ends the flows to removed ones |
 //! | `keepalive` | keeps the entries of quiet connections from expiring, and ends those that are dead |
 //! | `readiness` | finds firewalls and a full table, which keep this node from forwarding |
 
 mod clean;
+pub(crate) mod failures;
 pub(crate) mod keepalive;
 mod ledger;
 mod local_clients;

@@ -46,6 +46,16 @@ impl Serving {
         writers.any(|(service, (_, installed))| *installed != serving_by_family(service, now))
     }
 
+    /// Whether only other servers get the new clients of this server's address family.
+    pub(super) fn replaces(&self, plan: &Plan, service: &str, server: SocketAddr) -> bool {
+        let found = forwarded(plan).zip(&self.servers).find(|(it, _)| *it.name == *service);
+        found.filter(|_| self.generation == plan.generation).is_some_and(|(service, (_, [v4, v6]))| {
+            let serving = if server.is_ipv4() { v4 } else { v6 };
+            !serving.is_empty()
+                && serving.iter().all(|at| service.servers[*at].address.inet() != Some(server))
+        })
+    }
+
     /// Whether a new client could get a server to which its segments are rejected.
     pub(super) fn has_rejected(&self, plan: &Plan, rejected: &Rejected) -> bool {
         forwarded(plan)

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::task::block_in_place;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
+use super::failures::udp::UdpFailures;
 use super::no_response::NoResponse;
 use super::refusals::Refusals;
 use super::rules::{self, Serving};
@@ -66,10 +67,10 @@ pub(crate) async fn run(handles: Handles) {
             handles.state.generation.send_replace(plan.generation);
         }
         drop((current, plan));
-        let took = start.elapsed();
+        // A ruleset that changes all the time, or a flood of samples, must not keep this task busy.
+        let pause = (start.elapsed() * 4).min(POLL);
         let transaction = async {
-            // A ruleset that changes all the time must not keep this task busy.
-            sleep((took * 4).min(POLL)).await;
+            sleep(pause).await;
             transactions.as_mut()?.changed().await.ok()
         };
         tokio::select! {
@@ -84,12 +85,23 @@ pub(crate) async fn run(handles: Handles) {
                 tokio::select! {
                     () = batch(&mut health, ruleset.installed.as_ref(), &handles) => {}
                     _ = running.changed() => {}
+                    () = failure(&handles, &ruleset.failures, pause) => {}
                 }
             }
+            () = failure(&handles, &ruleset.failures, pause) => {}
             // A saved ruleset can bring the rules of a removed service back.
             Some(()) = transaction => ruleset.has_traces = ruleset.has_traces.filter(|has| *has),
             _ = tick.tick() => {}
         }
+    }
+}
+
+/// Waits for news about a server that fails clients, but at least for `pause`.
+async fn failure(handles: &Handles, udp: &UdpFailures, pause: Duration) {
+    sleep(pause).await;
+    tokio::select! {
+        () = handles.state.has_blacklisted.notified() => {}
+        Some(()) = udp.arrived() => {}
     }
 }
 
@@ -120,6 +132,7 @@ struct Ruleset {
     /// The forwarded addresses of that plan.
     listen: Listen,
     paths: Paths,
+    failures: UdpFailures,
     refusals: Refusals,
     no_response: NoResponse,
     /// Whether the host has rules or sysctls from this process or an earlier one; `None`: unknown.
@@ -186,6 +199,7 @@ impl Ruleset {
                 (self.paths, self.installed) = (paths, None);
             }
         }
+        block_in_place(|| self.failures.read(handles, plan, &listen));
         let serving = self.serving(handles, plan).await;
         let failed = state.shared().problem.is_some();
         if self.installed.as_ref() != Some(&serving) && (!failed || is_slow_poll) {
@@ -193,8 +207,9 @@ impl Ruleset {
             self.installed = result.is_ok().then_some(serving);
             report(handles, result.err());
         } else if !failed {
-            block_in_place(|| self.repair(handles));
+            block_in_place(|| self.repair(handles, plan));
         }
+        block_in_place(|| self.failures.end_flows(handles, plan, &listen, self.installed.as_ref()));
         if is_slow_poll {
             block_in_place(|| self.read_counters(handles, plan));
         }
@@ -275,6 +290,7 @@ impl Ruleset {
         let node = &handles.node;
         let ((ports, mut forward), Paths { interfaces, local, .. }) = (self.open(node)?, &self.paths);
         update_addresses(&mut forward, handles);
+        forward.set_sampling(self.failures.sampling(plan));
         forward.exempt(rules::proxied(plan, &running.cluster));
         // Enable forwarding first, so that the host forwards as soon as the rules translate anything.
         let mut changes = forward.enable_forwarding(&Vec::from_iter(interfaces.iter().cloned()))?;
@@ -285,9 +301,10 @@ impl Ruleset {
         Ok(())
     }
 
-    fn repair(&mut self, handles: &Handles) {
+    fn repair(&mut self, handles: &Handles, plan: &Plan) {
         let Some((_, forward)) = &mut self.forward else { return };
         update_addresses(forward, handles);
+        forward.set_sampling(self.failures.sampling(plan));
         match forward.repair() {
             Ok(false) => {}
             Ok(true) => {
@@ -344,12 +361,14 @@ impl Ruleset {
         let Handles { node, state, .. } = handles;
         // New clients are no longer translated; open connections continue.
         self.installed = None;
+        self.failures = UdpFailures::default();
         state.shared().forwarded_since.clear();
         self.publish(handles, Listen::new());
         let interfaces = Vec::from_iter(self.paths.interfaces.iter().cloned());
         let installed = self.open(node).and_then(|open| {
             let (_, forward) = self.forward.insert(open);
             update_addresses(forward, handles);
+            forward.set_sampling(None);
             forward.install(&[])?;
             forward.enable_forwarding(&interfaces)
         });

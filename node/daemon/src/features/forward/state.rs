@@ -39,6 +39,10 @@ pub(crate) struct ForwardState {
     pub(super) rejected: watch::Sender<Rejected>,
     /// Wakes the task that maintains `rejected`.
     pub(super) rejected_is_stale: Notify,
+    /// Wakes the task that tests the servers in [`Shared::unreplied`].
+    pub(super) has_unreplied: Notify,
+    /// Wakes the task that installs the rules.
+    pub(super) has_blacklisted: Notify,
     /// The generation of the last plan whose rules were installed, or have failed.
     pub(super) generation: watch::Sender<u64>,
     shared: Mutex<Shared>,
@@ -101,6 +105,8 @@ pub(super) struct Shared {
     pub(super) forwarded_since: BTreeMap<(Transport, SocketAddr), Instant>,
     /// The services whose servers respond to no client.
     pub(super) no_response: Vec<String>,
+    /// The services and servers of the TCP connections that have just ended without a handshake.
+    pub(super) unreplied: BTreeSet<(String, SocketAddr)>,
     pub(super) scarce_ports: Vec<ScarcePorts>,
     /// The former services in this node's report, and in those of the other nodes.
     pub(super) own_former: Vec<FormerService>,
@@ -199,7 +205,18 @@ impl ForwardState {
     pub(crate) fn new(is_upgrade: bool) -> Self {
         let services = watch::Sender::new(Services { attempted: is_upgrade, ..Services::default() });
         let (sync, rejected, rejected_is_stale, generation, shared) = Default::default();
-        Self { services, sync, rejected, rejected_is_stale, generation, shared, is_upgrade }
+        let (has_unreplied, has_blacklisted) = Default::default();
+        Self {
+            services,
+            sync,
+            rejected,
+            rejected_is_stale,
+            has_unreplied,
+            has_blacklisted,
+            generation,
+            shared,
+            is_upgrade,
+        }
     }
 
     pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {

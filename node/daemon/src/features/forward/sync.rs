@@ -221,6 +221,11 @@ impl<'h> Driver<'h> {
                 return true;
             }
             Event::Closed { .. } | Event::Ended(_) => self.machine.ended(now, connection),
+            Event::Unreplied(_) if transport == Transport::Tcp => {
+                let (state, name) = (&self.handles.state, self.services.listen.get(&(transport, service)));
+                state.shared().unreplied.extend(name.map(|name| (name.clone(), server)));
+                state.has_unreplied.notify_one();
+            }
             _ => {}
         }
         false

@@ -176,9 +176,7 @@ impl Monitor {
         let Some(service) = core.service_mut(service) else { return };
         if let Some(position) = service.plan.servers.iter().position(|it| it.address.inet() == Some(address))
         {
-            let counted = &mut service.servers[position].forwarded;
-            counted.begun += flows.begun;
-            counted.responded += flows.responded;
+            service.servers[position].count_forwarded(self.now(), flows);
         }
     }
 
