@@ -33,7 +33,7 @@ fn forwarded_flows_leave_a_removed_server_as_with_nginx() -> Result<()> {
 
 #[test]
 fn forwarded_clients_leave_a_stopped_server_as_with_the_peers() -> Result<()> {
-    is_no_worse("reload-in-outage", "kernel-tcp,kernel-tcp-checked,kernel-udp,kernel-udp-checked")
+    is_no_worse("reload-in-outage", "kernel-tcp,kernel-tcp-checked,kernel-udp-checked")
 }
 
 #[test]

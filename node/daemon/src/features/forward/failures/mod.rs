@@ -66,17 +66,26 @@ impl<'p> Upstream<'p> {
         })
     }
 
+    fn has_good_alternative(self, now: Time) -> bool {
+        self.alternatives().any(|other| !other.is_blacklisted(now))
+    }
+
+    /// Shortens a blacklisting to `time`.
+    fn try_within(self, now: Time, time: Duration) {
+        if self.is_blacklisted(now + time) {
+            self.server.state.blacklist_for(now, time, self.service.settings.blacklist);
+        }
+    }
+
     /// Blacklists the server for `time`. If it was the last good one, the others get a trial: in a rolling restart, they
     /// are back by now.
     fn blacklist(self, now: Time, time: Duration) {
         let usual = self.service.settings.blacklist;
         let is_new = self.server.state.blacklist(now, usual);
-        self.server.state.blacklist_for(now, time.min(usual), usual);
-        if is_new && self.alternatives().all(|other| other.is_blacklisted(now)) {
-            for other in self.alternatives() {
-                // Zero would lift the blacklisting, and make their next refusal look like a new outage.
-                other.server.state.blacklist_for(now, Duration::from_nanos(1), usual);
-            }
+        self.try_within(now, time);
+        if is_new && !self.has_good_alternative(now) {
+            // Zero would lift their blacklisting, and make their next refusal look like a new outage.
+            self.alternatives().for_each(|other| other.try_within(now, Duration::from_nanos(1)));
         }
     }
 

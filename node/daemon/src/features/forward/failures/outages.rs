@@ -20,8 +20,8 @@ use super::Upstream;
 
 /// A quick restart: the time until the first trial, and for which bound clients stay.
 const RESTART_TIME: Duration = Duration::from_secs(2);
-/// A failed trial loses datagrams, so the next one waits for this multiple of the outage so far.
-const BACKOFF: u32 = 4;
+/// The time between further trials. Each failed one loses a datagram or a few.
+const TRIAL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a flow waits for a blacklisted server. With the rate of samples, this bounds the waiting flows.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -56,18 +56,29 @@ fn key(upstream: Upstream<'_>) -> Key {
 impl Outages {
     /// Returns whether the refusal has blacklisted the server.
     pub(super) fn refusal(&mut self, now: Time, upstream: Upstream<'_>, had_response: bool) -> bool {
+        let settings = &upstream.service.settings;
         // A server that sees its clients' addresses may refuse only this one, as with fail2ban.
-        if upstream.service.settings.transparent {
+        if settings.transparent {
             return false;
         }
         let outage = self.0.entry(key(upstream)).or_default();
         let first = outage.refusals.map_or(now, |(first, _)| first);
         outage.refusals = Some((first, now));
         outage.has_stopped |= had_response;
-        if upstream.binds_clients() && now.since(first) < RESTART_TIME {
+        let may_be_restart = now.since(first) < RESTART_TIME;
+        if may_be_restart && upstream.binds_clients() {
             return false;
         }
-        upstream.blacklist(now, now.since(first).saturating_mul(BACKOFF).max(RESTART_TIME));
+        if settings.check.is_some() {
+            // The checks bring the server back, at no cost to clients.
+            upstream.blacklist(now, settings.blacklist);
+        } else if upstream.has_good_alternative(now) {
+            upstream.blacklist(now, if may_be_restart { RESTART_TIME } else { TRIAL_INTERVAL });
+        } else {
+            // Trials cost nothing now, and only they find a one-way server that is back.
+            upstream.blacklist(now, RESTART_TIME);
+            upstream.alternatives().for_each(|other| other.try_within(now, RESTART_TIME));
+        }
         true
     }
 

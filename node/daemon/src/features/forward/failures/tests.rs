@@ -1,3 +1,4 @@
+use cygnet_config::model::DEFAULT_BLACKLIST;
 use cygnet_config::parse_cluster;
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_traffic::balance::serving;
@@ -38,13 +39,33 @@ fn stranded(outages: &mut Outages, plan: &Plan, now: Time) -> Stranded {
 }
 
 #[test]
-fn trials_back_off_to_the_blacklist_time_and_a_later_outage_begins_anew() {
+fn only_the_first_trial_is_early_and_a_later_outage_begins_anew() {
     let (plan, mut outages) = (plan("udp", ""), Outages::default());
     let [first, _] = upstreams(&plan);
-    for (refusal, trial) in [(0, 2000), (2000, 10_000), (10_000, 40_000), (99_000, 101_000)] {
+    for (refusal, trial) in [(0, 2000), (2000, 12_000), (12_000, 22_000), (99_000, 101_000)] {
         assert_eq!(stranded(&mut outages, &plan, at(refusal)), Stranded::default());
         outages.refusal(at(refusal), first, false);
         assert_eq!(first.service.blacklisted_until(0, at(refusal)), Some(at(trial)));
+    }
+}
+
+#[test]
+fn no_client_tries_a_server_that_has_a_check() {
+    let plan = plan("udp", "check = { type = 'tcp' }");
+    let [first, _] = upstreams(&plan);
+    Outages::default().refusal(at(0), first, false);
+    assert_eq!(serving(first.service, true, at(29_000)), [1]);
+}
+
+#[test]
+fn after_an_outage_of_all_servers_the_one_that_stops_refusing_soon_gets_all_flows() {
+    for back in [0, 1] {
+        let (plan, mut outages) = (plan("udp", ""), Outages::default());
+        let servers = upstreams(&plan);
+        for (time, position) in [(0, 0), (1, 1), (9000, 0), (9001, 1), (10_000, 1 - back)] {
+            outages.refusal(at(time), servers[position], false);
+        }
+        assert_eq!(serving(servers[0].service, true, at(11_500)), [back]);
     }
 }
 
@@ -77,7 +98,7 @@ fn a_flow_leaves_a_silent_server_unless_that_sends_anything() {
     for responds in [false, true] {
         let (plan, mut outages) = (plan("udp", ""), Outages::default());
         let [first, _] = upstreams(&plan);
-        first.blacklist(at(0), Duration::MAX);
+        first.blacklist(at(0), DEFAULT_BLACKLIST);
         outages.request(at(5000), first, flow(first));
         assert_eq!(stranded(&mut outages, &plan, at(5900)), Stranded::default());
         if responds {
@@ -109,7 +130,7 @@ fn the_last_good_server_gives_the_others_one_trial() {
     let [first, second] = upstreams(&plan);
     for (time, refusing, expected) in [(0, first, &[1][..]), (10, second, &[0]), (20, first, &[0, 1])] {
         assert!(tcp::needs_test(refusing, at(time)));
-        refusing.blacklist(at(time), Duration::MAX);
+        refusing.blacklist(at(time), DEFAULT_BLACKLIST);
         assert_eq!(serving(first.service, true, at(time + 1)), expected);
     }
 }
