@@ -13,6 +13,7 @@ pub mod connect_test;
 pub mod core;
 mod driver;
 mod events;
+mod forwarded;
 pub(crate) mod history;
 mod lifecycle;
 pub(crate) mod local;
@@ -44,7 +45,7 @@ use saved::Saved;
 use service::Service;
 
 pub(crate) use driver::watch;
-pub(crate) use server::ForwardedFlows;
+pub(crate) use forwarded::ForwardedFlows;
 
 /// The names of a service and of one of its servers.
 pub type Key = (Arc<str>, Arc<str>);
@@ -176,7 +177,7 @@ impl Monitor {
         let Some(service) = core.service_mut(service) else { return };
         if let Some(position) = service.plan.servers.iter().position(|it| it.address.inet() == Some(address))
         {
-            service.servers[position].count_forwarded(self.now(), flows);
+            service.servers[position].forwarded.count(self.now(), flows);
         }
     }
 

@@ -9,9 +9,7 @@ use cygnet_traffic::health::{Decision, State, Verdict};
 use cygnet_traffic::plan::{ServerState, ServicePlan};
 
 use super::connect_test::TestTarget;
-
-/// Linux sends one ICMP error a second to each address, and refuses further datagrams silently.
-const ICMP_INTERVAL: Duration = Duration::from_secs(1);
+use super::forwarded::{ForwardedFlows, ForwardedTraffic};
 
 #[derive(Default)]
 pub(super) struct Server {
@@ -23,38 +21,13 @@ pub(super) struct Server {
     /// Why the passive check has taken the server out of the rotation, while it is out.
     pub(super) ejection: Option<String>,
     pub(super) datagrams: Traffic,
-    pub(super) forwarded: ForwardedFlows,
-    /// When the server last refused a forwarded flow.
-    pub(super) refused_at: Option<Time>,
-}
-
-/// The UDP flows that the kernel has forwarded to a server.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ForwardedFlows {
-    pub(crate) begun: u64,
-    pub(crate) responded: u64,
-    /// Samples of the server's ICMP errors, and of its datagrams while it is blacklisted.
-    pub(crate) refusals: u64,
-    pub(crate) datagrams: u64,
+    pub(super) forwarded: ForwardedTraffic,
 }
 
 impl Server {
-    pub(super) fn count_forwarded(&mut self, now: Time, flows: ForwardedFlows) {
-        if flows.refusals > 0 {
-            self.refused_at = Some(now);
-        }
-        // Flows that follow a refusal would pass for silence, or for one-way traffic that the server accepts.
-        if self.refused_at.is_none_or(|refusal| now.since(refusal) >= ICMP_INTERVAL) {
-            self.forwarded.begun += flows.begun;
-            self.forwarded.responded += flows.responded;
-        }
-        self.forwarded.refusals += flows.refusals;
-        self.forwarded.datagrams += flows.datagrams;
-    }
-
     /// The counters of the proxy and of the kernel.
     pub(super) fn sample(&self, state: &ServerState) -> Sample {
-        let ForwardedFlows { begun, responded, refusals, datagrams } = self.forwarded;
+        let ForwardedFlows { begun, responded, refusals, datagrams } = self.forwarded.total;
         Sample {
             flows: state.sum(|shard| &shard.connected) + begun,
             responded: state.sum(|shard| &shard.first_bytes) + responded,

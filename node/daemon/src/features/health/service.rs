@@ -304,8 +304,9 @@ impl Service {
         let plan = &*self.plan;
         let members = plan.servers.iter().enumerate().map(|(position, server)| {
             let own = &self.servers[position];
-            let is_blacklisted =
-                server.state.is_suspect() || plan.blacklisted_until(position, worker_time).is_some();
+            let is_blacklisted = server.state.is_suspect()
+                || plan.blacklisted_until(position, worker_time).is_some()
+                || (server.state.blacklisted_at().is_some() && own.forwarded.fails_trial(now.time));
             let mut verdict = self.verdict(position, checks);
             if is_blacklisted && own.is_down_when_blacklisted() {
                 verdict.take_if(|verdict| verdict.state() == State::Up);

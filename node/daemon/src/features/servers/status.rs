@@ -182,6 +182,9 @@ fn server_problem(
             };
             (true, format!("out of reach: {problem}"), remedy.to_owned())
         }
+        (Health::Down, Cause::Blacklist) if server.has_failed && server.blacklisted_ms.is_none() => {
+            (true, "on trial: it has not responded since its failure".to_owned(), at_server())
+        }
         (_, Cause::Blacklist) if servers.health.is_silent(service, &server.name) => {
             (true, format!("blacklisted for {} more: {SILENT}", age(server.blacklisted_ms?)), at_server())
         }

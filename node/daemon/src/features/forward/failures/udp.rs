@@ -76,9 +76,16 @@ impl UdpFailures {
         let count = |flows| health.count_forwarded(&upstream.service.name, flow.server, flows);
         match sample {
             Sample::Refusal { had_response, .. } => {
+                let is_new = upstream
+                    .server
+                    .state
+                    .last_failure()
+                    .is_none_or(|last| self.read_at.since(last) > upstream.service.settings.blacklist);
                 if self.outages.refusal(self.read_at, upstream, had_response) {
                     count(ForwardedFlows { refusals: 1, ..ForwardedFlows::default() });
-                    upstream.report(&node.events, self.read_at, "it refuses datagrams");
+                    if is_new {
+                        upstream.report(&node.events, self.read_at, "it refuses datagrams");
+                    }
                 }
             }
             Sample::Request(_) => self.outages.request(self.read_at, upstream, flow),
