@@ -421,10 +421,15 @@ impl Service {
         // Such a server is ejected once another one succeeds, of which the workers send no notification.
         let is_failing =
             |it: &ServerPlan| it.state.passive.streak(self.plan.settings.max_fails) == Streak::Failing;
+        // Nor do they notify of a failed trial, which renews a blacklisting that has expired.
+        let mut servers = self.plan.servers.iter().zip(&decisions);
+        let has_trial =
+            servers.any(|(server, it)| it.health.is_usable() && server.state.blacklisted_at().is_some());
         self.is_volatile = self.plan.settings.role() != Role::Any
             || self.plan.settings.transport == Transport::Udp
             || (closes && decisions.iter().any(|it| it.health != Health::Up))
             || self.plan.servers.iter().any(is_failing)
+            || has_trial
             || decisions.iter().any(is_timed);
         let mut has_changed = false;
         for ((plan, server), decision) in self.plan.servers.iter().zip(&mut self.servers).zip(decisions) {

@@ -103,3 +103,19 @@ fn a_failing_server_of_a_large_configuration_is_ejected_as_soon_as_another_succe
     core.poll(at(2), at(2).time).unwrap();
     assert_eq!(core.decision("s1199", &servers[0].name).cause, Cause::Requests);
 }
+
+#[test]
+fn a_failed_trial_in_a_large_configuration_shows_at_once() {
+    let mut core = new_core();
+    let plan = configure(&mut core, &Registry::new(1), Time::ZERO, 0..1200);
+    let (server, blacklist) = (&plan.services[1199].servers[0], plan.services[1199].settings.blacklist);
+    for (second, expected) in [(1, Cause::Blacklist), (40, Cause::Check), (41, Cause::Blacklist)] {
+        let time = Time::ZERO + Duration::from_secs(second);
+        if expected == Cause::Blacklist && server.state.blacklist(time, blacklist) {
+            core.invalidate();
+        }
+        core.observe(time, &ClusterView::default(), Duty::default(), |_, _| false);
+        core.poll(Now { time, unix_ms: 0 }, time).unwrap();
+        assert_eq!(core.decision("s1199", &server.name).cause, expected, "second {second}");
+    }
+}
