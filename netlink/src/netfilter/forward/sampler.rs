@@ -63,7 +63,7 @@ impl Sampling {
     }
 }
 
-/// The receiver of samples. Rules that outlive it copy nothing.
+/// The receiver of samples. Its rules outlive it, and copy to the next socket that binds its group.
 #[derive(Debug)]
 pub struct Sampler {
     socket: AsyncFd<OwnedFd>,

@@ -40,7 +40,7 @@ pub(super) struct Service {
     former: Vec<(Upstream, Option<Time>)>,
     /// The number of servers in the services before it.
     pub(super) offset: usize,
-    /// Whether the time, the other nodes or a successful request can change a decision.
+    /// Whether the time, the other nodes or an unreported result of a request can change a decision.
     pub(super) is_volatile: bool,
     /// Whether a client's failed connect blacklists its server, which is then tested at once.
     clients_find_failures: bool,

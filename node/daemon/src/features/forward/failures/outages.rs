@@ -20,7 +20,7 @@ use super::Upstream;
 
 /// A quick restart: the time until the first trial, and for which bound clients stay.
 const RESTART_TIME: Duration = Duration::from_secs(2);
-/// The time between further trials. Each failed one loses a datagram or a few.
+/// The time between further trials. Each failed one loses datagrams until the rules have changed again.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a flow waits for a blacklisted server. With the rate of samples, this bounds the waiting flows.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -29,7 +29,7 @@ const NOT_MOVED: Fault = Fault::warning(
 
 #[derive(Default)]
 pub(crate) struct UdpFailures {
-    /// `None` while no service has flows.
+    /// `None` while the kernel translates no UDP service.
     sampler: Option<Sampler>,
     outages: Outages,
     /// The time up to which the samples are read. Flows time out by it, so that no unread response counts as silence.
