@@ -77,7 +77,7 @@ fn the_model_of_the_configuration_imports_nothing_from_the_parser() {
     assert!(!model.is_empty(), "the model has moved");
     let mut broken = Vec::new();
     for (path, text) in &model {
-        let crate_root = if path.ends_with("/model.rs") { "super::" } else { "super::super::" };
+        let crate_root = if path.ends_with("/model/mod.rs") { "super::" } else { "super::super::" };
         for line in product_code(text).lines() {
             if line.replace("crate::model::", "").contains("crate::") || line.contains(crate_root) {
                 broken.push(format!("{path}: {}", line.trim()));

@@ -12,17 +12,19 @@ use super::shape::keywords;
 use super::show::words;
 use super::tls::secret_source;
 use super::{InDiff, Key, Shape, Show, keys, put, steps, table, word};
-use crate::check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
-use crate::features::RELEASE_0_3_LEVEL;
-use crate::hex::{HEX, unhex, written};
-use crate::hostname::host_name;
+use crate::edit::secrets::Mask;
+use crate::lint::features::RELEASE_0_3_LEVEL;
 use crate::model::{
     Check, CheckKind, Endpoint, HttpCheck, HttpMethod, PatroniCheck, ProtocolCheck, Role, SecretSource,
     SendExpect, ServerProtocol, Statuses,
 };
-use crate::problem::Fault;
-use crate::secrets::Mask;
-use crate::section::{shortened, wrong_type};
+use crate::parse::check::{
+    CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX,
+};
+use crate::parse::hostname::host_name;
+use crate::text::problem::Fault;
+use crate::text::section::{shortened, wrong_type};
+use crate::values::hex::{HEX, unhex, written};
 use crate::values::{choice, duration, host, host_text, integer, target, text_of};
 
 /// Creates the default settings of one check type.

@@ -7,8 +7,8 @@ use toml::de::DeValue;
 use super::show::words;
 use super::{Key, Shape, keys, word};
 use crate::model::{AddressFamily, Dns};
-use crate::problem::Fault;
-use crate::section::wrong_type;
+use crate::text::problem::Fault;
+use crate::text::section::wrong_type;
 use crate::values::{address, duration, target};
 
 /// The port of name servers.

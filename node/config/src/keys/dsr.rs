@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use toml::de::DeValue;
 
 use super::{InDiff, Key, Shape, Show, keys, put};
-use crate::inline_acl;
 use crate::model::{Direct, DsrBinding};
-use crate::problem::Fault;
+use crate::parse::inline_acl;
+use crate::text::problem::Fault;
 use crate::values::{address, integer, interface, name};
 
 pub(crate) const DSR: &[Key<Direct>] = keys! {

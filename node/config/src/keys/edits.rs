@@ -4,12 +4,12 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::Shape;
-use crate::http_values::{by_header, groups, list, regex};
 use crate::model::{Change, HeaderEdit};
-use crate::problem::Fault;
-use crate::section::wrong_type;
-use crate::template::{replacement, template};
+use crate::text::problem::Fault;
+use crate::text::section::wrong_type;
 use crate::values::boolean;
+use crate::values::http_values::{by_header, groups, list, regex};
+use crate::values::template::{replacement, template};
 
 /// Maximum number of edits of one header in one table.
 const EDITS_MAX: usize = 16;

@@ -4,11 +4,11 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::{Shape, Show};
-use crate::http_values::{HEADERS_MAX, VALUE_BYTES_MAX, list, token};
 use crate::model::{Auth, RuleAuth};
-use crate::problem::Fault;
-use crate::section::{shortened, wrong_type};
-use crate::template::location;
+use crate::text::problem::Fault;
+use crate::text::section::{shortened, wrong_type};
+use crate::values::http_values::{HEADERS_MAX, VALUE_BYTES_MAX, list, token};
+use crate::values::template::location;
 use crate::values::{name, quoted, text_of};
 
 pub(super) const SHAPE: Shape = Shape::Map(&Shape::TEXTS);

@@ -7,11 +7,13 @@ use toml::de::DeValue;
 
 use super::check::password;
 use super::{InDiff, Key, Shape, Words, keys, put, table};
-use crate::hook::{ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX};
+use crate::edit::secrets::Mask;
 use crate::model::{Hook, Trigger};
-use crate::problem::Fault;
-use crate::secrets::Mask;
-use crate::section::{shortened, wrong_type};
+use crate::parse::hook::{
+    ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX,
+};
+use crate::text::problem::Fault;
+use crate::text::section::{shortened, wrong_type};
 use crate::values::{boolean, choice, duration, name, path, text_of};
 
 pub(crate) const HOOK: &[Key<Hook>] = keys! {

@@ -8,14 +8,14 @@ use toml::de::DeValue;
 
 use super::show::words;
 use super::{Key, Shape, Show, edits, forward_auth, keys, put, word};
-use crate::features::{RELEASE_0_3_LEVEL, SITES_LEVEL};
-use crate::http_values::{self as http, LOGGED_HEADERS_MAX, list};
+use crate::edit::secrets::Mask;
+use crate::lint::features::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use crate::model::{Balance, Compress, Forwarded, Http, Lookup, Piece, Redirect, Retry, Template};
-use crate::problem::Fault;
-use crate::secrets::Mask;
-use crate::section::{shortened, wrong_type};
-use crate::template;
-use crate::tls::LIST_BYTES_MAX;
+use crate::parse::tls::LIST_BYTES_MAX;
+use crate::text::problem::Fault;
+use crate::text::section::{shortened, wrong_type};
+use crate::values::http_values::{self as http, LOGGED_HEADERS_MAX, list};
+use crate::values::template;
 use crate::values::{boolean, duration, duration_or_never, integer, request_rate};
 
 const MILLISECOND: Duration = Duration::from_millis(1);

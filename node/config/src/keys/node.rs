@@ -10,13 +10,13 @@ use toml::de::DeValue;
 
 use super::show::Show;
 use super::{Key, Shape, keys, put};
-use crate::cluster::WEIGHT_MAX;
 use crate::model::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source};
-use crate::node::{
+use crate::parse::cluster::WEIGHT_MAX;
+use crate::parse::node::{
     DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, LOG_ENTRIES_MAX, LOG_ENTRIES_MIN, LOG_MIB_MAX, MIB,
     WORKERS_MAX, interfaces, priority, priority_or_owner, source, track_interfaces,
 };
-use crate::problem::Fault;
+use crate::text::problem::Fault;
 use crate::values::{PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX, integer, interface, listen_inet, name, path};
 
 pub(crate) const NODE: &[Key<NodeConfig>] = keys! {

@@ -6,12 +6,12 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::{InDiff, Key, Shape, Show, keys, put};
-use crate::inline_acl;
+use crate::edit::secrets::Mask;
 use crate::model::Page;
-use crate::page::{PAGE_USERS_MAX, user_name_problem};
-use crate::problem::Fault;
-use crate::secrets::Mask;
-use crate::section::{shortened, wrong_type};
+use crate::parse::inline_acl;
+use crate::parse::page::{PAGE_USERS_MAX, user_name_problem};
+use crate::text::problem::Fault;
+use crate::text::section::{shortened, wrong_type};
 use crate::values::boolean;
 
 pub(crate) const PAGE: &[Key<Page>] = keys! {

@@ -4,7 +4,7 @@ use toml::Value;
 use toml::de::DeValue;
 
 use crate::model::Server;
-use crate::problem::Fault;
+use crate::text::problem::Fault;
 use crate::values::boolean;
 
 pub(super) fn version(server: &mut Server, value: &DeValue<'_>) -> Result<(), Fault> {

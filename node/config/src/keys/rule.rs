@@ -4,15 +4,15 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::{Key, Shape, Show, edits, forward_auth, keys, names};
-use crate::features::RELEASE_0_3_LEVEL;
-use crate::http_values::{self as http, LIST_ENTRIES_MAX, list};
+use crate::edit::secrets::Mask;
+use crate::lint::features::RELEASE_0_3_LEVEL;
 use crate::model::{
     BasicAuth, Clients, Conditions, Fallback, HeaderCondition, HeaderTest, LIST_FILE, Listed, Rule,
 };
-use crate::problem::Fault;
-use crate::secrets::Mask;
-use crate::section::{shortened, wrong_type};
-use crate::template;
+use crate::text::problem::Fault;
+use crate::text::section::{shortened, wrong_type};
+use crate::values::http_values::{self as http, LIST_ENTRIES_MAX, list};
+use crate::values::template;
 use crate::values::{boolean, integer, name, request_rate, text_of};
 use crate::{SERVERS_MAX, TEXT_BYTES_MAX};
 

@@ -4,12 +4,12 @@ use toml::de::DeValue;
 
 use super::show::words;
 use super::{InDiff, Key, Scope, Shape, Show, keys, put, table, word};
-use crate::cluster::{CONNECTIONS_MAX, WEIGHT_MAX};
-use crate::features::SITES_LEVEL;
-use crate::inline_acl;
+use crate::lint::features::SITES_LEVEL;
 use crate::model::{Resolve, Server};
-use crate::problem::Fault;
-use crate::server_url;
+use crate::parse::cluster::{CONNECTIONS_MAX, WEIGHT_MAX};
+use crate::parse::inline_acl;
+use crate::text::problem::Fault;
+use crate::values::server_url;
 use crate::values::{boolean, integer, name};
 
 words! {

@@ -8,15 +8,15 @@ use toml::de::DeValue;
 
 use super::show::{FOREVER, Show, words};
 use super::{InDiff, Key, Scope, Shape, keys, put, table, word};
-use crate::cluster::{CONNECTIONS_MAX, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX};
-use crate::features::SITES_LEVEL;
-use crate::http_values::list;
-use crate::inline_acl;
+use crate::lint::features::SITES_LEVEL;
 use crate::model::{
     Acl, Algorithm, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, FastClose, Forward, HashOf, LogFormat,
     Primaries, Route, Service, StickyBy, Transport, WhenNone,
 };
-use crate::problem::Fault;
+use crate::parse::cluster::{CONNECTIONS_MAX, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX};
+use crate::parse::inline_acl;
+use crate::text::problem::Fault;
+use crate::values::http_values::list;
 use crate::values::{address, boolean, client_rate, duration, duration_or_never, integer, log, name};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,11 +3,11 @@
 use toml::de::DeValue;
 
 use super::{InDiff, Key, Shape, Show, keys};
-use crate::host_values::host;
-use crate::http_values::list;
 use crate::model::Site;
-use crate::problem::Fault;
-use crate::site::{REFUSE, SITE_NAMES_MAX};
+use crate::parse::site::{REFUSE, SITE_NAMES_MAX};
+use crate::text::problem::Fault;
+use crate::values::host_values::host;
+use crate::values::http_values::list;
 use crate::values::text_of;
 
 /// The keys of `[[service]]` that a site does not have.

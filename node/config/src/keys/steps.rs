@@ -4,10 +4,10 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::check::bytes;
-use crate::hex::written;
 use crate::model::SendExpect;
-use crate::problem::Fault;
-use crate::section::{shortened, wrong_type};
+use crate::text::problem::Fault;
+use crate::text::section::{shortened, wrong_type};
+use crate::values::hex::written;
 
 /// Maximum number of steps. A typical login and logout take five.
 const STEPS_MAX: usize = 16;

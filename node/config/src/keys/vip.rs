@@ -15,14 +15,14 @@ use toml::de::DeValue;
 use super::shape::keywords;
 use super::show::{Show, words};
 use super::{InDiff, Key, Shape, keys, put, table, word};
-use crate::auth::ANTI_REPLAY;
-use crate::features::SITES_LEVEL;
+use crate::edit::secrets::Mask;
+use crate::lint::features::SITES_LEVEL;
 use crate::model::{Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
-use crate::problem::Fault;
-use crate::secrets::Mask;
+use crate::parse::auth::ANTI_REPLAY;
+use crate::parse::vip::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
+use crate::parse::vip_route::default_route;
+use crate::text::problem::Fault;
 use crate::values::{address, boolean, duration, integer, name, network, server};
-use crate::vip::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
-use crate::vip_route::default_route;
 
 pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// The name of the virtual address, used in commands, events and the node file.

@@ -1,5 +1,5 @@
 use super::*;
-use crate::diff::diff;
+use crate::change::diff::diff;
 use crate::model::{Certificate, ClusterConfig};
 
 fn file(certificate: &str, more: &str) -> String {

@@ -1,7 +1,7 @@
 //! Prefix lengths, unadvertised addresses, routes and their interfaces.
 
-use super::super::diff::diff;
 use super::*;
+use crate::change::diff::diff;
 
 /// The sample with further keys in its `[[vip]]`.
 fn with_keys(keys: &str) -> String {

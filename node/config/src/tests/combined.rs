@@ -1,8 +1,8 @@
 use cygnet_ha::vip::Mode;
 
-use super::super::diff::diff;
-use super::super::model::{Acl, AclEntry, AclMatch, ClusterConfig};
 use super::*;
+use crate::change::diff::diff;
+use crate::model::{Acl, AclEntry, AclMatch, ClusterConfig};
 
 /// The file reader of a node that has no files.
 const NO_FILES: ReadFile<'_> = &|_| Err("no such file".to_owned());

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use super::super::diff::diff;
-use super::super::model::{Algorithm, DEFAULT_UDP_IDLE_TIMEOUT, FastClose};
 use super::*;
+use crate::change::diff::diff;
+use crate::model::{Algorithm, DEFAULT_UDP_IDLE_TIMEOUT, FastClose};
 
 const DEFAULTS: &str = r#"[defaults.service]
 keepalive = true

@@ -1,7 +1,7 @@
 //! Tests which keys `forward = "kernel"` accepts, and the reason and remedy for the others.
 
-use super::super::model::{Algorithm, DataPath};
 use super::*;
+use crate::model::{Algorithm, DataPath};
 
 const KERNEL: &str = "listen = [\"192.0.2.100:80\"]\nforward = \"kernel\"";
 

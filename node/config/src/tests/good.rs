@@ -4,10 +4,10 @@ use std::time::Duration;
 use cygnet_ha::consensus::LogLimits;
 use cygnet_ha::vip::{Mode, Protocol};
 
-use super::super::model::{
+use super::*;
+use crate::model::{
     Algorithm, ApiRoles, Check, CheckKind, Grantee, HttpCheck, SecretSource, SendExpect, Source,
 };
-use super::*;
 
 #[test]
 fn a_short_node_file_gets_the_defaults() {

@@ -1,7 +1,7 @@
 use cygnet_ha::events::{CLEARED, CLIENT_REFUSED, ConditionKind, Event, Severity};
 
-use super::super::diff::diff;
 use super::*;
+use crate::change::diff::diff;
 
 fn hook(lines: &str) -> String {
     format!("{CLUSTER}[[hook]]\nname = \"chat\"\n{lines}\n")

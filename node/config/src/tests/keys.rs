@@ -1,8 +1,8 @@
 use toml::Value;
 
-use super::super::diff::diff;
-use super::super::keys::{SERVICE, default_service};
 use super::*;
+use crate::change::diff::diff;
+use crate::keys::{SERVICE, default_service};
 
 #[test]
 fn each_service_option_is_parsed_printed_and_diffed() {

@@ -3,8 +3,8 @@ use cygnet_netlink::wire::trailer::{KEY_BYTES_MAX, KEY_BYTES_MIN};
 use humantime::format_duration;
 
 use super::*;
-use crate::manual::{Entry, tables};
 use crate::model::{DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT};
+use crate::reference::manual::{Entry, tables};
 
 /// A page of the reference of the keys.
 fn page(name: &str) -> String {
@@ -60,7 +60,7 @@ fn each_table_has_a_page() {
     }
 }
 
-/// `scripts/man.sh` follows these links to assemble cygnet-config(5).
+/// `scripts/package/man.sh` follows these links to assemble cygnet-config(5).
 #[test]
 fn the_overview_links_to_the_page_of_each_table() {
     let overview = page("README");

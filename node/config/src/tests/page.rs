@@ -1,5 +1,5 @@
 use super::*;
-use crate::diff::diff;
+use crate::change::diff::diff;
 
 const HASH: &str = "$2b$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy";
 const WEB: &str = "[[service]]\nname = 'web'\nlisten = '192.0.2.100:80'\nservers = ['10.1.0.10:80']\n";

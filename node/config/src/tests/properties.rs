@@ -10,16 +10,16 @@ use cygnet_netlink::wire::trailer::Key;
 use cygnet_netlink::wire::vrrp::ChecksumForm;
 use proptest::prelude::*;
 
-use super::super::diff::diff;
-use super::super::keys::Words;
-use super::super::model::{
+use super::*;
+use crate::change::diff::diff;
+use crate::keys::Words;
+use crate::model::{
     Acl, AclEntry, AclMatch, Algorithm, Certificate, Check, CheckKind, ClientRate, ClusterConfig,
     DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, Direct, DsrBinding, Endpoint, FastClose, Forwarded, Hook,
     Http, HttpCheck, HttpMethod, KeySource, LocalCheck, PatroniCheck, ProtocolCheck, Role, Route,
     SecretSource, SendExpect, Server, ServerProtocol, Service, StickyBy, TlsConnect, TlsListen, TlsVersion,
     Transport, Trigger, Vip, VipAuth, VipKey, WhenNone,
 };
-use super::*;
 
 /// No authentication, one key in a file, or two keys of which one is inline.
 fn an_auth(index: u8, centis: u64, more: u8) -> Option<VipAuth> {

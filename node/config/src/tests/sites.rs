@@ -1,7 +1,7 @@
 //! Sites, rules, and the keys of balancing by request.
 
-use super::super::diff::diff;
 use super::*;
+use crate::change::diff::diff;
 
 const VIP: &str =
     "[[vip]]\nname = 'www'\naddress = '192.0.2.100'\nprotocol = 'vrrp3'\nid = 51\nmode = 'hold'\n";

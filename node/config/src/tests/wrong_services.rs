@@ -1,8 +1,8 @@
 //! Valid and invalid variants of the sample's service.
 
-use super::super::diff::diff;
-use super::super::model::{Algorithm, ClusterConfig, DEFAULT_UDP_IDLE_TIMEOUT};
 use super::*;
+use crate::change::diff::diff;
+use crate::model::{Algorithm, ClusterConfig, DEFAULT_UDP_IDLE_TIMEOUT};
 
 /// Each case has the lines between the sample's `listen` and its server (from line 10), the lines after the server's
 /// address, and the expected message.

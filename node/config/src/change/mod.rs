@@ -1,0 +1,5 @@
+//! Compares a configuration with the one that it replaces.
+
+pub mod diff;
+pub mod losses;
+pub mod removal;

@@ -1,0 +1,5 @@
+//! Finds what is valid, but has no effect, was meant for another program, or needs newer nodes.
+
+pub(crate) mod features;
+pub(crate) mod foreign_syntax;
+pub(crate) mod ineffective;

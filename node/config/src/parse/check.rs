@@ -1,0 +1,244 @@
+//! Parses and validates the health checks `[service.check]` and `[vip.check]`.
+
+use std::time::Duration;
+
+use super::cluster::SERVERS_MAX;
+use super::defaults::Defaults;
+use super::tls;
+use crate::keys::{self, CHECK, KINDS, LOCAL_CHECK};
+use crate::model::{
+    Check, CheckKind, DEFAULT_CHECK_TIMEOUT, DataPath, HttpMethod, LocalCheck, ProtocolCheck, Role,
+    SendExpect, ServerProtocol, Service, Transport,
+};
+use crate::text::problem::{Fault, Report};
+use crate::text::section::Section;
+use crate::validate::all_servers;
+use crate::values;
+
+/// Minimum check interval. Shorter ones only add load.
+pub const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Maximum check interval. Results that are older are useless.
+pub const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+/// Maximum value of `rise` and `fall`.
+pub const RISE_FALL_MAX: u32 = 100;
+/// Maximum length of `send` and `expect` in bytes, so that each fits into one datagram on any network.
+pub const CHECK_BYTES_MAX: usize = 512;
+/// Longest `path` in bytes.
+pub const CHECK_PATH_MAX: usize = 1024;
+
+/// `[service.check]`.
+pub(crate) fn check(
+    service: &Section<'_>,
+    report: &mut Report<'_>,
+    (transport, data_path): (Transport, DataPath),
+    defaults: &Defaults<'_>,
+) -> Option<Option<Check>> {
+    let Some(section) = service.optional_table(report, "check")? else { return Some(None) };
+    section.refuse_unknown(report, &keys::names(CHECK));
+    settings(&section, report, (transport, data_path), defaults).map(Some)
+}
+
+/// `[vip.check]`.
+pub(crate) fn local(
+    vip: &Section<'_>,
+    report: &mut Report<'_>,
+    defaults: &Defaults<'_>,
+) -> Option<Option<LocalCheck>> {
+    /// `on_down` does not apply: a virtual address has no connections of its own.
+    const EXCLUDED_KEY: &str = "on_down";
+    let Some(section) = vip.optional_table(report, "check")? else { return Some(None) };
+    let known = keys::names(CHECK).into_iter().chain(keys::names(LOCAL_CHECK));
+    section.refuse_unknown(report, &known.filter(|key| *key != EXCLUDED_KEY).collect::<Vec<_>>());
+    let mut local = LocalCheck::new(Check::new(CheckKind::Tcp(SendExpect::default())));
+    let is_valid = keys::read_values(LOCAL_CHECK, &section, report, &mut local);
+    let check = settings(&section, report, (local.transport, DataPath::Proxy), defaults)?;
+    if let CheckKind::Udp(exchange) = &check.kind
+        && exchange.send.is_empty()
+    {
+        section.fault(report, "send", missing_send());
+    }
+    is_valid.then_some(Some(LocalCheck { check: Check { closes: false, ..check }, ..local }))
+}
+
+/// Reads the keys that `[service.check]` and `[vip.check]` share.
+fn settings(
+    section: &Section<'_>,
+    report: &mut Report<'_>,
+    (transport, data_path): (Transport, DataPath),
+    defaults: &Defaults<'_>,
+) -> Option<Check> {
+    // The type is read first, because the other keys depend on it.
+    let kind = section.given(report, "type", |v| values::choice(v, &KINDS))?;
+    let default = if transport == Transport::Udp { "udp" } else { "tcp" };
+    let kind = kind.or_else(|| KINDS.iter().find(|(word, _)| *word == default).map(|(_, kind)| *kind))?;
+    let mut check = Check { closes: Check::closes_by_default(transport, data_path), ..Check::new(kind()) };
+    keys::inherit(CHECK, defaults.check.as_ref(), &mut check, (transport, DataPath::Proxy));
+    let is_valid = keys::read_values(CHECK, section, report, &mut check);
+    let refused = match &mut check.kind {
+        CheckKind::Protocol(protocol_check) => {
+            protocol_check.datagrams = transport == Transport::Udp && protocol_check.protocol.supports_udp();
+            unsupported_key(protocol_check, section)
+        }
+        _ => None,
+    };
+    let refused = refused.or_else(|| incomplete_login(&check));
+    if let Some((key, fault)) = refused {
+        section.fault(report, key, fault);
+    }
+    match &mut check.kind {
+        // A `tls` table implies HTTPS.
+        CheckKind::Http(http) => {
+            http.tls |= section.has("tls");
+            if http.method == HttpMethod::Head && http.contains.is_some() {
+                let what = "the response to HEAD has no body";
+                section.fault(report, "contains", Fault::new(what, "remove it, or write method = \"GET\""));
+            }
+        }
+        CheckKind::Tcp(_) | CheckKind::Udp(_) if section.has("tls") => {
+            let what = format!("a check of type \"{}\" does not use TLS", check.kind.word());
+            section.fault(report, "tls", Fault::new(what, "write type = \"tls\" or type = \"https\""));
+        }
+        _ => {}
+    }
+    check.tls = tls::own_tls(section, report)?;
+    if !section.has("timeout") {
+        check.timeout = check.timeout.min(check.interval);
+    }
+    if !section.has("fast_interval") {
+        check.fast_interval = check.fast_interval.filter(|fast| *fast <= check.interval);
+    }
+    if is_valid && check.fast_interval.is_some_and(|fast| fast > check.interval) {
+        let what = "the fast interval is longer than `interval`";
+        section.fault(report, "fast_interval", Fault::new(what, "write a shorter one, or remove it"));
+    }
+    is_valid.then_some(check)
+}
+
+/// Finds a key that the check's protocol does not support, or a missing one that it needs.
+fn unsupported_key(protocol_check: &ProtocolCheck, section: &Section<'_>) -> Option<(&'static str, Fault)> {
+    let word = protocol_check.protocol.word();
+    let unsupported = |key, what: &str| Some((key, Fault::new(format!("{word} {what}"), "remove it")));
+    match protocol_check {
+        ProtocolCheck { protocol: ServerProtocol::MySql, user: None, .. } => {
+            let what = "MySQL blocks hosts that keep connecting without logging in";
+            let remedy = "add user = \"cygnet\", and on the servers: CREATE USER 'cygnet'@'%'";
+            Some(("user", Fault::new(what, remedy)))
+        }
+        ProtocolCheck { user: Some(_), protocol, .. } if !protocol.has_users() => {
+            unsupported("user", "checks do not log in")
+        }
+        ProtocolCheck { role, protocol, .. } if *role != Role::Any && !protocol.has_roles() => {
+            unsupported("role", "checks cannot detect a role")
+        }
+        ProtocolCheck { query: Some(_), protocol, .. } if *protocol != ServerProtocol::Dns => {
+            unsupported("query", "checks take no query")
+        }
+        ProtocolCheck { sentinels, role, .. } if !sentinels.is_empty() && *role != Role::Primary => {
+            let what = "the Sentinels only confirm a primary";
+            Some(("sentinels", Fault::new(what, "add role = \"primary\", or remove them")))
+        }
+        ProtocolCheck { sentinels, .. } if !sentinels.is_empty() && !section.has("master_name") => {
+            let what = "a Sentinel can monitor several primaries, and needs the name of one";
+            Some(("sentinels", Fault::new(what, "add master_name = \"main\", as in `sentinel monitor`")))
+        }
+        ProtocolCheck { master_name: Some(_), .. } if !section.has("sentinels") => {
+            let what = "the check has no Sentinels, so this has no effect";
+            Some(("master_name", Fault::new(what, "add `sentinels`, or remove it")))
+        }
+        ProtocolCheck { sentinel_user: Some(_), .. } if !section.has("sentinel_password") => {
+            Some(("sentinel_user", Fault::new("the user has no password", "add `sentinel_password`")))
+        }
+        ProtocolCheck { datagrams, .. } if section.has("tls") && *datagrams => {
+            unsupported("tls", "checks over UDP cannot use TLS")
+        }
+        _ => None,
+    }
+}
+
+/// Finds a password without a user, or a user without a password, if the protocol needs both.
+fn incomplete_login(check: &Check) -> Option<(&'static str, Fault)> {
+    if check.sentinel_password.is_some() && check.sentinels().is_empty() {
+        let what = "the check has no Sentinels, so this has no effect";
+        return Some(("sentinel_password", Fault::new(what, "add `sentinels`, or remove it")));
+    }
+    let (user, alone) = match &check.kind {
+        CheckKind::Http(http) => (http.user.is_some(), (false, false)),
+        CheckKind::Protocol(ProtocolCheck { protocol: ServerProtocol::Radius, .. }) => {
+            let what = "a RADIUS server responds only to clients that know its shared secret";
+            let remedy = "add password = \"/etc/cygnet/radius.secret\", a file that contains it";
+            return check.password.is_none().then(|| ("password", Fault::new(what, remedy)));
+        }
+        // Database accounts may have no password. PostgreSQL and Redis have a default user.
+        CheckKind::Protocol(ProtocolCheck { protocol, user, .. }) if protocol.has_users() => {
+            let database = protocol.negotiates_tls();
+            (user.is_some(), (database, database || *protocol == ServerProtocol::Redis))
+        }
+        kind => {
+            let what = format!("a check of type \"{}\" does not log in", kind.word());
+            return check.password.as_ref().map(|_| ("password", Fault::new(what, "remove it")));
+        }
+    };
+    let (user_alone, password_alone) = alone;
+    match (user, check.password.is_some()) {
+        (true, false) if !user_alone => {
+            let remedy = "add password = \"/etc/cygnet/check.password\", a file that contains it";
+            Some(("user", Fault::new("this check needs a password to log in", remedy)))
+        }
+        (false, true) if !password_alone => {
+            Some(("password", Fault::new("the password has no user", "add user = \"...\"")))
+        }
+        _ => None,
+    }
+}
+
+/// A check of the same type with the default values.
+pub(crate) fn default_check(check: &Check, (transport, data_path): (Transport, DataPath)) -> Check {
+    let kind = KINDS.iter().find(|(word, _)| *word == check.kind.word()).map(|(_, kind)| kind());
+    Check {
+        timeout: DEFAULT_CHECK_TIMEOUT.min(check.interval),
+        closes: Check::closes_by_default(transport, data_path),
+        ..Check::new(kind.unwrap_or_else(|| check.kind.clone()))
+    }
+}
+
+fn missing_send() -> Fault {
+    let what = "a UDP check needs data to send";
+    Fault::new(what, "add send = \"...\", or write type = \"tcp\"")
+}
+
+/// Validates the check against the service's transport and servers.
+pub(crate) fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
+    let Some(check) = &service.check else {
+        return refuse_unused_check_ports(section, report);
+    };
+    let fault = match &check.kind {
+        CheckKind::Udp(_) if service.transport == Transport::Tcp => Some(Fault::new(
+            "a UDP check does not suit a TCP service",
+            "write type = \"tcp\" or type = \"http\"",
+        )),
+        CheckKind::Udp(exchange) if exchange.send.is_empty() => Some(missing_send()),
+        _ => None,
+    };
+    if let Some(fault) = fault {
+        section.fault(report, "check", fault);
+    }
+    let unix = |server: &&crate::model::Server| server.check_port.is_some() && server.address.is_unix();
+    if let Some(server) = all_servers(service).find(unix) {
+        let what = format!("server {} is a Unix socket, which has no ports", server.name);
+        section.fault(report, "check", Fault::new(what, "remove its `check_port`"));
+    }
+}
+
+/// Reports `check_port` in a service that has no health check.
+fn refuse_unused_check_ports(section: &Section<'_>, report: &mut Report<'_>) {
+    // Faults were reported when the tables were first read.
+    let mut quiet = Report::new("", "");
+    let special_servers = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
+    let servers = section.tables(&mut quiet, "server", "name", SERVERS_MAX);
+    for server in
+        servers.into_iter().chain(special_servers.into_iter().flatten()).filter(|one| one.has("check_port"))
+    {
+        let fault = Fault::new("the service has no health check", "add [service.check], or remove it");
+        server.fault(report, "check_port", fault);
+    }
+}

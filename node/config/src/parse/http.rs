@@ -1,0 +1,148 @@
+//! Parses `[service.http]`, and validates it against the rest of its service.
+
+use super::defaults::Defaults;
+use crate::keys::{self, CONNECTION_KEYS, HTTP, UPSTREAM_KEYS, Words};
+use crate::model::{Algorithm, Balance, HashOf, HeaderEdit, Http, Service, StickyBy, Template, Variable};
+use crate::text::problem::{Fault, Report};
+use crate::text::section::Section;
+use crate::validate::all_servers;
+use crate::values;
+
+const BY_REQUEST: &str = "write balance = \"request\" in [service.http]";
+
+/// Reads `[service.http]` or `[site.http]`. A site has these settings even without the table.
+pub(crate) fn http(
+    service: &Section<'_>,
+    report: &mut Report<'_>,
+    is_site: bool,
+    defaults: &Defaults<'_>,
+) -> Option<Option<Http>> {
+    let has_tls = if is_site { !service.is_false("tls") } else { service.has("tls") };
+    let has_clients = is_site || has_tls || service.has("listen");
+    let inherit = |http| inherit(http, defaults, has_clients, has_tls);
+    let Some(section) = service.optional_table(report, "http")? else {
+        return Some(is_site.then(|| inherit(Http::of_site())));
+    };
+    // Faults are reported when the table is read.
+    let balance = section.given(&mut Report::new("", ""), "balance", |v| values::choice(v, Balance::WORDS));
+    let mut http = match balance.flatten() {
+        _ if is_site => inherit(Http::of_site()),
+        Some(Balance::Request) => inherit(Http::default()),
+        _ => Http::default(),
+    };
+    let is_valid = keys::read(HTTP, &section, report, &mut http);
+    let mut refuse = |key, what, remedy| section.fault(report, key, Fault::new(what, remedy));
+    if is_valid
+        && http.trusted_proxies.is_empty()
+        && http.client_header.take().is_some()
+        && section.has("client_header")
+    {
+        refuse(
+            "client_header",
+            "this has no effect without `trusted_proxies`",
+            "add that key, or remove this one",
+        );
+    }
+    if http.hsts.is_some() && !has_tls {
+        refuse(
+            "hsts",
+            "clients ignore this header unless it comes over TLS",
+            "add [service.tls], or remove it",
+        );
+    }
+    match http.balance {
+        Balance::Connection if is_site => {
+            refuse("balance", "a site always balances by request", "remove it, or write a [[service]]");
+        }
+        Balance::Connection => {
+            if http.redirect.is_some() && has_tls {
+                let what = "this service already uses TLS, so the redirect would loop";
+                refuse("redirect", what, "remove it, or [service.tls]");
+            }
+            let needs_requests = |key: &&str| is_valid && section.has(key) && !CONNECTION_KEYS.contains(key);
+            for key in keys::names(HTTP).into_iter().filter(needs_requests) {
+                refuse(key, "this needs a service that balances by request", BY_REQUEST);
+            }
+        }
+        Balance::Request => {
+            if http.lenient {
+                let what = "malformed requests must not pass over connections that clients share";
+                refuse("lenient", what, "remove it, or balance by connection");
+            }
+            if http.redirect.is_some() {
+                let remedy = "write rule = [{ redirect = \"https://{host}{uri}\" }] instead";
+                refuse("redirect", "this is for services that balance by connection", remedy);
+            }
+        }
+    }
+    is_valid.then_some(Some(http))
+}
+
+/// Applies `[defaults.http]`. A service that only rules lead to takes only the keys for its servers: the others would
+/// override those of the rule's site, or apply twice.
+fn inherit(mut http: Http, defaults: &Defaults<'_>, has_clients: bool, has_tls: bool) -> Http {
+    if let Some(defaults) = &defaults.http {
+        let keys =
+            HTTP.iter().filter(|key| key.inheritable && (has_clients || UPSTREAM_KEYS.contains(&key.name)));
+        // Faults were reported when the table was first read.
+        keys::read_values(keys, defaults, &mut Report::new("", ""), &mut http);
+        http.hsts.take_if(|_| !has_tls);
+    }
+    http
+}
+
+/// Reports the keys of a service that contradict its way of balancing.
+pub(crate) fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
+    let mut refuse = |key, what: &str, remedy| section.fault(report, key, Fault::new(what, remedy));
+    let Some(http) = service.http.as_ref().filter(|_| service.balances_requests()) else {
+        if matches!(service.algorithm, Algorithm::RequestHash(_)) {
+            refuse("algorithm", "a hash of the request needs a service that balances by request", BY_REQUEST);
+        }
+        if !service.rules.is_empty() {
+            refuse("rule", "rules need a service that balances by request", BY_REQUEST);
+        }
+        if let Some(server) = all_servers(service).find(|server| server.http2) {
+            let what = format!("`http2` of server {} needs a service that balances by request", server.name);
+            refuse("server", &what, BY_REQUEST);
+        }
+        return;
+    };
+    if service.idlers > 0 {
+        refuse("idlers", "a service that balances by request has a pool of connections instead", "remove it");
+    }
+    if service.dummy {
+        let remedy = "write rule = [{ respond = 200, text = \"It works\" }] instead";
+        refuse("dummy", "this is for services that balance by connection", remedy);
+    }
+    if matches!(service.sticky_by, StickyBy::MqttClient | StickyBy::RdpUser) {
+        refuse("sticky_by", "HTTP clients send no such identifier", "remove it; `cookie` identifies them");
+    }
+    match (service.algorithm == Algorithm::RequestHash(HashOf::Header), &http.hash_header) {
+        (true, None) => {
+            refuse("algorithm", "no header is named", "add hash_header = \"X-User\" to the table `http`");
+        }
+        (false, Some(_)) => {
+            refuse("http", "`hash_header` has no effect", "write algorithm = \"header-hash\", or remove it");
+        }
+        _ => {}
+    }
+    if !http.trusted_proxies.is_empty()
+        && (service.transparent || all_servers(service).any(|server| server.proxy_protocol))
+    {
+        let what = "`transparent` and `proxy_protocol` would pass on the proxy's address, not the one from `trusted_proxies`";
+        refuse("http", what, "let the servers read X-Forwarded-For, or write trusted_proxies = []");
+    }
+    let edits = http.request_headers.iter().chain(&http.response_headers).map(HeaderEdit::last_capture);
+    let others = http.auth.iter().flat_map(|auth| &auth.login).chain(&http.hash_header);
+    if edits.chain(others.map(Template::last_capture)).any(|number| number > 0) {
+        refuse("http", "{1} to {9} are groups of a rule's `path_regex`", "move the value into that rule");
+    }
+    // A service without TLS may be the target of a site that requests certificates.
+    let requests_none = service.tls.as_ref().map_or(service.site.is_some(), |tls| !tls.verifies_clients());
+    let of_rules = service.rules.iter().flat_map(|rule| &rule.request_headers);
+    let mut values = http.request_headers.iter().chain(of_rules).filter_map(HeaderEdit::value);
+    if requests_none && values.any(|value| value.variables().any(Variable::needs_certificate)) {
+        let what = "a header is to carry the client's certificate, but clients are not asked for one";
+        refuse("tls", what, "add `client_authorities` to the table `tls`");
+    }
+}

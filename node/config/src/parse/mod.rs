@@ -1,0 +1,24 @@
+//! Turns the tables of the two files into the model. Each module has one table.
+
+pub(crate) mod acl;
+pub(crate) mod acme;
+pub(crate) mod auth;
+pub(crate) mod check;
+pub(crate) mod cluster;
+pub(crate) mod defaults;
+pub(crate) mod dsr;
+pub(crate) mod hook;
+pub(crate) mod hostname;
+pub(crate) mod http;
+pub(crate) mod inline_acl;
+pub(crate) mod node;
+pub(crate) mod page;
+pub(crate) mod roles;
+pub(crate) mod rule;
+pub(crate) mod rule_servers;
+pub(crate) mod server;
+pub(crate) mod service;
+pub(crate) mod site;
+pub(crate) mod tls;
+pub(crate) mod vip;
+pub(crate) mod vip_route;

@@ -1,0 +1,258 @@
+//! Parses and validates `[[service.rule]]` and `[[site.rule]]`.
+
+use std::collections::HashMap;
+
+use std::path::PathBuf;
+
+use crate::keys::{self, CONDITIONS, RULE};
+use crate::model::{Auth, Clients, Conditions, Listed, Rule, Service};
+use crate::text::problem::{Fault, Report};
+use crate::text::section::Section;
+use crate::validate::References;
+use crate::values::host_patterns;
+use crate::values::http_values::groups;
+
+/// Maximum number of rules of one service. A request is matched against them in turn.
+pub const RULES_MAX: usize = 256;
+
+/// The tables of a service's rules, which messages name by their number.
+pub(crate) fn sections<'d>(service: &Section<'d>, report: &mut Report<'_>) -> Vec<Section<'d>> {
+    service.tables(report, "rule", "", RULES_MAX)
+}
+
+/// Reads the rules of a service.
+pub(crate) fn rules(service: &Section<'_>, report: &mut Report<'_>) -> Option<Vec<Rule>> {
+    let sections = sections(service, report);
+    let rules: Vec<Option<Rule>> = sections.iter().map(|section| rule(section, report)).collect();
+    for (at, (section, rule)) in sections.iter().zip(&rules).enumerate() {
+        let hides = |earlier: &Option<Rule>| earlier.as_ref().zip(rule.as_ref()).is_some_and(hides);
+        if let Some(earlier) = rules[..at].iter().position(hides) {
+            let what =
+                format!("rule {} matches all requests of this rule, and the first match wins", earlier + 1);
+            section.fault_here(report, Fault::new(what, "move this rule above it, or merge the two"));
+        }
+    }
+    rules.into_iter().collect()
+}
+
+fn rule(section: &Section<'_>, report: &mut Report<'_>) -> Option<Rule> {
+    let (mut rule, problems) = (Rule::default(), report.count());
+    section.refuse_unknown(report, &[keys::names(CONDITIONS), keys::names(RULE)].concat());
+    keys::read_values(CONDITIONS, section, report, &mut rule.when);
+    keys::read_values(RULE, section, report, &mut rule);
+    if report.count() == problems {
+        refuse_contradictions(section, &rule, report);
+    }
+    (report.count() == problems).then_some(rule)
+}
+
+fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report<'_>) {
+    if *rule == Rule::default() && !section.has("servers") {
+        section.fault_here(report, Fault::new("the rule has no condition and no action", "remove it"));
+    }
+    let conflicts: [(&str, &[&str]); 5] = [
+        ("files", &["redirect", "respond", "health"]),
+        ("redirect", &["respond", "health", "service", "rewrite", "request_headers", "max_body"]),
+        ("respond", &["health", "service", "rewrite", "request_headers", "max_body"]),
+        ("health", &["rewrite", "request_headers", "max_body"]),
+        ("text", &["file"]),
+    ];
+    for (key, others) in conflicts.into_iter().filter(|(key, _)| section.has(key)) {
+        for other in others.iter().filter(|other| section.has(other)) {
+            let what = format!("this has no effect in a rule with `{key}`");
+            section.fault(report, other, Fault::new(what, "remove one of the two"));
+        }
+    }
+    let requirements =
+        [("status", "redirect"), ("text", "respond"), ("file", "respond"), ("fallback", "files")];
+    for (key, required) in requirements.into_iter().filter(|(key, it)| section.has(key) && !section.has(it)) {
+        let what = format!("this has no effect without `{required}`");
+        section.fault(report, key, Fault::new(what, format!("add `{required}`, or remove it")));
+    }
+    if let Some(status @ (204 | 205 | 304)) =
+        rule.respond.filter(|_| rule.text.is_some() || rule.file.is_some())
+    {
+        let what = format!("a response with status {status} has no body");
+        section.fault(report, "respond", Fault::new(what, "write 200, or remove the body"));
+    }
+    if rule.files.is_some() && !rule.forwards() {
+        for key in ["service", "servers"].into_iter().filter(|key| section.has(key)) {
+            let what = "this has no effect in a rule with `files`";
+            section.fault(report, key, Fault::new(what, "add fallback = \"servers\", or remove it"));
+        }
+    }
+    refuse_unmatched(section, rule, report);
+}
+
+/// Reports a `rewrite` or a capture that the rule's conditions do not provide for.
+fn refuse_unmatched(section: &Section<'_>, rule: &Rule, report: &mut Report<'_>) {
+    let (patterns, capture) = (&rule.when.path_regex, usize::from(rule.last_capture()));
+    let has_query = rule.rewrite.as_ref().is_some_and(|rewrite| rewrite.to_string().contains('?'));
+    if capture > 0 && patterns.iter().all(|pattern| groups(pattern) < capture) {
+        let what = format!("the rule uses {{{capture}}}, and no `path_regex` has such a group");
+        section.fault(
+            report,
+            "path_regex",
+            Fault::new(what, "write a group in parentheses: path_regex = '^/v1/(.*)'"),
+        );
+    } else if rule.rewrites_whole_path() && patterns.is_empty() {
+        let what =
+            "this replaces what `path`, `path_is` or `path_regex` matched, and the rule has none of them";
+        section.fault(report, "rewrite", Fault::new(what, "add one; path = \"/\" matches every request"));
+    } else if has_query && !rule.rewrites_whole_path() {
+        let what = "the rest of the path follows this prefix, so it cannot have a query";
+        section.fault(report, "rewrite", Fault::new(what, "match the whole path with `path_regex`"));
+    }
+}
+
+/// Whether the earlier rule matches every request that the later one is written for. When in doubt, it does not.
+fn hides((earlier, later): (&Rule, &Rule)) -> bool {
+    let has_exceptions = !earlier.unless.is_empty() || !earlier.unless_clients.is_empty();
+    let differs_in_case = later.ignore_case && !earlier.ignore_case && earlier.when.has_path();
+    !has_exceptions && !differs_in_case && is_narrower(&later.when, &earlier.when)
+}
+
+/// Whether every request that meets `narrow` also meets `wide`. When in doubt, it does not.
+#[must_use]
+pub fn is_narrower(narrow: &Conditions, wide: &Conditions) -> bool {
+    let Conditions { host, path, path_is, path_ends, path_regex, method, header, query, clients } = wide;
+    let is_below = |prefix: &String, path: &String| {
+        let rest = path.strip_prefix(prefix.as_str());
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || prefix.ends_with('/'))
+    };
+    let has_name = |wide: &String, narrow: &String| host_patterns::includes(wide, narrow);
+    let has_clients = |wide: &Clients, narrow: &Clients| match (wide, narrow) {
+        (Clients::Network(wide), Clients::Network(narrow)) => wide.contains(narrow),
+        _ => wide == narrow,
+    };
+    let has_paths = path.contains(&Listed::Value("/".to_owned()))
+        || covers(path, &narrow.path, listed(is_below))
+        || covers(path, &narrow.path_is, listed(is_below));
+    has_paths
+        && header.is_empty()
+        && query.is_empty()
+        && covers(host, &narrow.host, listed(has_name))
+        && covers(path_is, &narrow.path_is, PartialEq::eq)
+        && covers(path_ends, &narrow.path_ends, PartialEq::eq)
+        && covers(path_regex, &narrow.path_regex, PartialEq::eq)
+        && covers(method, &narrow.method, PartialEq::eq)
+        && covers(clients, &narrow.clients, listed(has_clients))
+}
+
+/// Whether the condition `wide` holds whenever `narrow` does. An empty list is no condition.
+fn covers<T>(wide: &[T], narrow: &[T], includes: impl Fn(&T, &T) -> bool) -> bool {
+    let is_included = |narrow| wide.iter().any(|wide| includes(wide, narrow));
+    wide.is_empty() || (!narrow.is_empty() && narrow.iter().all(is_included))
+}
+
+/// Extends a comparison of values to list entries. A file includes only itself.
+fn listed<T: PartialEq>(includes: impl Fn(&T, &T) -> bool) -> impl Fn(&Listed<T>, &Listed<T>) -> bool {
+    move |wide, narrow| match (wide, narrow) {
+        (Listed::Value(wide), Listed::Value(narrow)) => includes(wide, narrow),
+        _ => wide == narrow,
+    }
+}
+
+/// Checks the services, access lists and hosts that the rules of a service name. `services` are the valid ones.
+pub(crate) fn check_references(
+    section: &Section<'_>,
+    service: &Service,
+    report: &mut Report<'_>,
+    (named, services): (&References, &HashMap<&str, &Service>),
+) {
+    let unknown_acl = |entries: &[Listed<Clients>]| {
+        entries.iter().find_map(|entry| match entry {
+            Listed::Value(Clients::Acl(name)) => named.acl(name),
+            _ => None,
+        })
+    };
+    let unfit_auth = |auth: Option<&Auth>| unfit_auth_service(&auth?.service, named, services);
+    if let Some(http) = &service.http
+        && let Some(fault) = unknown_acl(&http.trusted_proxies).or_else(|| unfit_auth(http.auth.as_ref()))
+    {
+        section.fault(report, "http", fault);
+    }
+    // Faults were reported when the tables were first read.
+    for (section, rule) in sections(section, &mut Report::new("", "")).iter().zip(&service.rules) {
+        let exceptions = rule.unless.iter().map(|unless| ("unless", &unless.clients));
+        let lists = [("clients", &rule.when.clients), ("unless_clients", &rule.unless_clients)];
+        for (key, entries) in lists.into_iter().chain(exceptions) {
+            unknown_acl(entries).into_iter().for_each(|fault| section.fault(report, key, fault));
+        }
+        if let Some(fault) = unfit_auth(rule.own_auth()) {
+            section.fault(report, "auth", fault);
+        }
+        if let Some(fault) = unfit_target(service, rule, named, services) {
+            section.fault(report, "service", fault);
+        }
+        if let Some(fault) = foreign_host(service, rule) {
+            section.fault(report, "host", fault);
+        }
+    }
+}
+
+fn unfit_target(
+    own: &Service,
+    rule: &Rule,
+    named: &References,
+    services: &HashMap<&str, &Service>,
+) -> Option<Fault> {
+    let Some(name) = &rule.service else {
+        let has_no_servers = own.servers.is_empty() && own.emergency.is_none();
+        let what = format!("the rule needs servers, and this {} has none", own.table());
+        let remedy = "name another service with `service`, or add `servers`";
+        return (has_no_servers && (rule.forwards() || rule.health.is_some()))
+            .then(|| Fault::new(what, remedy));
+    };
+    let Some(target) = services.get(name.as_str()) else {
+        return named.service(name);
+    };
+    if target.name == own.name {
+        Some(Fault::new("the rule names its own service", "remove the key: that is the default"))
+    } else if !target.rules.is_empty() || !target.routes.is_empty() {
+        let what = format!("{} {name} has rules or routes itself, which could cause a loop", target.table());
+        Some(Fault::new(what, "name the final service"))
+    } else if !target.balances_requests() {
+        let what = format!("service {name} does not balance by request");
+        Some(Fault::new(what, "add http = { balance = \"request\" } to it"))
+    } else if rule.health.is_none()
+        && client_verification(target).is_some_and(|it| Some(it) != client_verification(own))
+    {
+        let what =
+            format!("{} {name} verifies client certificates, and the rule would bypass that", target.table());
+        Some(Fault::new(what, format!("use the same `tls.client_*` keys in {} {}", own.table(), own.name)))
+    } else {
+        None
+    }
+}
+
+fn unfit_auth_service(name: &str, named: &References, services: &HashMap<&str, &Service>) -> Option<Fault> {
+    let Some(target) = services.get(name) else { return named.service(name) };
+    let has_auth = target.http.as_ref().is_some_and(|http| http.auth.is_some());
+    if has_auth || !target.rules.is_empty() || !target.routes.is_empty() {
+        let what =
+            format!("{} {name} has rules, routes or `auth` itself, which could cause a loop", target.table());
+        Some(Fault::new(what, "name a [[service]] that has only its servers"))
+    } else if !target.balances_requests() {
+        let what = format!("service {name} does not balance by request");
+        Some(Fault::new(what, "add http = { balance = \"request\" } to it"))
+    } else {
+        None
+    }
+}
+
+fn client_verification(service: &Service) -> Option<([&Option<PathBuf>; 3], bool)> {
+    let tls = service.tls.as_ref().filter(|tls| tls.verifies_clients())?;
+    Some((
+        [&tls.client_authorities, &tls.client_authorities_directory, &tls.client_revocations],
+        tls.client_required,
+    ))
+}
+
+/// Finds a host in the rule of a site that no request to the site can have.
+fn foreign_host(service: &Service, rule: &Rule) -> Option<Fault> {
+    let names = &service.site.as_ref()?.names;
+    let mut hosts = rule.when.host.iter().filter_map(Listed::value);
+    let host = hosts.find(|host| !names.iter().any(|name| host_patterns::overlap(host, name)))?;
+    Some(Fault::new(format!("the site gets no requests for {host}"), "add it to `names`, or correct it"))
+}

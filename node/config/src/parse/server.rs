@@ -1,0 +1,136 @@
+//! Parses and validates the servers of a service.
+
+use std::path::PathBuf;
+
+use super::cluster::SERVERS_MAX;
+use super::defaults::Defaults;
+use super::hostname;
+use super::tls;
+use crate::keys::{self, POOL_ONLY, SERVER};
+use crate::model::{Endpoint, Server, Service};
+use crate::text::problem::{Fault, Report};
+use crate::text::section::{Section, UniqueValues};
+use crate::values;
+use crate::values::server_url;
+
+/// Reads the `[[service.server]]` tables. `optional` says that the service may have none.
+pub(crate) fn servers(
+    section: &Section<'_>,
+    report: &mut Report<'_>,
+    taken: &mut UniqueValues,
+    (service, defaults): (&Service, &Defaults<'_>),
+    optional: bool,
+) -> Vec<Server> {
+    let sections = section.tables(report, "server", "name", SERVERS_MAX);
+    let count = sections.len() + section.list("servers").len();
+    if count == 0 && !optional {
+        let (key, remedy) = match service.site {
+            Some(_) => ("servers", "add servers = [\"10.1.0.11:8080\"], or rules"),
+            None => ("server", "add each as [[service.server]] with name and address"),
+        };
+        section.fault(report, key, Fault::new(format!("the {} has no servers", service.table()), remedy));
+    }
+    if count > SERVERS_MAX && section.has("servers") {
+        let what = format!("{count} servers, and {SERVERS_MAX} is the limit");
+        section.fault(report, "servers", Fault::new(what, "split them over several services"));
+    }
+    let read = |table| Some((table, server(table, section, report, taken, service, defaults)?));
+    let servers: Vec<_> = sections.iter().filter_map(read).collect();
+    hostname::refuse_reserved_names(&servers, report);
+    let mut servers: Vec<Server> = servers.into_iter().map(|(_, server)| server).collect();
+    let tables = servers.len();
+    section.each(report, "servers", SERVERS_MAX, |value| {
+        let address = server_url::address(value)?;
+        let mut server = Server::new(name_of(&address)?, address);
+        keys::inherit(
+            SERVER,
+            defaults.server.as_ref(),
+            &mut server,
+            (service.transport, service.data_path()),
+        );
+        server_url::apply_scheme(value, section, &mut server)?;
+        hostname::default_tls_name(&mut server);
+        if servers.iter().any(|other| other.address == server.address) {
+            return Err(Fault::new(format!("{} is listed twice", server.address), "remove one of the two"));
+        }
+        taken.try_claim(section, "name", &server.name)?;
+        servers.push(server);
+        Ok(())
+    });
+    // The order of the list has no meaning, so changing it changes nothing.
+    servers[tables..].sort_by(|one, other| one.address.cmp(&other.address));
+    servers.shrink_to_fit();
+    servers
+}
+
+/// The name of a server in `servers`: its address, in the characters that a name may have.
+fn name_of(address: &Endpoint) -> Result<String, Fault> {
+    let text = address.to_string().replace(['[', ']'], "");
+    let name =
+        text.trim_start_matches(['/', '_']).replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-");
+    let name = if name.starts_with(['-', '.']) { format!("0{name}") } else { name };
+    values::name_text(&name).map_err(|_| {
+        Fault::new(
+            format!("no server name can be derived from {address}"),
+            "write it as a table `server`, with a `name`",
+        )
+    })?;
+    Ok(name)
+}
+
+fn server(
+    section: &Section<'_>,
+    parent: &Section<'_>,
+    report: &mut Report<'_>,
+    taken: &mut UniqueValues,
+    service: &Service,
+    defaults: &Defaults<'_>,
+) -> Option<Server> {
+    let mut server = default_server();
+    let kind = (service.transport, service.data_path());
+    keys::inherit(SERVER, defaults.server.as_ref(), &mut server, kind);
+    let is_valid = keys::read(SERVER, section, report, &mut server);
+    taken.claim(section, report, "name", &server.name);
+    taken.claim(section, report, "address", &server.address.to_string());
+    server.tls = tls::server_tls(section, report)?;
+    section.given(report, "address", |value| server_url::apply_scheme(value, parent, &mut server));
+    hostname::complete(section, report, &mut server);
+    keys::refuse_unfit(SERVER, section, report, (&server, &default_server()), service);
+    if is_valid && server.hard > 0 && (server.max == 0 || server.hard <= server.max) {
+        let what = format!("{} is not higher than `max` ({})", server.hard, server.max);
+        let remedy = "write a higher limit for sticky clients, or remove it";
+        section.fault(report, "hard", Fault::new(what, remedy));
+        return None;
+    }
+    is_valid.then_some(server)
+}
+
+/// A server with the default values, and no name or address.
+pub(crate) fn default_server() -> Server {
+    Server::new("", Endpoint::Unix(PathBuf::new()))
+}
+
+/// Reads `[service.emergency]` or `[service.abuse]`. The default name is that of the table. The address may be that of a regular
+/// server.
+pub(crate) fn special_server(
+    parent: &Section<'_>,
+    report: &mut Report<'_>,
+    key: &str,
+    taken: &mut UniqueValues,
+    service: &Service,
+) -> Option<Option<Server>> {
+    let Some(section) = parent.optional_table(report, key)? else { return Some(None) };
+    let mut server = Server { name: key.to_owned(), ..default_server() };
+    let keys = || SERVER.iter().filter(|key| !POOL_ONLY.contains(&key.name));
+    section.refuse_unknown(report, &keys::names(keys()));
+    let given = keys().filter(|key| key.name != "name" || section.has("name"));
+    let is_valid = keys::read_values(given, &section, report, &mut server);
+    taken.claim(&section, report, "name", &server.name);
+    server.tls = tls::server_tls(&section, report)?;
+    section.given(report, "address", |value| server_url::apply_scheme(value, parent, &mut server));
+    hostname::complete(&section, report, &mut server);
+    if service.dsr.is_none() {
+        keys::refuse_unfit(SERVER, &section, report, (&server, &default_server()), service);
+    }
+    is_valid.then_some(Some(server))
+}

@@ -1,0 +1,47 @@
+//! Parsers for host names and their patterns.
+
+use std::net::IpAddr;
+
+use toml::de::DeValue;
+
+use super::host_patterns::HostPattern;
+use crate::text::problem::Fault;
+use crate::values::{HOST_BYTES_MAX, host_text, quoted, text_of};
+
+/// Parses an IP address, a host name or a pattern into the form that clients send.
+pub(crate) fn host(given: &str) -> Result<String, Fault> {
+    if let Ok(address) = given.trim_matches(['[', ']']).parse::<IpAddr>() {
+        return Ok(address.to_string());
+    }
+    if given.contains([':', '/']) {
+        let what = format!("{} is not a host name", quoted(given));
+        return Err(Fault::new(what, "write the name alone, without scheme, port or path"));
+    }
+    let (before, name, after) = match HostPattern::of(given) {
+        HostPattern::Any => return Ok(given.to_owned()),
+        HostPattern::Exact(name) => ("", name, ""),
+        HostPattern::Child(domain) => ("*.", domain, ""),
+        HostPattern::Descendant(domain) => ("**.", domain, ""),
+        HostPattern::Prefix(labels) => ("", labels, ".*"),
+    };
+    let ascii = idna::domain_to_ascii(name).unwrap_or_default();
+    let ascii = ascii.strip_suffix('.').unwrap_or(&ascii);
+    host_text(ascii, ascii).map_err(|_| invalid(given))?;
+    Ok(format!("{before}{ascii}{after}"))
+}
+
+/// Parses a server name or a pattern of a route, which keeps its spelling.
+pub(crate) fn server_name(value: &DeValue<'_>) -> Result<String, Fault> {
+    let given = text_of(value, HOST_BYTES_MAX, "\"*.example.org\"")?;
+    match HostPattern::of(&given) {
+        HostPattern::Any => {}
+        HostPattern::Exact(name) if !name.contains('*') => host_text(name, name)?,
+        pattern => host_text(pattern.labels(), &given).map_err(|_| invalid(&given))?,
+    }
+    Ok(given)
+}
+
+fn invalid(given: &str) -> Fault {
+    let remedy = "write \"www.example.org\", \"*.example.org\" for one label, \"**.example.org\" for one or more, or \"mail.*\"";
+    Fault::new(format!("{} is not a host name", quoted(given)), remedy)
+}

@@ -1,0 +1,77 @@
+//! Servers that are written as URLs, such as `https://10.0.0.5:8443`.
+
+use toml::de::DeValue;
+
+use crate::model::{Endpoint, Server};
+use crate::text::problem::Fault;
+use crate::text::section::Section;
+use crate::values::{self, quoted};
+
+/// The scheme in lower case, and the rest.
+fn split<'v>(value: &'v DeValue<'_>) -> Option<(String, &'v str)> {
+    let (scheme, rest) = value.as_str()?.split_once("://")?;
+    // `unix:///run/app.sock` is a socket.
+    let is_scheme = scheme != "unix" && scheme.chars().all(|c| c.is_ascii_alphanumeric());
+    is_scheme.then(|| (scheme.to_ascii_lowercase(), rest))
+}
+
+pub(crate) fn is_url(value: &DeValue<'_>) -> bool {
+    split(value).is_some()
+}
+
+/// Parses the address of a server, with or without a scheme.
+pub(crate) fn address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
+    let Some((scheme, rest)) = split(value) else { return values::server(value) };
+    let default_port = match scheme.as_str() {
+        "http" => 80,
+        "https" => 443,
+        _ => {
+            let remedy = "write address and port alone; a table `server` takes tls = {} for TLS, and http2 = true for gRPC";
+            return Err(Fault::new(format!("the scheme {} is not supported", quoted(&scheme)), remedy));
+        }
+    };
+    if rest.starts_with("unix:") {
+        return Err(Fault::new("a Unix socket has no scheme", "write \"unix:/PATH\""));
+    }
+    // No message quotes a URL with credentials or a query, which may be secrets.
+    if rest.contains('@') {
+        return Err(Fault::new("the URL has a user", "remove it; `request_headers` can set Authorization"));
+    }
+    let authority = rest.strip_suffix('/').unwrap_or(rest);
+    if authority.contains(['/', '?', '#']) {
+        let remedy =
+            "remove it; rule = [{ path = \"/\", rewrite = \"/app/\" }] puts a prefix before each path";
+        return Err(Fault::new("the URL has a path or a query", remedy));
+    }
+    let has_port = authority.contains(':') && !authority.ends_with(']');
+    let is_srv_name = authority.starts_with('_');
+    let address =
+        if has_port || is_srv_name { authority.to_owned() } else { format!("{authority}:{default_port}") };
+    values::server(&DeValue::String(address.into()))
+}
+
+/// Turns TLS on for a server of `service` whose address `value` begins with `https://`.
+pub(crate) fn apply_scheme(
+    value: &DeValue<'_>,
+    service: &Section<'_>,
+    server: &mut Server,
+) -> Result<(), Fault> {
+    let Some((scheme, _)) = split(value) else { return Ok(()) };
+    if scheme == "http" && server.tls.is_some() {
+        return Err(Fault::new(
+            "`http://` contradicts the server's `tls`",
+            "write `https://`, or remove `tls`",
+        ));
+    }
+    if scheme != "https" || server.tls.is_some() {
+        return Ok(());
+    }
+    // Without `http` or `tls`, the clients may speak TLS themselves, which must not be encrypted again.
+    if !service.is_site() && !service.is_rule() && !service.has("http") && !service.has("tls") {
+        let what = "`https://` is ambiguous in a service that neither reads HTTP nor terminates TLS";
+        let remedy = "write address and port alone to pass the clients' own TLS through, or add [service.http] to encrypt plain requests";
+        return Err(Fault::new(what, remedy));
+    }
+    server.tls.get_or_insert_default();
+    Ok(())
+}
