@@ -36,7 +36,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// - `"keep"`: passes the client's headers on unchanged, and adds none.
     /// - `"replace"`: sets both, and removes the client's `Forwarded`, `X-Real-IP` and `X-Forwarded-*`, so that none can be
     ///   forged. Balancing by request also sets `X-Forwarded-Host`.
-    /// - `"append"`: appends the client's address to its `X-Forwarded-For`. Use this only if all clients are trusted proxies.
+    /// - `"append"`: appends the client's address to its `X-Forwarded-For`. Clients can forge the earlier entries, so
+    ///   prefer `trusted_proxies` behind a CDN.
     /// - `"if-absent"`: sets each header only if the client has not sent it.
     ///
     ///     forwarded = "replace"

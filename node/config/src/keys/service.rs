@@ -415,8 +415,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     /// Without this table, each node still runs a connect check on the servers of a TCP service every 2 s. Only the server's kernel sees
     /// it, so the application logs nothing. A server that fails two in a row is shown as `down` and counts in the verdict of
-    /// `cygnet status`, but still gets clients if no other server is left. A node that reaches no server hands its addresses to a node
-    /// that does.
+    /// `cygnet status`, but still gets clients if no other server is left. A node that reaches no server hands the service's
+    /// addresses to a node that does.
     ///
     ///     [service.check]
     ///     type = "http"

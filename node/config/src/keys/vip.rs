@@ -88,7 +88,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// The protocol that elects the active node of the address.
     /// Values: `"vrrp3"`, `"vrrp2"` or `"carp"`.
     ///
-    /// A node that can serve fewer services than another node hands its addresses over (see `cygnet events`). With CARP it also raises
+    /// A node that can serve fewer of the address's services than another node hands it over (see `cygnet events`). With CARP it also raises
     /// its advskew above the other node's, which FreeBSD (`net.inet.carp.demotion`) and ucarp compare. As a standby, or after a failed
     /// hand-over, it advertises a demotion counter of 1, which OpenBSD compares first. A demoted active node is replaced even without
     /// preemption.
@@ -301,8 +301,9 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///
     /// Besides the two keys of this section, the table takes all keys of `[service.check]` except `on_down`.
     ///
-    /// A node on which the check fails is treated like a node that cannot serve a service. It hands its addresses to a node that can
-    /// serve more, and gets none back while that node is available. If the check fails on all nodes, the address stays where it is.
+    /// A node on which the check fails is treated like a node that cannot serve a service. It hands this address and its
+    /// `sync_group` to a node that can serve more, and does not get them back while the check fails and that node is available.
+    /// If the check fails on all nodes, the address stays where it is.
     /// `cygnet status` names the failing program, and `cygnet switchover` refuses to move addresses to such a node.
     ///
     ///     [vip.check]
