@@ -20,14 +20,14 @@ pub fn guard_warnings(config: &ClusterConfig) -> Vec<Problem> {
         let Bypass { rule, guard, request } = bypass::find(service, &mut state.resources(service, &lists))?;
         let key = format!("{}[{}].rule[#{}]", service.table(), service.name, rule + 1);
         let what = format!(
-            "it forwards {request}, which rule {} would guard, because the first match wins",
+            "it forwards {request}, which rule {} would restrict, because the first match wins",
             guard + 1
         );
         Some(Problem::new(
             CLUSTER_FILE,
             key,
             what,
-            "move the guard above it, or name the exception in the guard's `unless`",
+            "put the restricting rule first, or name the exception in its `unless`",
         ))
     });
     of_lists.chain(of_rules).take(PROBLEMS_MAX).collect()
