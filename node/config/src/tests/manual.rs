@@ -41,9 +41,16 @@ fn each_deployment_in_the_examples_folder_is_valid() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples");
     let node = std::fs::read_to_string(format!("{folder}/pair/lb1/node.toml")).unwrap();
     let node = parse_node(&node, "node.toml").unwrap();
+    let index = std::fs::read_to_string(format!("{folder}/README.md")).unwrap();
     let mut read = 0;
-    for deployment in std::fs::read_dir(folder).unwrap() {
-        let file = deployment.unwrap().path().join("cluster.toml");
+    for entry in std::fs::read_dir(folder).unwrap() {
+        let entry = entry.unwrap();
+        let deployment = entry.file_name().into_string().unwrap();
+        if deployment == "README.md" {
+            continue;
+        }
+        assert!(index.contains(&format!("[{deployment}](")), "examples/README.md lacks {deployment}");
+        let file = entry.path().join("cluster.toml");
         let name = file.display().to_string();
         let text = std::fs::read_to_string(&file).unwrap();
         let cluster = parse_cluster(&text, &name).map_err(|problems| printed(&problems)).unwrap();
