@@ -20,15 +20,16 @@ step() { # step NAME COMMAND...
 step format cargo fmt --all --check
 step clippy cargo clippy --workspace --all-targets --locked -- -D warnings
 step documentation env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet
-step scripts shellcheck -x -P scripts -P vagrant/provision scripts/*.sh vagrant/provision/*.sh .ci/run \
-    packaging/checks/*.sh packaging/deb/* packaging/kubernetes/cygnet packaging/needrestart/* examples/watch/*.sh
+step scripts shellcheck -x -P SCRIPTDIR scripts/*.sh scripts/*/*.sh .ci/* bench/*.sh vagrant/provision/*.sh \
+    packaging/checks/*.sh packaging/checks/guest/*.sh \
+    packaging/deb/* packaging/kubernetes/cygnet packaging/needrestart/* examples/watch/*.sh
 # Ansible refuses a locale without UTF-8, and streams that do not block.
 # shellcheck disable=SC2016 # expanded inside
 step role env --chdir=packaging/ansible LC_ALL=C.UTF-8 sh -c \
     'found=$(ansible-lint --offline --strict --profile production --nocolor </dev/null 2>&1) || { echo "$found"; exit 1; }'
-step python-lints flake8 --config cluster-tests/oracle/setup.cfg cluster-tests/oracle cluster-tests/web
+step python-lints flake8 --config cluster-tests/oracle/setup.cfg cluster-tests/oracle cluster-tests/web scripts/test
 # Only `make apps-check` installs Django and Playwright.
-step python-types mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" cluster-tests/oracle cluster-tests/web
+step python-types mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" cluster-tests/oracle cluster-tests/web scripts/test
 step page scripts/page-lint.sh
 step alerts sh -c 'cd packaging/prometheus && promtool check rules cygnet.rules.yml && promtool test rules cygnet.test.yml'
 exit "$result"

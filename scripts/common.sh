@@ -1,8 +1,12 @@
-# Shared by the scripts of this folder: sourced, never run.
+# Shared by the scripts of the repository: sourced, never run.
 # shellcheck shell=sh disable=SC2034 # used by those that source it
 
-# The root of the repository, and the folder in which cargo builds.
-ROOT=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
+# The root of the repository, and the folder in which cargo builds. A sourced file does not know its own
+# path, so the search begins at the script that sources it.
+ROOT=$(CDPATH='' cd -- "$(dirname -- "$0")" && pwd)
+until [ -e "$ROOT/scripts/common.sh" ] || [ "$ROOT" = / ]; do
+    ROOT=$(dirname -- "$ROOT")
+done
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
 
 # rustup installs here; a shell that was not logged in (CI, sudo) does not have it in PATH.

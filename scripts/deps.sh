@@ -12,6 +12,7 @@
 #   all        lab and check: the default
 #   bench, fast-tls, page, apps, http2, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
 #   debian, ansible, qemu, vagrant    for the checks of packages, of the role, of arm64 and of vagrant/
+#   peers                             for bench/peers.sh, which unpacks the peers of another Debian
 #   site                              the server and the CA of grow-check and compose-check
 #   server, client                    for the machines of vagrant/
 #
@@ -132,6 +133,12 @@ want_bench() {
     want_lab
     want wrk have wrk
     want strace have strace
+}
+
+want_peers() {
+    # The unpacked programs must name their own loader and libraries.
+    want patchelf have patchelf
+    want debian-archive-keyring test -e /usr/share/keyrings/debian-archive-keyring.gpg
 }
 
 want_fast_tls() {
@@ -328,6 +335,7 @@ for level; do
         check) want_check ;;
         all) want_lab; want_check ;;
         bench) want_bench ;;
+        peers) want_peers ;;
         fast-tls) want_fast_tls ;;
         page) want_page ;;
         apps) want_apps ;;

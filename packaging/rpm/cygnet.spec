@@ -1,4 +1,4 @@
-# Packs the files that scripts/rpm.sh has staged; that script defines the macros that begin with cygnet_.
+# Packs the files that scripts/package/rpm.sh has staged; that script defines the macros that begin with cygnet_.
 # The program is stripped already, and may be for another architecture.
 %global __os_install_post %{nil}
 %global debug_package %{nil}

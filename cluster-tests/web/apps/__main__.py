@@ -1,6 +1,6 @@
 """Runs the same clients behind nginx and behind its imported file, and fails if they see a difference.
 
-scripts/apps-check.sh installs the applications, and passes the target folder.
+scripts/test/apps.sh installs the applications, and passes the target folder.
 """
 
 import json

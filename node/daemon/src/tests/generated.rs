@@ -32,7 +32,7 @@ pub(crate) fn assert_current(page: &str, generate: impl Fn(&str) -> String) {
     }
 }
 
-/// Turns each `docs/PAGE.md` into a link. `scripts/man.sh` turns it back for the terminal.
+/// Turns each `docs/PAGE.md` into a link. `scripts/package/man.sh` turns it back for the terminal.
 fn link_pages(text: &str, to_docs: &str) -> String {
     let mut parts = text.split("docs/");
     let mut linked = parts.next().unwrap_or_default().to_owned();

@@ -81,7 +81,7 @@ power_on() {
     # shellcheck disable=SC2016 # expanded inside
     sh -eu -c 'echo $$ >"/sys/fs/cgroup/$0/cgroup.procs"; exec systemd-nspawn --machine="$0" "$@"' "$name" \
         --quiet --boot --directory="/run/machines/$name/root" --register=no --keep-unit --link-journal=no --resolv-conf=off \
-        --network-bridge=br0 --bind-ro="$OUT:/packages" --bind-ro="$ROOT/packaging/checks:/checks" "$@" >>"$OUT/$name.log" 2>&1 &
+        --network-bridge=br0 --bind-ro="$OUT:/packages" --bind-ro="$ROOT/packaging/checks/guest:/checks" "$@" >>"$OUT/$name.log" 2>&1 &
     eventually on "$name" systemctl is-active multi-user.target
 }
 
@@ -99,7 +99,7 @@ reboot_machine() {
     power_on "$1"
 }
 
-# check_package FORMAT SUITE: within `isolated`, runs packaging/checks/FORMAT.sh on a new machine.
+# check_package FORMAT SUITE: within `isolated`, runs packaging/checks/guest/FORMAT.sh on a new machine.
 check_package() {
     boot "$2" "$2-host" 192.0.2.1
     on "$2" bash -eux "/checks/$1.sh" >"$OUT/check-$2.log" 2>&1 ||
@@ -111,7 +111,7 @@ make_packages() {
     rm -f "$OUT"/*."$1"
     for program in "${CYGNET_BIN:-$TARGET/release/cygnet}" "${CYGNET_FAST_BIN:-$TARGET/fast-tls/release/cygnet}"; do
         for version in 1 2; do
-            OUT=$OUT CYGNET_BIN=$program VERSION=$version DPKG_DEB_COMPRESSOR_TYPE=none RPM_PAYLOAD=w.ufdio "$ROOT/scripts/$1.sh" >/dev/null
+            OUT=$OUT CYGNET_BIN=$program VERSION=$version DPKG_DEB_COMPRESSOR_TYPE=none RPM_PAYLOAD=w.ufdio "$ROOT/scripts/package/$1.sh" >/dev/null
         done
     done
 }

@@ -2,7 +2,7 @@
 # Django, Gitea, Radicale and oauth2-proxy behind nginx and behind its imported file (cluster-tests/web/apps).
 # Installs them below the target folder first, from PyPI and conda-forge. CYGNET_BIN names the program.
 set -eu
-. "$(dirname -- "$0")/common.sh"
+. "$(dirname -- "$0")/../common.sh"
 cd "$ROOT"
 mkdir -p "$TARGET/apps"
 apps=$(realpath "$TARGET/apps")

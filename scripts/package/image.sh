@@ -1,10 +1,10 @@
 #!/bin/sh
 # An OCI image of a program that was built, as an archive in target/image: the program, the libraries and CA certificates of this
 # Debian, and no shell. Needs neither root nor a daemon.
-# OUT: another folder. IMAGE: another name than localhost/cygnet:VERSION. scripts/package.sh has more variables.
+# OUT: another folder. IMAGE: another name than localhost/cygnet:VERSION. scripts/package/stage.sh has more variables.
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/package.sh"
+. "$(dirname -- "$0")/../common.sh"
+. "$ROOT/scripts/package/stage.sh"
 
 OUT=${OUT:-$TARGET/image}
 IMAGE=${IMAGE:-localhost/$NAME:$VERSION}

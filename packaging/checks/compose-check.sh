@@ -3,10 +3,10 @@
 # container reloads, keeps its certificate when it is recreated, and grows into a pair. Root.
 #   CYGNET_BIN: a ready program
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/debian.sh"
-. "$(dirname -- "$0")/machines.sh"
-. "$(dirname -- "$0")/site.sh"
+. "$(dirname -- "$0")/../../scripts/common.sh"
+. "$ROOT/scripts/debian.sh"
+. "$ROOT/packaging/checks/machines.sh"
+. "$ROOT/packaging/checks/site.sh"
 cd "$ROOT"
 
 OUT=$TARGET/compose-check
@@ -15,9 +15,9 @@ if [ "${1:-}" != isolated ]; then
     scripts/deps.sh debian image site
     debian_with trixie containers iproute2 docker.io docker-cli docker-compose podman
     rm -rf "$OUT"
-    OUT=$OUT scripts/image.sh >/dev/null
+    OUT=$OUT scripts/package/image.sh >/dev/null
     cp packaging/compose/compose.yaml "$OUT/"
-    isolated scripts/compose-check.sh isolated || die "failed: the logs are in $OUT"
+    isolated packaging/checks/compose-check.sh isolated || die "failed: the logs are in $OUT"
     say "compose-check: passed"
     exit
 fi

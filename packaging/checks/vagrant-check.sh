@@ -3,8 +3,8 @@
 # a fresh Debian 12 (debootstrap, an overlay and namespaces for each machine), which starts nothing but must leave
 # the program, its unit and its configuration in their places. Root; downloads about 100 MB the first time.
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/debian.sh"
+. "$(dirname -- "$0")/../../scripts/common.sh"
+. "$ROOT/scripts/debian.sh"
 cd "$ROOT"
 WORK=$TARGET/vagrant-check
 

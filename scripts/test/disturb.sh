@@ -1,10 +1,10 @@
 #!/bin/sh
 # Runs a command as on a bad machine, to show that its tests do not depend on speed. Exits with the command's status.
 #
-#   scripts/disturb.sh busy COMMAND...     beside two busy loops
-#   scripts/disturb.sh pause COMMAND...    all its processes are frozen for 200 ms every 3 s (root, cgroup version 2)
+#   scripts/test/disturb.sh busy COMMAND...     beside two busy loops
+#   scripts/test/disturb.sh pause COMMAND...    all its processes are frozen for 200 ms every 3 s (root, cgroup version 2)
 set -eu
-. "$(dirname -- "$0")/common.sh"
+. "$(dirname -- "$0")/../common.sh"
 
 [ $# -ge 2 ] || die "usage: disturb.sh busy|pause COMMAND..."
 mode=$1

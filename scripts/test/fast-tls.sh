@@ -1,13 +1,13 @@
 #!/bin/sh
 # All tests that have to do with TLS, on a program built with the feature fast-tls (AWS-LC): the same tests that
-# scripts/test.sh runs with the system's OpenSSL. Exits with the status of the first that failed.
+# scripts/test/run.sh runs with the system's OpenSSL. Exits with the status of the first that failed.
 #
 #   PROFILE=dev      cargo profile (dev or release)
 #   TEST_ARGS=...    handed to the runner, for instance a name
 #
 # The build has a folder of its own: the features of dependencies differ, and each change would build everything anew.
 set -eu
-. "$(dirname -- "$0")/common.sh"
+. "$(dirname -- "$0")/../common.sh"
 cd "$ROOT"
 
 profile

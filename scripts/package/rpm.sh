@@ -1,9 +1,9 @@
 #!/bin/sh
 # RPM packages of a program that was built, in target/rpm: `cygnet` or `cygnet-aws-lc`, and `cygnet-pen`.
-# OUT: another folder. RPM_PAYLOAD: the compression; w.ufdio, which is none, is quickest. scripts/package.sh has more variables.
+# OUT: another folder. RPM_PAYLOAD: the compression; w.ufdio, which is none, is quickest. scripts/package/stage.sh has more variables.
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/package.sh"
+. "$(dirname -- "$0")/../common.sh"
+. "$ROOT/scripts/package/stage.sh"
 
 OUT=${OUT:-$TARGET/rpm}
 WORK=$(mktemp -d)

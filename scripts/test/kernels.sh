@@ -1,13 +1,13 @@
 #!/bin/sh
 # Boots the kernels of Debian releases under emulation, and runs the tests of kernel forwarding and of `spread` on each (docs/develop/testing.md).
 #
-#   scripts/kernels.sh [FILTER...]   the tests whose names contain a filter, instead of the usual ones
+#   scripts/test/kernels.sh [FILTER...]   the tests whose names contain a filter, instead of the usual ones
 #   SUITES="bookworm trixie"         the releases; bookworm-backports works too
 #   PROFILE=dev                      cargo profile (dev or release)
 #
 # Needs no root. The guest has no network card, and sees this machine's files read-only.
 set -eu
-. "$(dirname -- "$0")/common.sh"
+. "$(dirname -- "$0")/../common.sh"
 . "$ROOT/scripts/debian.sh"
 cd "$ROOT"
 

@@ -3,9 +3,9 @@
 # nothing. Then it upgrades, reconfigures and replaces nodes. Root.
 #   CYGNET_BIN, CYGNET_FAST_BIN: ready programs with OpenSSL and with AWS-LC
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/debian.sh"
-. "$(dirname -- "$0")/machines.sh"
+. "$(dirname -- "$0")/../../scripts/common.sh"
+. "$ROOT/scripts/debian.sh"
+. "$ROOT/packaging/checks/machines.sh"
 cd "$ROOT"
 
 OUT=$TARGET/ansible-check
@@ -15,7 +15,7 @@ if [ "${1:-}" != isolated ]; then
     make_packages deb
     host_root bookworm
     host_root trixie
-    isolated scripts/ansible-check.sh isolated
+    isolated packaging/checks/ansible-check.sh isolated
     say "ansible-check: passed"
     exit
 fi

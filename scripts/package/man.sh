@@ -3,7 +3,7 @@
 # The shells' completion scripts come from the same definitions, and go to target/man/completions.
 # The JSON Schemas go to target/man/schemas, because a package's own program may be for another architecture.
 set -eu
-. "$(dirname -- "$0")/common.sh"
+. "$(dirname -- "$0")/../common.sh"
 
 BINARY=${CYGNET_BIN:-$TARGET/release/cygnet}
 [ -x "$BINARY" ] || die "$BINARY is not there: make release first"

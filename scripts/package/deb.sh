@@ -1,10 +1,10 @@
 #!/bin/sh
 # Debian packages of a program that was built, in target/deb: `cygnet` or `cygnet-aws-lc` (the program, its unit and manuals), and
 # `cygnet-pen` (its other names pen and penctl, in the place of Debian's pen).
-# OUT: another folder. scripts/package.sh has more variables; DPKG_DEB_COMPRESSOR_TYPE=none is quickest.
+# OUT: another folder. scripts/package/stage.sh has more variables; DPKG_DEB_COMPRESSOR_TYPE=none is quickest.
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/package.sh"
+. "$(dirname -- "$0")/../common.sh"
+. "$ROOT/scripts/package/stage.sh"
 cd "$ROOT"
 
 OUT=${OUT:-$TARGET/deb}

@@ -1,8 +1,8 @@
 #!/bin/sh
 # Runs tests, and prints their totals. Exits with the runner's status.
 #
-#   scripts/test.sh          all tests
-#   scripts/test.sh TIER     those of a tier of .config/tiers.txt: quick, lab or full
+#   scripts/test/run.sh          all tests
+#   scripts/test/run.sh TIER     those of a tier of .config/tiers.txt: quick, lab or full
 #
 #   PROFILE=dev      cargo profile (dev or release)
 #   TEST_ARGS=...    handed to the runner, for instance a name
@@ -10,11 +10,11 @@
 #   CYGNET_RUNS=N    how often the scenarios repeat what they measure
 #   CYGNET_SEEDS=N   how many runs the simulator makes
 #   PROPTEST_RNG_SEED=N, CYGNET_SEED=N   other random cases
-#   CYGNET_TIMES=FILE   records the time and CPU of each crate and, with nextest, of each test (scripts/timed.sh)
+#   CYGNET_TIMES=FILE   records the time and CPU of each crate and, with nextest, of each test (scripts/test/timed.sh)
 #
 # The dev profile is the default, because it checks overflows and debug assertions.
 set -eu
-. "$(dirname -- "$0")/common.sh"
+. "$(dirname -- "$0")/../common.sh"
 cd "$ROOT"
 
 profile
@@ -40,7 +40,7 @@ fi
 if [ -n "${CYGNET_TIMES:-}" ]; then
     CYGNET_TIMES=$(realpath "$CYGNET_TIMES")
     host=$(rustc --print host-tuple | tr 'a-z-' 'A-Z_')
-    export RUSTC_WRAPPER="$ROOT/scripts/timed.sh" "CARGO_TARGET_${host}_RUNNER=$ROOT/scripts/timed.sh"
+    export RUSTC_WRAPPER="$ROOT/scripts/test/timed.sh" "CARGO_TARGET_${host}_RUNNER=$ROOT/scripts/test/timed.sh"
 fi
 
 # With fewer packages the dependencies would have other features, and be compiled again. The benchmarks add none.

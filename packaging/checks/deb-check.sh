@@ -1,11 +1,11 @@
 #!/bin/sh
-# The packages of scripts/deb.sh in a fresh Debian 12 and 13: installed with their dependencies, upgraded and purged, and then under a
-# real systemd (packaging/checks/deb.sh). Root; downloads about 200 MB for each the first time.
+# The packages of scripts/package/deb.sh in a fresh Debian 12 and 13: installed with their dependencies, upgraded and purged, and then under a
+# real systemd (packaging/checks/guest/deb.sh). Root; downloads about 200 MB for each the first time.
 #   SUITES="bookworm trixie"    CYGNET_BIN, CYGNET_FAST_BIN: ready programs with OpenSSL and with AWS-LC
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/debian.sh"
-. "$(dirname -- "$0")/machines.sh"
+. "$(dirname -- "$0")/../../scripts/common.sh"
+. "$ROOT/scripts/debian.sh"
+. "$ROOT/packaging/checks/machines.sh"
 cd "$ROOT"
 
 # Not among the packages that are meant for installation.
@@ -47,6 +47,6 @@ for suite in ${SUITES:-bookworm trixie}; do
         quietly cygnet config check /etc/cygnet/node.toml.example'
     host_root "$suite"
     say "== $suite: under systemd"
-    isolated scripts/deb-check.sh isolated "$suite"
+    isolated packaging/checks/deb-check.sh isolated "$suite"
 done
 say "deb-check: passed"

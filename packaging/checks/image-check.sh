@@ -3,9 +3,9 @@
 # it: they form a pair, and a node that crashes or is removed leaves no address behind. Root.
 #   KUBELET: the kubelet, which Debian does not have; by default that in PATH    CYGNET_BIN: a ready program
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/debian.sh"
-. "$(dirname -- "$0")/machines.sh"
+. "$(dirname -- "$0")/../../scripts/common.sh"
+. "$ROOT/scripts/debian.sh"
+. "$ROOT/packaging/checks/machines.sh"
 cd "$ROOT"
 
 OUT=$TARGET/image-check
@@ -16,7 +16,7 @@ if [ "${1:-}" != isolated ]; then
     scripts/deps.sh image
     host_root trixie
     rm -rf "$OUT"
-    OUT=$OUT scripts/image.sh >/dev/null
+    OUT=$OUT scripts/package/image.sh >/dev/null
     cp "$KUBELET" packaging/kubernetes/* "$OUT/"
     # The pod's sandbox needs an image that only sleeps.
     umoci init --layout "$OUT/pause"
@@ -24,7 +24,7 @@ if [ "${1:-}" != isolated ]; then
     umoci insert --image "$OUT/pause:localhost/pause:1" "$BASE/usr/bin/busybox" /sleep
     umoci config --image "$OUT/pause:localhost/pause:1" --config.entrypoint /sleep --config.cmd inf
     tar -C "$OUT/pause" -cf "$OUT/pause.tar" .
-    isolated scripts/image-check.sh isolated
+    isolated packaging/checks/image-check.sh isolated
     say "image-check: passed"
     exit
 fi

@@ -1,4 +1,4 @@
-# Starts containerd and a kubelet without an API server on a machine of scripts/machines.sh. The machine is itself a container, so
+# Starts containerd and a kubelet without an API server on a machine of packaging/checks/machines.sh. The machine is itself a container, so
 # both must do without cgroup controllers and without changing the kernel's settings.
 # shellcheck shell=sh
 

@@ -3,10 +3,10 @@
 # reloads, upgrades, reboots, grows under load, and loses its power. Root.
 #   SUITE=bookworm    CYGNET_BIN: a ready program
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/debian.sh"
-. "$(dirname -- "$0")/machines.sh"
-. "$(dirname -- "$0")/site.sh"
+. "$(dirname -- "$0")/../../scripts/common.sh"
+. "$ROOT/scripts/debian.sh"
+. "$ROOT/packaging/checks/machines.sh"
+. "$ROOT/packaging/checks/site.sh"
 cd "$ROOT"
 
 OUT=$TARGET/grow-check
@@ -16,8 +16,8 @@ if [ "${1:-}" != isolated ]; then
     scripts/deps.sh debian deb site
     host_root "$SUITE"
     rm -rf "$OUT"
-    OUT=$OUT DPKG_DEB_COMPRESSOR_TYPE=none scripts/deb.sh >/dev/null
-    isolated scripts/grow-check.sh isolated || die "failed: the logs are in $OUT"
+    OUT=$OUT DPKG_DEB_COMPRESSOR_TYPE=none scripts/package/deb.sh >/dev/null
+    isolated packaging/checks/grow-check.sh isolated || die "failed: the logs are in $OUT"
     say "grow-check: passed"
     exit
 fi

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Runs the compiler or a test program, and appends a line to the file that CYGNET_TIMES names: the seconds of wall time,
-# user time and system time, the package, and the crate or test. scripts/test.sh sets it up.
+# user time and system time, the package, and the crate or test. scripts/test/run.sh sets it up.
 name="" kind="" previous=""
 for argument; do
     case $previous in --crate-name | --exact) name=$argument ;; esac

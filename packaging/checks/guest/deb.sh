@@ -1,4 +1,4 @@
-# The Debian packages, as root on a machine of scripts/machines.sh.
+# The Debian packages, as root on a machine of packaging/checks/machines.sh.
 # shellcheck shell=bash source-path=SCRIPTDIR
 
 install_package() { DEBIAN_FRONTEND=noninteractive apt-get install -y --reinstall /packages/"$1_$2"_*.deb; }

@@ -1,9 +1,9 @@
 #!/bin/sh
-# What scripts/arm64.sh has built: the Debian package installs with its arm64 dependencies in a fresh Debian 12, and the files of the
+# What scripts/package/arm64.sh has built: the Debian package installs with its arm64 dependencies in a fresh Debian 12, and the files of the
 # image run a pair under emulation. Root, and Linux 6.7 or newer, where a user namespace can have its own binfmt_misc.
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/debian.sh"
+. "$(dirname -- "$0")/../../scripts/common.sh"
+. "$ROOT/scripts/debian.sh"
 cd "$ROOT"
 
 OUT=$TARGET/arm64-check

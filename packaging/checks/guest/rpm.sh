@@ -1,4 +1,4 @@
-# The RPM packages, as root on a machine of scripts/machines.sh.
+# The RPM packages, as root on a machine of packaging/checks/machines.sh.
 # shellcheck shell=bash source-path=SCRIPTDIR
 
 dnf() { command dnf --assumeyes --releasever=9 "$@"; }

@@ -1,11 +1,11 @@
 #!/bin/sh
 # Builds for arm64 on another machine: the program in target/aarch64-unknown-linux-gnu, then its Debian and RPM packages and its image.
 # The compilers and libraries are Debian 12's, in a root of their own, so this machine needs no second architecture. Root.
-#   scripts/arm64.sh [program] [packages]    only these steps
+#   scripts/package/arm64.sh [program] [packages]    only these steps
 #   PROFILE=release                          the cargo profile; variables that begin with CARGO_PROFILE_ or CARGO_BUILD_ count as well
 set -eu
-. "$(dirname -- "$0")/common.sh"
-. "$(dirname -- "$0")/debian.sh"
+. "$(dirname -- "$0")/../common.sh"
+. "$ROOT/scripts/debian.sh"
 cd "$ROOT"
 
 [ "$(id -u)" -eq 0 ] || die "root is needed (debootstrap, chroot)"
@@ -42,7 +42,7 @@ for step in "$@"; do
                 cargo build --frozen --profile "$PROFILE" --target "$TRIPLE" -p cygnet
             ;;
         packages)
-            for format in deb rpm image; do cross "CYGNET_BIN=/target/$TRIPLE/$folder/cygnet" "scripts/$format.sh" >/dev/null; done
+            for format in deb rpm image; do cross "CYGNET_BIN=/target/$TRIPLE/$folder/cygnet" "scripts/package/$format.sh" >/dev/null; done
             ls "$TARGET"/deb/*_arm64.deb "$TARGET"/rpm/*.aarch64.rpm "$TARGET"/image/*_arm64.oci.tar
             ;;
         *) die "unknown step '$step': program or packages" ;;
