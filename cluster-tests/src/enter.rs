@@ -188,12 +188,16 @@ pub fn is_inside() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-pub(crate) trait SpawnHeld {
+/// Runs a command of [`isolated`], whose lab would end if its standard input were closed.
+pub trait SpawnHeld {
+    /// Runs to the end while we hold the other end of its standard input.
+    ///
+    /// # Errors
+    /// If the command cannot be started.
     fn spawn_held(&mut self) -> Result<Output>;
 }
 
 impl SpawnHeld for Command {
-    /// Runs to the end while we hold the other end of its standard input.
     fn spawn_held(&mut self) -> Result<Output> {
         let mut child = self.spawn().context("cannot run unshare (package util-linux)")?;
         let held = child.stdin.take();
@@ -230,7 +234,7 @@ fn inside(body: impl FnOnce() -> Result<()>) -> Result<()> {
 ///
 /// # Errors
 /// If no thread can be started.
-pub(crate) fn follow_standard_input() -> Result<()> {
+pub fn follow_standard_input() -> Result<()> {
     std::thread::Builder::new().name("parent".to_owned()).spawn(|| {
         let mut bytes = [0; 64];
         while std::io::stdin().read(&mut bytes).is_ok_and(|count| count > 0) {}
@@ -255,7 +259,7 @@ pub fn prepare() -> Result<()> {
 ///
 /// # Errors
 /// If the folder cannot be written.
-pub(crate) fn keep_logs(folder: &Path) -> Result<()> {
+pub fn keep_logs(folder: &Path) -> Result<()> {
     let context = || format!("cannot keep the logs in {}", folder.display());
     std::fs::create_dir_all(folder).with_context(context)?;
     for log in std::fs::read_dir(Path::new(FILES).join("logs"))? {

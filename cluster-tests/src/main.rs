@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
-use cygnet_lab::chaos::{self, ChaosArguments, LabArguments};
-use cygnet_lab::matrix::{self, MatrixArguments, SpreadTrialArguments, TrialArguments, compare};
-use cygnet_lab::{backend, clients, demo, health, lasting, probe, settings, spread, stand_in};
+use cygnet_lab::{backend, clients, demo, health, lasting, probe, spread, stand_in};
 
 #[derive(Parser)]
 #[command(name = "cygnet-lab", about = "A pair of balancers in network namespaces", version)]
@@ -38,29 +36,6 @@ enum Command {
     },
     /// Ends the pair.
     Down,
-    /// Measures each fault on Cygnet, keepalived with HAProxy and ucarp with Pen.
-    Matrix(MatrixArguments),
-    /// One fault on one pair.
-    #[command(hide = true)]
-    Trial(TrialArguments),
-    /// One event in a cluster that spreads its address.
-    #[command(hide = true)]
-    SpreadTrial(SpreadTrialArguments),
-    /// Compares Cygnet with HAProxy, nginx and keepalived in the events of an ordinary day.
-    Compare(compare::Arguments),
-    /// One event of `compare` on one contender, inside its lab.
-    #[command(hide = true)]
-    CompareTrial(compare::TrialArguments),
-    /// Runs seeded faults and commands against a cluster, and judges its promises from outside.
-    Chaos(ChaosArguments),
-    /// One schedule of `chaos`, inside its lab.
-    #[command(hide = true)]
-    ChaosLab(LabArguments),
-    /// Gives a pair wrong and harmless settings, and compares its verdict with what clients get.
-    Settings(settings::SettingsArguments),
-    /// One case of `settings`, inside its lab.
-    #[command(hide = true)]
-    SettingsLab(settings::LabArguments),
     /// Keeps the pair of `up`.
     #[command(hide = true)]
     Keep,
@@ -176,15 +151,6 @@ fn dispatch(command: Command) -> Result<ExitCode> {
         }
         Command::Down => lasting::down(),
         Command::Keep => lasting::keep(),
-        Command::Matrix(arguments) => demo::check_tools().and_then(|()| matrix::run(&arguments)),
-        Command::Trial(arguments) => matrix::trial(&arguments),
-        Command::SpreadTrial(arguments) => matrix::spread_trial(&arguments),
-        Command::Compare(arguments) => compare::run(&arguments),
-        Command::CompareTrial(arguments) => compare::trial(&arguments),
-        Command::Chaos(arguments) => return chaos::campaign(&arguments),
-        Command::ChaosLab(arguments) => chaos::lab(&arguments),
-        Command::Settings(arguments) => settings::campaign(&arguments),
-        Command::SettingsLab(arguments) => settings::lab(&arguments),
         Command::Probe(arguments) => runtime()?.block_on(probe_run(&arguments)),
         Command::Backend { name, listen } => runtime()?.block_on(backend::serve(&name, listen)),
         Command::Health { listen, file } => health::serve(listen, &file),

@@ -34,7 +34,8 @@ impl Link {
 /// The nodes and bridges of one lab.
 #[derive(Debug, Default)]
 pub struct Lab {
-    pub(crate) links: BTreeMap<String, Vec<Link>>,
+    /// The links of each node.
+    pub links: BTreeMap<String, Vec<Link>>,
     readers: BTreeMap<String, Mutex<Reader>>,
 }
 
@@ -231,7 +232,8 @@ pub fn nft(node: &str, script: &str) -> Result<String> {
 }
 
 /// The switch's end of a node's link.
-pub(crate) fn port(node: &str, interface: &str) -> String {
+#[must_use]
+pub fn port(node: &str, interface: &str) -> String {
     format!("{node}.{interface}")
 }
 

@@ -29,7 +29,7 @@ const FOLLOWER_LAG: Duration = Duration::from_millis(250);
 /// The interval of advertisements unless a scenario measures failover. A pause of half a second moves no address.
 pub const ADVERT_INTERVAL_MS: u64 = 300;
 /// The port between the nodes.
-pub(crate) const PEER_PORT: u16 = 7300;
+pub const PEER_PORT: u16 = 7300;
 
 /// The program: `CYGNET_BIN`, else next to this program, else in the other profile's folder.
 ///

@@ -174,7 +174,10 @@ pub fn haproxy(node: &str) -> Result<Process> {
 }
 
 /// Waits until something listens on port 80 in `node`.
-pub(crate) fn listening(node: &str, mut process: Process) -> Result<Process> {
+///
+/// # Errors
+/// If nothing listens in time.
+pub fn listening(node: &str, mut process: Process) -> Result<Process> {
     wait::until(STOP_LIMIT, "the proxy to listen", || {
         anyhow::ensure!(process.is_running()?, "the proxy ended: {}", process.log());
         let ss = ["--net=/run/netns/".to_owned() + node, "--".into(), "ss".into(), "-Htln".into()];

@@ -1,0 +1,242 @@
+//! The cluster file. All its variants have the same servers and timers, so most promises need not know which one runs.
+
+use std::fmt::Write;
+
+use cygnet_lab::nameserver::DOMAIN;
+use cygnet_lab::page_port;
+use cygnet_lab::pebble::Pebble;
+
+use super::topology::{
+    ADVERT_INTERVAL, ASSETS, CACHE, CHECK_INTERVAL, DATABASES, FALL, INSIDE, ISLAND_FAR, ISLAND_GATEWAY,
+    ISLAND_VIP, KEEP_ALIVE, Mode, NAME_SERVER, Name, POOL, PORTAL, PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC,
+    Protocol, SERVICES, SHOP, STORE, Service, VIPS, address,
+};
+use super::world::hooks;
+
+/// The variants that `apply` chooses from.
+pub(super) const VARIANTS: &[Name] =
+    &["plain", "weights", "order", "checks", "timeouts", PASSIVE, QUEUED, UNPROBED];
+/// The variant in which the site's servers leave the rotation when their requests fail.
+pub(super) const PASSIVE: Name = "passive";
+/// The variant in which each server of [`ASSETS`] takes one request at a time. Only uploads go there.
+pub(super) const QUEUED: Name = "queued";
+/// The variant without probes between the nodes.
+pub(super) const UNPROBED: Name = "unprobed";
+/// The variant with a check that no web server passes.
+pub(super) const TYPO: Name = "typo";
+
+/// Keys that released versions lack. They are used if all programs of the run have them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Features {
+    pub backup: bool,
+    pub local_hooks: bool,
+    /// Prefix lengths, routes, unadvertised addresses and tracked interfaces.
+    pub routes: bool,
+    pub page: bool,
+    /// Passive checks, and the switch for probes.
+    pub newest: bool,
+    /// The schedule chooses this one.
+    pub mode: Mode,
+}
+
+/// The path to which a rule of the site responds with the name of the variant.
+pub(super) const FIXED_PATH: &str = "/fixed";
+/// The path whose service depends on the variant.
+pub(super) const ROUTED_PATH: &str = "/routed";
+
+/// The path that leads to [`ASSETS`] if [`ROUTED_PATH`] does not. Its servers read the whole body before they respond.
+pub(super) const UPLOAD_PATH: &str = "/assets";
+
+/// The service that gets the requests for [`ROUTED_PATH`].
+pub(super) fn route(variant: Name) -> &'static Service {
+    if ["plain", "order"].contains(&variant) { &ASSETS } else { &PORTAL }
+}
+
+/// The variant that a response or a configuration names.
+pub(super) fn variant_in(text: &str) -> Option<Name> {
+    let (_, rest) = text.split_once("variant=")?;
+    VARIANTS.iter().copied().chain([TYPO]).find(|variant| rest.starts_with(variant))
+}
+
+/// The smallest file with a site. It is separate from [`text`], so that a refusal of that is an error and not a missing feature.
+pub(super) fn minimal_site() -> String {
+    let site = format!(
+        "[[site]]\nnames = [\"{PORTAL_HOST}\"]\nlisten = [\"{}:80\"]\ntls = false\nservers = [\"{}:80\"]\n",
+        PUBLIC.address,
+        address(PORTAL.machines[0])
+    );
+    text("plain", Features::default(), None) + &site
+}
+
+/// The file of a variant. It has the site only with an `authority`.
+pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>) -> String {
+    let mut text = format!("[dns]\nnameservers = [\"{}\"]\n", address(NAME_SERVER));
+    for (id, vip) in (51..).zip(VIPS) {
+        let _ = write!(
+            text,
+            "[[vip]]\nname = \"{}\"\naddress = \"{}\"\nprotocol = \"vrrp3\"\nid = {id}\nmode = \"hold\"\n\
+             interval = \"{}ms\"\nsync_group = \"edge\"\n",
+            vip.name,
+            vip.address,
+            ADVERT_INTERVAL.as_millis()
+        );
+        if features.mode != Mode::Plain && vip.name == PUBLIC.name {
+            text += "spread = \"source-hash\"\n";
+            text.extend((features.mode == Mode::Routed).then_some("routed = true\n"));
+        }
+        text.extend((features.newest && variant == UNPROBED).then_some("probes = false\n"));
+        if features.routes && vip.name == PUBLIC.name {
+            let metric = if variant == "weights" { 10 } else { 0 };
+            let _ = write!(
+                text,
+                "unadvertised = [\"{ISLAND_VIP}/24\"]\n\
+                 routes = [{{ to = \"{ISLAND_FAR}\", via = \"{ISLAND_GATEWAY}\", metric = {metric} }}]\n"
+            );
+        }
+    }
+    for service in SERVICES {
+        text += &service_table(service, variant);
+        text += &check_table(service, variant);
+        text += &server_tables(service, variant, features);
+    }
+    if let Some(authority) = authority {
+        text += &site_tables(variant, features);
+        text += &authority.table();
+        text.extend((features.newest && features.mode == Mode::Plain).then(|| crowd(variant)));
+    }
+    if features.page {
+        text += &page_port::table();
+    }
+    text + &hooks::tables(features)
+}
+
+/// More sites than released versions take. One variant also needs the log's limits for a long text.
+fn crowd(variant: Name) -> String {
+    let site = |number| {
+        format!(
+            "[[site]]\nnames = [\"s{number}.test\"]\nlisten = [\"127.0.0.1:8999\"]\ntls = false\nrule = [{{ respond = 204 }}]\n"
+        )
+    };
+    let padding = if variant == "order" { 1 << 20 } else { 0 };
+    (0..300).map(site).chain([format!("#{}\n", "-".repeat(padding))]).collect::<Vec<_>>().concat()
+}
+
+/// The name that only [`with_other_names`] gives to a service.
+pub(super) const NEW_NAME: Name = "depot";
+/// A proxied and a forwarded service exchange their names, and a third one gets a new name.
+const RENAMES: [(Name, Name); 3] = [(CACHE.name, SHOP.name), (SHOP.name, CACHE.name), (STORE.name, NEW_NAME)];
+
+/// The name of a service in a file [`with_other_names`].
+pub(super) fn other_name(service: &Service) -> Name {
+    RENAMES.iter().find(|(old, _)| *old == service.name).map_or(service.name, |(_, new)| *new)
+}
+
+/// Applies [`RENAMES`] to a file.
+pub(super) fn with_other_names(text: &str) -> String {
+    let key = |name: &str| format!("name = \"{name}\"");
+    let rename = |line: &str| RENAMES.iter().find(|(old, _)| line == key(old)).map(|(_, new)| key(new));
+    text.lines().map(|line| rename(line).unwrap_or_else(|| line.to_owned()) + "\n").collect()
+}
+
+/// The site and the service behind its rule. They share a cookie, and each response names the variant.
+fn site_tables(variant: Name, features: Features) -> String {
+    let common = "when_none = \"refuse\"\nconnect_timeout = \"1s\"\nhttp.cookie = \"lb\"\n";
+    let servers = |service| check_table(service, variant) + &server_tables(service, variant, features);
+    let routed = if *route(variant) == ASSETS { ROUTED_PATH } else { UPLOAD_PATH };
+    let passive =
+        if features.newest && variant == PASSIVE { "max_fails = 3\nfail_timeout = \"1s\"\n" } else { "" };
+    let queue = if variant == QUEUED { "queue = 100\n" } else { "" };
+    format!(
+        r#"[[site]]
+name = "{portal}"
+names = ["{PORTAL_HOST}"]
+listen = ["{vip}:{port}", "0.0.0.0:{PORTAL_NODE_PORT}"]
+http.keep_alive = "{keep_alive}s"
+http.request_headers = {{ "X-Variant" = "{variant}" }}
+rule = [
+    {{ path = "{FIXED_PATH}", respond = 200, text = "variant={variant}" }},
+    {{ path = "{routed}", service = "{assets}" }},
+]
+{passive}{common}{portal_servers}[[service]]
+name = "{assets}"
+http.balance = "request"
+http.keep_alive = "{keep_alive}s"
+{queue}{common}{assets_servers}"#,
+        portal = PORTAL.name,
+        assets = ASSETS.name,
+        vip = PUBLIC.address,
+        port = PORTAL.port,
+        keep_alive = KEEP_ALIVE.as_secs(),
+        portal_servers = servers(&PORTAL),
+        assets_servers = servers(&ASSETS),
+    )
+}
+
+/// The name of the service's table.
+fn kind(service: &Service) -> &'static str {
+    if *service == PORTAL { "site" } else { "service" }
+}
+
+fn service_table(service: &Service, variant: Name) -> String {
+    let Service { name, port, .. } = service;
+    let mut text = format!("[[service]]\nname = \"{name}\"\nlisten = [\"{}:{port}\"]\n", PUBLIC.address);
+    // `when_none = "refuse"` would keep readers from the primary.
+    if service.protocol != Protocol::RedisReplica {
+        text += "when_none = \"refuse\"\n";
+    }
+    if service.kernel {
+        text += &format!("forward = \"kernel\"\nsource = \"{}\"\n", INSIDE.address);
+    } else if variant == "timeouts" {
+        text += "connect_timeout = \"2s\"\nidle_timeout = \"never\"\n";
+    }
+    if service.machines == DATABASES {
+        text += "min_usable = 1\n";
+    }
+    if service.pooled {
+        text += "sticky = \"12h\"\n";
+    }
+    text
+}
+
+fn check_table(service: &Service, variant: Name) -> String {
+    let request = match (service.protocol, variant) {
+        (Protocol::Redis, _) => "type = \"redis\"\nrole = \"primary\"",
+        (Protocol::RedisReplica, _) => "type = \"redis\"\nrole = \"replica\"",
+        (_, "checks") => "type = \"http\"\npath = \"/ready\"",
+        (_, TYPO) => "type = \"http\"\npath = \"/raedy\"",
+        _ => "type = \"http\"",
+    };
+    format!(
+        "[{}.check]\n{request}\ninterval = \"{}ms\"\nfall = {FALL}\nrise = {}\non_down = \"{}\"\n",
+        kind(service),
+        CHECK_INTERVAL.as_millis(),
+        if variant == "checks" { 1 } else { 2 },
+        if service.closes { "close" } else { "keep" }
+    )
+}
+
+fn server_tables(service: &Service, variant: Name, features: Features) -> String {
+    let (kind, port) = (kind(service), service.server_port());
+    let table = |name: &str, host: String, more: &str| {
+        format!("[[{kind}.server]]\nname = \"{name}\"\naddress = \"{host}:{port}\"\n{more}")
+    };
+    if service.pooled {
+        return table(POOL, format!("{POOL}.{DOMAIN}"), "resolve = \"all\"\n");
+    }
+    let mut tables = Vec::new();
+    for (weight, machine) in (1..).zip(service.machines) {
+        let more = match variant {
+            "weights" => format!("weight = {weight}\n"),
+            QUEUED if *service == ASSETS => "max = 1\n".to_owned(),
+            _ => String::new(),
+        };
+        tables.push(table(machine, address(machine).to_string(), &more));
+    }
+    if let Some(backup) = service.backup.filter(|_| features.backup) {
+        tables.push(table(backup, address(backup).to_string(), "backup = true\n"));
+    }
+    if variant == "order" {
+        tables.reverse();
+    }
+    tables.concat()
+}

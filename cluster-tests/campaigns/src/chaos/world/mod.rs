@@ -1,0 +1,195 @@
+//! Everything that runs in the lab. Each part locks itself, because the steps of a round run in parallel.
+
+pub(super) mod browsers;
+pub(super) mod clients;
+pub(super) mod disks;
+pub(super) mod hooks;
+pub(super) mod host;
+pub(super) mod https;
+pub(super) mod network;
+pub(super) mod nodes;
+pub(super) mod servers;
+mod transit;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use cygnet_lab::enter;
+use cygnet_lab::nameserver::NameServer;
+use cygnet_lab::pair::BALANCERS;
+use cygnet_lab::pebble::Pebble;
+
+use self::browsers::Browsers;
+use self::clients::Clients;
+use self::https::Connector;
+use self::network::Network;
+use self::nodes::Nodes;
+use self::servers::Servers;
+use self::transit::Transit;
+use super::config::{self, Features};
+use super::excuses::Tally;
+use super::history::{Fact, History};
+use super::run::Programs;
+use super::topology::{
+    CERTIFICATE_LIFETIME, DATABASES, Mode, NAME_SERVER, Name, POOL, PORTAL, PUBLIC, SERVICES, SPARE, Service,
+    VIPS, Vip, WEB_SERVERS, address,
+};
+
+/// The interval at which the kernels are queried for the virtual addresses.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) struct World {
+    /// The first fields, so that the clients stop before the rest does.
+    pub clients: Clients,
+    pub browsers: Browsers,
+    pub transit: Transit,
+    pub history: Arc<History>,
+    pub network: Network,
+    pub nodes: Nodes,
+    pub servers: Servers,
+    pub name_server: Mutex<NameServer>,
+    /// The authority of the site. There is neither if a program of the run lacks sites.
+    pub authority: Option<Pebble>,
+    pub features: Features,
+    /// The resources that running steps have reserved.
+    pub claims: Mutex<BTreeSet<(Name, Name)>>,
+    /// The promises about single commands that actions found broken.
+    pub wrong_results: Mutex<Vec<String>>,
+    /// The connections that were left open by the stop of their node.
+    pub abandoned: Mutex<Vec<String>>,
+    /// The evidence, if the setting at the end of the run has broken its promise.
+    pub setting_breach: Mutex<Option<String>>,
+    /// The steps that were left out, with the reasons.
+    pub skipped: Mutex<Vec<String>>,
+    /// The excuses that actions have used.
+    pub excuses: Mutex<Tally>,
+    is_over: AtomicBool,
+}
+
+impl World {
+    /// Builds the lab, starts everything, and applies the configuration.
+    pub(super) fn start(
+        witness: bool,
+        mode: Mode,
+        programs: &Programs,
+        history: Arc<History>,
+    ) -> Result<Self> {
+        let oldest = programs.older.as_ref().unwrap_or(&programs.current);
+        let with_mode = config::text("plain", Features { mode, ..Features::default() }, None);
+        let (has_mode, has_sites) =
+            (nodes::accepts(oldest, &with_mode)?, nodes::accepts(oldest, &config::minimal_site())?);
+        // The first two releases lack both.
+        ensure!(has_mode || !has_sites, "{} refuses {mode:?}", oldest.display());
+        let mode = if has_mode { mode } else { Mode::Plain };
+        let network = Network::build(witness, mode)?;
+        history.set(Fact::Spread, mode != Mode::Plain);
+        let transit = Transit::start(&mut network.lab(), &history)?;
+        let servers = Servers::start_all()?;
+        history.set(Fact::Primary(DATABASES[0]), true);
+        history.set(Fact::Unlisted(SPARE), true);
+        history.set(Fact::Older(BALANCERS[0]), programs.older.is_some());
+        history.set(Fact::Outdated(BALANCERS[0]), programs.older.is_some() && !has_sites);
+        let name_server = NameServer::start(NAME_SERVER, &address(NAME_SERVER).to_string(), &zone(&history))?;
+        hooks::install()?;
+        let features = nodes::features(oldest)?;
+        // A routed address has no network of its own, and no routes that move with it.
+        let features = Features { mode, routes: features.routes && mode != Mode::Routed, ..features };
+        let authority = has_sites.then(|| Pebble::start(CERTIFICATE_LIFETIME, false)).transpose()?;
+        let connector = authority.as_ref().map(|authority| Connector::new(authority.root())).transpose()?;
+        let nodes = Nodes::start_all(witness, programs, features, Arc::clone(&history))?;
+        // Two versions, so that the first rollback has one to return to.
+        for variant in ["timeouts", "plain"] {
+            nodes.apply_until_committed(&config::text(variant, features, authority.as_ref()))?;
+        }
+        history.set(Fact::Committed("plain"), true);
+        Ok(Self {
+            clients: Clients::start(Arc::clone(&history), connector.clone())?,
+            browsers: Browsers::new(Arc::clone(&history), connector)?,
+            name_server: Mutex::new(name_server),
+            claims: Mutex::default(),
+            wrong_results: Mutex::default(),
+            abandoned: Mutex::default(),
+            setting_breach: Mutex::default(),
+            skipped: Mutex::default(),
+            excuses: Mutex::default(),
+            is_over: AtomicBool::new(false),
+            transit,
+            history,
+            network,
+            nodes,
+            servers,
+            authority,
+            features,
+        })
+    }
+
+    /// Ends the start-up: only what happens from now on is judged.
+    pub(super) fn begin(&self) -> Result<()> {
+        hooks::reset(self.holder().context("no node holds the address")?)?;
+        self.browsers.begin();
+        self.clients.begin();
+        Ok(())
+    }
+
+    /// The services that have a listener.
+    pub(super) fn services(&self) -> impl Iterator<Item = &'static Service> {
+        SERVICES.into_iter().chain(self.authority.is_some().then_some(&PORTAL))
+    }
+
+    /// The addresses that only their holder has on a link. All belong to one sync group.
+    pub(super) fn held_addresses(&self) -> impl Iterator<Item = &'static Vip> {
+        VIPS.iter().filter(|vip| self.features.mode != Mode::Routed || vip.name != PUBLIC.name)
+    }
+
+    /// The first node that holds the public address.
+    pub(super) fn holder(&self) -> Option<Name> {
+        let address = self.held_addresses().next()?.address;
+        BALANCERS.into_iter().find(|node| self.network.has(node, address))
+    }
+
+    /// Records the holders until [`World::finish`].
+    pub(super) fn watch(&self) {
+        while !self.is_over.load(Ordering::Relaxed) {
+            for node in BALANCERS {
+                self.history.set(
+                    Fact::Holds(node),
+                    self.held_addresses().any(|vip| self.network.has(node, vip.address)),
+                );
+            }
+            std::thread::sleep(SAMPLE_INTERVAL);
+        }
+    }
+
+    /// Stops all nodes for good.
+    pub(super) fn stop_nodes(&self) -> Result<()> {
+        self.nodes.members.iter().try_for_each(|node| {
+            self.history.set(Fact::NodeDown(node), true);
+            self.nodes.stop(node)
+        })
+    }
+
+    pub(super) fn finish(&self) {
+        self.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The records of the web servers that are listed now.
+pub(super) fn zone(history: &History) -> String {
+    let timeline = history.timeline();
+    let listed = WEB_SERVERS.into_iter().filter(|machine| !timeline.is(Fact::Unlisted(machine)));
+    listed.map(|machine| format!("{POOL} A {}\n", address(machine))).collect()
+}
+
+/// Locks `mutex`, also after a panic: that is reported when its thread is joined.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A path in the lab's own file system.
+pub(super) fn file(name: &str) -> PathBuf {
+    Path::new(enter::FILES).join(name)
+}

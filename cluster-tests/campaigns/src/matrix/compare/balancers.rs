@@ -1,0 +1,134 @@
+//! The configuration and the operations that both contenders share.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use cygnet_lab::nameserver::DOMAIN;
+use cygnet_lab::pair::{BACK, BALANCERS, FRONT, VIP, back_address};
+use cygnet_lab::peers::keepalived::Keepalived;
+
+use super::claims::Claims;
+use super::servers::{FIRST, Machine, SECOND};
+use super::services::{GATEWAY, Service};
+
+/// The virtual router identifier of keepalived.
+pub(super) const KEEPALIVED_ID: u8 = 60;
+
+/// A configuration, which each contender translates into its own files.
+pub(super) struct Setup {
+    pub services: Vec<Service>,
+    /// The servers of each service: name and machine.
+    pub servers: Vec<(&'static str, Machine)>,
+    /// The PEM file with the certificate and its key.
+    pub certificate: PathBuf,
+    /// Whether the files have the servers' host names instead of their addresses.
+    pub uses_names: bool,
+    pub sticky: &'static str,
+    pub idle_timeout: Option<&'static str>,
+    /// Whether a server takes only twice as many proxied TCP connections as it has sessions. Further ones are queued.
+    pub has_limits: bool,
+    /// Whether the balancers' switch ports have anti-spoofing, and connection tracking.
+    pub filters_sources: bool,
+    pub tracks_connections: bool,
+}
+
+impl Setup {
+    pub(super) fn new(services: &[Service], certificate: PathBuf) -> Self {
+        Self {
+            services: services.to_vec(),
+            servers: vec![("s1", FIRST), ("s2", SECOND)],
+            certificate,
+            uses_names: false,
+            sticky: "30m",
+            idle_timeout: None,
+            has_limits: false,
+            filters_sources: false,
+            tracks_connections: false,
+        }
+    }
+
+    /// The name of each server, and its host name or address.
+    pub(super) fn hosts(&self) -> impl Iterator<Item = (&'static str, String)> {
+        self.servers.iter().map(|&(name, machine)| match self.uses_names {
+            true => (name, format!("{name}.{DOMAIN}")),
+            false => (name, back_address(machine).to_string()),
+        })
+    }
+
+    /// The servers' records in DNS.
+    pub(super) fn records(&self) -> String {
+        self.servers.iter().map(|(name, machine)| format!("{name} A {}\n", back_address(machine))).collect()
+    }
+
+    /// The virtual addresses in use.
+    pub(super) fn addresses(&self) -> Vec<IpAddr> {
+        let mut addresses = vec![VIP, GATEWAY];
+        addresses.extend(self.services.iter().map(|service| service.kind.address));
+        addresses.sort();
+        addresses.dedup();
+        addresses
+    }
+}
+
+/// A pair of balancers, as its administrator operates it.
+pub(super) trait Balancers {
+    fn start_node(&mut self, setup: &Setup, node: &'static str) -> Result<()>;
+    /// Stops all programs of a node, as a shutdown does.
+    fn stop_node(&mut self, node: &str) -> Result<()>;
+    fn apply(&mut self, setup: &Setup) -> Result<()>;
+    fn reload_certificate(&mut self) -> Result<()>;
+    fn drain(&mut self, setup: &Setup, machine: Machine) -> Result<()>;
+    fn ready(&mut self, setup: &Setup, machine: Machine) -> Result<()>;
+    /// Replaces the running processes.
+    fn upgrade(&mut self) -> Result<()>;
+    /// Moves the addresses to lb2.
+    fn hand_over(&mut self) -> Result<()>;
+
+    /// Passes a change in DNS to a program that does not notice it by itself.
+    fn follow_dns(&mut self, _setup: &Setup) -> Result<()> {
+        Ok(())
+    }
+
+    /// Records the verdict, if the contender has one.
+    fn sample(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// The contender's own account of the trial, if it gives one.
+    fn claims(&mut self) -> Result<Option<Claims>> {
+        Ok(None)
+    }
+}
+
+/// Starts a keepalived that holds `addresses` only while the balancer has a TCP listener on `tracked`.
+pub(super) fn keepalived(node: &str, addresses: &[IpAddr], tracked: IpAddr) -> Result<Keepalived> {
+    let priority = if node == BALANCERS[0] { 150 } else { 100 };
+    let line =
+        |address: &IpAddr| format!("{address}/32 dev {}\n", if *address == GATEWAY { BACK } else { FRONT });
+    let addresses: String = addresses.iter().map(line).collect();
+    let text = format!(
+        "global_defs {{
+            vrrp_version 3
+        }}
+        vrrp_script balancer {{
+            script \"/bin/sh -c 'ss -Htln src {tracked} | grep -q LISTEN'\"
+            interval 2
+            fall 2
+            user root
+        }}
+        vrrp_instance www {{
+            state BACKUP
+            interface {FRONT}
+            virtual_router_id {KEEPALIVED_ID}
+            priority {priority}
+            virtual_ipaddress {{
+                {addresses}
+            }}
+            track_script {{
+                balancer
+            }}
+        }}\n"
+    );
+    Keepalived::start_with(node, &text)
+}
