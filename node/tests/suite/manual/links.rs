@@ -1,7 +1,9 @@
 //! Links between pages, and the pages that programs name.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use super::markdown::{Page, anchor};
 use crate::tidy::{files, report, root};
@@ -33,10 +35,24 @@ const RELEASED: &[&str] = &[
 
 /// The endings of the files, other than pages, that may name a page.
 const SOURCES: &[&str] =
-    &[".rs", ".toml", ".sh", ".ts", ".yml", ".yaml", ".service", ".dashboard.json", "Makefile"];
+    &[".rs", ".toml", ".sh", ".ts", ".yml", ".yaml", ".service", ".dashboard.json", "Makefile", ".mk"];
 
 fn read(page: &Path) -> Page {
     Page::parse(&fs::read_to_string(page).expect("a readable page"))
+}
+
+/// The pages that the installation generates at former paths, by file name.
+fn moved_pages() -> BTreeMap<String, Page> {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let script = root().join("scripts/package/moved-pages.sh");
+    let status = Command::new(script).arg(folder.path()).status().expect("an executable script");
+    assert!(status.success(), "moved-pages.sh: {status}");
+
+    let mut pages = BTreeMap::new();
+    for entry in fs::read_dir(folder.path()).expect("a readable folder").flatten() {
+        pages.insert(entry.file_name().to_string_lossy().into_owned(), read(&entry.path()));
+    }
+    pages
 }
 
 /// Whether a link on the page `from` leads to a file, and to a heading if it has an anchor.
@@ -97,9 +113,30 @@ fn pages_named_in_the_source_exist() {
 
 #[test]
 fn pages_named_by_released_versions_exist() {
+    let moved = moved_pages();
     for link in RELEASED {
-        assert!(resolves("docs/README.md", link), "docs/{link}");
+        let (file, section) = link.split_once('#').unwrap_or((link, ""));
+        let is_installed = match moved.get(file) {
+            Some(page) => section.is_empty() || page.anchors.iter().any(|anchor| anchor == section),
+            None => resolves("docs/README.md", link),
+        };
+        assert!(is_installed, "an installation lacks docs/{link}: see packaging/moved-pages.txt");
     }
+}
+
+#[test]
+fn moved_pages_link_to_their_successors() {
+    let mut broken = Vec::new();
+    for (name, page) in moved_pages() {
+        assert!(!page.links.is_empty(), "{name} has no successor");
+        assert!(!root().join("docs").join(&name).exists(), "the installation would overwrite {name}");
+        for link in page.links {
+            if !resolves("docs/README.md", &link) {
+                broken.push(format!("{name}: {link}"));
+            }
+        }
+    }
+    report("dead links in packaging/moved-pages.txt", &broken);
 }
 
 #[test]
@@ -108,8 +145,9 @@ fn the_index_links_to_each_page() {
     let mut missing = Vec::new();
     for (path, _) in files(".md") {
         let Some(page) = path.strip_prefix("docs/") else { continue };
-        // The pages beside the index only point to others, and the keys have an index of their own.
-        if page.matches('/').count() == 1 && !index.links.iter().any(|link| link == page) {
+        // The keys have an index of their own.
+        let belongs_in_index = page != "README.md" && page.matches('/').count() <= 1;
+        if belongs_in_index && !index.links.iter().any(|link| link == page) {
             missing.push(path);
         }
     }
