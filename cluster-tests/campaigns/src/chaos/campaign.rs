@@ -124,9 +124,9 @@ fn list() {
     }
     println!("promises:");
     promises::all().for_each(|promise| println!("  {:<19} {}", promise.name, promise.text));
-    println!("excuses, with their sections of docs/reference/known-limits.md:");
+    println!("excuses, with their reasons or their sections of docs/reference/known-limits.md:");
     for excuse in excuses::ALL {
-        println!("  {:<19} {} ({})", excuse.name, excuse.text, excuse.manual);
+        println!("  {:<19} {} {}", excuse.name, excuse.text, excuse.reason);
     }
 }
 

@@ -7,71 +7,130 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 macro_rules! excuses {
-    ($($variant:ident $name:literal $manual:literal, $text:literal;)*) => {
+    ($($variant:ident $name:literal $text:literal, $kind:ident($reason:literal);)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(super) enum Excuse {
             $(#[doc = $text] $variant,)*
         }
 
         /// In the order of the variants of [`Excuse`].
-        pub(super) const ALL: &[Description] = &[$(Description { name: $name, manual: $manual, text: $text },)*];
+        pub(super) const ALL: &[Description] =
+            &[$(Description { name: $name, text: $text, reason: Reason::$kind($reason) },)*];
     };
 }
 
 pub(super) struct Description {
     pub name: &'static str,
-    /// The anchor of the section of docs/reference/known-limits.md that states the limit.
-    pub manual: &'static str,
     pub text: &'static str,
+    pub reason: Reason,
+}
+
+/// Why an excused observation is no fault of the program.
+pub(super) enum Reason {
+    /// It would surprise an administrator. The anchor of its section in docs/reference/known-limits.md.
+    KnownLimit(&'static str),
+    /// It follows from the fault, the command or the configuration, as this sentence explains.
+    Expected(&'static str),
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::KnownLimit(anchor) => write!(f, "See known-limits.md#{anchor}"),
+            Self::Expected(why) => f.write_str(why),
+        }
+    }
 }
 
 excuses! {
-    ServerFailed "server-failed" "a-failed-server-loses-its-connections", "The server was dead, or failed its checks.";
-    NoServer "no-server" "requests-fail-while-no-server-is-available", "All servers of the service were down or drained.";
-    NoRetry "no-retry" "a-request-is-retried-only-once", "More servers failed under the request than it has retries.";
-    Evicted "evicted" "a-drain-can-disconnect-clients", "The server was drained with `--move`.";
-    Unlisted "unlisted" "a-machine-that-leaves-dns-loses-its-clients", "The machine had left DNS.";
-    OwnChecks "own-checks" "a-node-without-contact-relies-on-its-own-checks", "A node without contact acted on its own checks.";
+    ServerFailed "server-failed" "The server was dead, or failed its checks.",
+        Expected("A connection ends with its server, and `on_down` may reset it.");
+    NoServer "no-server" "All servers of the service were down or drained.",
+        Expected("Without a server, the only response is status 503.");
+    NoRetry "no-retry" "More servers failed under the request than it has retries.",
+        Expected("A request is repeated only once, so that it cannot crash all servers.");
+    Evicted "evicted" "The server was drained with `--move`.",
+        Expected("The operator has asked to end these connections.");
+    Unlisted "unlisted" "The machine had left DNS.",
+        Expected("DNS defines the servers, so a machine without a record is none.");
+    OwnChecks "own-checks" "A node without contact acted on its own checks.",
+        Expected("No other node can confirm a failed check then.");
 
-    RoleChanged "role-changed" "a-change-of-role-ends-sessions", "The database had another role.";
-    RoleUnseen "role-unseen" "a-new-role-is-seen-only-at-the-next-check", "No check had seen the new role yet.";
-    RoleHidden "role-hidden" "a-fault-can-hide-a-new-role", "A fault kept the checks from seeing the new role.";
-    NoReplica "no-replica" "readers-can-reach-the-primary", "The replica was down, starting, or a primary.";
-    ChoseAlone "chose-alone" "nodes-without-contact-can-choose-different-primaries", "A node chose the primary without the other one.";
-    Deposed "deposed" "writers-are-refused-if-the-only-primary-is-deposed", "The primary had lost the writers, and needed `server ready`.";
+    RoleChanged "role-changed" "The database had another role.",
+        Expected("`on_down` ends sessions so that clients reconnect to the right server.");
+    RoleUnseen "role-unseen" "No check had seen the new role yet.",
+        Expected("Only a check reveals a role.");
+    RoleHidden "role-hidden" "A fault kept the checks from seeing the new role.",
+        KnownLimit("a-demoted-primary-can-keep-getting-writers");
+    NoReplica "no-replica" "The replica was down, starting, or a primary.",
+        Expected("Readers fall back to the primary, unless `when_none` forbids it.");
+    ChoseAlone "chose-alone" "A node chose the primary without the other one.",
+        KnownLimit("nodes-without-contact-can-choose-different-primaries");
+    Deposed "deposed" "The primary had lost the writers, and needed `server ready`.",
+        Expected("A deposed primary lacks the writes of its successor.");
 
-    NodeDown "node-down" "a-failed-node-loses-its-proxied-connections", "The node of the connection died or was stopped.";
-    LinkDown "link-down" "a-broken-link-interrupts-clients", "The holder had lost a link.";
-    UnplannedMove "unplanned-move" "a-move-keeps-connections-only-while-the-nodes-have-contact", "The address moved while the nodes had no contact.";
-    SpreadApart "spread-apart" "nodes-without-contact-reset-each-others-connections", "The nodes of a spread address had no contact.";
-    HinderedStop "hindered-stop" "a-failed-node-loses-its-proxied-connections", "A stop had no ready standby, or slow servers.";
-    Flush "flush" "flushing-the-firewall-breaks-connections", "A firewall dropped packets, or had replaced Cygnet's rules.";
-    NotCopied "not-copied" "connections-without-a-copy-can-be-lost", "The address moved before the other node had a copy of a new connection.";
-    CopiesLost "copies-lost" "a-restarted-node-has-no-copies-at-first", "A second fault came before a restarted node had its copies again.";
-    ConntrackExpired "conntrack-expired" "connections-to-an-unreachable-server-expire", "The server was unreachable until the conntrack entry had expired.";
-    Retransmission "retransmission" "connections-pause-during-a-failover", "The session paused for packets that a fault had lost.";
-    MissedEnd "missed-end" "sessions-can-outlive-their-clients", "A node missed the last packets of a connection.";
-    AddressLeft "address-left" "keep-alive-connections-end-after-a-move-or-an-upgrade", "The node's address, share or process was replaced.";
-    HolderBehindCut "holder-behind-cut" "a-node-that-is-cut-off-keeps-the-address", "A node that is cut off held the address too.";
-    LastResort "last-resort" "an-impaired-node-serves-if-no-better-one-can", "The other node could not take over either.";
+    NodeDown "node-down" "The node of the connection died or was stopped.",
+        Expected("A proxied connection ends with the process that has its sockets.");
+    LinkDown "link-down" "The holder had lost a link.",
+        Expected("No traffic passes a broken link, and the address takes time to move.");
+    UnplannedMove "unplanned-move" "The address moved while the nodes had no contact.",
+        KnownLimit("a-move-keeps-connections-only-while-the-nodes-have-contact");
+    SpreadApart "spread-apart" "The nodes of a spread address had no contact.",
+        KnownLimit("nodes-without-contact-reset-each-others-connections");
+    HinderedStop "hindered-stop" "A stop had no ready standby, or slow servers.",
+        Expected("A stop waits two seconds for connections, and new ones need another node.");
+    Flush "flush" "A firewall dropped packets, or had replaced Cygnet's rules.",
+        KnownLimit("flushing-the-firewall-breaks-connections");
+    NotCopied "not-copied" "The address moved before the other node had a copy of a new connection.",
+        KnownLimit("connections-without-a-copy-can-be-lost");
+    CopiesLost "copies-lost" "A second fault came before a restarted node had its copies again.",
+        KnownLimit("a-restarted-node-has-no-copies-at-first");
+    ConntrackExpired "conntrack-expired" "The server was unreachable until the conntrack entry had expired.",
+        Expected("The kernel drops an entry whose data stays unacknowledged.");
+    Retransmission "retransmission" "The session paused for packets that a fault had lost.",
+        Expected("TCP backs off, so a pause can last twice as long as the outage.");
+    MissedEnd "missed-end" "A node missed the last packets of a connection.",
+        KnownLimit("sessions-can-outlive-their-clients");
+    AddressLeft "address-left" "The node's address, share or process was replaced.",
+        Expected("HTTP connections are closed between requests, so that clients follow.");
+    HolderBehindCut "holder-behind-cut" "A node that is cut off held the address too.",
+        KnownLimit("a-node-that-is-cut-off-keeps-the-address");
+    LastResort "last-resort" "The other node could not take over either.",
+        Expected("An impaired node serves more clients than none.");
 
-    NotReplicated "not-replicated" "a-drain-reaches-only-the-connected-nodes", "A change could not reach the node yet.";
-    StickyUnshared "sticky-unshared" "new-sticky-clients-are-not-saved-without-a-quorum", "The client first connected while the log was held up.";
-    OldProcess "old-process" "an-old-process-does-not-follow-every-change", "The old process of an upgrade had the connection.";
-    YoungProcess "young-process" "a-drain-waits-longer-after-a-restart", "A new process could not know yet that a drained server was idle.";
-    OlderProgram "older-program" "an-older-node-lacks-newer-behaviour", "A node ran a program that lacks the promise.";
-    UpgradeAfterMove "upgrade-after-move" "an-upgrade-waits-for-the-connections-of-a-move", "Connections of a move still went through a former holder.";
-    CheckUntried "check-untried" "a-wrong-health-check-can-pass-its-test-run", "A wrong check met only servers that were down.";
-    Partitioned "partitioned" "a-broken-link-interrupts-clients", "A link was broken, so the nodes' views were not compared.";
-    TotalsLost "totals-lost" "a-crash-loses-the-newest-totals", "A node lost its totals in a crash.";
+    NotReplicated "not-replicated" "A change could not reach the node yet.",
+        KnownLimit("a-drain-reaches-only-the-connected-nodes");
+    StickyUnshared "sticky-unshared" "The client first connected while the log was held up.",
+        KnownLimit("new-sticky-clients-are-not-saved-without-a-quorum");
+    OldProcess "old-process" "The old process of an upgrade had the connection.",
+        KnownLimit("an-old-process-does-not-follow-every-change");
+    YoungProcess "young-process" "A new process could not know yet that a drained server was idle.",
+        KnownLimit("a-drain-waits-longer-after-a-restart");
+    OlderProgram "older-program" "A node ran a program that lacks the promise.",
+        Expected("Each process behaves as its own version does.");
+    UpgradeAfterMove "upgrade-after-move" "Connections of a move still went through a former holder.",
+        KnownLimit("an-upgrade-waits-for-the-connections-of-a-move");
+    CheckUntried "check-untried" "A wrong check met only servers that were down.",
+        KnownLimit("a-wrong-health-check-can-pass-its-test-run");
+    Partitioned "partitioned" "A link was broken, so the nodes' views were not compared.",
+        Expected("Nodes without contact cannot agree on a view.");
+    TotalsLost "totals-lost" "A node lost its totals in a crash.",
+        KnownLimit("a-crash-loses-the-newest-totals");
 
-    HookFails "hook-fails" "a-hook-can-fail-or-run-twice", "The hook failed on every node that could run it.";
-    Flapping "flapping" "an-all-clear-can-be-late", "The all-clear of a flapping condition waited.";
-    AnnouncedApart "announced-apart" "nodes-without-contact-each-send-an-alert", "Nodes without contact each announced a condition.";
-    SenderDown "sender-down" "an-all-clear-can-be-late", "The all-clear waited for the node that had sent the alert.";
-    RenewedApart "renewed-apart" "nodes-without-contact-can-order-twice", "Nodes without contact each renewed.";
-    RenewalHindered "renewal-hindered" "several-faults-can-delay-a-renewal-past-the-expiry", "Faults left no time for a renewal before the expiry.";
-    RenewalUnshared "renewal-unshared" "a-request-to-renew-can-have-no-effect", "A request to renew had not reached the log, or joined an open order.";
+    HookFails "hook-fails" "The hook failed on every node that could run it.",
+        KnownLimit("a-hook-can-fail-or-run-twice");
+    Flapping "flapping" "The all-clear of a flapping condition waited.",
+        KnownLimit("an-all-clear-can-be-late");
+    AnnouncedApart "announced-apart" "Nodes without contact each announced a condition.",
+        KnownLimit("nodes-without-contact-each-send-an-alert");
+    SenderDown "sender-down" "The all-clear waited for the node that had sent the alert.",
+        KnownLimit("an-all-clear-can-be-late");
+    RenewedApart "renewed-apart" "Nodes without contact each renewed.",
+        Expected("Neither node can know of the other's order.");
+    RenewalHindered "renewal-hindered" "Faults left no time for a renewal before the expiry.",
+        KnownLimit("several-faults-can-delay-a-renewal-past-the-expiry");
+    RenewalUnshared "renewal-unshared" "A request to renew had not reached the log, or joined an open order.",
+        KnownLimit("a-request-to-renew-can-have-no-effect");
 }
 
 impl Excuse {
@@ -141,9 +200,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_excuse_is_a_known_limit() {
+    fn each_excuse_cites_a_known_limit_or_states_its_reason() {
         for excuse in ALL {
-            assert!(crate::manual::is_known_limit(excuse.manual), "{}", excuse.manual);
+            match excuse.reason {
+                Reason::KnownLimit(anchor) => assert!(crate::manual::is_known_limit(anchor), "{anchor}"),
+                Reason::Expected(why) => assert!(why.ends_with('.'), "{}: no sentence", excuse.name),
+            }
         }
     }
 
