@@ -23,7 +23,7 @@ endif
 UNKNOWN := $(filter-out $(filter-out suite,$(ALL_TARGETS)),$(CHOSEN))
 
 # Prints a makefile's comments that begin with ##, under the headings that begin with ##@.
-# A comment has 57 columns, and can go on in the next line.
+# A comment fits 80 columns with up to 57 characters, and can go on in the next line.
 DESCRIBE := sed -n -e 's/^\#\#@ \(.*\)/\n\1/p' -e 's/^\([a-z0-9-]*\):.*\#\# \(.*\)/  \1\t\2/p' -e 's/^\#\# /\t/p'
 
 help:

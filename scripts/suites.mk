@@ -1,4 +1,5 @@
 # The targets that `make suite` lists. The Makefile includes this file, and defines the shared variables.
+# Each target also needs a line in .ci/schedule.txt.
 SEEDS ?= 2000
 FROM ?= 0
 CYGNET := $(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet)
