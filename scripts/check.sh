@@ -20,9 +20,10 @@ step() { # step NAME COMMAND...
 step format cargo fmt --all --check
 step clippy cargo clippy --workspace --all-targets --locked -- -D warnings
 step documentation env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet
-step scripts shellcheck -x -P SCRIPTDIR scripts/*.sh scripts/*/*.sh .ci/* bench/*.sh vagrant/provision/*.sh \
-    packaging/checks/*.sh packaging/checks/guest/*.sh \
+step scripts shellcheck -x -P SCRIPTDIR scripts/*.sh scripts/*/*.sh bench/*.sh vagrant/provision/*.sh \
+    .ci/run .ci/scheduled .ci/release packaging/checks/*.sh packaging/checks/guest/*.sh \
     packaging/deb/* packaging/kubernetes/cygnet packaging/needrestart/* examples/watch/*.sh
+step schedule .ci/scheduled check
 # Ansible refuses a locale without UTF-8, and streams that do not block.
 # shellcheck disable=SC2016 # expanded inside
 step role env --chdir=packaging/ansible LC_ALL=C.UTF-8 sh -c \
