@@ -108,6 +108,7 @@ pub(super) fn run(args: &CallsArgs) -> Result<ExitCode> {
     find("curl")?;
     for contender in &args.contenders {
         contender.check_installed()?;
+        contender.print_version()?;
     }
     let mut failures = Vec::new();
     for &workload in &args.workloads {

@@ -31,9 +31,7 @@ pub(super) fn run(args: &RunArgs) -> Result<ExitCode> {
     }
     for contender in &args.contenders {
         contender.check_installed()?;
-    }
-    for contender in &args.contenders {
-        println!("{:14} {}", contender.title(), contender.version());
+        contender.print_version()?;
     }
     let mut failures = Vec::new();
     let mut tables: Vec<(Workload, Vec<Row>)> = Vec::new();

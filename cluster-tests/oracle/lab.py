@@ -3,6 +3,7 @@
 import csv
 import http.client
 import json
+import os
 import shutil
 import socket
 import subprocess
@@ -17,7 +18,8 @@ T = TypeVar("T")
 
 # The ports of every server. SICK fails its health check, and nothing listens on DEAD.
 PLAIN, WITH_TLS, WITH_PROXY, SICK, DEAD = 9001, 9002, 9003, 9004, 9009
-STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
+# bench/peers.sh names the module of another nginx.
+STREAM_MODULE = Path(os.environ.get("CYGNET_NGINX_STREAM", "/usr/lib/nginx/modules/ngx_stream_module.so"))
 DEADLINE = 30
 POLL = 0.005
 

@@ -1,16 +1,14 @@
 //! The balancers' programs and their configurations.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use cygnet_lab::peers::{cygnet, write_config};
+use cygnet_lab::peers::{cygnet, nginx_stream_module, version, write_config};
 use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::{command, enter, wait};
 
 use super::chain::{BULK_PORT, LINK, PORT, SERVER, SERVICE, Way};
-use crate::peers::STREAM_MODULE;
 use crate::process::find;
 
 /// How long a pair may take until it serves.
@@ -38,7 +36,7 @@ pub(super) fn peer(way: Way, node: &str) -> Result<Process> {
         let text = format!(
             "load_module {};\ndaemon off;\npid /run/lab/nginx.pid;\nuser root;\nworker_processes 1;\n\
              error_log stderr crit;\nevents {{ worker_connections 19900; }}\nstream {{\n{}{}{}}}\n",
-            STREAM_MODULE,
+            nginx_stream_module(),
             server(&format!("{PORT} backlog=4096"), ""),
             server(&format!("{BULK_PORT} backlog=4096"), "proxy_buffer_size 64k;"),
             server(&format!("{PORT} udp"), ""),
@@ -119,9 +117,7 @@ pub(super) fn version(way: Way) -> Option<String> {
         Way::Haproxy => (find("haproxy").ok()?, "-v"),
         Way::Nginx => (find("nginx").ok()?, "-v"),
     };
-    let output = Command::new(program).arg(option).output().ok()?;
-    let text = [output.stdout, output.stderr].concat();
-    String::from_utf8_lossy(&text).lines().next().map(str::to_owned)
+    Some(version::of_program(&program, option))
 }
 
 /// Checks that the programs are installed, before anything is built.
@@ -133,7 +129,7 @@ pub(super) fn check_installed(ways: &[Way]) -> Result<()> {
             Way::Haproxy => drop(find("haproxy")?),
             Way::Nginx => {
                 find("nginx")?;
-                if !Path::new(STREAM_MODULE).exists() {
+                if !Path::new(&nginx_stream_module()).exists() {
                     bail!("nginx has no stream module: make bench-deps");
                 }
             }

@@ -47,6 +47,7 @@ pub(super) fn run(args: &InstructionsArgs) -> Result<ExitCode> {
         let has_threads = !matches!(contender, Contender::Nginx | Contender::Pen);
         ensure!(has_threads, "the instructions of {} are not counted", contender.title());
         contender.check_installed()?;
+        contender.print_version()?;
     }
     let mut lines = Vec::new();
     for workload in &args.workloads {

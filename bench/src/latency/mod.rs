@@ -52,6 +52,7 @@ pub(super) fn run(args: &LatencyArgs) -> Result<ExitCode> {
     for contender in &args.contenders {
         ensure!(contender.serves(WORKLOAD), "{} serves no site", contender.title());
         contender.check_installed()?;
+        contender.print_version()?;
         let done = measure::in_sandbox(*contender, WORKLOAD, 2, false)?.done;
         capacity = capacity.min(done.operations * 1_000_000 / done.elapsed_us);
     }

@@ -12,15 +12,13 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use cygnet_lab::identity::Identity;
+use cygnet_lab::peers::{nginx_stream_module, version};
 use serde::{Deserialize, Serialize};
 
 use super::process::{Running, find};
 use super::sandbox::{FRONT, SERVERS};
 use super::workload::{Front, Workload};
 use super::{echo, origin, site};
-
-/// Debian's path of nginx's stream module.
-pub(super) const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
 
 /// A program to measure.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,28 +127,31 @@ impl Contender {
         match self {
             Self::Haproxy => find("haproxy").map(drop),
             Self::Pen => find("pen").map(drop),
-            Self::Nginx if !Path::new(STREAM_MODULE).exists() => {
-                bail!("{STREAM_MODULE} is not there: make bench-deps")
+            Self::Nginx if !Path::new(&nginx_stream_module()).exists() => {
+                bail!("{} is not there: make bench-deps", nginx_stream_module())
             }
             Self::Nginx => find("nginx").map(drop),
             Self::Cygnet | Self::CygnetFast | Self::CygnetOld => cygnet::program(self).map(drop),
         }
     }
 
-    /// The first line of the program's version output.
-    pub(super) fn version(self) -> String {
-        let command = match self {
-            Self::Haproxy => find("haproxy").map(|program| (program, "-v")),
-            Self::Nginx => find("nginx").map(|program| (program, "-v")),
-            Self::Pen => return debian_version("pen"), // it has no option for that
+    /// The versions of the program and of its OpenSSL.
+    pub(super) fn version(self) -> Result<String> {
+        Ok(match self {
+            Self::Haproxy => version::of_program(&find("haproxy")?, "-v"),
+            Self::Nginx => version::of_program(&find("nginx")?, "-v"),
+            // Pen has no option that prints its version.
+            Self::Pen => version::with_openssl(version::of_package("pen"), &find("pen")?, "--help"),
             Self::Cygnet | Self::CygnetFast | Self::CygnetOld => {
-                cygnet::program(self).map(|program| (program, "--version"))
+                version::of_program(&cygnet::program(self)?, "--version")
             }
-        };
-        let Ok((program, option)) = command else { return "not found".to_owned() };
-        let Ok(output) = Command::new(program).arg(option).output() else { return "unknown".to_owned() };
-        let text = [output.stdout, output.stderr].concat();
-        String::from_utf8_lossy(&text).lines().next().unwrap_or("unknown").to_owned()
+        })
+    }
+
+    /// Prints the program's line at the head of a report.
+    pub(super) fn print_version(self) -> Result<()> {
+        println!("{:14} {}", self.title(), self.version()?);
+        Ok(())
     }
 
     /// Starts the contender between `FRONT` and `SERVERS`, and waits until correct data comes through.
@@ -194,15 +195,6 @@ fn numbered(line: impl Fn(usize, &str) -> String) -> String {
 
 fn write(path: &Path, text: &str) -> Result<()> {
     fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
-}
-
-/// The version of Debian's package, where dpkg knows one.
-fn debian_version(package: &str) -> String {
-    let output = Command::new("dpkg-query").args(["-W", "-f", "${Package} ${Version}", package]).output();
-    match output {
-        Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into_owned(),
-        _ => "unknown".to_owned(),
-    }
 }
 
 /// The end of a log, in one line.

@@ -5,8 +5,9 @@ use std::process::Command;
 
 use anyhow::Result;
 use cygnet_lab::identity::NAME;
+use cygnet_lab::peers::nginx_stream_module;
 
-use super::{Contender, STREAM_MODULE, Setup, numbered, write};
+use super::{Contender, Setup, numbered, write};
 use crate::process::{Running, find};
 use crate::sandbox::{API_SERVER, BACKLOG, FRONT, METRICS};
 use crate::site::{COOKIE, HSTS, OFFICE};
@@ -24,7 +25,7 @@ fn configuration(setup: &Setup) -> String {
     let (module, proxy) = if setup.workload.is_site() {
         (String::new(), site(setup))
     } else {
-        (format!("load_module {STREAM_MODULE};\n"), stream(setup))
+        (format!("load_module {};\n", nginx_stream_module()), stream(setup))
     };
     format!(
         "{module}daemon off;

@@ -53,6 +53,9 @@ pub(super) struct Figures {
 }
 
 pub(super) fn run(args: &SitesArgs) -> Result<ExitCode> {
+    for proxy in &args.proxies {
+        println!("{:14} {}", proxy.title(), proxy.version()?);
+    }
     let mut lines = Vec::new();
     for (sites, proxy) in args.sites.iter().flat_map(|sites| args.proxies.iter().map(move |it| (sites, it))) {
         let (sites, name) = (sites.to_string(), proxy.to_possible_value().context("a name")?);

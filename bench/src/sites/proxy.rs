@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use cygnet_lab::many_sites::{Sites, name};
+use cygnet_lab::peers::version;
 use serde_json::json;
 
 use crate::Contender;
@@ -50,6 +51,13 @@ impl Proxy {
 
     pub(super) fn title(self) -> &'static str {
         self.contender().map_or("Caddy", Contender::title)
+    }
+
+    pub(super) fn version(self) -> Result<String> {
+        match self.contender() {
+            Some(contender) => contender.version(),
+            None => Ok(version::of_program(&find("caddy")?, "version")),
+        }
     }
 
     pub(super) fn configure(self, folder: &Path, sites: &Sites, servers: Servers<'_>) -> Result<()> {

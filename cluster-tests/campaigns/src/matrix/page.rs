@@ -2,27 +2,33 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use cygnet_lab::command;
+use cygnet_lab::peers::version;
 
 use super::cell::{Cell, Contender, Trial};
 use super::fault::Fault;
 
-/// Describes the machine, and the package versions.
+/// Describes the machine, and the versions of the peers.
 pub(super) fn machine(packages: &[&str]) -> Vec<String> {
-    let lines = |program: &str, args: &[&str]| -> Vec<String> {
-        let said = command::output(program, args).map(|output| output.stdout).unwrap_or_default();
-        String::from_utf8_lossy(&said).lines().map(str::to_owned).collect()
-    };
     let cpus = std::thread::available_parallelism().map_or(0, usize::from);
-    let kernel = lines("uname", &["-sr"]).concat();
-    let versions = lines("dpkg-query", &[&["-W", "-f", "${Package} ${Version}\\n"], packages].concat());
-    std::iter::once(format!("{cpus} CPUs, {kernel}")).chain(versions).collect()
+    let kernel = command::run("uname", &["-sr"]).unwrap_or_default();
+    let mut parts = vec![format!("{cpus} CPUs, {}", kernel.trim())];
+    for &package in packages {
+        let version = match package {
+            // `bench/peers.sh` may have replaced these two.
+            "haproxy" | "nginx" => version::of_program(Path::new(package), "-v"),
+            _ => version::of_package(package),
+        };
+        parts.push(format!("{package} {version}"));
+    }
+    parts
 }
 
 const HEAD: &str = "# Failure matrix\n\n\
     This page shows how long each fault interrupts clients with Cygnet, with keepalived and HAProxy, and with ucarp and Pen. \
-    `make matrix` writes this file; do not edit it. [failover.md](../reference/failover.md#measured-times) quotes some of its rows.\n\n\
+    `make matrix` writes this file; do not edit it.\n\n\
     ## Method\n\n\
     - Two balancers, two servers and a client run in network namespaces on one machine.\n\
     - Each trial has new namespaces, and begins with the preferred lb1 holding the address. The contenders take turns; a few trials may \

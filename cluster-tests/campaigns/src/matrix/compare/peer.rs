@@ -12,7 +12,7 @@ use cygnet_lab::identity::NAME;
 use cygnet_lab::pair::{BALANCERS, WITNESS, back_address};
 use cygnet_lab::peers::cygnet::LIMIT;
 use cygnet_lab::peers::keepalived::Keepalived;
-use cygnet_lab::peers::write_config;
+use cygnet_lab::peers::{nginx_stream_module, write_config};
 use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::wait;
 
@@ -218,8 +218,9 @@ fn haproxy_section(setup: &Setup, service: Service) -> String {
 
 /// nginx has passive checks only, so a service is the same with and without a check.
 fn write_nginx_file(setup: &Setup, node: &str, drained: Option<Machine>) -> Result<PathBuf> {
+    let module = nginx_stream_module();
     let mut text = format!(
-        "load_module /usr/lib/nginx/modules/ngx_stream_module.so;
+        "load_module {module};
         daemon off; user root; pid {FILES}/nginx-{node}.pid; error_log stderr warn;
         events {{ worker_connections 4000; }}
         stream {{\n"
