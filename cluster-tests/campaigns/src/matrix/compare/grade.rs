@@ -15,21 +15,50 @@ pub(super) enum Grade {
     Worse,
 }
 
+/// A way of being worse: one of the [`Measures`], or a refused command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shortcoming {
+    Failed,
+    Recovery,
+    Reset,
+    Hung,
+    Moved,
+    Unused,
+    Refused,
+}
+
+impl Shortcoming {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Failed => "failed",
+            Self::Recovery => "recovery",
+            Self::Reset => "reset",
+            Self::Hung => "hung",
+            Self::Moved => "moved",
+            Self::Unused => "unused",
+            Self::Refused => "refused",
+        }
+    }
+}
+
 /// The measures in which `one` is worse than `other`, beyond the noise.
 ///
 /// The noise comes from where the event falls between two checks, and from how a hash divides the clients.
-pub(super) fn shortcomings(one: &Measures, other: &Measures) -> Vec<&'static str> {
+pub(super) fn shortcomings(one: &Measures, other: &Measures) -> Vec<Shortcoming> {
     let measures = [
-        ("failed", one.failed > other.failed + 3 + other.failed / 4),
+        (Shortcoming::Failed, one.failed > other.failed + 3 + other.failed / 4),
         // A few late failures are no slower recovery if the other has failed as many.
-        ("recovery", one.recovery > other.recovery + Duration::from_secs(3) && one.failed > other.failed + 1),
+        (
+            Shortcoming::Recovery,
+            one.recovery > other.recovery + Duration::from_secs(3) && one.failed > other.failed + 1,
+        ),
         // A reset is better than a hang, because the client notices it.
-        ("reset", one.reset > other.reset && one.reset + one.hung > other.reset + other.hung),
-        ("hung", one.hung > other.hung),
-        ("moved", one.moved > other.moved + 1),
-        ("unused", one.unused > other.unused),
+        (Shortcoming::Reset, one.reset > other.reset && one.reset + one.hung > other.reset + other.hung),
+        (Shortcoming::Hung, one.hung > other.hung),
+        (Shortcoming::Moved, one.moved > other.moved + 1),
+        (Shortcoming::Unused, one.unused > other.unused),
     ];
-    measures.into_iter().filter(|(_, is_worse)| *is_worse).map(|(name, _)| name).collect()
+    measures.into_iter().filter(|(_, is_worse)| *is_worse).map(|(shortcoming, _)| shortcoming).collect()
 }
 
 /// One run of a cell.
@@ -41,8 +70,8 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn shortcomings(&self) -> Vec<&'static str> {
-        if self.is_refused { vec!["refused"] } else { shortcomings(&self.cygnet, &self.peer) }
+    pub(super) fn shortcomings(&self) -> Vec<Shortcoming> {
+        if self.is_refused { vec![Shortcoming::Refused] } else { shortcomings(&self.cygnet, &self.peer) }
     }
 
     /// No advantage makes up for a shortcoming.
@@ -96,7 +125,7 @@ mod tests {
     fn one_late_failure_is_no_slow_recovery() {
         let late = |count| Measures { recovery: Duration::from_secs(9), ..failed(count) };
         assert_eq!(run(late(1), failed(0)).grade(), Same);
-        assert_eq!(run(late(2), failed(0)).shortcomings(), ["recovery"]);
+        assert_eq!(run(late(2), failed(0)).shortcomings(), [Shortcoming::Recovery]);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! The page of the manual. Pure.
 
+use super::accepted::ACCEPTED;
 use super::clients::{TCP_TIMEOUT, UDP_TIMEOUT};
+use super::events::EVENTS;
 use super::grade::{Grade, MARGINS};
 use super::measures::{ENDING, ROUND};
 use super::row::Row;
@@ -30,8 +32,30 @@ fn line(row: &Row) -> String {
     format!("| {} | {better} | {same} | {worse} | {untrue} | {alerts} |\n", row.event.description)
 }
 
+/// The section on the accepted cells, which does not depend on a run.
+fn accepted_section() -> String {
+    let mut text = "## Accepted worse cells
+
+These cells count as worse above, but do not fail `make compare`. Any other worse cell does.
+So does one of these if, in both runs, it exceeds its bound or is worse in another measure. Untrue statements and alerts are only counted.
+
+| event | services | at most | reason |
+|---|---|---|---|
+"
+    .to_owned();
+    for event in EVENTS {
+        for entry in ACCEPTED.iter().filter(|entry| entry.event == event.name) {
+            let services = entry.services.join(", ");
+            let bounds = entry.bounds_text();
+            text += &format!("| {} | {services} | {bounds} | {} |\n", event.description, entry.reason);
+        }
+    }
+    text
+}
+
 pub(super) fn page(rows: &[Row], machine: &str) -> String {
     let table = table(rows);
+    let accepted = accepted_section();
     let kinds = KINDS.iter().map(|kind| kind.name).collect::<Vec<_>>().join(", ");
     let count = Service::all().len();
     let [round, tcp, udp, ending] = [ROUND, TCP_TIMEOUT, UDP_TIMEOUT, ENDING].map(|time| time.as_secs_f64());
@@ -43,6 +67,7 @@ The table counts the services, of {count}, in which Cygnet does better, the same
 The [failure matrix](failure-matrix.md) covers crashes and network faults.
 
 {table}
+{accepted}
 ## Method
 
 - **Services:** {kinds}. Each has two servers, and runs with default settings and with a health check (*-checked*).
@@ -62,7 +87,21 @@ The [failure matrix](failure-matrix.md) covers crashes and network faults.
 - Measured on: {machine}.
 
 `make compare ARGS=\"--events server-off --services udp,udp-checked\"` prints the figures of some cells, and `ARGS=--list` all names. The logs stay in `target/compare`.
-A new service or event is one entry in `services.rs` or `events.rs` in `cluster-tests/campaigns/src/matrix/compare/`.
+A new service or event is one entry in `services.rs` or `events.rs` in `cluster-tests/campaigns/src/matrix/compare/`, and `accepted.rs` has the accepted cells.
+`PEERS=trixie` selects [the peers of Debian 13](benchmarks.md#newer-peers).
 "
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_shows_each_accepted_cell_with_its_bound_and_reason() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/develop/comparison.md");
+        let section = accepted_section();
+        assert!(page(&[], "").contains(&section));
+        assert!(std::fs::read_to_string(file).unwrap().contains(&section), "the manual lacks:\n{section}");
+    }
 }

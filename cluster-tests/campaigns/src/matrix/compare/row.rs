@@ -5,9 +5,10 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
+use super::accepted::regression;
 use super::claims::Claims;
 use super::events::Event;
-use super::grade::{Grade, Run, grade};
+use super::grade::{Grade, Run, Shortcoming, grade};
 use super::measures::COLUMNS;
 use super::services::Service;
 use super::trial::{Trial, run_isolated};
@@ -57,6 +58,14 @@ impl Row {
         Ok(cygnet)
     }
 
+    /// A sentence for each cell that fails the comparison.
+    pub(super) fn regressions(&self) -> Vec<String> {
+        self.cells
+            .iter()
+            .filter_map(|(service, runs)| regression(self.event.name, &service.name(), runs))
+            .collect()
+    }
+
     pub(super) fn services(&self, wanted: Grade) -> Vec<Service> {
         self.cells.iter().filter(|(_, runs)| grade(runs) == wanted).map(|(service, _)| *service).collect()
     }
@@ -78,13 +87,16 @@ impl fmt::Display for Row {
         writeln!(f, "== {}: {}", self.event.name, self.event.description)?;
         writeln!(f, "{:>30} {COLUMNS} | peer: {COLUMNS}", "Cygnet:")?;
         for (service, runs) in &self.cells {
+            let name = service.name();
             let grade = match grade(runs) {
                 Grade::Better => "better",
                 Grade::Same => "same",
+                Grade::Worse if regression(self.event.name, &name, runs).is_none() => "worse",
                 Grade::Worse => "WORSE",
             };
             for run in runs {
-                let (name, shortcomings) = (service.name(), run.shortcomings().join(", "));
+                let shortcomings: Vec<_> = run.shortcomings().into_iter().map(Shortcoming::as_str).collect();
+                let shortcomings = shortcomings.join(", ");
                 let line =
                     format!("{name:<23} {grade:<6} {} |       {}  {shortcomings}", run.cygnet, run.peer);
                 writeln!(f, "{}", line.trim_end())?;

@@ -1,0 +1,175 @@
+//! The cells in which Cygnet is known to be worse, and by how much it may be. Pure.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::grade::{Grade, Run, Shortcoming, grade};
+use super::measures::Measures;
+
+/// Worse cells of one event that do not fail the comparison.
+pub(super) struct Accepted {
+    pub event: &'static str,
+    pub services: &'static [&'static str],
+    /// The only measures in which these cells may be worse.
+    pub bounds: &'static [Bound],
+    pub reason: &'static str,
+}
+
+pub(super) const ACCEPTED: &[Accepted] = &[
+    Accepted {
+        event: "server-off",
+        services: &["kernel-udp-checked"],
+        // Measured: 10 to 19 of 152.
+        bounds: &[Bound::Failed(24)],
+        reason: "nginx leaves a server after one missing response. Cygnet waits for its check or for three silent \
+                 flows, because many UDP protocols are one-way.",
+    },
+    Accepted {
+        event: "server-hangs",
+        services: &["udp"],
+        // Measured: 10 to 19 of 152.
+        bounds: &[Bound::Failed(24)],
+        reason: "nginx leaves a server after one missing response. Cygnet waits for three silent flows, because \
+                 many UDP protocols are one-way.",
+    },
+    Accepted {
+        event: "rolling-deployment",
+        services: &["kernel-udp", "kernel-udp-checked"],
+        // Measured: one datagram for each of the two restarts, the second after 8 to 10 s.
+        bounds: &[Bound::RecoverySeconds(12)],
+        reason: "A flow stays on a drained server until that server refuses a datagram, and the kernel cannot retry it.",
+    },
+    Accepted {
+        event: "reload-in-outage",
+        services: &["kernel-udp"],
+        // Measured: 4 of 153, the last after 13 to 15 s.
+        bounds: &[Bound::RecoverySeconds(17)],
+        reason: "Without a check, clients' datagrams test whether the stopped server is back, and the kernel cannot \
+                 retry them.",
+    },
+    Accepted {
+        event: "standby-reboots",
+        services: &["spread", "spread-checked"],
+        // Measured: 4 or 5 of 8.
+        bounds: &[Bound::Reset(6)],
+        reason: "The standby serves a share of a spread address, and its reboot resets those sessions. The peer's \
+                 standby has none.",
+    },
+];
+
+/// The highest accepted figure of Cygnet in one measure.
+#[derive(Clone, Copy)]
+pub(super) enum Bound {
+    Failed(usize),
+    RecoverySeconds(u64),
+    Reset(usize),
+}
+
+impl Bound {
+    fn allows(self, shortcoming: Shortcoming, cygnet: &Measures) -> bool {
+        match (self, shortcoming) {
+            (Self::Failed(most), Shortcoming::Failed) => cygnet.failed <= most,
+            (Self::RecoverySeconds(most), Shortcoming::Recovery) => {
+                cygnet.recovery <= Duration::from_secs(most)
+            }
+            (Self::Reset(most), Shortcoming::Reset) => cygnet.reset <= most,
+            _ => false,
+        }
+    }
+}
+
+impl fmt::Display for Bound {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed(most) => write!(f, "{most} failed requests"),
+            Self::RecoverySeconds(most) => write!(f, "{most} s of recovery"),
+            Self::Reset(most) => write!(f, "{most} reset sessions"),
+        }
+    }
+}
+
+impl Accepted {
+    pub(super) fn bounds_text(&self) -> String {
+        self.bounds.iter().map(Bound::to_string).collect::<Vec<_>>().join(", ")
+    }
+
+    fn covers(&self, run: &Run) -> bool {
+        let mut shortcomings = run.shortcomings().into_iter();
+        shortcomings.all(|shortcoming| self.bounds.iter().any(|bound| bound.allows(shortcoming, &run.cygnet)))
+    }
+}
+
+/// Why a cell fails the comparison, if it does. As with its grade, an excess in only one run is noise.
+pub(super) fn regression(event: &str, service: &str, runs: &[Run]) -> Option<String> {
+    if grade(runs) != Grade::Worse {
+        return None;
+    }
+    let entry = ACCEPTED.iter().find(|entry| entry.event == event && entry.services.contains(&service));
+    match entry {
+        None => Some(format!("{service} in {event} is newly worse")),
+        Some(entry) if runs.iter().any(|run| entry.covers(run)) => None,
+        Some(entry) => Some(format!("{service} in {event} is worse than accepted ({})", entry.bounds_text())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::events::Event;
+    use super::super::services::Service;
+    use super::*;
+
+    fn failed(failed: usize) -> Measures {
+        Measures { failed, ..Measures::default() }
+    }
+
+    /// A run beside a faultless peer.
+    fn run(cygnet: Measures) -> Run {
+        Run { cygnet, peer: Measures::default(), is_refused: false }
+    }
+
+    fn fails(event: &str, service: &str, cygnet: Measures) -> bool {
+        regression(event, service, &[run(cygnet.clone()), run(cygnet)]).is_some()
+    }
+
+    #[test]
+    fn each_entry_names_cells_that_are_run() {
+        for entry in ACCEPTED {
+            let event = Event::named(entry.event).unwrap();
+            let names: Vec<_> = entry.services.iter().map(ToString::to_string).collect();
+            assert!(Service::select(&names).unwrap().iter().all(event.applies_to), "{}", entry.event);
+        }
+    }
+
+    #[test]
+    fn an_unlisted_cell_fails_if_it_is_worse() {
+        assert!(fails("server-hangs", "tcp", failed(4)));
+        assert!(fails("upgrade", "udp", failed(4)));
+        assert!(!fails("upgrade", "udp", failed(3)));
+    }
+
+    #[test]
+    fn an_accepted_cell_fails_only_past_its_bound() {
+        assert!(!fails("server-hangs", "udp", failed(24)));
+        assert!(fails("server-hangs", "udp", failed(25)));
+
+        assert!(!fails("standby-reboots", "spread", Measures { reset: 6, ..failed(0) }));
+        assert!(fails("standby-reboots", "spread", Measures { reset: 7, ..failed(0) }));
+
+        let late = |seconds| Measures { recovery: Duration::from_secs(seconds), ..failed(2) };
+        assert!(!fails("rolling-deployment", "kernel-udp", late(12)));
+        assert!(fails("rolling-deployment", "kernel-udp", late(13)));
+    }
+
+    #[test]
+    fn an_accepted_cell_fails_if_it_is_worse_in_another_measure() {
+        assert!(fails("server-hangs", "udp", Measures { hung: 1, ..failed(10) }));
+        assert!(fails("standby-reboots", "spread", Measures { reset: 4, ..failed(4) }));
+        let refused = || Run { is_refused: true, ..run(failed(10)) };
+        assert!(regression("server-hangs", "udp", &[refused(), refused()]).is_some());
+    }
+
+    #[test]
+    fn one_run_past_the_bound_is_noise() {
+        assert_eq!(regression("server-hangs", "udp", &[run(failed(25)), run(failed(10))]), None);
+    }
+}
