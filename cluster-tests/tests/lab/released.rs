@@ -47,6 +47,23 @@ const FOURTH: Release = Release {
     certificate_not_after: 1_956_530_923,
 };
 
+const FIFTH: Release = Release {
+    commit: "816c27a",
+    restart_unix_s: 1_798_881_355,
+    waiting_unix_ms: ["1798881337131", "1798881341486", "1798881343770"],
+    open: &["failing-hook"],
+    certificate_not_after: 1_956_647_738,
+};
+
+/// The values that the stored standalone node of a release must still show.
+struct Standalone {
+    release: &'static Release,
+    /// The time of day ten seconds after the node was stopped.
+    restart_unix_s: i64,
+    /// The times of the configuration's versions, the newest first.
+    versions_unix_ms: [u64; 2],
+}
+
 impl Release {
     fn file(&self, name: &str) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../ha/fixtures/released").join(self.commit).join(name)
@@ -144,6 +161,11 @@ fn a_pair_of_the_fourth_release_continues_with_its_hooks_conditions_statistics_a
     pair_continues(&FOURTH)
 }
 
+#[test]
+fn a_pair_of_the_fifth_release_continues_with_its_hooks_conditions_statistics_and_site() -> Result<()> {
+    pair_continues(&FIFTH)
+}
+
 fn pair_continues(release: &Release) -> Result<()> {
     enter::once(|| {
         let _lab = build_network(release)?;
@@ -195,22 +217,37 @@ fn pair_continues(release: &Release) -> Result<()> {
 
 #[test]
 fn a_standalone_node_of_the_fourth_release_continues_with_its_history_drain_and_ca() -> Result<()> {
-    /// The time of day ten seconds after the node was stopped.
-    const RESTART_UNIX_S: i64 = 1_798_764_731;
-    const VERSIONS_UNIX_MS: [u64; 2] = [1_798_764_718_100, 1_798_764_713_721];
+    standalone_continues(&Standalone {
+        release: &FOURTH,
+        restart_unix_s: 1_798_764_731,
+        versions_unix_ms: [1_798_764_718_100, 1_798_764_713_721],
+    })
+}
+
+#[test]
+fn a_standalone_node_of_the_fifth_release_continues_with_its_history_drain_and_ca() -> Result<()> {
+    standalone_continues(&Standalone {
+        release: &FIFTH,
+        restart_unix_s: 1_798_881_364,
+        versions_unix_ms: [1_798_881_351_709, 1_798_881_347_640],
+    })
+}
+
+fn standalone_continues(stored: &Standalone) -> Result<()> {
     const NODE: &str = BALANCERS[0];
+    let release = stored.release;
     enter::once(|| {
-        let _lab = build_network(&FOURTH)?;
+        let _lab = build_network(release)?;
         let home = Path::new("/srv/home");
         let state = home.join(".local/state/cygnet");
         fs::create_dir_all(&state)?;
-        FOURTH.copy_state("standalone/node", &state.join("node"))?;
-        fs::copy(FOURTH.file("standalone/site.toml"), home.join("site.toml"))?;
+        release.copy_state("standalone/node", &state.join("node"))?;
+        fs::copy(release.file("standalone/site.toml"), home.join("site.toml"))?;
         serve(NODE, "127.0.0.1:3000")?;
         // The lab finds a node's API under this name.
         std::os::unix::fs::symlink(state.join("cygnet.sock"), cygnet::api(NODE))?;
 
-        let clock = clock_at(NODE, RESTART_UNIX_S)?;
+        let clock = clock_at(NODE, stored.restart_unix_s)?;
         let mut command = in_node(NODE, cygnet::program()?);
         command.args(["run", "site.toml"]).current_dir(home);
         command.env("HOME", home).env_remove("XDG_STATE_HOME").envs(clock.clone());
@@ -228,11 +265,11 @@ fn a_standalone_node_of_the_fourth_release_continues_with_its_history_drain_and_
         let history = cygnet::command_against(NODE, &["config", "history", "-o", "json"])?;
         let history: Value = serde_json::from_slice(&history.stdout)?;
         let versions = history["versions"].as_array().context("no versions")?;
-        ensure!(versions.iter().map(|version| &version["unix_ms"]).eq(&VERSIONS_UNIX_MS), "{history}");
+        ensure!(versions.iter().map(|version| &version["unix_ms"]).eq(&stored.versions_unix_ms), "{history}");
 
         let mut curl = in_node(NODE, "curl");
         curl.args(["--silent", "--show-error", "--noproxy", "*", "--max-time", "20", "--cacert"]);
-        curl.arg(FOURTH.file("standalone/node/authority.crt")).arg("https://localhost:8443/hello");
+        curl.arg(release.file("standalone/node/authority.crt")).arg("https://localhost:8443/hello");
         let response = curl.envs(clock).output()?;
         ensure!(response.stdout == b"hello", "a client that trusts the stored CA got {response:?}");
         Ok(())

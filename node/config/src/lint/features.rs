@@ -358,6 +358,7 @@ mod tests {
         let releases = [
             (14, include_str!("../../../../ha/fixtures/released/9434252/keys.txt")),
             (16, include_str!("../../../../ha/fixtures/released/754d506/keys.txt")),
+            (17, include_str!("../../../../ha/fixtures/released/816c27a/keys.txt")),
         ];
         // The node file is not shared.
         for entry in tables().iter().skip_while(|table| table.path != "vip").flat_map(|table| &table.entries)

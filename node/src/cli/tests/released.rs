@@ -8,7 +8,7 @@ use super::*;
 fn releases() -> Vec<std::path::PathBuf> {
     let all = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../ha/fixtures/released")).unwrap();
     let folders: Vec<_> = all.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
-    assert!(folders.len() >= 4, "{folders:?}");
+    assert!(folders.len() >= 5, "{folders:?}");
     folders
 }
 

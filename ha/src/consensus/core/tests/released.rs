@@ -10,7 +10,7 @@ use crate::consensus::store::redb::{FILE_NAME, RedbStore};
 use crate::consensus::store::{Identity, Stored};
 use crate::state::{Admin, MACHINES_LEVEL, State};
 
-const RELEASES: [&str; 4] = ["3b59fad", "c129c41", "9434252", "754d506"];
+const RELEASES: [&str; 5] = ["3b59fad", "c129c41", "9434252", "754d506", "816c27a"];
 
 fn folder(release: &str, node: u64) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/released/{release}/lb{node}"))
@@ -110,6 +110,13 @@ fn a_pair_of_the_fourth_release_is_opened_whole_and_goes_on() {
     let state = opened_with_machines("754d506", "10.77.0.51");
     assert!(state.acme().iter().count() >= 2, "an account and a certificate");
     assert!(state.level() <= 16, "a node of that release can still follow");
+}
+
+#[test]
+fn a_pair_of_the_fifth_release_is_opened_whole_and_goes_on() {
+    let state = opened_with_machines("816c27a", "10.77.0.51");
+    assert!(state.acme().iter().count() >= 2, "an account and a certificate");
+    assert!(state.level() <= 17, "a node of that release can still follow");
 }
 
 #[test]
