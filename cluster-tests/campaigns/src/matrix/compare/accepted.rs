@@ -19,7 +19,7 @@ pub(super) const ACCEPTED: &[Accepted] = &[
     Accepted {
         event: "server-off",
         services: &["kernel-udp-checked"],
-        // Measured: 10 to 19 of 152.
+        // Measured: 10 to 20 of 152.
         bounds: &[Bound::Failed(24)],
         reason: "nginx leaves a server after one missing response. Cygnet waits for its check or for three silent \
                  flows, because many UDP protocols are one-way.",
@@ -27,7 +27,7 @@ pub(super) const ACCEPTED: &[Accepted] = &[
     Accepted {
         event: "server-hangs",
         services: &["udp"],
-        // Measured: 10 to 19 of 152.
+        // Measured: 10 to 20 of 152.
         bounds: &[Bound::Failed(24)],
         reason: "nginx leaves a server after one missing response. Cygnet waits for three silent flows, because \
                  many UDP protocols are one-way.",
@@ -42,7 +42,7 @@ pub(super) const ACCEPTED: &[Accepted] = &[
     Accepted {
         event: "reload-in-outage",
         services: &["kernel-udp"],
-        // Measured: 4 of 153, the last after 13 to 15 s.
+        // Measured: 4 or 5 of about 155, the last after 13 to 15 s.
         bounds: &[Bound::RecoverySeconds(17)],
         reason: "Without a check, clients' datagrams test whether the stopped server is back, and the kernel cannot \
                  retry them.",
