@@ -4,6 +4,7 @@ use humantime::format_duration;
 
 use super::*;
 use crate::model::{DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT};
+use crate::parse::{node, vip, vip_route};
 use crate::reference::manual::{Entry, tables};
 
 /// A page of the reference of the keys.

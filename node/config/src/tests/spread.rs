@@ -23,7 +23,7 @@ fn parsed(vip: &str, service: &str) -> model::ClusterConfig {
 fn only_the_proxied_ports_of_the_address_are_spread() {
     let cluster = parsed(SPREAD, "");
     assert_eq!(cluster.vips[0].spread, Some(SpreadHash::Source));
-    let ports = crate::validate::spread::ports(&cluster, &cluster.vips[0]);
+    let ports = validate::spread::ports(&cluster, &cluster.vips[0]);
     assert_eq!(Vec::from_iter(ports.proxied.iter().map(|(_, at)| at.to_string())), ["192.0.2.100:80"]);
     assert_eq!(Vec::from_iter(ports.of_holder.iter().map(ToString::to_string)), ["192.0.2.100:5432"]);
 }
