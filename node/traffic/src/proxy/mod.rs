@@ -22,56 +22,31 @@
 //! readiness is tracked (socket.rs): a short read means that no input is left, and the end of stream is known from the
 //! kernel's event. Timeouts use one coarse clock per worker (timeouts.rs), so moving bytes touches no timer.
 
-mod accept;
-mod access_log;
-mod body_budget;
-mod buffers;
-mod capacity;
-mod client;
-mod closing;
-mod connecting;
-mod connection;
-mod cursor;
+mod control;
 mod disk;
 pub mod dsr;
-mod engine;
-mod events;
-mod handshake;
-mod head_budget;
-mod head_deadline;
-mod idlers;
-mod inherited;
-mod lifecycle;
-mod local;
-mod local_response;
-mod open;
-pub(crate) mod proxy_protocol;
-mod reactor;
-mod relay;
+mod event_loop;
+mod io;
+mod limits;
+mod pool;
+mod reporting;
 mod requests;
-mod results;
-mod slots;
-mod socket;
-mod splice;
-mod stage;
-mod stats;
-mod stream;
-mod sweep;
-mod timeouts;
+mod tcp;
 mod udp;
 mod upstream;
-mod worker;
-mod workers;
+mod worker_local;
+mod worker_shared;
 
-pub use connection::ConnectionInfo;
-pub use inherited::InheritedSockets;
-pub use open::{ConnectionFilter, OpenConnection};
-pub use requests::reconnect::RECONNECT_TIME;
-pub use stage::Stage;
-pub use stats::{ServerStats, ServiceStats, ServiceTimings, Stats, WorkerStats};
-pub use sweep::Sweep;
+pub use control::inherited::InheritedSockets;
+pub use control::stats::{ServerStats, ServiceStats, ServiceTimings, Stats, WorkerStats};
+pub use control::{ListenError, Settings, StopReport, Workers, connections_that_fit};
+pub use event_loop::open::{ConnectionFilter, OpenConnection};
+pub(crate) use io::proxy_protocol;
+pub use reporting::stage::Stage;
+pub use tcp::connection::ConnectionInfo;
+pub use tcp::sweep::Sweep;
 pub(crate) use upstream::failure::is_local;
-pub use workers::{ListenError, Settings, StopReport, Workers, connections_that_fit};
+pub use worker_local::reconnect::RECONNECT_TIME;
 
 #[cfg(test)]
 mod tests;

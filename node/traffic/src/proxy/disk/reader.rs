@@ -9,27 +9,27 @@ use std::sync::Arc;
 
 use rustix::io::{ReadWriteFlags, preadv2};
 
-use super::{Disk, Task};
-use crate::proxy::capacity::DescriptorPermit;
-use crate::proxy::slots::Key;
+use super::jobs::{Disk, Task};
+use crate::proxy::io::slots::Key;
+use crate::proxy::limits::capacity::DescriptorPermit;
 
 /// The most that is read at a time, and so the memory of a slow receiver.
 const BLOCK: usize = 64 * 1024;
 
 /// A file that counts against the descriptors for clients.
-pub(in crate::proxy) struct OpenFile {
-    pub(in crate::proxy) file: File,
+pub(crate) struct OpenFile {
+    pub(crate) file: File,
     _permit: DescriptorPermit,
 }
 
 impl OpenFile {
-    pub(in crate::proxy) fn new(file: File, permit: DescriptorPermit) -> Self {
+    pub(crate) fn new(file: File, permit: DescriptorPermit) -> Self {
         Self { file, _permit: permit }
     }
 }
 
 /// Its owner calls [`Reader::close`].
-pub(in crate::proxy) struct Reader {
+pub(crate) struct Reader {
     directory: Arc<Path>,
     open: Arc<OpenFile>,
     rest: Range<u64>,
@@ -37,20 +37,20 @@ pub(in crate::proxy) struct Reader {
 }
 
 impl Reader {
-    pub(in crate::proxy) fn new(directory: Arc<Path>, file: OpenFile, bytes: Range<u64>) -> Self {
+    pub(crate) fn new(directory: Arc<Path>, file: OpenFile, bytes: Range<u64>) -> Self {
         Self { directory, open: Arc::new(file), rest: bytes, task: None }
     }
 
-    pub(in crate::proxy) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.rest.is_empty()
     }
 
-    pub(in crate::proxy) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.task.is_some()
     }
 
     /// Reads about `limit` bytes into `buffer`, which has room for a block. After `None`, `exchange` will be woken.
-    pub(in crate::proxy) fn read<'b>(
+    pub(crate) fn read<'b>(
         &mut self,
         limit: usize,
         buffer: &'b mut [u8],
@@ -77,7 +77,7 @@ impl Reader {
         Ok(Some(&buffer[..count]))
     }
 
-    pub(in crate::proxy) fn close(self, disk: &mut Disk) {
+    pub(crate) fn close(self, disk: &mut Disk) {
         disk.discard(&self.directory, self.open);
     }
 

@@ -6,19 +6,20 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 
 use super::Owner;
-use super::http1::Http1Server;
-use super::http2::{Http2Server, Sessions};
-use super::pool::{Idle, Pool, Scope};
 use super::route::Route;
-use super::sides::Transport;
+use super::sink::Transport;
+use super::transport::http1::Http1Server;
+use super::transport::http2::Http2Server;
 use crate::http::message::RequestFacts;
 use crate::plan::{Lease, ServicePlan};
-use crate::proxy::buffers::Buffers;
-use crate::proxy::local::Local;
-use crate::proxy::reactor::{Ready, Token};
-use crate::proxy::slots::Key;
-use crate::proxy::stream::Stream;
+use crate::proxy::io::buffers::Buffers;
+use crate::proxy::io::reactor::{Ready, Token};
+use crate::proxy::io::slots::Key;
+use crate::proxy::io::stream::Stream;
+use crate::proxy::pool::sessions::Sessions;
+use crate::proxy::pool::{Idle, Pool, Scope};
 use crate::proxy::upstream::ServerConnection;
+use crate::proxy::worker_local::Local;
 
 pub(super) struct Attempt {
     server: Server,

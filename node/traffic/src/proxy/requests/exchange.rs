@@ -20,7 +20,7 @@ use super::forwarding::Forwarding;
 use super::outgoing::Outgoing;
 use super::own_response::OwnResponse;
 use super::route::{Route, Routing, Verdict};
-use super::sides::{ClientReuse, Progress, ResponseSink};
+use super::sink::{ClientReuse, Progress, ResponseSink};
 use super::trace::Finished;
 use super::transaction::{Step, Transaction};
 use super::{InFlight, Owner, Signal};
@@ -28,12 +28,12 @@ use crate::ending::{By, End, Phase};
 use crate::http::message::ParsedRequest;
 use crate::http::{Fault, NO_ROOM_FOR_HEAD};
 use crate::plan::{ServerState, ServicePlan};
-use crate::proxy::buffers::Buffers;
-use crate::proxy::client::Client;
-use crate::proxy::events;
-use crate::proxy::local::Local;
-use crate::proxy::slots::Key;
+use crate::proxy::io::buffers::Buffers;
+use crate::proxy::io::slots::Key;
+use crate::proxy::reporting::events;
+use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::ServerConnection;
+use crate::proxy::worker_local::Local;
 
 const BODY_TOO_LARGE: Fault = Fault { status: 413, reason: "the request's body is too large" };
 

@@ -38,82 +38,78 @@ mod compression;
 mod exchange;
 mod files;
 mod forwarding;
-mod host;
-pub(super) mod http1;
-pub(super) mod http2;
 mod outgoing;
 mod own_response;
-pub(super) mod pool;
-pub(super) mod reconnect;
 mod responder;
 mod retries;
 mod route;
 mod selection;
-mod sides;
+pub(crate) mod sink;
+pub(crate) mod streams;
 mod trace;
 mod transaction;
+mod transport;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use cygnet_ha::time::Time;
 
-pub(super) use self::buffering::SpoolSpace;
 use self::exchange::Exchange;
-pub(super) use self::files::DirectoryId;
-use self::pool::Pool;
+pub(crate) use self::files::DirectoryId;
 use self::route::Router;
-pub(super) use self::sides::{Progress, ResponseSink};
+use self::sink::{Progress, ResponseSink};
 use self::trace::{Finished, Trace};
-use super::accept::Plans;
-use super::buffers::Buffers;
-use super::client::Client;
-use super::events;
-use super::local::Local;
-use super::reactor::Ready;
-use super::slots::{Key, Slots};
-use super::timeouts::Timeouts;
-use super::upstream::ServerConnection;
 use crate::ending::{By, End, Phase};
 use crate::http::Fault;
 use crate::http::compression::Encoders;
 use crate::http::message::ParsedRequest;
 use crate::http2::{BufferPool, Wakeups};
 use crate::plan::{ServerPlan, ServerState, ServicePlan};
+use crate::proxy::event_loop::listeners::Plans;
+use crate::proxy::io::buffers::Buffers;
+use crate::proxy::io::reactor::Ready;
+use crate::proxy::io::slots::{Key, Slots};
+use crate::proxy::io::timeouts::Timeouts;
+use crate::proxy::pool::Pool;
+use crate::proxy::reporting::events;
+use crate::proxy::tcp::client::Client;
+use crate::proxy::upstream::ServerConnection;
+use crate::proxy::worker_local::Local;
 
 /// How many exchanges are kept for reuse.
 const SPARE_MAX: usize = 1024;
 
 /// A worker's requests in flight, and its connections to their servers.
-pub(super) struct Requests {
+pub(crate) struct Requests {
     /// An entry is `None` while its exchange runs.
     exchanges: Slots<Option<Box<Exchange>>>,
     #[expect(clippy::vec_box, reason = "the table holds them in boxes")]
     spare: Vec<Box<Exchange>>,
     /// Indexed by the slots of the exchanges.
-    pub(super) timeouts: Timeouts,
+    pub(crate) timeouts: Timeouts,
     /// Exchanges that are to be woken at the next tick.
     sleeping: HashSet<Key>,
     router: Router,
     encoders: Encoders,
-    http2_buffers: BufferPool,
+    pub(crate) http2_buffers: BufferPool,
     /// The memory of the bodies that are being buffered, bytes.
     buffered: usize,
-    pub(super) pool: Pool,
+    pub(crate) pool: Pool,
 }
 
 /// The client's side of an exchange.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Owner {
-    pub(super) connection: Key,
+pub(crate) struct Owner {
+    pub(crate) connection: Key,
     /// The driver's own number for the exchange.
-    pub(super) stream: u32,
-    pub(super) is_http2: bool,
+    pub(crate) stream: u32,
+    pub(crate) is_http2: bool,
 }
 
 /// An event of an exchange.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Signal {
+pub(crate) enum Signal {
     /// An event of the socket to its server.
     Ready(Ready),
     Timeout,
@@ -123,14 +119,14 @@ pub(super) enum Signal {
 }
 
 /// A request in flight, for `cygnet connections`.
-pub(super) struct InFlight<'a> {
-    pub(super) connection: Key,
-    pub(super) service: &'a ServicePlan,
-    pub(super) server: Option<&'a ServerPlan>,
+pub(crate) struct InFlight<'a> {
+    pub(crate) connection: Key,
+    pub(crate) service: &'a ServicePlan,
+    pub(crate) server: Option<&'a ServerPlan>,
 }
 
 impl Requests {
-    pub(super) fn new(plans: Arc<Plans>, wakeups: Wakeups) -> Self {
+    pub(crate) fn new(plans: Arc<Plans>, wakeups: Wakeups) -> Self {
         Self {
             exchanges: Slots::default(),
             spare: Vec::new(),
@@ -145,14 +141,14 @@ impl Requests {
     }
 
     /// Records an event. Returns the owner, whose driver has to advance the exchange.
-    pub(super) fn signal(&mut self, key: Key, signal: Signal) -> Option<Owner> {
+    pub(crate) fn signal(&mut self, key: Key, signal: Signal) -> Option<Owner> {
         let exchange = self.exchange(key)?;
         exchange.record(signal);
         Some(exchange.owner())
     }
 
     /// Does the periodic work, and returns the signals that are due.
-    pub(super) fn tick(&mut self) -> Vec<(Key, Signal)> {
+    pub(crate) fn tick(&mut self) -> Vec<(Key, Signal)> {
         self.follow_plan();
         self.pool.tick();
         let mut expired = Vec::new();
@@ -162,26 +158,26 @@ impl Requests {
         expired.map(|key| (key, Signal::Timeout)).chain(woken).collect()
     }
 
-    pub(super) fn owner_of(&mut self, key: Key) -> Option<Owner> {
+    pub(crate) fn owner_of(&mut self, key: Key) -> Option<Owner> {
         Some(self.exchange(key)?.owner())
     }
 
     /// The service whose servers an exchange is for.
-    pub(super) fn service_of(&mut self, key: Key) -> Option<&ServicePlan> {
+    pub(crate) fn service_of(&mut self, key: Key) -> Option<&ServicePlan> {
         self.exchange(key)?.service()
     }
 
     /// The exchanges that count against this server.
-    pub(super) fn to_server(&self, server: &Arc<ServerState>) -> Vec<Key> {
+    pub(crate) fn to_server(&self, server: &Arc<ServerState>) -> Vec<Key> {
         self.iter().filter(|(_, exchange)| exchange.has_lease_of(server)).map(|(key, _)| key).collect()
     }
 
-    pub(super) fn in_flight(&self) -> impl Iterator<Item = InFlight<'_>> {
+    pub(crate) fn in_flight(&self) -> impl Iterator<Item = InFlight<'_>> {
         self.iter().filter_map(|(_, exchange)| exchange.in_flight())
     }
 
     /// The site that a client's latest request was for.
-    pub(super) fn site_of(&self, connection: Key) -> Option<&Arc<ServicePlan>> {
+    pub(crate) fn site_of(&self, connection: Key) -> Option<&Arc<ServicePlan>> {
         self.router.site_of(connection)
     }
 
@@ -201,7 +197,7 @@ impl Requests {
 }
 
 /// Releases all that a client's connection has left, at its end. The end is counted for the client's last site.
-pub(super) fn close_client(key: Key, end: End, client: &mut Client, local: &mut Local) {
+pub(crate) fn close_client(key: Key, end: End, client: &mut Client, local: &mut Local) {
     local.requests.pool.close_private(key);
     let (site, tunnel) = local.requests.router.forget(key);
     if let Some(tunnel) = tunnel {
@@ -214,7 +210,7 @@ pub(super) fn close_client(key: Key, end: End, client: &mut Client, local: &mut 
 }
 
 /// Reports and logs a request that was refused on the level of HTTP/2, so that neither its head nor a status is known.
-fn log_refusal(connection: Key, reason: &str, by: By, client: &Client, local: &mut Local) {
+pub(crate) fn log_refusal(connection: Key, reason: &str, by: By, client: &Client, local: &mut Local) {
     let site = Arc::clone(local.requests.site_of(connection).unwrap_or(&client.service));
     events::client_refused(&site, &local.worker, local.now, client.peer, reason);
     local.log.on_request(connection);
@@ -239,11 +235,11 @@ fn log_refusal(connection: Key, reason: &str, by: By, client: &Client, local: &m
 
 /// A driver's handle of an exchange. The driver calls [`ExchangeId::finish`] once for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ExchangeId(pub(super) Key);
+pub(crate) struct ExchangeId(pub(crate) Key);
 
 impl ExchangeId {
     /// Starts an exchange, without any I/O. One for a refused request only responds with the error.
-    pub(super) fn start(request: Result<ParsedRequest<'_>, Fault>, owner: Owner, local: &mut Local) -> Self {
+    pub(crate) fn start(request: Result<ParsedRequest<'_>, Fault>, owner: Owner, local: &mut Local) -> Self {
         let key = local.requests.exchanges.insert(None);
         let mut exchange = Exchange::new(key, owner, local.requests.spare.pop(), local.now);
         exchange.accept(request, local);
@@ -255,35 +251,35 @@ impl ExchangeId {
     }
 
     /// Records when the first byte of the request arrived, if that was before its head was complete.
-    pub(super) fn set_begun(self, begun: Time, local: &mut Local) {
+    pub(crate) fn set_begun(self, begun: Time, local: &mut Local) {
         self.with(local, |exchange, _| exchange.set_begun(begun));
     }
 
-    pub(super) fn send_body(self, data: &[u8], local: &mut Local) {
+    pub(crate) fn send_body(self, data: &[u8], local: &mut Local) {
         self.with(local, |exchange, _| exchange.outgoing().push(data));
     }
 
-    pub(super) fn end_body(self, trailers: &[u8], local: &mut Local) {
+    pub(crate) fn end_body(self, trailers: &[u8], local: &mut Local) {
         self.with(local, |exchange, _| exchange.outgoing().push_end(trailers));
     }
 
     /// The bytes of the request that no server has taken yet. The driver feeds more when there are none.
-    pub(super) fn unsent(self, local: &mut Local) -> usize {
+    pub(crate) fn unsent(self, local: &mut Local) -> usize {
         local.requests.exchange(self.0).map_or(0, Exchange::unsent)
     }
 
     /// The memory of the body beyond its unsent bytes: the copy for a retry, and unused capacity.
-    pub(super) fn spare(self, local: &mut Local) -> usize {
+    pub(crate) fn spare(self, local: &mut Local) -> usize {
         local.requests.exchange(self.0).map_or(0, |exchange| exchange.outgoing().spare())
     }
 
     /// Frees the [`spare`](Self::spare) memory.
-    pub(super) fn shrink(self, local: &mut Local) {
+    pub(crate) fn shrink(self, local: &mut Local) {
         self.with(local, |exchange, _| exchange.outgoing().shrink());
     }
 
     /// Fails a request whose body is invalid or cannot be kept.
-    pub(super) fn fail_request(self, fault: Fault, local: &mut Local) {
+    pub(crate) fn fail_request(self, fault: Fault, local: &mut Local) {
         self.with(local, |exchange, local| {
             exchange.fail(fault, End::new(By::Proxy, Phase::Request), local);
             exchange.outgoing().discard();
@@ -292,12 +288,12 @@ impl ExchangeId {
 
     /// Passes the client's half-close on after the request. An HTTP/1 server decides whether it still responds;
     /// one of HTTP/2 gets a short time for that.
-    pub(super) fn half_close(self, local: &mut Local) {
+    pub(crate) fn half_close(self, local: &mut Local) {
         self.with(local, Exchange::half_close);
     }
 
     /// Does the work that is possible now, for about the capacity of `sink`. Overwrites [`Buffers::plain`].
-    pub(super) fn advance(
+    pub(crate) fn advance(
         self,
         sink: &mut impl ResponseSink,
         client: &mut Client,
@@ -309,13 +305,13 @@ impl ExchangeId {
     }
 
     /// Offers a free server to a queued exchange. Returns whether it has left the queue, and has to be advanced.
-    pub(super) fn try_dequeue(self, client: &Client, local: &mut Local) -> bool {
+    pub(crate) fn try_dequeue(self, client: &Client, local: &mut Local) -> bool {
         self.with(local, |exchange, local| exchange.try_dequeue(client, local)).unwrap_or(false)
     }
 
     /// After [`Progress::Upgraded`], in place of [`ExchangeId::finish`]: returns the server's connection for a relay,
     /// and gives the client that server's service. The exchange is logged when the client's connection ends.
-    pub(super) fn into_tunnel(self, client: &mut Client, local: &mut Local) -> Option<ServerConnection> {
+    pub(crate) fn into_tunnel(self, client: &mut Client, local: &mut Local) -> Option<ServerConnection> {
         self.with(local, |exchange, local| {
             local.requests.router.keep_tunnel(exchange.owner().connection, self);
             exchange.take_tunnel(client, local)
@@ -323,7 +319,7 @@ impl ExchangeId {
     }
 
     /// Logs and frees the exchange. `cause` counts if it has not ended by itself.
-    pub(super) fn finish(self, cause: By, client: &Client, local: &mut Local) {
+    pub(crate) fn finish(self, cause: By, client: &Client, local: &mut Local) {
         let phase = local.requests.exchange(self.0).map_or(Phase::Data, |exchange| exchange.phase());
         self.finish_with(End::new(cause, phase), client, local);
     }

@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use super::responder::Responder;
 use super::route::Route;
-use super::sides::{Progress, ResponseSink};
+use super::sink::{Progress, ResponseSink};
 use super::transaction::{Step, Transaction};
 use crate::http::Fault;
-use crate::proxy::local::Local;
+use crate::proxy::worker_local::Local;
 
 pub(super) struct OwnResponse {
     /// The part that the client has not got yet.

@@ -5,7 +5,7 @@ use std::io::Write;
 use cygnet_config::model::Http;
 
 use super::outgoing::recycle;
-use super::sides::{ClientReuse, ResponseHead, ResponseSink};
+use super::sink::{ClientReuse, ResponseHead, ResponseSink};
 use super::trace::capture;
 use crate::http::message::{BodyLength, ParsedResponse, Part, cookie, write_trailers};
 use crate::http::rules::ResponseEdits;

@@ -9,9 +9,8 @@ use cygnet_ha::time::Time;
 use rustix::net::getsockname;
 
 use super::ExchangeId;
-use super::host::{Host, HostId};
 use super::responder::Responder;
-use super::sides::ClientReuse;
+use super::sink::ClientReuse;
 use crate::access::is_unix;
 use crate::balance::NoServer;
 use crate::http::Fault;
@@ -20,11 +19,12 @@ use crate::http::rules::{self, FileRequest, History, Origin, Scratch};
 use crate::local_arc::LocalArc;
 use crate::plan::admission::{Coverage, coverage_of, leads_elsewhere};
 use crate::plan::{Action, Forward, Plan, ServicePlan, ServiceState, dispatch, dispatch_routed};
-use crate::proxy::accept::Plans;
-use crate::proxy::client::Client;
-use crate::proxy::events;
-use crate::proxy::slots::Key;
-use crate::proxy::worker::Worker;
+use crate::proxy::event_loop::listeners::Plans;
+use crate::proxy::io::slots::Key;
+use crate::proxy::pool::host::{Host, HostId};
+use crate::proxy::reporting::events;
+use crate::proxy::tcp::client::Client;
+use crate::proxy::worker_shared::Worker;
 use crate::tls::Session;
 
 pub(super) const TOO_MANY_CONNECTIONS: Fault =

@@ -3,8 +3,6 @@
 use cygnet_ha::time::Time;
 
 use super::attempt::Request;
-use super::host::Host;
-use super::pool::Reuse;
 use super::retries::Retries;
 use super::route::{Route, TOO_MANY_CONNECTIONS};
 use crate::balance::Choice;
@@ -13,13 +11,15 @@ use crate::http::message::cookie;
 use crate::http::{Fault, NO_SERVER};
 use crate::local_arc::LocalArc;
 use crate::plan::{Plan, ServicePlan};
-use crate::proxy::client::Client;
-use crate::proxy::events;
-use crate::proxy::lifecycle::Lifecycle;
-use crate::proxy::local::Local;
-use crate::proxy::slots::Key;
-use crate::proxy::stage::Stage;
+use crate::proxy::io::slots::Key;
+use crate::proxy::pool::Reuse;
+use crate::proxy::pool::host::Host;
+use crate::proxy::reporting::events;
+use crate::proxy::reporting::lifecycle::Lifecycle;
+use crate::proxy::reporting::stage::Stage;
+use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::{Downstream, Progress, Requester, Unavailable, Upstream};
+use crate::proxy::worker_local::Local;
 
 const SERVER_FAILED: Fault =
     Fault { status: 502, reason: "the server failed, and no other one is available" };

@@ -12,8 +12,8 @@ use crate::http::message::fields;
 use crate::http::{LOGGED_VALUE_MAX, logged_values};
 use crate::log::{ClientText, Kind, Record, Spans};
 use crate::plan::ServicePlan;
-use crate::proxy::client::Client;
-use crate::proxy::local::Local;
+use crate::proxy::tcp::client::Client;
+use crate::proxy::worker_local::Local;
 use crate::tls::Session;
 
 #[derive(Default)]

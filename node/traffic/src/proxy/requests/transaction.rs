@@ -8,17 +8,17 @@ use super::Owner;
 use super::outgoing::{Outgoing, recycle};
 use super::responder::{Addressee, Responder};
 use super::route::Route;
-use super::sides::{Progress, ResponseSink};
+use super::sink::{Progress, ResponseSink};
 use super::trace::Trace;
 use crate::ending::End;
 use crate::http::Fault;
 use crate::http::message::{ParsedRequest, RequestFacts};
 use crate::http::rules::History;
 use crate::plan::ServicePlan;
-use crate::proxy::events;
-use crate::proxy::local::Local;
-use crate::proxy::reactor::Ready;
-use crate::proxy::slots::Key;
+use crate::proxy::io::reactor::Ready;
+use crate::proxy::io::slots::Key;
+use crate::proxy::reporting::events;
+use crate::proxy::worker_local::Local;
 
 pub(super) struct Transaction {
     /// The key of the exchange, for its events and its timeout.

@@ -18,7 +18,6 @@
 //! [`crate::health::datagrams`] finds the silent servers.
 
 mod flows;
-mod host;
 mod quarantine;
 mod recent;
 mod sockets;
@@ -41,10 +40,8 @@ use crate::balance::{NoServer, refresh};
 use crate::clients::ClientTable;
 use crate::log::Record;
 use crate::plan::{Lease, ServerState, ServicePlan};
-use crate::proxy::capacity::Capacity;
-use crate::proxy::cursor::Cursor;
-
-pub(super) use self::host::Receiver;
+use crate::proxy::io::cursor::Cursor;
+use crate::proxy::limits::capacity::Capacity;
 
 /// Maximum number of flows over all workers, unless the settings say otherwise. The kernel has 28,232 ports for each
 /// source address, and takes longer to find a free one the fewer are left.
@@ -227,7 +224,7 @@ pub(super) struct Udp {
     /// Counts the turns of the worker's loop.
     turn: u64,
     /// The log records of the flows that have ended in this turn.
-    log_records: Vec<(Arc<ServicePlan>, Record)>,
+    pub(super) log_records: Vec<(Arc<ServicePlan>, Record)>,
 }
 
 #[derive(Debug, Default)]

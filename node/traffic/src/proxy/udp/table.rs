@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
-use crate::proxy::cursor::Cursor;
+use crate::proxy::io::cursor::Cursor;
 
 /// The precision of the time at which a flow was last used.
 pub(super) const GRAIN: Duration = Duration::from_millis(100);

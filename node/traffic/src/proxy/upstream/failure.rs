@@ -10,11 +10,11 @@ use rustix::io::Errno;
 use crate::balance::Choice;
 use crate::ending::By;
 use crate::plan::{RequestFailure, ServicePlan};
-use crate::proxy::events;
-use crate::proxy::worker::Worker;
+use crate::proxy::reporting::events;
+use crate::proxy::worker_shared::Worker;
 
 /// Why a connect failed.
-pub(in crate::proxy) enum Failure {
+pub(crate) enum Failure {
     /// The server refused the connection, timed out, is unreachable, or failed in the TLS handshake.
     Server(io::Error),
     /// This node lacks descriptors, ports or a source address.
@@ -22,11 +22,11 @@ pub(in crate::proxy) enum Failure {
 }
 
 impl Failure {
-    pub(in crate::proxy) fn classify(error: io::Error) -> Self {
+    pub(crate) fn classify(error: io::Error) -> Self {
         if is_local(&error) { Self::Local(error) } else { Self::Server(error) }
     }
 
-    pub(in crate::proxy) fn timeout(limit: Duration) -> Self {
+    pub(crate) fn timeout(limit: Duration) -> Self {
         Self::Server(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}")))
     }
 
@@ -52,13 +52,7 @@ impl Failure {
     }
 
     /// Blacklists the server at `position` if it is at fault, and records an event.
-    pub(in crate::proxy) fn record(
-        &self,
-        service: &ServicePlan,
-        position: usize,
-        worker: &Worker,
-        now: Time,
-    ) {
+    pub(crate) fn record(&self, service: &ServicePlan, position: usize, worker: &Worker, now: Time) {
         let Some(server) = service.servers.get(position) else { return };
         service.state.results.set_last_failure(self.cause());
         match self {
@@ -92,6 +86,6 @@ pub(crate) fn is_local(error: &io::Error) -> bool {
 }
 
 /// Whether descriptors or memory are used up.
-pub(in crate::proxy) fn is_exhaustion(error: &io::Error) -> bool {
+pub(crate) fn is_exhaustion(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::NFILE | Errno::MFILE | Errno::NOMEM | Errno::NOBUFS))
 }

@@ -14,10 +14,11 @@
 //! An [`Upstream`] knows its owner only as a [`Downstream`], and reads no data from the client. So the owner may be a
 //! whole connection or a single request. The owner passes events and timeouts on, and gets a [`Progress`] back.
 
-pub(super) mod failure;
-pub(super) mod queue;
+pub(crate) mod failure;
+pub(crate) mod idlers;
+pub(crate) mod results;
 mod server;
-pub(super) mod source;
+pub(crate) mod source;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -29,19 +30,20 @@ use cygnet_netlink::sockets::stream::{self, Origin};
 use rustix::net::{RecvFlags, getsockname, recv, sockopt};
 
 use self::failure::{Failure, is_exhaustion, is_refusal};
-pub(super) use self::server::ServerConnection;
+pub(crate) use self::server::ServerConnection;
 use self::source::{connect_from, connect_from_any};
-use super::lifecycle::Lifecycle;
-use super::local::Local;
-use super::reactor::{Ready, Token};
-use super::requests::pool::Reuse;
-use super::slots::Key;
-use super::socket::{Socket, set_keepalive_time};
-use super::stage::{Stage, Status};
-use super::stream::{HANDSHAKE_TIMEOUT, Stream};
-use super::{events, proxy_protocol};
 use crate::balance::{Choice, NoServer, Pick, QueueEnd};
 use crate::plan::{Lease, ServerPlan, ServicePlan, SourceAddress, Standing};
+use crate::proxy::io::proxy_protocol;
+use crate::proxy::io::reactor::{Ready, Token};
+use crate::proxy::io::slots::Key;
+use crate::proxy::io::socket::{Socket, set_keepalive_time};
+use crate::proxy::io::stream::{HANDSHAKE_TIMEOUT, Stream};
+use crate::proxy::pool::Reuse;
+use crate::proxy::reporting::events;
+use crate::proxy::reporting::lifecycle::Lifecycle;
+use crate::proxy::reporting::stage::{Stage, Status};
+use crate::proxy::worker_local::Local;
 use crate::tls::{self, Scratch, Session};
 
 /// The pause before a retry. Timeouts are late by up to two ticks, so the pause lasts 200 to 300 ms.
@@ -49,7 +51,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Identifies the owner of an [`Upstream`] in events, timeouts and the queue.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Requester {
+pub(crate) enum Requester {
     Connection(Key),
     Exchange(Key),
 }
@@ -72,21 +74,21 @@ impl Requester {
 
 /// The client on whose behalf an [`Upstream`] connects. Each call must pass the same service, unless
 /// [`Upstream::change_service`] has replaced it.
-pub(super) struct Downstream<'a> {
-    pub(super) requester: Requester,
-    pub(super) service: &'a ServicePlan,
-    pub(super) peer: SocketAddr,
-    pub(super) sticky_key: IpAddr,
+pub(crate) struct Downstream<'a> {
+    pub(crate) requester: Requester,
+    pub(crate) service: &'a ServicePlan,
+    pub(crate) peer: SocketAddr,
+    pub(crate) sticky_key: IpAddr,
     /// The destination address from the client's PROXY protocol header.
-    pub(super) original_destination: Option<SocketAddr>,
-    pub(super) stream: &'a Stream,
+    pub(crate) original_destination: Option<SocketAddr>,
+    pub(crate) stream: &'a Stream,
     /// The host that the client has requested, for servers with `name_from_host`.
-    pub(super) host: Option<&'a str>,
+    pub(crate) host: Option<&'a str>,
     /// Whether the owner has bytes that it will send as soon as the server is connected.
-    pub(super) has_data: bool,
-    pub(super) lifecycle: &'a mut Lifecycle,
+    pub(crate) has_data: bool,
+    pub(crate) lifecycle: &'a mut Lifecycle,
     /// The pooled connections that the owner accepts in place of a new one.
-    pub(super) reuse: Option<Reuse>,
+    pub(crate) reuse: Option<Reuse>,
 }
 
 impl Downstream<'_> {
@@ -100,7 +102,7 @@ impl Downstream<'_> {
 
     /// Whether the client has given up. A plain TCP client that has sent data and shut down its direction may still
     /// expect a response; HTTP and TLS clients do not do that.
-    pub(super) fn has_closed(&self) -> bool {
+    pub(crate) fn has_closed(&self) -> bool {
         let socket = &self.stream.socket;
         if !socket.ready().any(Ready::READ_CLOSED) {
             return false;
@@ -112,7 +114,7 @@ impl Downstream<'_> {
 }
 
 /// The result of a call of [`Upstream`]. After any result but `Pending`, the `Upstream` holds nothing any more.
-pub(super) enum Progress {
+pub(crate) enum Progress {
     /// An event, a timeout or a free server is awaited.
     Pending,
     Connected(ServerConnection),
@@ -128,14 +130,14 @@ pub(super) enum Progress {
 }
 
 /// Why no server takes the client.
-pub(super) struct Unavailable {
-    pub(super) why: NoServer,
+pub(crate) struct Unavailable {
+    pub(crate) why: NoServer,
     /// An error on this node that prevented a connect, with the source address of the last attempt.
-    pub(super) local_error: Option<(io::Error, Option<SourceAddress>)>,
+    pub(crate) local_error: Option<(io::Error, Option<SourceAddress>)>,
 }
 
 /// The attempts to connect one client to a server. The owner calls [`Upstream::cancel`] before it drops a pending one.
-pub(super) struct Upstream {
+pub(crate) struct Upstream {
     /// The servers that were tried.
     choice: Choice,
     /// The position in the service of the server that was selected last.
@@ -161,28 +163,28 @@ struct Attempt {
 
 impl Upstream {
     /// Looks the client up in the sticky table, and counts it against `client_rate`.
-    pub(super) fn new(downstream: &Downstream<'_>, local: &Local) -> Self {
+    pub(crate) fn new(downstream: &Downstream<'_>, local: &Local) -> Self {
         let (service, client) = (downstream.service, (downstream.peer, downstream.sticky_key));
         let choice = Choice::begin(service, &local.worker.clients, client, local.now, local.unix(service));
         Self::with_choice(choice)
     }
 
-    pub(super) fn with_choice(choice: Choice) -> Self {
+    pub(crate) fn with_choice(choice: Choice) -> Self {
         Self { choice, position: 0, state: State::Idle }
     }
 
-    pub(super) fn choice(&mut self) -> &mut Choice {
+    pub(crate) fn choice(&mut self) -> &mut Choice {
         &mut self.choice
     }
 
     /// Selects the next server, and starts to connect to it.
-    pub(super) fn connect(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+    pub(crate) fn connect(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
         let selected = self.select(downstream.service, local);
         self.try_servers(selected, downstream, local)
     }
 
     /// Handles an event of the server's socket.
-    pub(super) fn on_event(
+    pub(crate) fn on_event(
         &mut self,
         ready: Ready,
         downstream: &mut Downstream<'_>,
@@ -209,7 +211,7 @@ impl Upstream {
     }
 
     /// Handles the expiry of the timeout that this `Upstream` has set.
-    pub(super) fn on_timeout(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+    pub(crate) fn on_timeout(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
         let settings = &downstream.service.settings;
         match self.state {
             State::Connecting(_) => {
@@ -231,7 +233,7 @@ impl Upstream {
     }
 
     /// Leaves the queue if a server has a free slot. Returns `None` if the client stays in the queue.
-    pub(super) fn try_dequeue(
+    pub(crate) fn try_dequeue(
         &mut self,
         downstream: &mut Downstream<'_>,
         local: &mut Local,
@@ -245,19 +247,19 @@ impl Upstream {
     }
 
     /// Continues with a newer plan of the same service. Only allowed in the queue and before a retry.
-    pub(super) fn change_service(&mut self, old: &ServicePlan, new: &ServicePlan) {
+    pub(crate) fn change_service(&mut self, old: &ServicePlan, new: &ServicePlan) {
         self.choice.change_service(old, new);
     }
 
     /// Leaves the queue, or closes the socket of the current attempt and releases its lease.
-    pub(super) fn cancel(&mut self, service: &ServicePlan, local: &mut Local) {
+    pub(crate) fn cancel(&mut self, service: &ServicePlan, local: &mut Local) {
         if let (State::Queued, Some(ticket)) = (&self.state, self.choice.ticket()) {
             local.queues.remove(local.worker.index, service.state.queue(), ticket);
         }
         self.take_attempt(local);
     }
 
-    pub(super) fn stage(&self) -> Stage {
+    pub(crate) fn stage(&self) -> Stage {
         match self.state {
             State::Idle => Stage::New,
             State::Queued => Stage::Queued,
@@ -267,7 +269,7 @@ impl Upstream {
         }
     }
 
-    pub(super) fn status(&self) -> Status<'static> {
+    pub(crate) fn status(&self) -> Status<'static> {
         let status = Status::new(self.stage());
         let (State::Connecting(attempt) | State::TlsHandshake(attempt)) = &self.state else { return status };
         let server_fd = Some(attempt.stream.socket.fd().as_raw_fd());

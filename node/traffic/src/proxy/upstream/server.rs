@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use crate::balance;
 use crate::plan::{Lease, ServerShard, ServerState, ServicePlan, ServiceShard};
-use crate::proxy::local::Local;
-use crate::proxy::stream::Stream;
-use crate::proxy::timeouts::TICK;
+use crate::proxy::io::stream::Stream;
+use crate::proxy::io::timeouts::TICK;
+use crate::proxy::worker_local::Local;
 
-pub(in crate::proxy) struct ServerConnection {
-    pub(in crate::proxy) stream: Stream,
+pub(crate) struct ServerConnection {
+    pub(crate) stream: Stream,
     /// `None` once the server has closed or failed: the client may stay much longer.
     lease: Option<Lease>,
     position: u32,
@@ -19,7 +19,7 @@ pub(in crate::proxy) struct ServerConnection {
 }
 
 impl ServerConnection {
-    pub(in crate::proxy) fn new(
+    pub(crate) fn new(
         stream: Stream,
         lease: Lease,
         position: u32,
@@ -30,22 +30,22 @@ impl ServerConnection {
     }
 
     /// The stream and the lease, for an owner that keeps them for different times.
-    pub(in crate::proxy) fn into_parts(self) -> (Stream, Option<Lease>) {
+    pub(crate) fn into_parts(self) -> (Stream, Option<Lease>) {
         (self.stream, self.lease)
     }
 
     /// The server's position in the service.
-    pub(in crate::proxy) fn position(&self) -> u32 {
+    pub(crate) fn position(&self) -> u32 {
         self.position
     }
 
     /// The server, as long as this connection counts against its limit.
-    pub(in crate::proxy) fn leased(&self) -> Option<&Arc<ServerState>> {
+    pub(crate) fn leased(&self) -> Option<&Arc<ServerState>> {
         self.lease.as_ref().map(Lease::server)
     }
 
     /// This worker's counters of the service and of the server.
-    pub(in crate::proxy) fn shards<'s>(
+    pub(crate) fn shards<'s>(
         &self,
         service: &'s ServicePlan,
         local: &Local,
@@ -55,14 +55,14 @@ impl ServerConnection {
     }
 
     /// Adds relayed bytes to the server's counters.
-    pub(in crate::proxy) fn count(&self, up: u64, down: u64, service: &ServicePlan, local: &Local) {
+    pub(crate) fn count(&self, up: u64, down: u64, service: &ServicePlan, local: &Local) {
         // Bytes may still flow after the lease is released, if the server has shut down only its direction.
         let server = self.leased().unwrap_or_else(|| &service.servers[self.position as usize].state);
         server.shard(local.worker.index).count_bytes(up, down);
     }
 
     /// Refreshes the client's sticky entry if that is due, so that it does not expire during a long connection.
-    pub(in crate::proxy) fn keep_sticky(&mut self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
+    pub(crate) fn keep_sticky(&mut self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
         if local.timeouts.now() >= self.refresh_at {
             self.refresh_at = next_refresh(service, local);
             refresh_sticky(sticky_key, self.position, service, local);
@@ -70,14 +70,14 @@ impl ServerConnection {
     }
 
     /// Stops counting the connection against the server's limit, and leaves the socket open.
-    pub(in crate::proxy) fn release(&mut self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
+    pub(crate) fn release(&mut self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
         if self.lease.take().is_some() {
             refresh_sticky(sticky_key, self.position, service, local);
         }
     }
 
     /// Closes the socket, and then releases the lease.
-    pub(in crate::proxy) fn close(self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
+    pub(crate) fn close(self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
         let Self { stream, mut lease, position, .. } = self;
         drop(stream);
         if lease.take().is_some() {

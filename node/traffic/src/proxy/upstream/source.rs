@@ -9,7 +9,7 @@ use crate::plan::ServicePlan;
 /// Connects from the first of `origins`. If this node lacks that address and the service allows it, connects from the
 /// second, the kernel's choice, and passes the error to `report`. Only Pen's services allow it, because the kernel
 /// might choose a virtual address.
-pub(in crate::proxy) fn connect_from<O: PartialEq, T>(
+pub(crate) fn connect_from<O: PartialEq, T>(
     service: &ServicePlan,
     origins: [O; 2],
     mut connect: impl FnMut(O) -> io::Result<T>,

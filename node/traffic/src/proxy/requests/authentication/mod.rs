@@ -9,14 +9,14 @@ use cygnet_config::model::Auth;
 
 use super::forwarding::Forwarding;
 use super::route::Route;
-use super::sides::{Progress, ResponseHead, ResponseSink};
+use super::sink::{Progress, ResponseHead, ResponseSink};
 use super::transaction::{Memory, Step, Transaction};
 use crate::ending::{By, End, Phase};
 use crate::http::message::ParsedRequest;
 use crate::http::rules::AuthResponse;
-use crate::proxy::buffers::Buffers;
-use crate::proxy::client::Client;
-use crate::proxy::local::Local;
+use crate::proxy::io::buffers::Buffers;
+use crate::proxy::tcp::client::Client;
+use crate::proxy::worker_local::Local;
 
 /// How long a server may be silent.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,21 +1,18 @@
 //! The stage that reads a request's whole body before a server is selected: into memory, and beyond that onto the disk.
 
-mod spool;
-
 use std::io;
 use std::sync::Arc;
 
-pub(in crate::proxy) use self::spool::SpoolSpace;
-use self::spool::{Share, Spool};
 use super::awaited::{Awaited, BODY_TIMED_OUT};
-use super::sides::{Progress, ResponseSink};
+use super::sink::{Progress, ResponseSink};
 use super::transaction::{Step, Transaction};
 use crate::ending::{By, End, Phase};
 use crate::http::Fault;
 use crate::http::message::BodyLength;
-use crate::proxy::buffers::Buffers;
+use crate::proxy::disk::spool::{Share, Spool};
 use crate::proxy::disk::{Reader, Task};
-use crate::proxy::local::Local;
+use crate::proxy::io::buffers::Buffers;
+use crate::proxy::worker_local::Local;
 
 /// The longest body that stays in memory.
 const MEMORY_MAX: usize = 256 * 1024;

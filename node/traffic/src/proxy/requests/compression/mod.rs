@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use cygnet_config::model::Compress;
 
-use super::sides::{Progress, ResponseHead, ResponseSink};
+use super::sink::{Progress, ResponseHead, ResponseSink};
 use super::transaction::{Step, Transaction};
 use crate::http::compression::{Coding, Encoder, Encoders, Negotiation};
 use crate::http::message::BodyLength;
-use crate::proxy::local::Local;
-use crate::proxy::splice::FilledPipe;
+use crate::proxy::io::splice::FilledPipe;
+use crate::proxy::worker_local::Local;
 
 /// The most input at a time, so that other clients get their turn.
 const INPUT_MAX: usize = 32 * 1024;

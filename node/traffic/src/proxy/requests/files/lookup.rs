@@ -42,10 +42,10 @@ pub(super) enum Failure {
 
 /// The device and inode of a directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::proxy) struct DirectoryId(u64, u64);
+pub(crate) struct DirectoryId(u64, u64);
 
 impl DirectoryId {
-    pub(in crate::proxy) fn at(path: &Path) -> io::Result<Self> {
+    pub(crate) fn at(path: &Path) -> io::Result<Self> {
         Ok(Self::of(&stat(path)?))
     }
 

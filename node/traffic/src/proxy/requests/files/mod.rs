@@ -7,18 +7,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(in crate::proxy) use self::lookup::DirectoryId;
+pub(crate) use self::lookup::DirectoryId;
 use self::lookup::{Content, Failure, Found};
 use super::own_response::OwnResponse;
-use super::sides::{Progress, ResponseSink};
+use super::sink::{Progress, ResponseSink};
 use super::transaction::{Step, Transaction};
 use crate::ending::{By, End, Phase};
 use crate::http::Fault;
 use crate::http::files::{Selected, directory_redirect};
 use crate::http::rules::FileRequest;
-use crate::proxy::buffers::Buffers;
 use crate::proxy::disk::{OpenFile, Reader, STALL_TIMEOUT, Task};
-use crate::proxy::local::Local;
+use crate::proxy::io::buffers::Buffers;
+use crate::proxy::worker_local::Local;
 
 /// How long a response that has begun waits for the disk.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,0 +1,632 @@
+//! All workers: start them, apply plans, query them, stop them.
+
+pub(crate) mod inherited;
+pub(crate) mod stats;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use cygnet_config::model::{Endpoint, LogTo, Transport};
+use cygnet_ha::events::{EventLog, Fault};
+use cygnet_ha::time::Time;
+use cygnet_netlink::process::limits;
+use cygnet_netlink::sockets::stream::{self, Listening};
+use cygnet_netlink::tls::ssl::reusing_memory;
+
+use self::inherited::InheritedSockets;
+use self::stats::{ServiceTimings, Stats};
+use crate::clients::ClientTable;
+use crate::log::{Log, Queue, WriterContext};
+use crate::plan::{ListenAt, Plan, ServerState, ServicePlan};
+use crate::proxy::disk::spool::SpoolSpace;
+use crate::proxy::event_loop::datagrams::Receiver;
+use crate::proxy::event_loop::listeners::{ACCEPTS_PER_TURN, Listener, Plans, defer_seconds};
+use crate::proxy::event_loop::open::{ConnectionFilter, OpenConnection};
+use crate::proxy::event_loop::{Engine, Limits};
+use crate::proxy::io::reactor::{Reactor, Waker};
+use crate::proxy::io::splice::PipeLimits;
+use crate::proxy::io::timeouts::TICK;
+use crate::proxy::limits::body_budget::BodyBudget;
+use crate::proxy::limits::capacity::Capacity;
+use crate::proxy::requests::DirectoryId;
+use crate::proxy::tcp::connection::ConnectionInfo;
+use crate::proxy::tcp::sweep::Sweep;
+use crate::proxy::worker_shared::{Bounds, COMMANDS_QUEUED, Clock, Command, Worker};
+use crate::proxy::{dsr, udp};
+
+const NO_LOG_THREAD: Fault = Fault::alert(
+    "log",
+    "the log's thread cannot be started",
+    "raise TasksMax= of the service unit, and restart the node",
+);
+
+/// The length of a listening socket's queue, per worker, unless the settings say otherwise. It is the most
+/// that old kernels can count. The kernel limits it to `net.core.somaxconn` (4096 by default), so raising
+/// that is enough. A client that finds the queue full tries again after a second.
+const BACKLOG: i32 = 65_535;
+/// Descriptors that are not for connections: listeners, pipes for splicing, the log, the API, the store.
+const DESCRIPTORS_RESERVED: usize = 256;
+/// The most connections, unless the limit on descriptors allows fewer. With two sockets and some 300 bytes of
+/// our own memory for each, the kernel's memory runs out long before.
+const CONNECTIONS_MAX: usize = 1 << 20;
+
+/// How long to wait for a worker's reply. Its loop runs at least ten times a second.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the last lines of the log may take at the end.
+const LOG_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+/// More threads than any machine has processors.
+const WORKERS_MAX: usize = 1024;
+
+#[derive(Clone, Default)]
+pub struct Settings {
+    /// Threads, 1..=1024; 0 counts as 1.
+    pub workers: usize,
+    /// Maximum number of connections over all workers; further clients wait in the kernel's queue. `None`: half of
+    /// what the process may open (see `ulimit -n`), because a client takes two descriptors.
+    pub connections_max: Option<usize>,
+    /// Maximum number of connects in progress over all workers; further clients wait in the kernel's queue. `None`: no
+    /// limit but that on connections.
+    pub pending_max: Option<usize>,
+    /// Maximum number of clients that a worker accepts from a listener in one turn. `None`: 64.
+    pub accepts_max: Option<usize>,
+    /// The length of a listening socket's queue. `None`: `net.core.somaxconn`.
+    pub backlog: Option<i32>,
+    /// The bytes of request bodies that HTTP/2 clients may hold together, beyond the allowance of each. `None`: 256 MiB.
+    pub body_memory: Option<usize>,
+    /// The node's own directory, which takes buffered bodies, and whose files are never served.
+    pub state_dir: Option<PathBuf>,
+    /// Sockets are bound, but do not listen before [`Workers::open`]: for a caller that may still fail in
+    /// between.
+    pub closed: bool,
+    pub events: EventLog,
+    /// Listening sockets of the process before this one. They are used before new ones are opened.
+    pub inherited: InheritedSockets,
+}
+
+/// An address on which a service cannot listen.
+#[derive(Debug, thiserror::Error)]
+#[error("service {service} cannot listen on {address}: {error}")]
+pub struct ListenError {
+    pub service: Arc<str>,
+    pub address: ListenAt,
+    pub error: io::Error,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StopReport {
+    /// Connections that had not ended at the deadline and were cut.
+    pub cut: usize,
+}
+
+/// The running workers. Dropping them cuts all connections; [`Workers::stop`] lets them end.
+pub struct Workers {
+    clock: Clock,
+    plans: Arc<Plans>,
+    capacity: Arc<Capacity>,
+    backlog: i32,
+    threads: Vec<Thread>,
+    /// Emptied by the first stop.
+    joins: Mutex<Vec<JoinHandle<()>>>,
+    /// The addresses that are listened on. The lock is held for a whole change, so there is one at a time.
+    listeners: Mutex<BTreeSet<ListenAt>>,
+    /// Commands that wait for [`Workers::open`]; `None` once it was called.
+    held: Mutex<Option<Vec<Opened>>>,
+    inherited: InheritedSockets,
+    log: Log,
+    kernel_log: Mutex<Option<Queue>>,
+    events: EventLog,
+}
+
+/// An opened listener, with the command for each worker.
+type Opened = (ListenAt, Vec<Command>);
+
+struct Thread {
+    worker: Arc<Worker>,
+    commands: SyncSender<Command>,
+    waker: Arc<Waker>,
+}
+
+impl Thread {
+    /// Sends the worker a command; waits while its queue is full.
+    fn send(&self, command: Command) {
+        // Sending fails only if the worker has ended, and then the command does not matter.
+        if self.commands.send(command).is_ok() {
+            self.waker.wake();
+        }
+    }
+
+    /// Sends a command and waits for the reply. Returns `None` if the worker's queue is full or the reply
+    /// times out.
+    fn query<T>(&self, command: impl FnOnce(SyncSender<T>) -> Command) -> Option<T> {
+        let (sender, reply) = sync_channel(1);
+        self.commands.try_send(command(sender)).ok()?;
+        self.waker.wake();
+        reply.recv_timeout(REPLY_TIMEOUT).ok()
+    }
+
+    /// As [`Thread::query`], for a command that can fail. A missing reply is an error too.
+    fn try_query<T>(&self, command: impl FnOnce(SyncSender<io::Result<T>>) -> Command) -> io::Result<T> {
+        self.query(command).unwrap_or_else(|| {
+            let why = format!("worker {} does not respond", self.worker.index);
+            Err(io::Error::new(io::ErrorKind::TimedOut, why))
+        })
+    }
+}
+
+impl Workers {
+    /// Starts the threads. They serve nothing before the first [`Workers::apply`].
+    pub fn start(settings: Settings, clients: &Arc<ClientTable>) -> io::Result<Self> {
+        let clock = Clock::start();
+        let count = settings.workers.clamp(1, WORKERS_MAX);
+        let pipes = PipeLimits::per_worker(count, descriptors());
+        let capacity = Arc::new(match settings.connections_max {
+            Some(max) => Capacity::new(max.min(CONNECTIONS_MAX)),
+            None => Capacity::new(connections_by_descriptors())
+                .within(descriptors_for_clients() - pipes.extra_descriptors),
+        });
+        let plans = Arc::new(Plans::new(Arc::new(Plan::default())));
+        let body_budget = Arc::new(BodyBudget::new(settings.body_memory));
+        let private = settings.state_dir.as_deref().map(DirectoryId::at).transpose()?;
+        let spool = Arc::new(SpoolSpace::new(settings.state_dir.unwrap_or_else(std::env::temp_dir)));
+        let (pending, accepts) = (
+            pending_per_worker(settings.pending_max, count),
+            settings.accepts_max.unwrap_or(ACCEPTS_PER_TURN),
+        );
+        let limits =
+            Limits { pipes, flows: udp::Limits::per_worker(count, settings.connections_max, descriptors()) };
+        let (log, mut queues) = Log::new(count + 1);
+        let kernel_log = Mutex::new(queues.pop());
+        let threads = queues
+            .into_iter()
+            .enumerate()
+            .map(|(index, queue)| {
+                let (clients, events) = (Arc::clone(clients), settings.events.clone());
+                let (capacity, bounds) = (Arc::clone(&capacity), Bounds::new(pending, accepts));
+                let storage = (Arc::clone(&body_budget), Arc::clone(&spool), private);
+                let worker = Worker::new((index, count), clock, clients, events, capacity, storage, bounds);
+                spawn(Arc::new(worker), &plans, &limits, queue)
+            })
+            .collect::<io::Result<Vec<_>>>()?;
+        let (threads, joins) = threads.into_iter().unzip();
+        Ok(Self {
+            clock,
+            plans,
+            capacity,
+            backlog: settings.backlog.unwrap_or(BACKLOG),
+            threads,
+            joins: Mutex::new(joins),
+            listeners: Mutex::default(),
+            held: Mutex::new(settings.closed.then(Vec::new)),
+            inherited: settings.inherited,
+            log,
+            kernel_log,
+            events: settings.events,
+        })
+    }
+
+    /// Starts to listen, where [`Settings::closed`] has delayed that.
+    pub fn open(&self) -> Result<(), Vec<ListenError>> {
+        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let mut errors = Vec::new();
+        let wanted = self.listening();
+        for (address, commands) in held.into_iter().flatten() {
+            if !wanted.contains(&address) {
+                continue;
+            }
+            let opened = commands.iter().try_for_each(|command| match command {
+                Command::Listen(listener) => listener.open(self.backlog),
+                _ => Ok(()),
+            });
+            match opened {
+                Ok(()) => self.send_each(commands),
+                Err(error) => {
+                    let service = self.plans.current().service_at(&address).map(|at| Arc::clone(&at.name));
+                    errors.push(ListenError { service: service.unwrap_or_default(), address, error });
+                }
+            }
+        }
+        if errors.is_empty() { Ok(()) } else { Err(errors) }
+    }
+
+    /// Changes [`Settings::connections_max`] and [`Settings::pending_max`]. Open connections stay open. UDP
+    /// flows keep the limit that they started with.
+    pub fn limit(&self, connections_max: Option<usize>, pending_max: Option<usize>) {
+        let connections = connections_max.unwrap_or_else(connections_by_descriptors);
+        self.capacity.set_max(connections.min(CONNECTIONS_MAX));
+        let pending = pending_per_worker(pending_max, self.threads.len());
+        self.threads.iter().for_each(|thread| thread.worker.bounds.set_pending(pending));
+    }
+
+    /// Sends each worker one of these commands; if there are more than workers, it starts again with the
+    /// first.
+    fn send_each(&self, commands: Vec<Command>) {
+        self.threads.iter().cycle().zip(commands).for_each(|(thread, command)| thread.send(command));
+    }
+
+    /// Makes `plan` the current one for all clients accepted from now on. Listeners that both plans have stay
+    /// open; those that only the old one had accept the clients in their queue and close. Open connections
+    /// continue unchanged.
+    ///
+    /// When some addresses cannot be listened on, the plan is in force without them; applying it again tries
+    /// them again.
+    pub fn apply(&self, plan: &Arc<Plan>) -> Result<(), Vec<ListenError>> {
+        let mut listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut opened, mut errors) = (Vec::new(), Vec::new());
+        for (address, service) in plan.listeners().filter(|(address, _)| !listeners.contains(*address)) {
+            match self.prepare(address, service, plan.generation) {
+                Ok(commands) => opened.push((address, commands)),
+                Err(error) => {
+                    errors.push(ListenError {
+                        service: Arc::clone(&service.name),
+                        address: address.clone(),
+                        error,
+                    });
+                }
+            }
+        }
+        if plan.services.iter().any(|service| service.is_logged) {
+            self.start_log();
+        }
+        self.plans.set(Arc::clone(plan));
+        listeners.retain(|address| {
+            let keep = plan.service_at(address).is_some();
+            if !keep {
+                self.threads.iter().for_each(|thread| thread.send(Command::Unlisten(address.clone())));
+            }
+            keep
+        });
+        for (address, commands) in opened {
+            listeners.insert(address.clone());
+            match self.held.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+                Some(held) => held.push((address.clone(), commands)),
+                None => self.send_each(commands),
+            }
+        }
+        if errors.is_empty() { Ok(()) } else { Err(errors) }
+    }
+
+    fn start_log(&self) {
+        let workers: Vec<Arc<Worker>> =
+            self.threads.iter().map(|thread| Arc::clone(&thread.worker)).collect();
+        let busy =
+            move || workers.iter().map(|worker| worker.counters.connections.load(Ordering::Relaxed)).sum();
+        let context =
+            || WriterContext { clock: self.clock(), busy: Arc::new(busy), events: self.events.clone() };
+        self.events.set_fault(&NO_LOG_THREAD, self.log.start(context).err());
+    }
+
+    /// The number of open connections, while the workers can accept no more.
+    #[must_use]
+    pub fn reached_limit(&self) -> Option<usize> {
+        self.capacity.reached_limit(self.now())
+    }
+
+    /// The destinations of logs that cannot be written, with the error.
+    #[must_use]
+    pub fn log_faults(&self) -> Vec<(LogTo, String)> {
+        self.log.faults()
+    }
+
+    /// The access log queue for connections that the kernel forwards. Only the first caller gets it.
+    pub fn take_kernel_log(&self) -> Option<Queue> {
+        self.kernel_log.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// The time by the workers' clock.
+    #[must_use]
+    pub fn now(&self) -> Time {
+        self.clock.now()
+    }
+
+    /// The plan in force.
+    #[must_use]
+    pub fn plan(&self) -> Arc<Plan> {
+        self.plans.current()
+    }
+
+    /// The addresses that are listened on.
+    #[must_use]
+    pub fn listening(&self) -> Vec<ListenAt> {
+        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+    }
+
+    /// The clock of the workers, for other parts of the data path ([`dsr::start`]).
+    #[must_use]
+    pub fn clock(&self) -> dsr::Clock {
+        let clock = self.clock;
+        Arc::new(move || clock.now())
+    }
+
+    /// When each worker's loop last ran, by the workers' clock. It runs ten times a second at least.
+    pub fn turned(&self) -> impl Iterator<Item = Time> {
+        let turned = |thread: &Thread| thread.worker.counters.last_turn.load(Ordering::Relaxed);
+        self.threads.iter().map(move |thread| Time(turned(thread)))
+    }
+
+    /// The current counters. Takes no lock that a connection needs.
+    #[must_use]
+    pub fn stats(&self) -> Stats {
+        self.stats_of(|_| true)
+    }
+
+    /// The same with only some of the services.
+    #[must_use]
+    pub fn stats_of(&self, is_wanted: impl Fn(&ServicePlan) -> bool) -> Stats {
+        let workers = self.threads.iter().map(|thread| &*thread.worker);
+        stats::collect(&self.plans.current(), is_wanted, workers, self.clock.now())
+    }
+
+    /// How long connections take, and how they end. Takes no lock that a connection needs.
+    #[must_use]
+    pub fn timings(&self) -> Vec<ServiceTimings> {
+        stats::timings(&self.plans.current())
+    }
+
+    /// How many connections to servers are kept open without a client (`idlers` in the configuration), without
+    /// those whose connect is in progress.
+    #[must_use]
+    pub fn idlers(&self) -> usize {
+        let idlers = |thread: &Thread| thread.worker.counters.idlers.load(Ordering::Relaxed);
+        self.threads.iter().map(idlers).sum()
+    }
+
+    /// The open connections, at most `limit` of them. Those of a worker that does not reply within a second
+    /// are missing.
+    #[must_use]
+    pub fn connections(&self, limit: usize) -> Vec<ConnectionInfo> {
+        let mut infos = Vec::new();
+        for thread in &self.threads {
+            let left = limit - infos.len();
+            infos.extend(thread.query(|reply| Command::Connections(left, reply)).unwrap_or_default());
+        }
+        infos
+    }
+
+    /// The matching connections and flows, at most `limit`. Those of a worker that does not reply within a
+    /// second are missing.
+    #[must_use]
+    pub fn list(&self, filter: &ConnectionFilter, limit: usize) -> Vec<OpenConnection> {
+        let mut all = Vec::new();
+        for thread in &self.threads {
+            let left = limit - all.len();
+            all.extend(thread.query(|reply| Command::List(filter.clone(), left, reply)).unwrap_or_default());
+        }
+        all
+    }
+
+    /// Resets the matching connections, and ends the matching flows. Returns their number.
+    pub fn close_matching(&self, filter: &ConnectionFilter) -> usize {
+        let end = |thread: &Thread| thread.query(|reply| Command::CloseMatching(filter.clone(), reply));
+        self.threads.iter().filter_map(end).sum()
+    }
+
+    /// Resets the connection with this [`ConnectionInfo::id`]; `false` if there is none.
+    pub fn close(&self, id: u64) -> bool {
+        let thread = usize::try_from(id >> 32).ok().and_then(|worker| self.threads.get(worker));
+        let slot = (id & u64::from(u32::MAX)) as usize;
+        thread.and_then(|thread| thread.query(|reply| Command::Close(slot, reply))).unwrap_or(false)
+    }
+
+    /// Resets all connections to a server and ends its UDP flows; their clients get another server with their
+    /// next datagram. Returns how many there were. Waits for the workers, at most a second for each.
+    pub fn close_server(&self, server: &Arc<ServerState>) -> usize {
+        let close = |thread: &Thread| {
+            // Unlike other queries, this one must not be dropped: a worker with a full queue gets it, too.
+            let (sender, reply) = sync_channel(1);
+            thread.send(Command::CloseServer(Arc::clone(server), sender));
+            reply.recv_timeout(REPLY_TIMEOUT).unwrap_or(0)
+        };
+        self.threads.iter().map(close).sum()
+    }
+
+    /// Sets the virtual addresses that have moved to another node. Their clients reconnect within seconds, if their
+    /// service balances by request. Tunnels and requests in progress go on.
+    pub fn set_moved(&self, addresses: &[IpAddr]) {
+        self.threads.iter().for_each(|thread| thread.send(Command::Moved(addresses.to_vec())));
+    }
+
+    /// Sets the addresses that all nodes serve at once. Their listeners, also later ones, get the mark by which the
+    /// kernel's rules tell them from connections ([`cygnet_netlink::netfilter::spread`]). Call it before those rules are applied.
+    ///
+    /// # Errors
+    /// A worker does not reply within a second, or the process lacks `CAP_NET_ADMIN`.
+    pub fn set_spread(&self, addresses: &[IpAddr]) -> io::Result<()> {
+        let set = |thread: &Thread| thread.try_query(|reply| Command::Spread(addresses.to_vec(), reply));
+        self.threads.iter().try_for_each(set)
+    }
+
+    /// Ends the connections whose clients are gone, within seconds. Waits only while a worker's queue is full.
+    pub fn sweep(&self, sweep: Sweep) {
+        let sweep = Arc::new(sweep);
+        self.threads.iter().for_each(|thread| thread.send(Command::Sweep(Arc::clone(&sweep))));
+    }
+
+    /// Makes HTTP clients that are to reconnect do so within a second, now and from now on: the node is about to stop, or
+    /// this process lacks their servers.
+    pub fn hurry_reconnects(&self) {
+        self.threads.iter().for_each(|thread| thread.send(Command::HurryReconnects));
+    }
+
+    /// Resets all connections to these local addresses, and returns their number. Waits at most a second for each worker.
+    pub fn close_addresses(&self, addresses: &[IpAddr]) -> usize {
+        let begin = |thread: &Thread| {
+            let (sender, reply) = sync_channel(1);
+            thread.send(Command::CloseAddresses(addresses.to_vec(), sender));
+            reply
+        };
+        let replies: Vec<_> = self.threads.iter().map(begin).collect();
+        replies.iter().filter_map(|reply| reply.recv_timeout(REPLY_TIMEOUT).ok()).sum()
+    }
+
+    /// Copies of all sockets on which the workers listen, for another process of this node.
+    ///
+    /// # Errors
+    /// A worker does not reply within a second, or no descriptors are left.
+    pub fn sockets(&self) -> io::Result<InheritedSockets> {
+        let all = InheritedSockets::default();
+        for thread in &self.threads {
+            let sockets = thread.try_query(Command::Sockets)?;
+            sockets.into_iter().for_each(|(at, socket)| all.add(at, socket));
+        }
+        Ok(all)
+    }
+
+    /// The number of open connections and flows.
+    #[must_use]
+    pub fn busy(&self) -> usize {
+        let busy = |thread: &Thread| thread.worker.counters.connections.load(Ordering::Relaxed);
+        self.threads.iter().map(busy).sum()
+    }
+
+    /// The number of open connections, without the UDP flows.
+    #[must_use]
+    pub fn streams(&self) -> usize {
+        let flows = self.threads.iter().map(|thread| thread.worker.counters.flows.load(Ordering::Relaxed));
+        self.busy().saturating_sub(flows.sum())
+    }
+
+    /// Sets another deadline, from now, while [`Workers::stop`] waits.
+    pub fn stop_within(&self, deadline: Duration) {
+        let deadline = self.clock.now() + deadline;
+        for thread in &self.threads {
+            thread.worker.stop_at(deadline);
+            thread.waker.wake();
+        }
+    }
+
+    /// Stops listening (clients in the backlogs are still served) and blocks until all connections have
+    /// ended, at most for `deadline`. The rest is reset, so that no client takes half a response for a whole
+    /// one. Plans that are applied afterwards have no effect.
+    pub fn stop(&self, deadline: Duration) -> StopReport {
+        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.stop_within(deadline);
+        for join in std::mem::take(&mut *self.joins.lock().unwrap_or_else(PoisonError::into_inner)) {
+            // A worker that has panicked has no connections any more.
+            let _ = join.join();
+        }
+        self.log.stop(LOG_FLUSH_TIMEOUT);
+        let cut = |thread: &Thread| thread.worker.counters.cut.load(Ordering::Relaxed);
+        StopReport { cut: self.threads.iter().map(cut).sum() }
+    }
+
+    /// Opens one socket per worker. Workers share a Unix socket instead, because the kernel does not spread
+    /// its clients over several.
+    fn open_sockets(&self, at: &ListenAt, service: &ServicePlan) -> io::Result<Vec<OwnedFd>> {
+        let is_closed = self.held.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let backlog = (!is_closed).then_some(self.backlog);
+        match &at.endpoint {
+            Endpoint::Inet(address) => {
+                let how = Listening {
+                    backlog,
+                    both_families: service.settings.quirks.dual_stack,
+                    keepalive: service.probes_clients(),
+                    defer: defer_seconds(service),
+                };
+                let mut sockets = self.inherited.take(at);
+                for _ in sockets.len()..self.threads.len() {
+                    sockets.push(stream::listen(*address, how)?);
+                }
+                Ok(sockets)
+            }
+            Endpoint::Unix(path) => {
+                let socket = match self.inherited.take(at).pop() {
+                    Some(socket) => socket,
+                    None => stream::listen_unix(path, backlog)?,
+                };
+                self.threads.iter().map(|_| socket.try_clone()).collect()
+            }
+            Endpoint::Named(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
+        }
+    }
+
+    /// Opens the sockets for this address, and returns the command for each worker.
+    fn prepare(
+        &self,
+        at: &ListenAt,
+        service: &Arc<ServicePlan>,
+        generation: u64,
+    ) -> io::Result<Vec<Command>> {
+        if at.transport == Transport::Udp {
+            let address = at.endpoint.inet().ok_or(io::ErrorKind::Unsupported)?;
+            let receive = |socket| {
+                let receiver = Receiver { at: address, socket, service: Arc::clone(service) };
+                Command::Receive(Box::new(receiver))
+            };
+            let before = self.inherited.take(at).into_iter();
+            let mut sockets: Vec<_> = before.map(cygnet_netlink::sockets::udp::Listener::succeed).collect();
+            for _ in sockets.len()..self.threads.len() {
+                sockets.push(cygnet_netlink::sockets::udp::listen(
+                    address,
+                    !service.settings.quirks.dual_stack,
+                )?);
+            }
+            return Ok(sockets.into_iter().map(receive).collect());
+        }
+        let shared = matches!(at.endpoint, Endpoint::Unix(_));
+        let listen = |socket| {
+            let listener = Listener::new(at.clone(), socket, shared, Arc::clone(service), generation);
+            Command::Listen(Box::new(listener))
+        };
+        Ok(self.open_sockets(at, service)?.into_iter().map(listen).collect())
+    }
+}
+
+impl Drop for Workers {
+    fn drop(&mut self) {
+        self.stop(Duration::ZERO);
+    }
+}
+
+fn spawn(
+    worker: Arc<Worker>,
+    plans: &Arc<Plans>,
+    limits: &Limits,
+    log: Queue,
+) -> io::Result<(Thread, JoinHandle<()>)> {
+    let (commands, receiver) = sync_channel(COMMANDS_QUEUED);
+    // Everything that can fail happens here; the rest belongs to the thread from its start.
+    let reactor = Reactor::new(TICK)?;
+    let waker = reactor.waker();
+    let name = format!("worker-{}", worker.index);
+    let (own, plans, limits) = (Arc::clone(&worker), Arc::clone(plans), *limits);
+    let run = move || reusing_memory(|| Engine::new(reactor, own, plans, receiver, &limits, log).run());
+    let join = std::thread::Builder::new().name(name).spawn(run)?;
+    Ok((Thread { worker, commands, waker }, join))
+}
+
+/// One worker's part of the limit on connects in progress.
+fn pending_per_worker(all: Option<usize>, workers: usize) -> usize {
+    all.map_or(usize::MAX, |all| all.div_ceil(workers.max(1)))
+}
+
+/// How many connections fit into a limit on open files: each takes two, and some are reserved for other
+/// things. At least one.
+#[must_use]
+pub fn connections_that_fit(open_files: u64) -> usize {
+    let open_files = usize::try_from(open_files).unwrap_or(usize::MAX);
+    (open_files.saturating_sub(DESCRIPTORS_RESERVED) / 2).clamp(1, CONNECTIONS_MAX)
+}
+
+/// How many connections fit into this process's limit.
+fn connections_by_descriptors() -> usize {
+    limits::open_files().map_or(CONNECTIONS_MAX, |limit| connections_that_fit(limit.soft))
+}
+
+/// The descriptors for connections and UDP flows together. With a tiny limit, the reserve shrinks.
+fn descriptors_for_clients() -> usize {
+    let all = descriptors();
+    all.saturating_sub(DESCRIPTORS_RESERVED).max(all / 2)
+}
+
+/// How many descriptors this process may open.
+fn descriptors() -> usize {
+    limits::open_files().map_or(usize::MAX, |limit| usize::try_from(limit.soft).unwrap_or(usize::MAX))
+}

@@ -1,0 +1,186 @@
+//! Runs a worker's calls to the file system on other threads, because any of them may block, even `close`.
+//!
+//! Jobs queue by directory, and one thread at a time runs those of a directory in their order. So a hung mount holds one
+//! thread for each of its directories, and delays no other. The jobs of one turn are handed over together.
+
+use std::collections::{HashMap, VecDeque};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+use crate::http2::Wakeups;
+use crate::proxy::io::reactor::{Token, Waker};
+use crate::proxy::io::slots::Key;
+use crate::proxy::io::timeouts::TICK;
+
+/// After this time without a result, a directory takes no new requests.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same holds with this many waiting jobs. A request in progress has at most two.
+const QUEUED_MAX: usize = 8192;
+/// The most jobs whose results are delivered together.
+const BATCH_MAX: usize = 32;
+/// The threads of one worker, without those that are blocked.
+const THREADS_MAX: usize = 4;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+pub(crate) struct Disk {
+    /// The directories that have jobs, waiting or running.
+    queues: HashMap<Arc<Path>, Queue>,
+    /// Those of them that wait for a thread.
+    ready: VecDeque<Arc<Path>>,
+    running: Vec<Batch>,
+    idle: Vec<Thread>,
+    waker: Arc<Waker>,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// Each with the exchange that waits for it.
+    jobs: VecDeque<(Job, Option<Key>)>,
+    running_since: Option<Time>,
+}
+
+struct Batch {
+    directory: Arc<Path>,
+    exchanges: Vec<Option<Key>>,
+    since: Time,
+    thread: Thread,
+}
+
+/// Ends when it is dropped.
+struct Thread {
+    batches: SyncSender<Vec<Job>>,
+    is_done: Arc<AtomicBool>,
+}
+
+/// The result of a job. One that may hold a file goes to [`Disk::discard`] if it is not needed.
+pub(crate) struct Task<T>(Arc<Mutex<Option<T>>>);
+
+impl<T> Task<T> {
+    /// `None` until the job has ended.
+    pub(crate) fn take(&self) -> Option<T> {
+        self.0.try_lock().ok()?.take()
+    }
+}
+
+impl Disk {
+    pub(crate) fn new(waker: Arc<Waker>) -> Self {
+        Self { queues: HashMap::new(), ready: VecDeque::new(), running: Vec::new(), idle: Vec::new(), waker }
+    }
+
+    /// Whether a new request may use the directory. That bounds its queue.
+    pub(crate) fn admits(&self, directory: &Path, now: Time) -> bool {
+        self.queues.get(directory).is_none_or(|queue| {
+            queue.jobs.len() < QUEUED_MAX
+                && queue.running_since.is_none_or(|since| now.since(since) < STALL_TIMEOUT)
+        })
+    }
+
+    /// Queues a job, after which `exchange` is woken.
+    pub(crate) fn run<T: Send + 'static>(
+        &mut self,
+        directory: &Arc<Path>,
+        exchange: Key,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Task<T> {
+        let slot = Arc::new(Mutex::new(None));
+        let task = Task(Arc::clone(&slot));
+        let job = move || {
+            let result = job();
+            if let Ok(mut slot) = slot.lock() {
+                *slot = Some(result);
+            }
+        };
+        self.push(directory, Box::new(job), Some(exchange));
+        task
+    }
+
+    /// Drops a value that holds a file, after the directory's earlier jobs.
+    pub(crate) fn discard(&mut self, directory: &Arc<Path>, value: impl Send + 'static) {
+        self.push(directory, Box::new(move || drop(value)), None);
+    }
+
+    fn push(&mut self, directory: &Arc<Path>, job: Job, exchange: Option<Key>) {
+        let queue = self.queues.entry(Arc::clone(directory)).or_insert_with(|| {
+            self.ready.push_back(Arc::clone(directory));
+            Queue::default()
+        });
+        queue.jobs.push_back((job, exchange));
+    }
+
+    /// Hands waiting jobs to threads, at the end of a turn.
+    pub(crate) fn dispatch(&mut self, now: Time) {
+        while !self.ready.is_empty()
+            && let Some(thread) = self.free_thread(now)
+            && let Some(directory) = self.ready.pop_front()
+            && let Some(queue) = self.queues.get_mut(&directory)
+        {
+            let (jobs, exchanges) = queue.jobs.drain(..queue.jobs.len().min(BATCH_MAX)).unzip();
+            queue.running_since = Some(now);
+            // The channel of a free thread is empty.
+            let _ = thread.batches.try_send(jobs);
+            self.running.push(Batch { directory, exchanges, since: now, thread });
+        }
+    }
+
+    /// Wakes the exchanges whose jobs have ended.
+    pub(crate) fn collect(&mut self, wakeups: &Wakeups) {
+        for batch in self.running.extract_if(.., |batch| batch.thread.is_done.swap(false, Ordering::Acquire))
+        {
+            batch
+                .exchanges
+                .into_iter()
+                .flatten()
+                .for_each(|key| wakeups.wake(Token::Exchange(key).to_bits()));
+            match self.queues.get_mut(&batch.directory).filter(|queue| !queue.jobs.is_empty()) {
+                Some(queue) => {
+                    queue.running_since = None;
+                    self.ready.push_back(batch.directory);
+                }
+                None => drop(self.queues.remove(&batch.directory)),
+            }
+            if self.idle.len() < THREADS_MAX {
+                self.idle.push(batch.thread);
+            }
+        }
+    }
+
+    fn free_thread(&mut self, now: Time) -> Option<Thread> {
+        self.idle.pop().or_else(|| {
+            let working = self.running.iter().filter(|batch| now.since(batch.since) < TICK).count();
+            (working < THREADS_MAX).then(|| Thread::spawn(Arc::clone(&self.waker)))?
+        })
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        let queues = std::mem::take(&mut self.queues);
+        if !queues.is_empty() {
+            // Their files must not delay the worker's end.
+            let _ = std::thread::Builder::new().spawn(move || drop(queues));
+        }
+    }
+}
+
+impl Thread {
+    /// After a failure the jobs wait for the next turn, or time out.
+    fn spawn(worker: Arc<Waker>) -> Option<Self> {
+        let (batches, received) = sync_channel::<Vec<Job>>(1);
+        let is_done = Arc::new(AtomicBool::new(false));
+        let thread = Self { batches, is_done: Arc::clone(&is_done) };
+        let run = move || {
+            for batch in received {
+                batch.into_iter().for_each(|job| job());
+                is_done.store(true, Ordering::Release);
+                worker.wake();
+            }
+        };
+        std::thread::Builder::new().name("disk".to_owned()).spawn(run).ok().map(|_| thread)
+    }
+}

@@ -1,0 +1,15 @@
+//! The PROXY protocol, versions 1 and 2 (sections 2.1 and 2.2 of its specification). A proxy sends its header before
+//! any other bytes, so that the receiver learns the client's address.
+
+mod encode;
+mod parse;
+
+pub(crate) use encode::check_header;
+pub(crate) use encode::client_header;
+pub(crate) use parse::{PARSED_MAX, Parsed, has_signature, parse};
+
+/// The first bytes of a version 2 header. No other protocol begins with them.
+const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
+
+/// The reason for refusing a client that sends a header without permission.
+pub(crate) const UNTRUSTED: &str = "it sends a PROXY protocol header, but is not listed in `accept_proxy`";

@@ -1,0 +1,243 @@
+//! A pool of pipes for bulk transfers: bytes are spliced from socket to socket, without a copy to user space.
+//!
+//! A worker has few pipes. A direction of a relay borrows one after several reads in a row that nearly filled the buffer
+//! (tcp/relay/half.rs), and gives it back when it carries little or was idle for a tick. A direction that gets none
+//! goes on copying. An HTTP response borrows one only for a single read and write.
+
+use std::os::fd::OwnedFd;
+
+use rustix::buffer::spare_capacity;
+use rustix::io::{Errno, read, retry_on_intr};
+use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_getpipe_size, fcntl_setpipe_size, pipe_with, splice};
+
+use super::socket::Socket;
+
+/// The size of all pipes together: the default of `fs.pipe-user-pages-soft`, beyond which new pipes get two pages.
+const TOTAL_BYTES: usize = 64 << 20;
+/// The pipes that few workers divide among themselves. The reserve of descriptors has two for each.
+const PIPES_RESERVED: usize = 64;
+const PIPES_PER_WORKER: usize = 8;
+const FLAGS: SpliceFlags = SpliceFlags::MOVE.union(SpliceFlags::NONBLOCK);
+
+/// The number and size of one worker's pipes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PipeLimits {
+    count: usize,
+    size: usize,
+    /// The descriptors that the pipes of all workers take beyond the reserve.
+    pub(crate) extra_descriptors: usize,
+}
+
+impl PipeLimits {
+    /// Pipes beyond the reserve take at most 2 % of the process's `descriptors`.
+    pub(crate) fn per_worker(workers: usize, descriptors: usize) -> Self {
+        let total = (workers * PIPES_PER_WORKER).clamp(PIPES_RESERVED, PIPES_RESERVED + descriptors / 100);
+        Self {
+            count: total.div_ceil(workers),
+            size: TOTAL_BYTES / total.next_power_of_two(),
+            extra_descriptors: 2 * (total - PIPES_RESERVED),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Pipe {
+    output: OwnedFd,
+    input: OwnedFd,
+    size: usize,
+}
+
+impl Pipe {
+    /// The kernel may allow less than `size` (`fs.pipe-max-size`).
+    fn new(size: usize) -> Result<Self, Errno> {
+        let (output, input) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
+        let size = fcntl_setpipe_size(&input, size).or_else(|_| fcntl_getpipe_size(&input))?;
+        Ok(Self { output, input, size })
+    }
+
+    /// Fills the empty pipe from the socket; returns `None` if the socket has no input now, and 0 at the end of stream
+    /// or at urgent data.
+    pub(crate) fn fill(&self, from: &mut Socket) -> Result<Option<usize>, Errno> {
+        self.fill_at_most(from, self.size)
+    }
+
+    fn fill_at_most(&self, from: &mut Socket, limit: usize) -> Result<Option<usize>, Errno> {
+        loop {
+            match splice(from.fd(), None, &self.input, None, limit, FLAGS) {
+                Ok(count) => return Ok(Some(count)),
+                Err(Errno::INTR) => {}
+                Err(Errno::AGAIN) => {
+                    from.clear_readable();
+                    return Ok(None);
+                }
+                Err(error) => return Err(from.record_error(error)),
+            }
+        }
+    }
+
+    /// Writes as many of the `held` bytes as the socket takes, possibly 0.
+    pub(crate) fn drain(&self, to: &mut Socket, held: usize) -> Result<usize, Errno> {
+        to.prepare_send()?;
+        loop {
+            match splice(&self.output, None, to.fd(), None, held, FLAGS) {
+                Ok(0) => return Err(Errno::PIPE),
+                Ok(count) => {
+                    if count < held {
+                        to.clear_writable();
+                    }
+                    return Ok(count);
+                }
+                Err(Errno::INTR) => {}
+                Err(Errno::AGAIN) => {
+                    to.clear_writable();
+                    return Ok(0);
+                }
+                Err(error) => return Err(to.record_error(error)),
+            }
+        }
+    }
+}
+
+/// A borrowed pipe with a piece of a body. Its owner calls [`FilledPipe::release`].
+#[derive(Debug)]
+pub(crate) struct FilledPipe {
+    pipe: Pipe,
+    length: usize,
+}
+
+impl FilledPipe {
+    pub(crate) fn length(&self) -> usize {
+        self.length
+    }
+
+    /// Sends as much as the socket takes.
+    pub(crate) fn send(&mut self, to: &mut Socket) -> Result<(), Errno> {
+        self.length -= self.pipe.drain(to, self.length)?;
+        Ok(())
+    }
+
+    /// Appends the whole content to `bytes`.
+    pub(crate) fn read(&mut self, bytes: &mut Vec<u8>) -> Result<(), Errno> {
+        bytes.reserve_exact(self.length);
+        while self.length > 0 {
+            self.length -= retry_on_intr(|| read(&self.pipe.output, spare_capacity(bytes)))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn release(self, pool: &mut PipePool) {
+        pool.release(self.pipe, self.length == 0);
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct PipePool {
+    idle: Vec<Pipe>,
+    borrowed: usize,
+    limits: PipeLimits,
+}
+
+impl PipePool {
+    pub(crate) fn new(limits: PipeLimits) -> Self {
+        Self { idle: Vec::new(), borrowed: 0, limits }
+    }
+
+    /// An empty pipe; `None` when all are borrowed, or no descriptors are left.
+    pub(crate) fn acquire(&mut self) -> Option<Pipe> {
+        if self.borrowed >= self.limits.count {
+            return None;
+        }
+        let pipe = match self.idle.pop() {
+            Some(pipe) => pipe,
+            None => Pipe::new(self.limits.size).ok()?,
+        };
+        self.borrowed += 1;
+        Some(pipe)
+    }
+
+    /// Borrows a pipe with at most `limit` bytes of a socket's input. `None` if there is no pipe or no data; the socket
+    /// keeps an error for its next read.
+    pub(crate) fn fill(&mut self, from: &mut Socket, limit: usize) -> Option<FilledPipe> {
+        let pipe = self.acquire()?;
+        if let Ok(Some(length @ 1..)) = pipe.fill_at_most(from, limit) {
+            return Some(FilledPipe { pipe, length });
+        }
+        self.release(pipe, true);
+        None
+    }
+
+    /// Takes a pipe back. One that still holds bytes is closed; they are lost with their connection.
+    pub(crate) fn release(&mut self, pipe: Pipe, is_empty: bool) {
+        self.borrowed = self.borrowed.saturating_sub(1);
+        if is_empty {
+            self.idle.push(pipe);
+        }
+    }
+}
+
+/// The pipes of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct BorrowedPipes {
+    /// Towards the server, and towards the client.
+    pipes: [Option<Pipe>; 2],
+    /// Whether bytes went through each pipe since the last tick.
+    used: [bool; 2],
+}
+
+impl BorrowedPipes {
+    pub(crate) fn put(&mut self, direction: usize, pipe: Pipe) {
+        (self.pipes[direction], self.used[direction]) = (Some(pipe), true);
+    }
+
+    pub(crate) fn get(&self, direction: usize) -> Option<&Pipe> {
+        self.pipes[direction].as_ref()
+    }
+
+    pub(crate) fn take(&mut self, direction: usize) -> Option<Pipe> {
+        self.pipes[direction].take()
+    }
+
+    pub(crate) fn mark_used(&mut self, direction: usize) {
+        self.used[direction] = true;
+    }
+
+    /// Whether the pipe was used since the last call.
+    pub(crate) fn take_used(&mut self, direction: usize) -> bool {
+        std::mem::take(&mut self.used[direction])
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pipes.iter().all(Option::is_none)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_workers_get_more_and_smaller_pipes_if_descriptors_allow() {
+        for (workers, descriptors, expected) in
+            [(2, 500_000, (32, 1024, 0)), (32, 500_000, (8, 256, 384)), (32, 1024, (3, 512, 20))]
+        {
+            let limits = PipeLimits::per_worker(workers, descriptors);
+            assert_eq!((limits.count, limits.size / 1024, limits.extra_descriptors), expected);
+        }
+    }
+
+    #[test]
+    fn pipes_are_limited_and_never_reused_with_bytes_in_them() {
+        let mut pipes = PipePool::new(PipeLimits::per_worker(32, 0));
+        let (first, second) = (pipes.acquire().expect("one"), pipes.acquire().expect("two"));
+        assert!(pipes.acquire().is_none());
+        rustix::io::write(&first.input, b"left").expect("room");
+        pipes.release(first, false);
+        pipes.release(second, true);
+        assert_eq!((pipes.borrowed, pipes.idle.len()), (0, 1), "the one with bytes is closed");
+        for _ in 0..2 {
+            let pipe = pipes.acquire().expect("again");
+            assert_eq!(read(&pipe.output, &mut [0; 8]), Err(Errno::AGAIN));
+        }
+        assert_eq!(pipes.borrowed, 2);
+    }
+}

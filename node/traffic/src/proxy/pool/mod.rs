@@ -1,0 +1,387 @@
+//! A worker's connections to the servers of services that balance by request.
+//!
+//! A connection has one entry, and so one epoll token, for its whole life: passing it from one request to the next
+//! needs no system call. Idle connections are used newest first, so that a surplus expires.
+
+pub(crate) mod host;
+pub(crate) mod sessions;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+use self::host::HostId;
+use self::sessions::Sessions;
+use crate::http2::Wakeups;
+use crate::local_arc::LocalArc;
+use crate::plan::{Plan, ServerPlan, ServerState, ServicePlan};
+use crate::proxy::io::buffers::{Buffers, Read};
+use crate::proxy::io::reactor::{Reactor, Ready, Token};
+use crate::proxy::io::slots::{Key, Slots};
+use crate::proxy::io::stream::Stream;
+use crate::proxy::io::timeouts::Timeouts;
+use crate::proxy::worker_local::Local;
+
+/// The most idle connections of a worker to one server.
+const IDLE_MAX: usize = 1024;
+/// With this many groups, connections for further hosts are not kept. Clients can invent any number of hosts.
+pub(crate) const GROUPS_MAX: usize = 4096;
+/// The longest that a connection may have been idle, for a request that cannot be retried.
+const FRESH: Duration = Duration::from_secs(1);
+
+pub(crate) struct Pool {
+    /// The connections to servers with `http2`. All other fields are for HTTP/1.
+    pub(crate) sessions: Sessions,
+    entries: Slots<Entry>,
+    /// The idle connections that may replace each other, the suspect ones first and the newest last. Empty lists stay
+    /// until the plan changes or their client leaves, so that their memory is reused.
+    idle: BTreeMap<Group, VecDeque<Key>>,
+    /// Indexed by the slots of the entries.
+    timeouts: Timeouts,
+    /// Clients whose pinned connection has ended, and that have to reconnect.
+    orphans: Vec<Key>,
+}
+
+enum Entry {
+    /// The exchange with this key has the stream.
+    Busy(Key),
+    Idle(Idle),
+}
+
+/// A connection between two requests.
+pub(crate) struct Idle {
+    pub(crate) stream: Stream,
+    pub(crate) scope: Scope,
+    pub(crate) host: Option<HostId>,
+    /// The service in the current plan, and the server's position in it.
+    pub(crate) service: LocalArc<ServicePlan>,
+    pub(crate) position: usize,
+    pub(crate) since: Time,
+    /// How long it may stay idle; `None` for as long as its client stays.
+    pub(crate) timeout: Option<Duration>,
+    /// Whether its last response was a server error. Uvicorn and others then close without announcing it.
+    pub(crate) is_suspect: bool,
+}
+
+/// The requests that may use a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Shared,
+    /// Those of one client connection, whose address it carries (`proxy_protocol`, `transparent`).
+    Private(Key),
+    /// Those of one client connection, for which it is authenticated (NTLM, Negotiate). Both end together.
+    Pinned(Key),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Group {
+    /// The bits of the client's key; `None` for shared connections.
+    client: Option<u64>,
+    is_pinned: bool,
+    /// The address of the server's state, which a plan replaces when the server's address changes.
+    server: usize,
+    host: Option<HostId>,
+}
+
+/// The pooled connections that a request may take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reuse {
+    pub(crate) client: Key,
+    pub(crate) host: Option<HostId>,
+    /// Whether the request is retried if the server closes the connection.
+    pub(crate) is_repeatable: bool,
+    /// Whether the request takes a connection of HTTP/2 for itself.
+    pub(crate) is_upload: bool,
+    /// Whether the request authenticates its connection (NTLM, Negotiate).
+    pub(crate) authenticates: bool,
+}
+
+impl Reuse {
+    /// The longer a connection was idle, the more likely the server is closing it at this moment.
+    pub(crate) fn max_idle(self) -> Duration {
+        if self.is_repeatable { Duration::MAX } else { FRESH }
+    }
+}
+
+impl Scope {
+    /// The scope of a new connection to `server`.
+    pub(crate) fn of(service: &ServicePlan, server: &ServerPlan, client: Key) -> Self {
+        if server.settings.proxy_protocol || service.settings.transparent {
+            Self::Private(client)
+        } else {
+            Self::Shared
+        }
+    }
+
+    fn group(self, server: &Arc<ServerState>, host: Option<HostId>) -> Group {
+        let (client, is_pinned) = match self {
+            Self::Shared => (None, false),
+            Self::Private(client) => (Some(client.to_bits()), false),
+            Self::Pinned(client) => (Some(client.to_bits()), true),
+        };
+        Group { client, is_pinned, server: Arc::as_ptr(server).addr(), host }
+    }
+}
+
+impl Group {
+    pub(crate) fn all_of(client: Key) -> RangeInclusive<Self> {
+        let client = Some(client.to_bits());
+        Self { client, is_pinned: false, server: 0, host: None }..=Self {
+            client,
+            is_pinned: true,
+            server: usize::MAX,
+            host: Some(HostId::MAX),
+        }
+    }
+}
+
+impl Idle {
+    pub(crate) fn group(&self) -> Group {
+        self.scope.group(&self.server().state, self.host)
+    }
+
+    pub(crate) fn server(&self) -> &ServerPlan {
+        &self.service.servers[self.position]
+    }
+
+    /// Moves the connection to `plan`. Returns false if its server is gone, was drained or made ready, or is now
+    /// connected to in another way.
+    pub(crate) fn follow(&mut self, plan: &Plan) -> bool {
+        let (old_service, old) = (&self.service, self.server());
+        let Some(service) = plan.version_of(old_service) else {
+            return false;
+        };
+        let is_same = |new: &ServerPlan| {
+            let (before, now) = (&old.settings, &new.settings);
+            new.is(old)
+                && (new.admin, &new.source) == (old.admin, &old.source)
+                && (now.proxy_protocol, now.proxy_v1, now.http2)
+                    == (before.proxy_protocol, before.proxy_v1, before.http2)
+                && now.tls == before.tls
+        };
+        let pool_timeout =
+            |service: &ServicePlan| service.settings.http.as_ref().map(|http| http.pool_timeout);
+        let is_alike = service.balances_requests()
+            && service.settings.transparent == old_service.settings.transparent
+            && pool_timeout(service) == pool_timeout(old_service);
+        let Some(position) = service.servers.iter().position(is_same).filter(|_| is_alike) else {
+            return false;
+        };
+        (self.service, self.position) = (LocalArc::new(service), position);
+        true
+    }
+}
+
+impl Pool {
+    pub(crate) fn new(wakeups: Wakeups) -> Self {
+        Self {
+            sessions: Sessions::new(wakeups),
+            entries: Slots::default(),
+            idle: BTreeMap::new(),
+            timeouts: Timeouts::default(),
+            orphans: Vec::new(),
+        }
+    }
+
+    /// Adds a new connection that `exchange` uses, and directs its events to the returned entry.
+    pub(crate) fn add(&mut self, stream: &Stream, exchange: Key, reactor: &Reactor) -> std::io::Result<Key> {
+        let key = self.entries.insert(Entry::Busy(exchange));
+        let changed = reactor.change_connection(stream.socket.fd(), Token::Pooled(key), false);
+        changed.map(|()| key).inspect_err(|_| _ = self.entries.remove(key))
+    }
+
+    /// Reserves an idle connection to the server at `position`, for [`Pool::take`].
+    pub(crate) fn checkout(
+        &mut self,
+        service: &ServicePlan,
+        position: usize,
+        reuse: Reuse,
+        now: Time,
+    ) -> Option<Key> {
+        let server = &service.servers[position];
+        // Only a connect shows that a blacklisted server is back.
+        if server.state.blacklisted_at().is_some() {
+            return None;
+        }
+        if server.settings.http2 {
+            let group = Scope::of(service, server, reuse.client).group(&server.state, reuse.host);
+            return self.sessions.checkout(group, reuse, now).filter(|_| !reuse.authenticates);
+        }
+        if let Some(pinned) = self.idle.get_mut(&Scope::Pinned(reuse.client).group(&server.state, reuse.host))
+            && let Some(key) = pinned.pop_back()
+        {
+            return Some(key);
+        }
+        let keys =
+            self.idle.get_mut(&Scope::of(service, server, reuse.client).group(&server.state, reuse.host))?;
+        let key = *keys.back()?;
+        let Entry::Idle(newest) = self.entries.get(key)? else { return None };
+        if newest.is_suspect && !reuse.is_repeatable {
+            // The request's new connection replaces this one. The reset keeps a series of errors from using up the
+            // source ports.
+            newest.stream.socket.reset_on_close();
+            self.close(key);
+            return None;
+        }
+        let max_idle = reuse.max_idle().min(newest.timeout.unwrap_or(Duration::MAX));
+        (now.since(newest.since) < max_idle).then(|| keys.pop_back())?
+    }
+
+    /// Hands the connection that [`Pool::checkout`] has reserved to `exchange`.
+    pub(crate) fn take(&mut self, key: Key, exchange: Key) -> Option<Idle> {
+        self.timeouts.set(key.index(), None);
+        match std::mem::replace(self.entries.get(key)?, Entry::Busy(exchange)) {
+            Entry::Idle(idle) => Some(idle),
+            Entry::Busy(_) => None,
+        }
+    }
+
+    /// Takes a connection back after a complete request and response.
+    pub(crate) fn checkin(&mut self, key: Key, idle: Idle) {
+        let group = idle.group();
+        if group.host.is_some() && !self.has_room_for(group) {
+            return self.discard(key, idle.scope);
+        }
+        let keys = self.idle.entry(group).or_default();
+        let oldest = keys.front().copied().filter(|_| keys.len() >= IDLE_MAX);
+        if let Some(entry) = self.entries.get(key) {
+            if idle.is_suspect {
+                keys.push_front(key);
+            } else {
+                keys.push_back(key);
+            }
+            self.timeouts.set(key.index(), idle.timeout);
+            *entry = Entry::Idle(idle);
+        }
+        if let Some(oldest) = oldest {
+            self.close(oldest);
+        }
+    }
+
+    fn has_room_for(&mut self, group: Group) -> bool {
+        if self.idle.len() < GROUPS_MAX || self.idle.contains_key(&group) {
+            return true;
+        }
+        self.idle.retain(|_, keys| !keys.is_empty());
+        self.idle.len() < GROUPS_MAX
+    }
+
+    /// Forgets a connection that its exchange closes.
+    pub(crate) fn discard(&mut self, key: Key, scope: Scope) {
+        self.entries.remove(key);
+        if let Scope::Pinned(client) = scope {
+            self.orphans.push(client);
+        }
+    }
+
+    /// The position of the server of `service` for which the client has an authenticated connection.
+    pub(crate) fn pinned_server(&self, client: Key, service: &ServicePlan) -> Option<usize> {
+        let mut pinned = self
+            .idle
+            .range(Group::all_of(client))
+            .filter(|(group, keys)| group.is_pinned && !keys.is_empty());
+        pinned.find_map(|(group, _)| {
+            service.servers.iter().position(|server| Arc::as_ptr(&server.state).addr() == group.server)
+        })
+    }
+
+    /// Handles an event of a connection. Returns the exchange that it is for, if the connection is in use.
+    pub(crate) fn on_event(key: Key, ready: Ready, local: &mut Local) -> Option<Key> {
+        if let Entry::Busy(exchange) = local.requests.pool.entries.get(key)? {
+            return Some(*exchange);
+        }
+        local.with_buffers(|buffers, local| {
+            let pool = &mut local.requests.pool;
+            if let Some(Entry::Idle(idle)) = pool.entries.get(key) {
+                idle.stream.socket.mark_ready(ready);
+                if !is_quiet(&mut idle.stream, buffers) {
+                    pool.close(key);
+                }
+            }
+        });
+        None
+    }
+
+    /// Closes the connections that were idle for too long.
+    pub(crate) fn tick(&mut self) {
+        self.sessions.tick();
+        let mut expired = Vec::new();
+        self.timeouts.tick();
+        self.timeouts.take_expired(&mut expired);
+        for slot in expired {
+            if let Some(key) = self.entries.key_at(slot) {
+                self.close(key);
+            }
+        }
+    }
+
+    /// Closes the idle connections that do not fit a new plan.
+    pub(crate) fn follow(&mut self, plan: &Plan) {
+        self.sessions.follow(plan);
+        self.close_where(|idle| !idle.follow(plan));
+        self.idle.retain(|_, keys| !keys.is_empty());
+    }
+
+    /// Closes the idle connections to a server.
+    pub(crate) fn close_server(&mut self, server: &Arc<ServerState>) {
+        self.sessions.close_server(server);
+        self.close_where(|idle| Arc::ptr_eq(&idle.server().state, server));
+    }
+
+    /// Frees the descriptors of all idle connections that no client depends on.
+    pub(crate) fn shrink(&mut self) {
+        self.sessions.shrink();
+        self.close_where(|idle| !matches!(idle.scope, Scope::Pinned(_)));
+    }
+
+    /// Closes the connections of a client that has gone.
+    pub(crate) fn close_private(&mut self, client: Key) {
+        self.sessions.close_private(client);
+        for (_, keys) in self.idle.extract_if(Group::all_of(client), |_, _| true) {
+            for key in keys {
+                self.timeouts.set(key.index(), None);
+                self.entries.remove(key);
+            }
+        }
+    }
+
+    pub(crate) fn next_orphan(&mut self) -> Option<Key> {
+        self.orphans.pop()
+    }
+
+    fn close_where(&mut self, mut is_closed: impl FnMut(&mut Idle) -> bool) {
+        for key in self.idle.values().flatten().copied().collect::<Vec<_>>() {
+            if let Some(Entry::Idle(idle)) = self.entries.get(key)
+                && is_closed(idle)
+            {
+                self.close(key);
+            }
+        }
+    }
+
+    /// Closes an idle connection.
+    fn close(&mut self, key: Key) {
+        let Some(Entry::Idle(idle)) = self.entries.get(key) else { return };
+        let scope = idle.scope;
+        // The oldest connections close most often, and they are at the front.
+        if let Some(keys) = self.idle.get_mut(&idle.group())
+            && let Some(index) = keys.iter().position(|listed| *listed == key)
+        {
+            keys.remove(index);
+        }
+        self.timeouts.set(key.index(), None);
+        self.discard(key, scope);
+    }
+}
+
+/// Whether a connection without a request is still open, and has brought no data. A read is needed, because an event
+/// may be stale, and TLS has records of its own.
+pub(crate) fn is_quiet(stream: &mut Stream, buffers: &mut Buffers) -> bool {
+    let has_ended = stream.socket.ready().any(Ready::READ_CLOSED.with(Ready::ERROR).with(Ready::CLOSED));
+    !has_ended
+        && (!stream.may_have_input() || stream.read(buffers, true).is_ok_and(Read::is_empty))
+        && stream.pending() == 0
+}

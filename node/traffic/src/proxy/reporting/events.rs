@@ -1,0 +1,228 @@
+//! The events that workers record about clients and servers. Traffic decides how often they occur, so each kind is
+//! rate-limited. They are details for `cygnet events` on this node; alerts come from the conditions behind them.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use cygnet_config::model::Transport;
+use cygnet_ha::events::{CLIENT_REFUSED, Severity};
+use cygnet_ha::time::Time;
+
+use crate::balance::NoServer;
+use crate::plan::{ServerPlan, ServicePlan, SourceAddress};
+use crate::proxy::upstream::results;
+use crate::proxy::worker_shared::Worker;
+use crate::tls::TlsError;
+
+/// The shortest time between two events about the same server, or about refused clients of the same service.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between two events about clients that an access list or `client_rate` denies.
+const DENIED_INTERVAL: Duration = Duration::from_secs(60);
+/// The shortest time between two events about a service's source address.
+const SOURCE_INTERVAL: Duration = Duration::from_secs(10);
+
+fn subject(service: &ServicePlan) -> String {
+    format!("service {}", service.name)
+}
+
+/// The suffix that counts the events which the rate limit has suppressed.
+fn more(suppressed: u64) -> String {
+    if suppressed == 0 { String::new() } else { format!(" (and {suppressed} more)") }
+}
+
+/// Why a connection could not be started. The kernel has one error for an address that does not exist and for
+/// one without a free port, but the remedies differ.
+fn cause(error: &io::Error, start: Option<SourceAddress>) -> String {
+    let address = start.and_then(SourceAddress::address);
+    let is_there = address.is_none_or(|address| UdpSocket::bind((address, 0)).is_ok());
+    if error.kind() != io::ErrorKind::AddrNotAvailable || !is_there {
+        return error.to_string();
+    }
+    "no source port is free for this server, because a connection that its client closes first blocks one for a minute: set \
+     net.ipv4.tcp_tw_reuse = 1 with sysctl, and widen net.ipv4.ip_local_port_range or name more addresses in `source`"
+        .to_owned()
+}
+
+/// Names a client by its address. A client of a Unix socket has none.
+fn client(peer: SocketAddr) -> String {
+    let ip = peer.ip().to_canonical();
+    if ip.is_unspecified() { "a client".to_owned() } else { format!("client {ip}") }
+}
+
+/// Counts and reports a client that no server takes. `local_error` has prevented a connect from the given source.
+pub(crate) fn no_server(
+    service: &ServicePlan,
+    worker: &Worker,
+    now: Time,
+    peer: SocketAddr,
+    why: &NoServer,
+    local_error: Option<(&io::Error, Option<SourceAddress>)>,
+) {
+    service.state.shard(worker.index).refused.add(1);
+    if why.denied || why.rate_limited.is_some() {
+        // Denials are intended, and go on for as long as the client keeps trying.
+        if let Some(suppressed) = service.state.refusals.pass(now, DENIED_INTERVAL) {
+            let what = format!("{} was refused{}", client(peer), more(suppressed));
+            worker.events.record_kind(
+                Severity::Info,
+                &subject(service),
+                CLIENT_REFUSED,
+                what,
+                why.to_string(),
+            );
+        }
+        return;
+    }
+    if local_error.is_some() {
+        service.state.refused_locally.set(now);
+    } else if why.is_full() || why.queue.is_some() {
+        service.state.refused_full.set(now);
+    }
+    // A datagram needs no response, so UDP has no successes to set against its failures.
+    let has_failed = local_error.is_some() || (why.tried > 0 && !why.is_full());
+    if has_failed && service.settings.transport == Transport::Tcp {
+        results::count_failed_client(service, peer, worker.index);
+    }
+    if let Some(suppressed) = service.state.refusals.pass(now, REPORT_INTERVAL) {
+        let what = format!("{} was refused{}: no server is left", client(peer), more(suppressed));
+        let why = match local_error {
+            Some((error, start)) => format!("{why}: {}", cause(error, start)),
+            None => why.to_string(),
+        };
+        worker.events.record_kind(Severity::Warning, &subject(service), CLIENT_REFUSED, what, why);
+    }
+}
+
+/// Reports a client that is refused for what it sent, or for an error on this node.
+pub(crate) fn client_refused(
+    service: &ServicePlan,
+    worker: &Worker,
+    now: Time,
+    peer: SocketAddr,
+    reason: &str,
+) {
+    if let Some(suppressed) = service.state.refusals.pass(now, REPORT_INTERVAL) {
+        let what = format!("{} was refused{}", client(peer), more(suppressed));
+        worker.events.record_kind(Severity::Warning, &subject(service), CLIENT_REFUSED, what, reason);
+    }
+}
+
+pub(crate) fn client_tls_failed(
+    service: &ServicePlan,
+    worker: &Worker,
+    now: Time,
+    peer: SocketAddr,
+    reason: &str,
+) {
+    if let Some(suppressed) = service.state.refusals.pass(now, REPORT_INTERVAL) {
+        let what = format!("TLS with {} failed{}", peer.ip(), more(suppressed));
+        worker.events.record_kind(Severity::Info, &subject(service), CLIENT_REFUSED, what, reason);
+    }
+}
+
+pub(crate) fn server_blacklisted(
+    service: &ServicePlan,
+    server: &ServerPlan,
+    worker: &Worker,
+    now: Time,
+    error: &io::Error,
+) {
+    if let Some(suppressed) = server.state.reports.pass(now, REPORT_INTERVAL) {
+        let (name, address, duration) = (&server.name, &server.address, service.settings.blacklist);
+        let custom = service.observer.as_ref().and_then(|observer| observer.blacklisting(name, error));
+        let what = custom.unwrap_or_else(|| {
+            format!("server {name} ({address}) gets no new connections for up to {duration:?}")
+        });
+        worker.events.record(
+            Severity::Warning,
+            &subject(service),
+            what + &more(suppressed),
+            error.to_string(),
+        );
+        if let Some(observer) = &service.observer {
+            observer.blacklisting_recorded();
+        }
+    }
+}
+
+pub(crate) fn server_recovered(service: &ServicePlan, server: &ServerPlan, worker: &Worker) {
+    let what = format!("server {} ({}) accepts connections again", server.name, server.address);
+    worker.events.record(Severity::Info, &subject(service), what, "");
+}
+
+/// Reports a connect that an error on this node has prevented.
+pub(crate) fn connect_not_started(
+    service: &ServicePlan,
+    server: &ServerPlan,
+    worker: &Worker,
+    now: Time,
+    error: &io::Error,
+) {
+    if let Some(suppressed) = server.state.reports.pass(now, REPORT_INTERVAL) {
+        let what = format!("no connection to server {} could be started{}", server.name, more(suppressed));
+        let why = cause(error, server.source.as_ref().ok().copied());
+        worker.events.record(Severity::Warning, &subject(service), what, why);
+    }
+}
+
+/// Reports that TLS with a server has failed after the handshake.
+pub(crate) fn response_truncated(
+    service: &ServicePlan,
+    server: &ServerPlan,
+    worker: &Worker,
+    now: Time,
+    error: &TlsError,
+) {
+    if let Some(suppressed) = server.state.reports.pass(now, REPORT_INTERVAL) {
+        let what = format!("a response of server {} was truncated{}", server.name, more(suppressed));
+        worker.events.record(Severity::Warning, &subject(service), what, format!("TLS: {error}"));
+    }
+}
+
+/// Reports a request that a server has failed, and that cannot be retried.
+pub(crate) fn request_failed(
+    service: &ServicePlan,
+    server: &ServerPlan,
+    worker: &Worker,
+    now: Time,
+    reason: &str,
+) {
+    if let Some(suppressed) = server.state.reports.pass(now, REPORT_INTERVAL) {
+        let what = format!("a request to server {} failed{}", server.name, more(suppressed));
+        worker.events.record(Severity::Warning, &subject(service), what, reason);
+    }
+}
+
+/// Reports that the kernel has chosen the source address, because the configured one is unusable.
+pub(crate) fn source_replaced(service: &ServicePlan, worker: &Worker, now: Time, error: &io::Error) {
+    if let Some(suppressed) = service.state.source_reports.pass(now, SOURCE_INTERVAL) {
+        let what = format!(
+            "connections to servers use a source address that the kernel chooses, not that of `source` or `transparent`{}",
+            more(suppressed)
+        );
+        worker.events.record(Severity::Warning, &subject(service), what, error.to_string());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remedy_is_named_for_exhausted_ports_but_not_for_a_missing_address() {
+        let error = io::Error::from(io::ErrorKind::AddrNotAvailable);
+        let at = |address: [u8; 4]| Some(SourceAddress::Fixed(address.into()));
+        for start in [None, Some(SourceAddress::Kernel), at([127, 0, 0, 1])] {
+            let why = cause(&error, start);
+            assert!(
+                why.contains("net.ipv4.tcp_tw_reuse = 1") && why.contains("ip_local_port_range"),
+                "{why}"
+            );
+        }
+        // An address of a documentation network, so on no interface.
+        assert_eq!(cause(&error, at([192, 0, 2, 1])), error.to_string());
+        let other = io::Error::from(io::ErrorKind::PermissionDenied);
+        assert_eq!(cause(&other, at([127, 0, 0, 1])), other.to_string());
+    }
+}

@@ -1,0 +1,6 @@
+//! What operators learn about clients: their stage, the cause of their end, events and the access log.
+
+pub(crate) mod access_log;
+pub(crate) mod events;
+pub(crate) mod lifecycle;
+pub(crate) mod stage;

@@ -1,0 +1,191 @@
+//! A client's stream, from the head of its request until the last byte of its response is written.
+
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+use super::upload::Upload;
+use super::writer::{Response, Writer};
+use crate::ending::By;
+use crate::http::Fault;
+use crate::http::message::{BodyLength, ParsedRequest};
+use crate::http2::{Reset, ServerStream};
+use crate::proxy::io::buffers::Buffers;
+use crate::proxy::io::reactor::Token;
+use crate::proxy::requests::sink::Progress;
+use crate::proxy::requests::{ExchangeId, Owner};
+use crate::proxy::tcp::client::{Client, DISCARD_TIMEOUT};
+use crate::proxy::worker_local::Local;
+
+/// Rounds of reading and writing before the other streams get their turn.
+const ROUNDS_PER_TURN: usize = 4;
+
+pub(crate) struct Request {
+    /// `None` once the response has ended, and only its pending data is left.
+    exchange: Option<ExchangeId>,
+    response: Response,
+    /// `None` if the request has no body, or no server is to get it any more.
+    upload: Option<Upload>,
+    /// The bytes of memory that its body held after the last advance.
+    pub(crate) held: usize,
+    /// The bytes of its head that count against the head budget.
+    pub(crate) charge: usize,
+    /// The reset that follows the pending data of a truncated response.
+    reset: Option<Reset>,
+    /// Until when the rest of the body is dropped, after an early response.
+    lingers_until: Option<Time>,
+    /// The pending bytes at the last output, and since when they have not changed.
+    stall: Option<(usize, Time)>,
+}
+
+impl Request {
+    /// `head` passes the parser of HTTP/1.1, which refuses the same requests for both versions.
+    pub(crate) fn start(
+        fault: Option<Fault>,
+        head: &[u8],
+        charge: usize,
+        owner: Owner,
+        local: &mut Local,
+    ) -> Self {
+        let parsed = fault.map_or_else(|| ParsedRequest::parse(head), Err);
+        let facts = parsed.map(|request| request.facts).unwrap_or_default();
+        Self {
+            exchange: Some(ExchangeId::start(parsed, owner, local)),
+            response: Response::new(head.starts_with(b"HEAD "), facts.is_grpc),
+            upload: (facts.body != BodyLength::None).then(Upload::default),
+            held: 0,
+            charge,
+            reset: None,
+            lingers_until: None,
+            stall: None,
+        }
+    }
+
+    /// Moves the request and the response as far as both sides allow.
+    pub(crate) fn advance(
+        &mut self,
+        stream: &mut ServerStream<'_>,
+        client: &mut Client,
+        buffers: &mut Buffers,
+        local: &mut Local,
+    ) {
+        if stream.pending() == 0 {
+            // The next piece may have the length of the last one, and would then look like a stall.
+            self.stall = None;
+        }
+        self.transfer(stream, client, buffers, local);
+        if self.upload.is_none() {
+            stream.discard_body();
+        }
+        self.held = match (&mut self.upload, self.exchange) {
+            (Some(upload), Some(exchange)) => upload.measure(stream, exchange, local),
+            _ => 0,
+        };
+    }
+
+    fn transfer(
+        &mut self,
+        stream: &mut ServerStream<'_>,
+        client: &mut Client,
+        buffers: &mut Buffers,
+        local: &mut Local,
+    ) {
+        let Some(exchange) = self.exchange else { return };
+        if stream.is_cancelled() {
+            return self.finish(By::Client, client, local);
+        }
+        for _ in 0..ROUNDS_PER_TURN {
+            let mut needs_feeding = false;
+            if let Some(upload) = self.upload.as_mut().filter(|upload| !upload.has_ended) {
+                let awaits_client = upload.feed(stream, exchange, &mut buffers.edited, local);
+                needs_feeding = !awaits_client && !upload.has_ended;
+            }
+            let mut writer = Writer { stream, response: &mut self.response };
+            match exchange.advance(&mut writer, client, buffers, local) {
+                Progress::Pending if !needs_feeding || exchange.unsent(local) > 0 => return,
+                Progress::Pending | Progress::Again => continue,
+                Progress::Complete => self.linger(local.now),
+                Progress::Truncated | Progress::Upgraded => self.reset = writer.truncate(),
+                Progress::NeedsHttp1 => self.reset = Some(Reset::Http11Required),
+                Progress::Unprocessed => self.reset = Some(Reset::Refused),
+            }
+            return self.finish(By::Client, client, local);
+        }
+        local.wakeups.wake(Token::Exchange(exchange.0).to_bits());
+    }
+
+    fn linger(&mut self, now: Time) {
+        if self.upload.take_if(|upload| !upload.has_ended).is_some() {
+            self.lingers_until = Some(now + DISCARD_TIMEOUT);
+        }
+    }
+
+    /// Frees the memory of the body that serves only a retry or later data.
+    pub(crate) fn shrink(&mut self, stream: &ServerStream<'_>, local: &mut Local) {
+        if let (Some(upload), Some(exchange)) = (&mut self.upload, self.exchange) {
+            exchange.shrink(local);
+            self.held = upload.measure(stream, exchange, local);
+        }
+    }
+
+    /// Since when no server has taken any of the body that waits.
+    pub(crate) fn blocked_since(&self) -> Option<Time> {
+        self.upload.as_ref()?.blocked_since()
+    }
+
+    /// Gives the body up. The next advance responds with `fault`.
+    pub(crate) fn refuse_body(&mut self, fault: Fault, local: &mut Local) {
+        if let Some(exchange) = self.exchange {
+            exchange.fail_request(fault, local);
+        }
+        self.upload = None;
+    }
+
+    /// Ends the exchange, and frees its server. `cause` counts if it has not ended by itself.
+    pub(crate) fn finish(&mut self, cause: By, client: &Client, local: &mut Local) {
+        if let Some(exchange) = self.exchange.take() {
+            exchange.finish(cause, client, local);
+        }
+        self.upload = None;
+    }
+
+    pub(crate) fn has_exchange(&self) -> bool {
+        self.exchange.is_some()
+    }
+
+    pub(crate) fn ends_connection(&self) -> bool {
+        self.response.ends_connection
+    }
+
+    /// Whether nothing is left to do. Sends the reset of a truncated response when that is due.
+    pub(crate) fn settle(&mut self, stream: &mut ServerStream<'_>, now: Time) -> bool {
+        self.lingers_until.take_if(|until| now >= *until || !stream.is_receiving());
+        let is_done = self.exchange.is_none() && self.lingers_until.is_none() && stream.pending() == 0;
+        if let Some(reset) = self.reset.take_if(|_| is_done) {
+            stream.reset(reset);
+        }
+        is_done
+    }
+
+    /// Notes the pending data at the end of a run of the connection. Returns whether a timeout is running.
+    pub(crate) fn track_stall(&mut self, pending: usize, now: Time) -> bool {
+        let unchanged = self.stall.filter(|(before, _)| *before == pending);
+        self.stall = (pending > 0).then(|| unchanged.unwrap_or((pending, now)));
+        pending > 0 || self.lingers_until.is_some()
+    }
+
+    /// Resets the stream if the client has taken none of its pending data for `limit`. Time before `since` does not count.
+    pub(crate) fn expire(
+        &mut self,
+        stream: &mut ServerStream<'_>,
+        limit: Duration,
+        since: Time,
+        client: &Client,
+        local: &mut Local,
+    ) {
+        if self.stall.is_some_and(|(_, stalled)| local.now.since(stalled.max(since)) >= limit) {
+            stream.reset(Reset::Cancel);
+            self.finish(By::ClientTimeout, client, local);
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The body of a request, on its way from a client's stream to its exchange.
+
+use cygnet_ha::time::Time;
+
+use crate::http::Fault;
+use crate::http::message::check_trailers;
+use crate::http2::{Body, ServerStream};
+use crate::proxy::requests::ExchangeId;
+use crate::proxy::worker_local::Local;
+
+#[derive(Default)]
+pub(super) struct Upload {
+    /// Whether the exchange has got the end of the body, or has failed.
+    pub(super) has_ended: bool,
+    /// The length of the data that was passed on last. Its memory is freed when the server has taken all of it.
+    piece: usize,
+    /// The bytes that the server has not taken, and since when they have not changed.
+    backlog: Option<(usize, Time)>,
+}
+
+impl Upload {
+    /// Passes the body on, once the server has taken its earlier part. Returns whether the client is awaited.
+    pub(super) fn feed(
+        &mut self,
+        stream: &mut ServerStream<'_>,
+        exchange: ExchangeId,
+        data: &mut Vec<u8>,
+        local: &mut Local,
+    ) -> bool {
+        if exchange.unsent(local) > 0 {
+            return false;
+        }
+        data.clear();
+        stream.release();
+        let next = stream.read_body(data);
+        exchange.send_body(data, local);
+        *self = Self { has_ended: next != Ok(Body::More), piece: data.len(), backlog: None };
+        match next {
+            Ok(Body::More) => return data.is_empty(),
+            Ok(Body::End) => exchange.end_body(b"", local),
+            Ok(Body::Trailers(lines)) => match check_trailers(&lines) {
+                Ok(()) => exchange.end_body(&lines, local),
+                Err(fault) => exchange.fail_request(fault, local),
+            },
+            Err(_) => {
+                exchange.fail_request(Fault { status: 400, reason: "the request's stream was reset" }, local);
+            }
+        }
+        false
+    }
+
+    /// Notes the server's progress after an advance. Returns the bytes of memory that the body holds.
+    pub(super) fn measure(
+        &mut self,
+        stream: &ServerStream<'_>,
+        exchange: ExchangeId,
+        local: &mut Local,
+    ) -> usize {
+        let unsent = exchange.unsent(local);
+        let unchanged = self.backlog.filter(|(before, _)| *before == unsent);
+        self.backlog = (unsent > 0).then(|| unchanged.unwrap_or((unsent, local.now)));
+        let waiting = if unsent > 0 { unsent.max(self.piece) + stream.unread_memory() } else { 0 };
+        waiting + exchange.spare(local)
+    }
+
+    /// Since when no server has taken any of the data that waits.
+    pub(super) fn blocked_since(&self) -> Option<Time> {
+        self.backlog.map(|(_, since)| since)
+    }
+}

@@ -1,0 +1,240 @@
+//! An HTTP/1.1 connection to a server, while it carries an attempt of an exchange.
+
+use std::time::Duration;
+
+use crate::http::message::{
+    BodyLength, Part, RequestFacts, ResponseFacts, ResponseReader, write_chunk, write_last_chunk,
+};
+use crate::proxy::io::buffers::Buffers;
+use crate::proxy::io::reactor::Ready;
+use crate::proxy::io::slots::Key;
+use crate::proxy::io::splice::{FilledPipe, PipePool};
+use crate::proxy::io::stream::Stream;
+use crate::proxy::pool::{Idle, Pool, Scope, is_quiet};
+use crate::proxy::requests::Owner;
+use crate::proxy::requests::outgoing::Outgoing;
+use crate::proxy::requests::route::Route;
+use crate::proxy::requests::sink::{Broken, Transport};
+use crate::proxy::worker_local::Local;
+
+/// How long before the server's own `Keep-Alive` timeout a connection is closed.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
+/// A shorter rest of a body is copied, which takes fewer system calls.
+const SPLICE_MIN: u64 = 16 * 1024;
+
+pub(in crate::proxy::requests) struct Http1Server {
+    /// The connection's entry in the pool.
+    key: Key,
+    stream: Stream,
+    scope: Scope,
+    request: RequestFacts,
+    reader: ResponseReader,
+    sending: Sending,
+    has_received: bool,
+    /// False once the two sides may disagree on where a message ends.
+    is_reusable: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sending {
+    Unsent,
+    Partial,
+    /// The stream has the whole request.
+    Complete,
+    /// The direction is shut down, or has failed. A response may still be read: a server may refuse an upload early.
+    Closed,
+}
+
+impl Http1Server {
+    pub(crate) fn new(key: Key, stream: Stream, scope: Scope, request: RequestFacts) -> Self {
+        let reader = ResponseReader::default();
+        Self {
+            key,
+            stream,
+            scope,
+            request,
+            reader,
+            sending: Sending::Unsent,
+            has_received: false,
+            is_reusable: true,
+        }
+    }
+
+    pub(crate) fn mark_ready(&mut self, ready: Ready) {
+        self.stream.socket.mark_ready(ready);
+    }
+
+    pub(crate) fn is_pinned(&self) -> bool {
+        matches!(self.scope, Scope::Pinned(_))
+    }
+
+    pub(crate) fn is_plain(&self) -> bool {
+        self.stream.tls().is_none()
+    }
+
+    /// Moves at most `limit` bytes of a plain body of known length into a pipe, and returns whether they are its last.
+    /// After `None`, [`Transport::receive`] finds the data, the end of stream or the error, if there is any.
+    pub(crate) fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(FilledPipe, bool)> {
+        let rest =
+            self.reader.known_rest().filter(|rest| *rest >= SPLICE_MIN && self.stream.may_have_input())?;
+        let filled = pipes.fill(&mut self.stream.socket, rest.min(limit as u64) as usize)?;
+        self.reader.skip(filled.length() as u64);
+        Some((filled, self.reader.is_complete()))
+    }
+
+    /// Shuts the sending direction down, once the server has the whole request.
+    pub(crate) fn half_close(&mut self, buffers: &mut Buffers) {
+        if self.has_sent_all() {
+            // If the socket fails here, the next read finds out.
+            let _ = self.stream.write(b"", true, &mut buffers.scratch);
+            let _ = self.stream.socket.shutdown_write();
+            (self.sending, self.is_reusable) = (Sending::Closed, false);
+        }
+    }
+
+    /// After a complete response: returns the connection to the pool if it is fit for another request, or closes it.
+    pub(crate) fn release(
+        mut self,
+        owner: Owner,
+        route: &Route,
+        position: usize,
+        buffers: &mut Buffers,
+        local: &mut Local,
+    ) {
+        let response = self.reader.facts().copied().unwrap_or_default();
+        if response.authenticates_connection {
+            // An HTTP/2 client cannot continue the handshake, and no other client may.
+            self.is_reusable &= !owner.is_http2;
+            if !owner.is_http2 && response.keep_alive {
+                self.scope = Scope::Pinned(owner.connection);
+            }
+        }
+        let pool_timeout = route.http().map_or(Duration::ZERO, |http| http.pool_timeout);
+        let by_server =
+            response.idle_timeout.map_or(Duration::MAX, |time| time.saturating_sub(TIMEOUT_MARGIN));
+        let timeout = (!self.is_pinned()).then_some(pool_timeout.min(by_server));
+        if !self.has_sent_all() && self.sending != Sending::Closed {
+            return self.abort(&mut local.requests.pool);
+        }
+        let is_fit = self.is_reusable
+            && response.keep_alive
+            && timeout != Some(Duration::ZERO)
+            && is_quiet(&mut self.stream, buffers);
+        let (key, scope, service) = (self.key, self.scope, route.service.clone());
+        let (stream, is_suspect) = (self.stream, response.status >= 500);
+        let mut idle = Idle {
+            stream,
+            scope,
+            host: route.host_id(),
+            service,
+            position,
+            since: local.now,
+            timeout,
+            is_suspect,
+        };
+        let requests = &mut local.requests;
+        let plan = requests.router.plan();
+        if is_fit && (route.generation == plan.generation || idle.follow(plan)) {
+            requests.pool.checkin(key, idle);
+        } else {
+            requests.pool.discard(key, scope);
+        }
+    }
+
+    /// Resets the connection, so that the server does not take half a request for a whole one.
+    pub(crate) fn abort(self, pool: &mut Pool) {
+        self.stream.socket.reset_on_close();
+        pool.discard(self.key, self.scope);
+    }
+
+    /// Takes the connection out of the pool for good.
+    pub(crate) fn into_stream(self, pool: &mut Pool) -> Stream {
+        pool.discard(self.key, Scope::Shared);
+        self.stream
+    }
+
+    fn has_sent_all(&self) -> bool {
+        self.sending == Sending::Complete && self.stream.pending() == 0
+    }
+
+    fn broken(&self) -> Broken {
+        if self.has_received { Broken::Truncated } else { Broken::Closed }
+    }
+}
+
+impl Transport for Http1Server {
+    fn send(&mut self, request: &mut Outgoing, buffers: &mut Buffers, _: &mut Local) -> Result<(), Broken> {
+        if self.sending != Sending::Closed && self.stream.flush().is_err() {
+            (self.sending, self.is_reusable) = (Sending::Closed, false);
+        }
+        if matches!(self.sending, Sending::Complete | Sending::Closed) || self.stream.pending() > 0 {
+            return Ok(());
+        }
+        let Buffers { edited, scratch, .. } = buffers;
+        let (head, data, end) = (request.unsent_head(), request.unsent_data(), request.unsent_end());
+        edited.clear();
+        let bytes = match (head, self.request.body) {
+            (Some(head), BodyLength::None) => head,
+            (None, BodyLength::None | BodyLength::Known(_)) => data,
+            (Some(head), BodyLength::Known(_)) => {
+                [head, data].iter().for_each(|part| edited.extend_from_slice(part));
+                edited
+            }
+            (head, BodyLength::Unknown) => {
+                edited.extend_from_slice(head.unwrap_or_default());
+                write_chunk(data, edited);
+                end.into_iter().for_each(|trailers| write_last_chunk(trailers, edited));
+                edited
+            }
+        };
+        match self.stream.write(bytes, false, scratch) {
+            Ok(()) => self.sending = if end.is_some() { Sending::Complete } else { Sending::Partial },
+            Err(_) if self.sending == Sending::Unsent => return Err(Broken::Unprocessed),
+            Err(_) => (self.sending, self.is_reusable) = (Sending::Closed, false),
+        }
+        request.mark_sent();
+        Ok(())
+    }
+
+    fn pending(&self) -> usize {
+        self.stream.pending()
+    }
+
+    fn is_unreachable(&self, sent: u64, _: &mut Local) -> bool {
+        !self.has_received && self.stream.is_unacknowledged(sent)
+    }
+
+    fn receive(
+        &mut self,
+        limit: usize,
+        buffers: &mut Buffers,
+        _: &mut Local,
+        deliver: &mut dyn FnMut(Part<'_>),
+    ) -> Result<bool, Broken> {
+        if !self.stream.may_have_input() {
+            return Ok(false);
+        }
+        // Without a close_notify, a body that ends with its connection may be truncated.
+        let read = self.stream.read_at_most(limit, buffers, true).map_err(|_| self.broken())?;
+        self.has_received |= read.count > 0;
+        let has_sent_all = self.has_sent_all();
+        let mut request = self.request;
+        request.is_upgrade &= has_sent_all || self.sending == Sending::Closed;
+        let used = self.reader.read(&buffers.plain[..read.count], &request, deliver);
+        let used = used.map_err(|fault| Broken::Invalid(fault.reason))?;
+        // A server that responds early may never read the rest of the body, or take it for the next request.
+        let is_early = !has_sent_all && self.reader.facts().is_some();
+        self.is_reusable &= used == read.count && !read.eof && !is_early;
+        // A tunnel passes the end of stream on by itself.
+        if self.reader.facts().is_some_and(ResponseFacts::is_upgrade) {
+            return Ok(false);
+        }
+        if read.eof {
+            self.reader.read_end(deliver);
+            if !self.reader.is_complete() {
+                return Err(self.broken());
+            }
+        }
+        Ok(self.stream.may_have_input())
+    }
+}

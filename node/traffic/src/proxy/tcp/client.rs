@@ -1,0 +1,171 @@
+//! The client's side of a connection: the state that all stages need, from accept to close.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+use rustix::io::Errno;
+
+use crate::access::{is_unix, may_pass};
+use crate::balance::NoServer;
+use crate::plan::ServicePlan;
+use crate::proxy::io::proxy_protocol;
+use crate::proxy::io::reactor::{Ready, Token};
+use crate::proxy::io::slots::Key;
+use crate::proxy::io::socket::Socket;
+use crate::proxy::io::stream::Stream;
+use crate::proxy::reporting::access_log::Subject;
+use crate::proxy::reporting::events;
+use crate::proxy::reporting::lifecycle::Lifecycle;
+use crate::proxy::reporting::stage::{Outcome, Step};
+use crate::proxy::worker_local::Local;
+
+/// Reads whose bytes are discarded before the other connections of the worker get their turn.
+const DISCARDS_PER_TURN: usize = 4;
+/// How long a request's body is read and dropped after an early response. Some clients read no response until they have
+/// sent all of it, and a reset makes them fail or hang.
+pub(crate) const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Client {
+    pub(crate) stream: Stream,
+    pub(crate) service: Arc<ServicePlan>,
+    /// The client's address: that of the socket, or the one from a PROXY protocol header.
+    pub(crate) peer: SocketAddr,
+    /// Boxed, because most clients have none.
+    details: Option<Box<Details>>,
+    /// Bytes from the client so far.
+    pub(crate) bytes_in: u64,
+    /// Bytes to the client so far.
+    pub(crate) bytes_out: u64,
+    pub(crate) lifecycle: Lifecycle,
+}
+
+/// Information that was read from a client's first bytes.
+#[derive(Default)]
+struct Details {
+    front: Option<SocketAddr>,
+    destination: Option<SocketAddr>,
+    sticky_key: Option<IpAddr>,
+    routed_by: Option<Arc<ServicePlan>>,
+}
+
+impl Client {
+    pub(crate) fn new(socket: Socket, peer: SocketAddr, service: Arc<ServicePlan>) -> Self {
+        let (stream, lifecycle) = (Stream::new(socket), Lifecycle::default());
+        Self { stream, service, peer, details: None, bytes_in: 0, bytes_out: 0, lifecycle }
+    }
+
+    /// Records that the socket's peer is a proxy, with the source and destination from its PROXY protocol header.
+    pub(crate) fn set_proxied(&mut self, addresses: Option<(SocketAddr, SocketAddr)>) {
+        let details = self.details.get_or_insert_default();
+        details.front = Some(self.peer);
+        if let Some((source, destination)) = addresses {
+            (self.peer, details.destination) = (source, Some(destination));
+        }
+    }
+
+    /// The address of the proxy in front, if the connection began with a PROXY protocol header.
+    pub(crate) fn front(&self) -> Option<SocketAddr> {
+        self.details.as_ref()?.front
+    }
+
+    /// Whether the next bytes are the first of a peer that `accept_proxy` does not list, and so must not be a PROXY
+    /// protocol header.
+    pub(crate) fn is_proxy_header_forbidden(&self) -> bool {
+        self.bytes_in == 0
+            && self.service.fronts.is_some()
+            && self.front().is_none()
+            && self.stream.tls().is_none()
+    }
+
+    /// Reports that the client is refused for its PROXY protocol header.
+    pub(crate) fn refuse_proxy_header(&self, local: &Local) -> Step {
+        events::client_refused(&self.service, &local.worker, local.now, self.peer, proxy_protocol::UNTRUSTED);
+        Step::End(Outcome::Refused)
+    }
+
+    /// The destination address from the PROXY protocol header.
+    pub(crate) fn original_destination(&self) -> Option<SocketAddr> {
+        self.details.as_ref()?.destination
+    }
+
+    /// Applies the access list and `client_rate` to a connection for which no server of the service is selected.
+    pub(crate) fn denial(&self, now: Time) -> Option<NoServer> {
+        let (service, peer) = (&self.service, self.peer);
+        if !may_pass(service.clients.as_ref(), peer) {
+            return Some(NoServer { denied: true, ..NoServer::default() });
+        }
+        let rate = service.settings.client_rate.filter(|_| !is_unix(peer))?;
+        let is_admitted = service.state.rates().admit(peer.ip(), rate, now);
+        (!is_admitted).then(|| NoServer { rate_limited: Some(peer.ip()), ..NoServer::default() })
+    }
+
+    pub(crate) fn set_routed_by(&mut self, front: Arc<ServicePlan>) {
+        self.details.get_or_insert_default().routed_by = Some(front);
+    }
+
+    /// The service whose TLS routes the client has passed, if its requests are read.
+    pub(crate) fn routed_by(&self) -> Option<&Arc<ServicePlan>> {
+        self.details.as_ref()?.routed_by.as_ref()
+    }
+
+    pub(crate) fn set_sticky_key(&mut self, key: IpAddr) {
+        self.details.get_or_insert_default().sticky_key = Some(key);
+    }
+
+    /// The client's key in the table of sticky clients: its address, or a hash of the name that `sticky_by` selects.
+    pub(crate) fn sticky_key(&self) -> IpAddr {
+        self.details.as_ref().and_then(|details| details.sticky_key).unwrap_or(self.peer.ip())
+    }
+
+    /// Has the worker continue this connection in its next turn, without waiting for an event.
+    pub(crate) fn reschedule(&mut self, key: Key, local: &mut Local) {
+        if !std::mem::replace(&mut self.stream.socket.is_rescheduled, true) {
+            local.rescheduled.push(key);
+        }
+    }
+
+    /// Reads and discards the client's input, and sets `eof` when it ends. Returns the number of bytes.
+    pub(crate) fn discard_input(
+        &mut self,
+        eof: &mut bool,
+        key: Key,
+        local: &mut Local,
+    ) -> Result<usize, Errno> {
+        let mut discarded = 0;
+        for _ in 0..DISCARDS_PER_TURN {
+            let socket = &mut self.stream.socket;
+            if *eof || !socket.ready().any(Ready::READ) {
+                // Input events may have been paused while the server took no more bytes.
+                socket.update_interest(false, Token::Client(key), &local.reactor);
+                return Ok(discarded);
+            }
+            let count = socket.recv_to_end(&mut local.buffer)?;
+            discarded += count.unwrap_or(0);
+            match count {
+                Some(0) => *eof = true,
+                Some(count) if self.service.is_logged => {
+                    local.log.late_request(&self.log_subject(key, None), &local.buffer[..count], local.now);
+                }
+                _ => {}
+            }
+        }
+        self.reschedule(key, local);
+        Ok(discarded)
+    }
+
+    /// Describes the connection for the access log. `server` is a position in the service.
+    pub(crate) fn log_subject(&self, key: Key, server: Option<u32>) -> Subject<'_> {
+        Subject {
+            service: &self.service,
+            key,
+            client: self.peer,
+            server,
+            tls: self.stream.tls(),
+            bytes_in: self.bytes_in,
+            bytes_out: self.bytes_out,
+            known_end: self.lifecycle.known_end(),
+        }
+    }
+}

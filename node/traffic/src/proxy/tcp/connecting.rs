@@ -1,0 +1,162 @@
+//! The stage in which a relay has its client, and its [`Upstream`] is not connected yet.
+
+use std::sync::Arc;
+
+use super::client::Client;
+use crate::http::{NO_SERVER, Refusal};
+use crate::plan::Plan;
+use crate::proxy::io::reactor::Ready;
+use crate::proxy::io::slots::Key;
+use crate::proxy::reporting::events;
+use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status, Step};
+use crate::proxy::upstream::{Downstream, Progress, Requester, Unavailable, Upstream};
+use crate::proxy::worker_local::Local;
+
+pub(super) struct Connecting {
+    /// Boxed, because it is larger than all the state of an established connection.
+    upstream: Box<Upstream>,
+    /// Bytes that were read during the handshake; the server gets them first.
+    early_data: Vec<u8>,
+    /// Whether the client's input ended while its request was read for the log.
+    client_eof: bool,
+}
+
+impl Connecting {
+    pub(super) fn start(
+        early_data: Vec<u8>,
+        client: &mut Client,
+        key: Key,
+        local: &mut Local,
+    ) -> (Self, Progress) {
+        let downstream = &mut downstream(client, &early_data, key);
+        let mut upstream = Box::new(Upstream::new(downstream, local));
+        let progress = upstream.connect(downstream, local);
+        (Self { upstream, early_data, client_eof: false }, progress)
+    }
+
+    /// Ends the connection if the client has gone. Its input stays in the socket until the relay starts.
+    pub(super) fn on_client_event(&self, ready: Ready, client: &mut Client, key: Key) -> Option<Outcome> {
+        let is_waiting = matches!(self.upstream.stage(), Stage::Queued | Stage::Retrying);
+        let is_gone =
+            ready.any(Ready::ERROR) || is_waiting && downstream(client, &self.early_data, key).has_closed();
+        is_gone.then_some(Outcome::Aborted)
+    }
+
+    pub(super) fn on_server_event(
+        &mut self,
+        ready: Ready,
+        client: &mut Client,
+        key: Key,
+        local: &mut Local,
+    ) -> Progress {
+        self.upstream.on_event(ready, &mut downstream(client, &self.early_data, key), local)
+    }
+
+    pub(super) fn on_timeout(
+        &mut self,
+        plan: &Plan,
+        client: &mut Client,
+        key: Key,
+        local: &mut Local,
+    ) -> Progress {
+        if self.upstream.stage() == Stage::Retrying {
+            self.adopt_plan(plan, client);
+        }
+        self.upstream.on_timeout(&mut downstream(client, &self.early_data, key), local)
+    }
+
+    /// See [`Upstream::try_dequeue`].
+    pub(super) fn try_dequeue(
+        &mut self,
+        client: &mut Client,
+        key: Key,
+        local: &mut Local,
+    ) -> Option<Progress> {
+        self.upstream.try_dequeue(&mut downstream(client, &self.early_data, key), local)
+    }
+
+    /// Moves a waiting client to the version of its service in `plan`.
+    pub(super) fn adopt_plan(&mut self, plan: &Plan, client: &mut Client) {
+        let same = plan.version_of(&client.service);
+        if let Some(newer) = same.filter(|service| !Arc::ptr_eq(service, &client.service)) {
+            self.upstream.change_service(&client.service, newer);
+            client.service = Arc::clone(newer);
+        }
+    }
+
+    /// Refuses a client that no server takes: with status 503 if it is a permitted HTTP client, else with a reset.
+    pub(super) fn refuse(
+        &mut self,
+        unavailable: &Unavailable,
+        client: &mut Client,
+        key: Key,
+        local: &mut Local,
+    ) -> Step {
+        let Unavailable { why, local_error } = unavailable;
+        let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
+        events::no_server(&client.service, &local.worker, local.now, client.peer, why, local_error);
+        client.lifecycle.blame_refusal(why, local_error.is_some());
+        let is_denied = why.denied || why.rate_limited.is_some();
+        if is_denied || !client.service.http.as_ref().is_some_and(|http| http.is_strict()) {
+            return Step::End(Outcome::Refused);
+        }
+        client.service.state.shard(local.worker.index).responses.count(503);
+        let response = Refusal::new(NO_SERVER, true).dated(local.worker.clock.unix()).response;
+        if client.service.is_logged {
+            self.log_request(response.len(), client, key, local);
+        }
+        Step::Close(Close::Respond(response.into()))
+    }
+
+    /// Reads the request of a client that gets status 503 in `length` bytes, only to log it.
+    fn log_request(&mut self, length: usize, client: &mut Client, key: Key, local: &mut Local) {
+        local.with_buffers(|buffers, local| {
+            let read = if self.early_data.is_empty() {
+                // After a read error, the line is logged without the request.
+                client.stream.read(buffers, false).unwrap_or_default()
+            } else {
+                buffers.replay(&self.early_data)
+            };
+            let (request, response) = (&buffers.plain[..read.count], (503, length));
+            if request.is_empty() && client.stream.tls().is_none() {
+                local.log.on_early_response(key, response);
+            } else {
+                local.log.unserved_request(&client.log_subject(key, None), request, response, local.now);
+            }
+            self.client_eof = read.eof;
+        });
+    }
+
+    pub(super) fn take_early_data(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.early_data)
+    }
+
+    pub(super) fn client_eof(&self) -> bool {
+        self.client_eof
+    }
+
+    pub(super) fn cancel(&mut self, client: &Client, local: &mut Local) {
+        self.upstream.cancel(&client.service, local);
+    }
+
+    pub(super) fn status(&self) -> Status<'static> {
+        let mut status = self.upstream.status();
+        status.pending_up += self.early_data.len();
+        status
+    }
+}
+
+fn downstream<'a>(client: &'a mut Client, early_data: &[u8], key: Key) -> Downstream<'a> {
+    Downstream {
+        requester: Requester::Connection(key),
+        peer: client.peer,
+        sticky_key: client.sticky_key(),
+        original_destination: client.original_destination(),
+        has_data: !early_data.is_empty(),
+        service: &client.service,
+        stream: &client.stream,
+        host: client.stream.tls().map(|tls| tls.version_and_name().1),
+        lifecycle: &mut client.lifecycle,
+        reuse: None,
+    }
+}

@@ -1,0 +1,550 @@
+//! A client's connection, from accept to close: the transitions between its stages.
+//!
+//! ```text
+//! Accepted --> [ Handshake ] --+--> Connecting --> Relay --+--> Closing
+//!                              |                     ^     |
+//!                              +--> Http1 -----------+-----+     a relay after an upgrade
+//!                              |                           |
+//!                              +--> Http2 -----------------+
+//!                              |                           |
+//!                              +--> LocalResponse ---------+
+//! ```
+//!
+//! Each stage is a type that owns the data it needs, borrows the [`Client`], and returns what is to happen next.
+//! `Handshake` and `Connecting` also go on to `Closing` when they have an alert or an error response to deliver.
+//! Every stage may end the connection at once, with an [`Outcome`].
+
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::client::Client;
+use super::closing::{Closing, Leftover};
+use super::connecting::Connecting;
+use super::handshake::{self, Handshake};
+use super::http1::{self, Http1Client};
+use super::http2::Http2Client;
+use super::local_response::LocalResponse;
+use super::relay::Relay;
+use crate::ending::By;
+use crate::http::Exchanges;
+use crate::plan::{Plan, ServerPlan, ServerState};
+use crate::proxy::io::reactor::{Ready, Token};
+use crate::proxy::io::slots::Key;
+use crate::proxy::io::socket::set_keepalive_time;
+use crate::proxy::limits::capacity::Permit;
+use crate::proxy::reporting::events;
+use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status, Step};
+use crate::proxy::requests::{self, Owner};
+use crate::proxy::upstream::Progress;
+use crate::proxy::worker_local::Local;
+use crate::{balance, http2};
+
+/// A connection as shown to an operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectionInfo {
+    /// Unique among the open connections: the worker in the upper 32 bits, the slot in the lower ones.
+    pub id: u64,
+    pub worker: usize,
+    pub service: Arc<str>,
+    /// The client; 0.0.0.0:0 for a client of a Unix socket.
+    pub peer: SocketAddr,
+    /// The proxy in front, if the connection began with a PROXY protocol header.
+    pub front: Option<SocketAddr>,
+    /// The server's position in the service, once one is selected.
+    pub server: Option<usize>,
+    pub server_name: Option<Arc<str>>,
+    pub client_fd: i32,
+    /// The descriptor of the server's socket, if there is one.
+    pub server_fd: Option<i32>,
+    /// Bytes that wait to be written to the client.
+    pub pending_down: usize,
+    /// Bytes that wait to be written to the server.
+    pub pending_up: usize,
+    pub to_client: u64,
+    pub from_client: u64,
+    pub stage: Stage,
+}
+
+/// An entry in a worker's table of connections. There may be a million, so rarely used data is boxed.
+///
+/// The event handlers return an [`Outcome`] when the connection is over; the caller then calls [`Connection::end`].
+pub(crate) struct Connection {
+    client: Client,
+    state: State,
+    /// The last field, so that both sockets are closed before another client is admitted.
+    _permit: Permit,
+}
+
+#[derive(Default)]
+enum State {
+    /// Before the first stage, and for a moment during each transition.
+    #[default]
+    Accepted,
+    Handshake(Handshake),
+    Connecting(Connecting),
+    Relay(Relay),
+    Http1(Box<Http1Client>),
+    Http2(Box<Http2Client>),
+    LocalResponse(LocalResponse),
+    Closing(Closing),
+}
+
+impl Connection {
+    pub(crate) fn new(client: Client, permit: Permit) -> Self {
+        Self { client, state: State::Accepted, _permit: permit }
+    }
+
+    /// Enters the first stage, and registers the client's socket unless the connection is over already.
+    pub(crate) fn start(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        let client = &mut self.client;
+        if let Some(observer) = &client.service.observer {
+            observer.opened(local.worker.index, client.peer);
+        }
+        local.timeouts.begin(key.index());
+        client.lifecycle.on_accept(local.now);
+        if let Some(time) = client.service.settings.keepalive_time {
+            // A Unix socket has no such options, and needs none.
+            let _ = set_keepalive_time(client.stream.socket.fd(), time);
+        }
+        // A route, a request or a new plan may lead to a service with a log.
+        if client.service.is_logged || client.service.routes.is_some() || client.service.balances_requests() {
+            local.log.on_accept(key, local.now);
+        }
+        let outcome = if Handshake::is_needed(client) {
+            let Some(handshake) = Handshake::start(client, key, local) else { return Some(Outcome::Refused) };
+            self.state = State::Handshake(handshake);
+            self.advance(key, local)
+        } else {
+            self.serve(Vec::new(), key, local)
+        };
+        outcome.or_else(|| {
+            let added = local.reactor.add_connection(self.client.stream.socket.fd(), Token::Client(key));
+            added.is_err().then_some(Outcome::Aborted)
+        })
+    }
+
+    pub(crate) fn on_client_event(&mut self, ready: Ready, key: Key, local: &mut Local) -> Option<Outcome> {
+        self.client.stream.socket.mark_ready(ready);
+        match &self.state {
+            State::Connecting(connecting) => connecting.on_client_event(ready, &mut self.client, key),
+            _ => self.advance(key, local),
+        }
+    }
+
+    pub(crate) fn on_server_event(&mut self, ready: Ready, key: Key, local: &mut Local) -> Option<Outcome> {
+        match &mut self.state {
+            State::Connecting(connecting) => {
+                let progress = connecting.on_server_event(ready, &mut self.client, key, local);
+                self.after_connecting(progress, key, local)
+            }
+            State::Relay(relay) => {
+                relay.mark_server_ready(ready);
+                self.advance(key, local)
+            }
+            // The server's socket was closed earlier in this turn.
+            State::Accepted
+            | State::Handshake(_)
+            | State::Http1(_)
+            | State::Http2(_)
+            | State::LocalResponse(_)
+            | State::Closing(_) => None,
+        }
+    }
+
+    /// Continues after an event of one of the client's requests.
+    pub(crate) fn on_exchange(&mut self, owner: Owner, local: &mut Local) -> Option<Outcome> {
+        let State::Http2(http) = &mut self.state else { return self.advance(owner.connection, local) };
+        let step = http.on_exchange(owner, &mut self.client, local);
+        self.take_step(step, owner.connection, local)
+    }
+
+    /// Makes a client whose requests are balanced leave with its next response, or after it was idle for `grace`.
+    pub(crate) fn reconnect(&mut self, grace: Duration, key: Key, local: &mut Local) {
+        match &mut self.state {
+            State::Http1(http) => http.reconnect(grace, &self.client, key, local),
+            State::Http2(http) => http.reconnect(grace, key, local),
+            _ => {}
+        }
+    }
+
+    /// Closes an HTTP/1 connection that has no request in progress.
+    pub(crate) fn close_if_idle(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        let State::Http1(http) = &mut self.state else { return None };
+        let step = http.close_if_idle(&self.client, key, local);
+        self.take_step(step, key, local)
+    }
+
+    /// Handles the expiry of the connection's timeout. A retry selects among the servers of `plan`.
+    pub(crate) fn on_timeout(&mut self, plan: &Plan, key: Key, local: &mut Local) -> Option<Outcome> {
+        match &mut self.state {
+            State::Handshake(_) => Some(Outcome::Aborted),
+            State::Connecting(connecting) => {
+                let progress = connecting.on_timeout(plan, &mut self.client, key, local);
+                self.after_connecting(progress, key, local)
+            }
+            State::Relay(relay) => {
+                let step = relay.on_timeout(&mut self.client, key, local);
+                self.take_step(step, key, local)
+            }
+            State::Http1(http) => {
+                let next = http.on_timeout(&mut self.client, key, local);
+                self.after_http1(next, key, local)
+            }
+            State::Http2(http) => {
+                let step = http.on_timeout(&mut self.client, key, local);
+                self.take_step(step, key, local)
+            }
+            State::LocalResponse(response) => {
+                let step = response.on_timeout(&mut self.client, key, local);
+                self.take_step(step, key, local)
+            }
+            State::Closing(closing) => closing.on_timeout(&self.client, key, local),
+            State::Accepted => Some(Outcome::TimedOut),
+        }
+    }
+
+    /// Continues the work that did not fit into the last turn.
+    pub(crate) fn on_rescheduled(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        self.client.stream.socket.is_rescheduled = false;
+        self.advance(key, local)
+    }
+
+    /// Offers a free server to a client in the queue. Returns `None` if the client stays in the queue.
+    pub(crate) fn try_dequeue(&mut self, key: Key, local: &mut Local) -> Option<Option<Outcome>> {
+        let State::Connecting(connecting) = &mut self.state else { return None };
+        let progress = connecting.try_dequeue(&mut self.client, key, local)?;
+        Some(self.after_connecting(progress, key, local))
+    }
+
+    /// Lets a client in the queue select among the servers of a newer plan.
+    pub(crate) fn adopt_plan(&mut self, plan: &Plan) {
+        if let State::Connecting(connecting) = &mut self.state {
+            connecting.adopt_plan(plan, &mut self.client);
+        }
+    }
+
+    /// Ends the relay to a server that is down, so that the client reconnects and gets another one.
+    pub(crate) fn abandon_server(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        let State::Relay(relay) = &mut self.state else { return None };
+        relay.abandon_server(&mut self.client);
+        self.advance(key, local)
+    }
+
+    /// Keeps the client's sticky entry from expiring while the connection is idle. Under Pen's rules it does expire.
+    pub(crate) fn keep_sticky(&mut self, key: Key, local: &Local) {
+        let client = &self.client;
+        match &mut self.state {
+            _ if client.service.settings.quirks.remembers_attempts => {}
+            State::Relay(relay) => relay.keep_sticky(client, local),
+            State::Http1(_) | State::Http2(_) => {
+                let site = local.requests.site_of(key).unwrap_or(&client.service);
+                balance::prolong(site, &local.worker.clients, client.sticky_key(), local.unix(site));
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks whether a pending reset can be sent. Called once a tick.
+    pub(crate) fn poll_reset(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        let State::Closing(closing) = &mut self.state else { return None };
+        closing.poll_reset(&self.client, key, local)
+    }
+
+    /// Returns idle pipes to the worker's pool, and whether the connection still has any. Called once a tick.
+    pub(crate) fn release_idle_pipes(&mut self, local: &mut Local) -> bool {
+        let State::Relay(relay) = &mut self.state else { return false };
+        relay.release_idle_pipes(local)
+    }
+
+    /// Does all the work that the known readiness of the sockets allows.
+    fn advance(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        let client = &mut self.client;
+        let step = match &mut self.state {
+            State::Accepted | State::Connecting(_) => return None,
+            State::Handshake(handshake) => {
+                let progress = handshake.advance(client, key, local);
+                return self.after_handshake(progress, key, local);
+            }
+            State::Relay(relay) => relay.advance(client, key, local),
+            State::Http1(http) => {
+                let next = http.advance(client, key, local);
+                return self.after_http1(next, key, local);
+            }
+            State::Http2(http) => http.advance(client, key, local),
+            State::LocalResponse(response) => response.advance(client, key, local),
+            State::Closing(closing) => return closing.advance(client, key, local),
+        };
+        self.take_step(step, key, local)
+    }
+
+    fn after_handshake(
+        &mut self,
+        progress: handshake::Progress,
+        key: Key,
+        local: &mut Local,
+    ) -> Option<Outcome> {
+        match progress {
+            handshake::Progress::Incomplete(step) => self.take_step(step, key, local),
+            handshake::Progress::Done { early_data } => {
+                self.leave_stage(local);
+                self.serve(early_data, key, local)
+            }
+        }
+    }
+
+    /// Starts to serve the client. `early_data` was read during the handshake.
+    fn serve(&mut self, early_data: Vec<u8>, key: Key, local: &mut Local) -> Option<Outcome> {
+        if self.client.service.responds_locally() {
+            if let Some(why) = self.client.denial(local.now) {
+                let Client { service, peer, lifecycle, .. } = &mut self.client;
+                events::no_server(service, &local.worker, local.now, *peer, &why, None);
+                lifecycle.blame_refusal(&why, false);
+                return Some(Outcome::Refused);
+            }
+            self.state = State::LocalResponse(LocalResponse::start(early_data, &self.client, key, local));
+            return self.advance(key, local);
+        }
+        if self.client.service.balances_requests() {
+            let is_http2 = self.client.stream.tls().is_some_and(|tls| tls.alpn() == Some(http2::ALPN));
+            return self.serve_requests(early_data, is_http2, key, local);
+        }
+        let (connecting, progress) = Connecting::start(early_data, &mut self.client, key, local);
+        self.state = State::Connecting(connecting);
+        self.after_connecting(progress, key, local)
+    }
+
+    /// Starts the stage of a client whose requests are balanced. `input` was read before.
+    fn serve_requests(
+        &mut self,
+        input: Vec<u8>,
+        is_http2: bool,
+        key: Key,
+        local: &mut Local,
+    ) -> Option<Outcome> {
+        local.timeouts.set(key.index(), None);
+        self.state = if is_http2 {
+            State::Http2(Box::new(Http2Client::new(&input, &mut self.client, local)))
+        } else {
+            State::Http1(Box::new(Http1Client::new(input, &mut self.client)))
+        };
+        if let Some(grace) = local.reconnects.grace_for_new(&self.client) {
+            self.reconnect(grace, key, local);
+        }
+        self.advance(key, local)
+    }
+
+    fn after_http1(&mut self, next: http1::Next, key: Key, local: &mut Local) -> Option<Outcome> {
+        match next {
+            http1::Next::Step(step) => self.take_step(step, key, local),
+            http1::Next::Http2(input) => {
+                self.leave_stage(local);
+                self.serve_requests(input, true, key, local)
+            }
+            http1::Next::Tunnel(server, early_data) => {
+                self.leave_stage(local);
+                self.state =
+                    State::Relay(Relay::with_filter(None, server, early_data, &mut self.client, key, local));
+                self.advance(key, local)
+            }
+        }
+    }
+
+    fn after_connecting(&mut self, progress: Progress, key: Key, local: &mut Local) -> Option<Outcome> {
+        let State::Connecting(connecting) = &mut self.state else { return None };
+        match progress {
+            Progress::Pending => None,
+            // A whole connection accepts no pooled one.
+            Progress::ClientGone | Progress::Pooled { .. } => Some(Outcome::Aborted),
+            Progress::Unavailable(unavailable) => {
+                let step = connecting.refuse(&unavailable, &mut self.client, key, local);
+                self.take_step(step, key, local)
+            }
+            Progress::Connected(server) => {
+                let early_data = connecting.take_early_data();
+                self.state = State::Relay(Relay::start(server, early_data, &mut self.client, key, local));
+                self.advance(key, local)
+            }
+        }
+    }
+
+    fn take_step(&mut self, step: Step, key: Key, local: &mut Local) -> Option<Outcome> {
+        let close = match step {
+            Step::Continue => return None,
+            Step::End(outcome) => return Some(outcome),
+            Step::Close(close) => close,
+        };
+        if let (State::Relay(relay), Close::Respond(_) | Close::Reset) = (&self.state, &close) {
+            // The server may have half a request, and must not take it for a whole one.
+            relay.reset_server_on_close();
+        }
+        let leftover = self.leave_stage(local);
+        let (closing, outcome) = Closing::start(close, leftover, &mut self.client, key, local);
+        self.state = State::Closing(closing);
+        outcome
+    }
+
+    /// Drops the current stage with its server's socket, and returns what [`Closing`] needs of it.
+    fn leave_stage(&mut self, local: &mut Local) -> Leftover {
+        match std::mem::take(&mut self.state) {
+            State::Relay(relay) => relay.into_leftover(&self.client, local),
+            mut state => {
+                let client_eof = match &state {
+                    State::Connecting(connecting) => connecting.client_eof(),
+                    State::Http1(http) => http.client_eof(),
+                    State::Http2(http) => http.client_eof(),
+                    State::LocalResponse(response) => response.client_eof(),
+                    _ => false,
+                };
+                state.release(By::Client, &self.client, local);
+                local.log.recycle(state.take_exchanges());
+                Leftover { client_eof, ..Leftover::default() }
+            }
+        }
+    }
+
+    /// Logs and counts the connection, and closes its sockets so that both peers can tell how it ended.
+    pub(crate) fn end(mut self, key: Key, outcome: Outcome, local: &mut Local) {
+        local.timeouts.set(key.index(), None);
+        let status = self.state.status(&self.client);
+        let end = self.client.lifecycle.end(outcome, &status, &self.client.service);
+        let (server, output_finished) = (status.server, status.output_finished);
+        let is_orderly = match outcome {
+            Outcome::Finished | Outcome::Closed => true,
+            Outcome::TimedOut => status.pending_up + status.pending_down == 0,
+            Outcome::Refused => self.client.service.settings.quirks.closes_refused,
+            Outcome::Aborted | Outcome::Killed => false,
+        };
+        let socket = &mut self.client.stream.socket;
+        if outcome == Outcome::Killed {
+            socket.allow_lost_address();
+        }
+        if outcome == Outcome::Closed || !is_orderly && output_finished {
+            // With unread input, close(2) would send a reset, and destroy the output that is still in flight.
+            let _ = socket.recv(&mut local.buffer);
+        } else if !is_orderly {
+            socket.reset_on_close();
+        }
+        if let (State::Relay(relay), false) = (&self.state, is_orderly) {
+            relay.reset_server_on_close();
+        }
+        // The lease is released before the end shows in any counter or log.
+        self.state.release(end.by, &self.client, local);
+        if self.client.service.balances_requests() {
+            requests::close_client(key, end, &mut self.client, local);
+        }
+        let (client, worker) = (&self.client, local.worker.index);
+        if client.service.is_logged {
+            local.log.connection_end(
+                &client.log_subject(key, server),
+                self.state.take_exchanges(),
+                end,
+                local.now,
+            );
+        }
+        let shard = client.service.state.shard(worker);
+        client.lifecycle.count(end, local.now, shard);
+        match outcome {
+            Outcome::Aborted => shard.aborted.add(1),
+            Outcome::TimedOut => shard.idle.add(1),
+            Outcome::Finished | Outcome::Closed | Outcome::Refused | Outcome::Killed => {}
+        }
+        if let Some(observer) = &client.service.observer {
+            let server = server.map(|position| position as usize);
+            observer.closed(worker, client.peer, server, client.bytes_out, client.bytes_in);
+        }
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    pub(crate) fn is_in_handshake(&self) -> bool {
+        matches!(self.state, State::Handshake(_))
+    }
+
+    /// Whether the connection is established to this server, and counts against its limit.
+    pub(crate) fn relays_to(&self, server: &Arc<ServerState>) -> bool {
+        matches!(&self.state, State::Relay(relay) if relay.has_lease_of(server))
+    }
+
+    /// The server, once one is selected.
+    pub(crate) fn server(&self) -> Option<&ServerPlan> {
+        let position = self.state.status(&self.client).server?;
+        self.client.service.servers.get(position as usize)
+    }
+
+    pub(crate) fn info(&self, key: Key, worker: usize) -> ConnectionInfo {
+        let (client, status) = (&self.client, self.state.status(&self.client));
+        ConnectionInfo {
+            id: (worker as u64) << 32 | key.index() as u64,
+            worker,
+            service: Arc::clone(&client.service.name),
+            peer: client.peer,
+            front: client.front(),
+            server: status.server.map(|position| position as usize),
+            server_name: self.server().map(|server| Arc::clone(&server.name)),
+            client_fd: client.stream.socket.fd().as_raw_fd(),
+            server_fd: status.server_fd,
+            pending_down: status.pending_down,
+            pending_up: status.pending_up,
+            to_client: client.bytes_out,
+            from_client: client.bytes_in,
+            stage: status.stage,
+        }
+    }
+}
+
+impl State {
+    fn status(&self, client: &Client) -> Status<'_> {
+        let mut status = match self {
+            Self::Accepted => Status::new(Stage::New),
+            Self::Handshake(_) => Status::new(Stage::Handshake),
+            Self::Connecting(connecting) => connecting.status(),
+            Self::Relay(relay) => relay.status(),
+            Self::Http1(_) | Self::Http2(_) => Status::new(Stage::Relaying),
+            Self::LocalResponse(_) => Status::new(Stage::LocalResponse),
+            Self::Closing(closing) => closing.status(),
+        };
+        status.pending_down += client.stream.pending();
+        status
+    }
+
+    /// Returns everything that the stage holds of the worker's and the server's limits. Called once for a stage.
+    /// `cause` is to blame for the requests that are still in progress.
+    fn release(&mut self, cause: By, client: &Client, local: &mut Local) {
+        match self {
+            Self::Accepted => {}
+            Self::Handshake(_) => local.handshakes.finish(),
+            Self::Connecting(connecting) => connecting.cancel(client, local),
+            Self::Relay(relay) => relay.release(client, local),
+            Self::Http1(http) => http.release(cause, client, local),
+            Self::Http2(http) => http.release(cause, client, local),
+            Self::LocalResponse(response) => response.release(local),
+            Self::Closing(closing) => closing.release(local),
+        }
+    }
+
+    /// Takes the requests that are not logged yet.
+    fn take_exchanges(&mut self) -> Option<Box<Exchanges>> {
+        match self {
+            Self::Accepted | Self::Handshake(_) | Self::Connecting(_) | Self::Http1(_) | Self::Http2(_) => {
+                None
+            }
+            Self::Relay(relay) => relay.take_exchanges(),
+            Self::LocalResponse(response) => response.take_exchanges(),
+            Self::Closing(closing) => closing.take_exchanges(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_stays_small_in_every_stage() {
+        assert!(size_of::<Connection>() <= 208, "{} bytes", size_of::<Connection>());
+    }
+}

@@ -1,0 +1,187 @@
+//! The state that a worker's thread shares with the rest of the process.
+
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc::SyncSender;
+use std::time::Instant;
+
+use cygnet_ha::clock::utc;
+use cygnet_ha::events::EventLog;
+use cygnet_ha::time::Time;
+
+use crate::clients::ClientTable;
+use crate::plan::{ListenAt, ServerState};
+use crate::proxy::disk::spool::SpoolSpace;
+use crate::proxy::event_loop::datagrams::Receiver;
+use crate::proxy::event_loop::listeners::Listener;
+use crate::proxy::event_loop::open::{ConnectionFilter, OpenConnection};
+use crate::proxy::limits::body_budget::BodyBudget;
+use crate::proxy::limits::capacity::Capacity;
+use crate::proxy::requests::DirectoryId;
+use crate::proxy::tcp::connection::ConnectionInfo;
+use crate::proxy::tcp::sweep::Sweep;
+
+/// Commands that can wait for a worker. It takes all of them in each turn; a sender that finds the queue full
+/// waits for that.
+pub(crate) const COMMANDS_QUEUED: usize = 64;
+/// The deadline of a worker that is not stopping.
+const NEVER: u64 = u64::MAX;
+
+/// A command to a worker.
+pub(crate) enum Command {
+    /// Accept clients from this listener.
+    Listen(Box<Listener>),
+    /// Receive datagrams from this listener.
+    Receive(Box<Receiver>),
+    /// Accept the clients that wait at this address, then close it.
+    Unlisten(ListenAt),
+    /// List at most this many connections.
+    Connections(usize, SyncSender<Vec<ConnectionInfo>>),
+    /// List at most this many of the matching connections and flows.
+    List(ConnectionFilter, usize, SyncSender<Vec<OpenConnection>>),
+    /// Close the matching connections and flows, and return their number.
+    CloseMatching(ConnectionFilter, SyncSender<usize>),
+    /// Copy the sockets on which the worker listens.
+    Sockets(SyncSender<io::Result<Vec<(ListenAt, OwnedFd)>>>),
+    /// Close the connection in this slot, and return whether there was one.
+    Close(usize, SyncSender<bool>),
+    /// Close all connections and flows to this server, and return how many there were.
+    CloseServer(Arc<ServerState>, SyncSender<usize>),
+    /// Reset all connections to these local addresses at once, and return their number.
+    CloseAddresses(Vec<IpAddr>, SyncSender<usize>),
+    /// Make the HTTP clients of these virtual addresses reconnect. Replaces the former list.
+    Moved(Vec<IpAddr>),
+    /// Make clients that are to reconnect do so at once.
+    HurryReconnects,
+    /// Probe or close the connections to some addresses.
+    Sweep(Arc<Sweep>),
+    /// Mark the listeners of these spread addresses, and no others.
+    Spread(Vec<IpAddr>, SyncSender<io::Result<()>>),
+}
+
+/// The time of the data path: [`Time`] since the start of the workers, the same for all of them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Clock(Instant);
+
+impl Clock {
+    pub(crate) fn start() -> Self {
+        Self(Instant::now())
+    }
+
+    pub(crate) fn now(self) -> Time {
+        Time::ZERO + self.0.elapsed()
+    }
+
+    /// Seconds since 1970, for the client table.
+    pub(crate) fn unix(self) -> u32 {
+        u32::try_from(utc().as_secs()).unwrap_or(u32::MAX)
+    }
+}
+
+/// Limits on how many clients a worker accepts. They may change at any time.
+#[derive(Debug)]
+pub(crate) struct Bounds {
+    /// With this many connects in progress, no clients are accepted.
+    pending: AtomicUsize,
+    /// Maximum number of clients accepted from a listener in one turn.
+    accepts: AtomicUsize,
+}
+
+impl Bounds {
+    pub(crate) fn new(pending: usize, accepts: usize) -> Self {
+        let bounds = Self { pending: AtomicUsize::new(1), accepts: AtomicUsize::new(accepts.max(1)) };
+        bounds.set_pending(pending);
+        bounds
+    }
+
+    pub(crate) fn set_pending(&self, pending: usize) {
+        self.pending.store(pending.max(1), Ordering::Relaxed);
+    }
+
+    pub(crate) fn pending(&self) -> usize {
+        self.pending.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn accepts(&self) -> usize {
+        self.accepts.load(Ordering::Relaxed)
+    }
+}
+
+/// The state that a worker's thread, its connections and the rest of the process share.
+pub(crate) struct Worker {
+    pub(crate) index: usize,
+    /// The number of workers.
+    pub(crate) count: usize,
+    pub(crate) clock: Clock,
+    pub(crate) clients: Arc<ClientTable>,
+    pub(crate) events: EventLog,
+    /// The limit on connections, over all workers.
+    pub(crate) capacity: Arc<Capacity>,
+    pub(crate) body_budget: Arc<BodyBudget>,
+    pub(crate) spool: Arc<SpoolSpace>,
+    pub(crate) state_dir: Option<DirectoryId>,
+    pub(crate) bounds: Bounds,
+    pub(crate) counters: WorkerCounters,
+    /// When the worker has to have stopped, in nanoseconds of the clock.
+    deadline: AtomicU64,
+}
+
+/// A worker's own counters, on cache lines of their own.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub(crate) struct WorkerCounters {
+    /// Open connections and flows.
+    pub(crate) connections: AtomicUsize,
+    /// The UDP flows among them.
+    pub(crate) flows: AtomicUsize,
+    /// Clients accepted so far.
+    pub(crate) accepted: AtomicU64,
+    /// Connections to servers that are kept open without a client.
+    pub(crate) idlers: AtomicUsize,
+    /// When the worker's loop last ran, in nanoseconds of its clock.
+    pub(crate) last_turn: AtomicU64,
+    /// Connections that were cut at the deadline of a stop.
+    pub(crate) cut: AtomicUsize,
+}
+
+impl Worker {
+    pub(crate) fn new(
+        (index, count): (usize, usize),
+        clock: Clock,
+        clients: Arc<ClientTable>,
+        events: EventLog,
+        capacity: Arc<Capacity>,
+        (body_budget, spool, state_dir): (Arc<BodyBudget>, Arc<SpoolSpace>, Option<DirectoryId>),
+        bounds: Bounds,
+    ) -> Self {
+        let (counters, deadline) = (WorkerCounters::default(), AtomicU64::new(NEVER));
+        Self {
+            index,
+            count,
+            clock,
+            clients,
+            events,
+            capacity,
+            body_budget,
+            spool,
+            state_dir,
+            bounds,
+            counters,
+            deadline,
+        }
+    }
+
+    /// Makes the worker stop accepting, and end when its connections have ended, at the latest at `deadline`.
+    /// The caller has to wake it.
+    pub(crate) fn stop_at(&self, deadline: Time) {
+        self.deadline.store(deadline.0, Ordering::Release);
+    }
+
+    pub(crate) fn stops_at(&self) -> Option<Time> {
+        let deadline = self.deadline.load(Ordering::Acquire);
+        (deadline != NEVER).then_some(Time(deadline))
+    }
+}
