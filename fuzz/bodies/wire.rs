@@ -1,6 +1,9 @@
 //! What a fuzz target does with its input. The same functions run under proptest in `netlink/tests/suite/any_bytes.rs`, so
 //! that they are exercised where no nightly compiler is at hand.
 
+use std::net::{IpAddr, SocketAddr};
+
+use cygnet_netlink::wire::icmp::RefusedDatagram;
 use cygnet_netlink::wire::{
     Message, arp, carp, ethernet, filter, ip, ndp, parse_advertisement, pcap, tcp, trailer, transit, vrrp,
 };
@@ -34,6 +37,42 @@ pub fn ndp(bytes: &[u8]) {
     if let Ok(packet) = ip::parse(bytes) {
         let _ = ndp::Advertisement::parse(&packet);
     }
+}
+
+/// Any bytes as an ICMP error. The parser agrees with the offsets in the RFCs, and believes only the quoted destination.
+pub fn icmp(bytes: &[u8]) {
+    let quoted = bytes.get(8..).unwrap_or_default();
+    let senders = [address_at::<4>(quoted, 16), address_at::<16>(quoted, 24), Some([192, 0, 2, 1].into())];
+    for sender in senders.into_iter().flatten() {
+        let expected = datagram_by_offsets(quoted).filter(|datagram| datagram.destination.ip() == sender);
+        assert_eq!(RefusedDatagram::parse(bytes, sender), expected);
+    }
+}
+
+fn datagram_by_offsets(packet: &[u8]) -> Option<RefusedDatagram> {
+    let (protocol_at, source, destination, ports_at) = match *packet.first()? {
+        first @ 0x45..=0x4f => {
+            (9, address_at::<4>(packet, 12)?, address_at::<4>(packet, 16)?, usize::from(first & 0xf) * 4)
+        }
+        0x40..=0x44 => return None,
+        // The parser takes every other version for 6.
+        _ => (6, address_at::<16>(packet, 8)?, address_at::<16>(packet, 24)?, 40),
+    };
+    if packet[protocol_at] != 17 {
+        return None;
+    }
+    let ports = packet.get(ports_at..ports_at + 4)?;
+    Some(RefusedDatagram {
+        source: SocketAddr::new(source, u16::from_be_bytes([ports[0], ports[1]])),
+        destination: SocketAddr::new(destination, u16::from_be_bytes([ports[2], ports[3]])),
+    })
+}
+
+fn address_at<const N: usize>(packet: &[u8], offset: usize) -> Option<IpAddr>
+where
+    IpAddr: From<[u8; N]>,
+{
+    packet.get(offset..)?.first_chunk::<N>().copied().map(IpAddr::from)
 }
 
 /// Any bytes as a CARP payload.

@@ -13,6 +13,7 @@ pub mod checksum;
 mod error;
 pub mod ethernet;
 pub mod filter;
+pub mod icmp;
 pub mod ip;
 pub mod multicast;
 pub mod ndp;

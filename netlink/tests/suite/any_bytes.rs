@@ -54,7 +54,7 @@ proptest! {
 
     #[test]
     fn any_bytes_never_panic(bytes in vec(any::<u8>(), 0..200)) {
-        for body in [wire::advertisement, wire::arp, wire::carp, wire::frame, wire::ip, wire::ndp, wire::pcap, wire::trailer, wire::vrrp] {
+        for body in [wire::advertisement, wire::arp, wire::carp, wire::frame, wire::icmp, wire::ip, wire::ndp, wire::pcap, wire::trailer, wire::vrrp] {
             body(&bytes);
         }
     }
@@ -99,6 +99,17 @@ proptest! {
         bytes[20..22].copy_from_slice(&fragment.to_be_bytes());
         bytes[23] = protocol;
         wire::frame(&bytes);
+    }
+
+    #[test]
+    fn damaged_icmp_errors_name_the_quoted_datagram_or_none(
+        first in prop_oneof![0x40u8..0x50, Just(0x60)], length in 0usize..100, mut bytes in vec(any::<u8>(), 100),
+    ) {
+        let quoted = &mut bytes[8..];
+        let protocol_at = if first == 0x60 { 6 } else { 9 };
+        quoted[0] = first;
+        quoted[protocol_at] = 17;
+        wire::icmp(&bytes[..length]);
     }
 
     #[test]

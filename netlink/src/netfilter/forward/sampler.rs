@@ -16,13 +16,13 @@ use crate::netfilter::conntrack::{Connection, Entry, Table, Transport};
 use crate::netfilter::nflog::{self, Logged};
 use crate::netfilter::nft::Family;
 use crate::netfilter::nft::objects::{OUTPUT, PREROUTING};
+use crate::wire::icmp::RefusedDatagram;
 use crate::wire::transit::UDP;
 
 /// The packets a second that each rule copies at most.
 pub(super) const SAMPLE_RATE: u32 = 1000;
 /// Enough for an ICMP error up to the ports that it quotes, bytes.
 const SNAP_LENGTH: u32 = 136;
-const ICMP_HEADER: usize = 8;
 /// Maximum packets that are read at once.
 const BURST_MAX: usize = 8192;
 
@@ -126,11 +126,8 @@ impl Sampler {
         }))
     }
 
-    /// An error from another host, such as a firewall, says nothing about the server.
     fn refusal(&self, error: Logged<'_>) -> io::Result<Option<Sample>> {
-        let quoted = error.transport.get(ICMP_HEADER..).and_then(Logged::parse);
-        let Some(quoted) = quoted.filter(|it| it.protocol == UDP && it.destination.ip() == error.source.ip())
-        else {
+        let Some(quoted) = RefusedDatagram::parse(error.transport, error.source.ip()) else {
             return Ok(None);
         };
         let entry = self.table.flow(quoted.destination, quoted.source)?;
