@@ -30,7 +30,7 @@ use crate::proxy::disk::spool::SpoolSpace;
 use crate::proxy::event_loop::datagrams::Receiver;
 use crate::proxy::event_loop::listeners::{ACCEPTS_PER_TURN, Listener, Plans, defer_seconds};
 use crate::proxy::event_loop::open::{ConnectionFilter, OpenConnection};
-use crate::proxy::event_loop::{Engine, Limits};
+use crate::proxy::event_loop::{EventLoop, Limits};
 use crate::proxy::io::reactor::{Reactor, Waker};
 use crate::proxy::io::splice::PipeLimits;
 use crate::proxy::io::timeouts::TICK;
@@ -39,7 +39,7 @@ use crate::proxy::limits::capacity::Capacity;
 use crate::proxy::requests::DirectoryId;
 use crate::proxy::tcp::connection::ConnectionInfo;
 use crate::proxy::tcp::sweep::Sweep;
-use crate::proxy::worker_shared::{Bounds, COMMANDS_QUEUED, Clock, Command, Worker};
+use crate::proxy::worker_shared::{Bounds, COMMANDS_QUEUED, Clock, Command, WorkerShared};
 use crate::proxy::{dsr, udp};
 
 const NO_LOG_THREAD: Fault = Fault::alert(
@@ -129,7 +129,7 @@ pub struct Workers {
 type Opened = (ListenAt, Vec<Command>);
 
 struct Thread {
-    worker: Arc<Worker>,
+    worker: Arc<WorkerShared>,
     commands: SyncSender<Command>,
     waker: Arc<Waker>,
 }
@@ -191,7 +191,8 @@ impl Workers {
                 let (clients, events) = (Arc::clone(clients), settings.events.clone());
                 let (capacity, bounds) = (Arc::clone(&capacity), Bounds::new(pending, accepts));
                 let storage = (Arc::clone(&body_budget), Arc::clone(&spool), private);
-                let worker = Worker::new((index, count), clock, clients, events, capacity, storage, bounds);
+                let worker =
+                    WorkerShared::new((index, count), clock, clients, events, capacity, storage, bounds);
                 spawn(Arc::new(worker), &plans, &limits, queue)
             })
             .collect::<io::Result<Vec<_>>>()?;
@@ -294,7 +295,7 @@ impl Workers {
     }
 
     fn start_log(&self) {
-        let workers: Vec<Arc<Worker>> =
+        let workers: Vec<Arc<WorkerShared>> =
             self.threads.iter().map(|thread| Arc::clone(&thread.worker)).collect();
         let busy =
             move || workers.iter().map(|worker| worker.counters.connections.load(Ordering::Relaxed)).sum();
@@ -586,7 +587,7 @@ impl Drop for Workers {
 }
 
 fn spawn(
-    worker: Arc<Worker>,
+    worker: Arc<WorkerShared>,
     plans: &Arc<Plans>,
     limits: &Limits,
     log: Queue,
@@ -597,7 +598,7 @@ fn spawn(
     let waker = reactor.waker();
     let name = format!("worker-{}", worker.index);
     let (own, plans, limits) = (Arc::clone(&worker), Arc::clone(plans), *limits);
-    let run = move || reusing_memory(|| Engine::new(reactor, own, plans, receiver, &limits, log).run());
+    let run = move || reusing_memory(|| EventLoop::new(reactor, own, plans, receiver, &limits, log).run());
     let join = std::thread::Builder::new().name(name).spawn(run)?;
     Ok((Thread { worker, commands, waker }, join))
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ending::By;
 use crate::plan::{Admin, Distribution, Plan, Role, ServicePlan};
-use crate::proxy::worker_shared::Worker;
+use crate::proxy::worker_shared::WorkerShared;
 use crate::tls::HandshakeFailure;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,7 +134,7 @@ pub(super) fn timings(plan: &Plan) -> Vec<ServiceTimings> {
 pub(super) fn collect<'a>(
     plan: &Plan,
     is_wanted: impl Fn(&ServicePlan) -> bool,
-    workers: impl Iterator<Item = &'a Worker>,
+    workers: impl Iterator<Item = &'a WorkerShared>,
     now: Time,
 ) -> Stats {
     Stats {
@@ -203,7 +203,7 @@ fn starting(service: &ServicePlan, position: usize, now: Time) -> Option<u8> {
     (is_there && part < 1.0 && service.role(position) == Role::Regular).then_some((part * 100.0) as u8)
 }
 
-fn worker_stats(worker: &Worker, now: Time) -> WorkerStats {
+fn worker_stats(worker: &WorkerShared, now: Time) -> WorkerStats {
     let counters = &worker.counters;
     WorkerStats {
         connections: counters.connections.load(Ordering::Relaxed),

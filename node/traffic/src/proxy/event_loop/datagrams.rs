@@ -12,15 +12,15 @@ use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::Listener;
 
-use super::Engine;
+use super::EventLoop;
 use crate::balance::NoServer;
 use crate::log::ClientText;
 use crate::plan::{ListenAt, ServicePlan, Standing};
 use crate::proxy::io::reactor;
 use crate::proxy::reporting::events;
 use crate::proxy::udp::{Host, Token};
-use crate::proxy::worker_local::Local;
-use crate::proxy::worker_shared::Worker;
+use crate::proxy::worker_local::WorkerLocal;
+use crate::proxy::worker_shared::WorkerShared;
 
 const NOT_RECEIVING: Fault = Fault::alert("node", "cannot be received", "restart the node");
 
@@ -36,12 +36,12 @@ pub(crate) struct Receiver {
 
 /// The parts of the worker that flows need.
 struct WorkerHost<'a> {
-    worker: &'a Worker,
+    worker: &'a WorkerShared,
     reactor: &'a reactor::Reactor,
 }
 
 impl<'a> WorkerHost<'a> {
-    fn of(local: &'a Local) -> Self {
+    fn of(local: &'a WorkerLocal) -> Self {
         Self { worker: &local.worker, reactor: &local.reactor }
     }
 }
@@ -76,7 +76,7 @@ impl Host for WorkerHost<'_> {
     }
 }
 
-impl Engine {
+impl EventLoop {
     /// Starts to receive datagrams.
     pub(crate) fn receive(&mut self, receiver: Receiver) {
         let Receiver { at, socket, service } = receiver;

@@ -15,7 +15,7 @@ use cygnet_netlink::sockets::stream;
 use rustix::io::Errno;
 use rustix::net::{SocketFlags, acceptfrom_with, sockopt};
 
-use super::Engine;
+use super::EventLoop;
 use crate::plan::{EventLimiter, ListenAt, Plan, ServicePlan};
 use crate::proxy::io::reactor::Token;
 use crate::proxy::io::slots::Key;
@@ -24,7 +24,7 @@ use crate::proxy::limits::capacity::Permit;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::tcp::connection::Connection;
 use crate::proxy::upstream::failure::is_exhaustion;
-use crate::proxy::worker_shared::Worker;
+use crate::proxy::worker_shared::WorkerShared;
 
 /// How long a worker stops accepting after an error of accept(2), most likely because descriptors are used
 /// up. The listener stays readable, and without a pause the worker would do nothing else.
@@ -201,7 +201,7 @@ impl Listener {
     }
 
     /// The event is a detail for this node: the alert comes from the condition `connection-limit`.
-    fn report_limit(&self, worker: &Worker, now: Time) {
+    fn report_limit(&self, worker: &WorkerShared, now: Time) {
         worker.capacity.exhausted.set_coarsely(now);
         if let Some(suppressed) = self.limit_reports.pass(now, EVENT_INTERVAL) {
             let what = format!("the connection limit is reached ({suppressed} times before)");
@@ -210,7 +210,7 @@ impl Listener {
         }
     }
 
-    fn report_error(&self, worker: &Worker, now: Time, error: &io::Error) {
+    fn report_error(&self, worker: &WorkerShared, now: Time, error: &io::Error) {
         let is_exhausted = is_exhaustion(error);
         if is_exhausted {
             worker.capacity.exhausted.set_coarsely(now);
@@ -249,7 +249,7 @@ enum Next {
     Pause(Duration),
 }
 
-impl Engine {
+impl EventLoop {
     /// Starts to accept clients from a listener.
     pub(crate) fn listen(&mut self, mut listener: Listener) {
         if let Some(Err(error)) = self.spread.as_ref().map(|addresses| listener.set_spread(addresses)) {

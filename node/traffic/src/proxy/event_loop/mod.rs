@@ -30,8 +30,8 @@ use crate::proxy::tcp::sweep::Sweeper;
 use crate::proxy::udp::{self, Udp};
 use crate::proxy::upstream::Requester;
 use crate::proxy::upstream::idlers::Idlers;
-use crate::proxy::worker_local::Local;
-use crate::proxy::worker_shared::{Command, Worker};
+use crate::proxy::worker_local::WorkerLocal;
+use crate::proxy::worker_shared::{Command, WorkerShared};
 
 /// Maximum number of connections to a removed server that are closed in one turn; each takes some 10 us.
 const CLOSED_PER_TURN: usize = 256;
@@ -51,8 +51,8 @@ pub(crate) struct Limits {
     pub(crate) flows: udp::Limits,
 }
 
-pub(crate) struct Engine {
-    pub(crate) local: Local,
+pub(crate) struct EventLoop {
+    pub(crate) local: WorkerLocal,
     pub(crate) connections: Slots<Connection>,
     pub(crate) listeners: Slots<Listener>,
     /// The spread addresses. While they are unknown, inherited listeners keep their mark.
@@ -85,16 +85,16 @@ pub(crate) struct Engine {
     woken: Vec<u64>,
 }
 
-impl Engine {
+impl EventLoop {
     pub(crate) fn new(
         reactor: Reactor,
-        worker: Arc<Worker>,
+        worker: Arc<WorkerShared>,
         plans: Arc<Plans>,
         commands: Receiver<Command>,
         limits: &Limits,
         log: Queue,
     ) -> Self {
-        let local = Local::new(reactor, worker, Arc::clone(&plans), limits.pipes, log);
+        let local = WorkerLocal::new(reactor, worker, Arc::clone(&plans), limits.pipes, log);
         let clients = Arc::clone(&local.worker.clients);
         let unix = local.worker.clock.unix();
         Self {
@@ -218,7 +218,11 @@ impl Engine {
         self.pause.map(|(until, _)| until.since(self.local.now))
     }
 
-    fn connection(&mut self, key: Key, work: impl FnOnce(&mut Connection, &mut Local) -> Option<Outcome>) {
+    fn connection(
+        &mut self,
+        key: Key,
+        work: impl FnOnce(&mut Connection, &mut WorkerLocal) -> Option<Outcome>,
+    ) {
         // An event may be older than the end of its connection; then the key matches nothing.
         let Some(connection) = self.connections.get(key) else { return };
         if let Some(outcome) = work(connection, &mut self.local) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use ipnet::IpNet;
 
-use super::Engine;
+use super::EventLoop;
 use crate::plan::{Plan, ServerPlan, ServerState, ServicePlan, ServiceState};
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::stage::Outcome;
@@ -104,7 +104,7 @@ impl<'a> Names<'a> {
     }
 }
 
-impl Engine {
+impl EventLoop {
     /// The matching connections, each with its id and its target. A client whose requests are balanced has a server
     /// only while a request is in flight, and matches by any of its requests.
     fn matching<'a>(

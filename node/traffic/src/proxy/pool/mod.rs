@@ -23,7 +23,7 @@ use crate::proxy::io::reactor::{Reactor, Ready, Token};
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::io::timeouts::Timeouts;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// The most idle connections of a worker to one server.
 const IDLE_MAX: usize = 1024;
@@ -289,7 +289,7 @@ impl Pool {
     }
 
     /// Handles an event of a connection. Returns the exchange that it is for, if the connection is in use.
-    pub(crate) fn on_event(key: Key, ready: Ready, local: &mut Local) -> Option<Key> {
+    pub(crate) fn on_event(key: Key, ready: Ready, local: &mut WorkerLocal) -> Option<Key> {
         if let Entry::Busy(exchange) = local.requests.pool.entries.get(key)? {
             return Some(*exchange);
         }

@@ -20,7 +20,7 @@ use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::io::timeouts::Timeouts;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// How long sent bytes may stay unacknowledged, ms. A busy connection never becomes idle, so without this one that a
 /// firewall has forgotten would swallow new requests for a quarter of an hour, while the health checks pass.
@@ -67,7 +67,7 @@ impl Sessions {
 
     /// Starts HTTP/2 on a new connection, and directs its events to the returned entry. One that is not reusable serves
     /// only the request that has made it.
-    pub(crate) fn add(connection: Idle, is_reusable: bool, local: &mut Local) -> Option<Key> {
+    pub(crate) fn add(connection: Idle, is_reusable: bool, local: &mut WorkerLocal) -> Option<Key> {
         let sessions = &mut local.requests.pool.sessions;
         let session = ClientSession::new(&sessions.wakeups).ok()?;
         // Unix sockets have no such option, and do not need it.
@@ -136,7 +136,7 @@ impl Sessions {
     }
 
     /// Handles an event of a connection's socket, or a wake-up of its session.
-    pub(crate) fn on_event(key: Key, ready: Ready, local: &mut Local) {
+    pub(crate) fn on_event(key: Key, ready: Ready, local: &mut WorkerLocal) {
         local.with_buffers(|buffers, local| {
             local.requests.pool.sessions.advance(key, ready, buffers, local.now);
         });

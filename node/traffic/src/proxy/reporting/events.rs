@@ -12,7 +12,7 @@ use cygnet_ha::time::Time;
 use crate::balance::NoServer;
 use crate::plan::{ServerPlan, ServicePlan, SourceAddress};
 use crate::proxy::upstream::results;
-use crate::proxy::worker_shared::Worker;
+use crate::proxy::worker_shared::WorkerShared;
 use crate::tls::TlsError;
 
 /// The shortest time between two events about the same server, or about refused clients of the same service.
@@ -53,7 +53,7 @@ fn client(peer: SocketAddr) -> String {
 /// Counts and reports a client that no server takes. `local_error` has prevented a connect from the given source.
 pub(crate) fn no_server(
     service: &ServicePlan,
-    worker: &Worker,
+    worker: &WorkerShared,
     now: Time,
     peer: SocketAddr,
     why: &NoServer,
@@ -97,7 +97,7 @@ pub(crate) fn no_server(
 /// Reports a client that is refused for what it sent, or for an error on this node.
 pub(crate) fn client_refused(
     service: &ServicePlan,
-    worker: &Worker,
+    worker: &WorkerShared,
     now: Time,
     peer: SocketAddr,
     reason: &str,
@@ -110,7 +110,7 @@ pub(crate) fn client_refused(
 
 pub(crate) fn client_tls_failed(
     service: &ServicePlan,
-    worker: &Worker,
+    worker: &WorkerShared,
     now: Time,
     peer: SocketAddr,
     reason: &str,
@@ -124,7 +124,7 @@ pub(crate) fn client_tls_failed(
 pub(crate) fn server_blacklisted(
     service: &ServicePlan,
     server: &ServerPlan,
-    worker: &Worker,
+    worker: &WorkerShared,
     now: Time,
     error: &io::Error,
 ) {
@@ -146,7 +146,7 @@ pub(crate) fn server_blacklisted(
     }
 }
 
-pub(crate) fn server_recovered(service: &ServicePlan, server: &ServerPlan, worker: &Worker) {
+pub(crate) fn server_recovered(service: &ServicePlan, server: &ServerPlan, worker: &WorkerShared) {
     let what = format!("server {} ({}) accepts connections again", server.name, server.address);
     worker.events.record(Severity::Info, &subject(service), what, "");
 }
@@ -155,7 +155,7 @@ pub(crate) fn server_recovered(service: &ServicePlan, server: &ServerPlan, worke
 pub(crate) fn connect_not_started(
     service: &ServicePlan,
     server: &ServerPlan,
-    worker: &Worker,
+    worker: &WorkerShared,
     now: Time,
     error: &io::Error,
 ) {
@@ -170,7 +170,7 @@ pub(crate) fn connect_not_started(
 pub(crate) fn response_truncated(
     service: &ServicePlan,
     server: &ServerPlan,
-    worker: &Worker,
+    worker: &WorkerShared,
     now: Time,
     error: &TlsError,
 ) {
@@ -184,7 +184,7 @@ pub(crate) fn response_truncated(
 pub(crate) fn request_failed(
     service: &ServicePlan,
     server: &ServerPlan,
-    worker: &Worker,
+    worker: &WorkerShared,
     now: Time,
     reason: &str,
 ) {
@@ -195,7 +195,7 @@ pub(crate) fn request_failed(
 }
 
 /// Reports that the kernel has chosen the source address, because the configured one is unusable.
-pub(crate) fn source_replaced(service: &ServicePlan, worker: &Worker, now: Time, error: &io::Error) {
+pub(crate) fn source_replaced(service: &ServicePlan, worker: &WorkerShared, now: Time, error: &io::Error) {
     if let Some(suppressed) = service.state.source_reports.pass(now, SOURCE_INTERVAL) {
         let what = format!(
             "connections to servers use a source address that the kernel chooses, not that of `source` or `transparent`{}",

@@ -19,7 +19,7 @@ use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::sessions::Sessions;
 use crate::proxy::pool::{Idle, Pool, Scope};
 use crate::proxy::upstream::ServerConnection;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 pub(super) struct Attempt {
     server: Server,
@@ -67,7 +67,7 @@ impl Request<'_> {
         Server::Http2(Http2Server::new(session, self.exchange, self.facts, self.is_upload))
     }
 
-    fn add_session(&self, stream: Stream, position: usize, local: &mut Local) -> Option<Key> {
+    fn add_session(&self, stream: Stream, position: usize, local: &mut WorkerLocal) -> Option<Key> {
         let (service, scope) = (self.route.service.clone(), self.scope_of_new(position));
         let timeout = self.route.http().map(|http| http.pool_timeout);
         let mut connection = Idle {
@@ -93,7 +93,7 @@ impl Attempt {
     pub(super) fn on_new(
         connection: ServerConnection,
         request: &Request<'_>,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Option<Self> {
         let position = connection.position() as usize;
         let (stream, lease) = connection.into_parts();
@@ -113,7 +113,7 @@ impl Attempt {
         lease: Lease,
         position: usize,
         request: &Request<'_>,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Option<Self> {
         let server = if request.speaks_http2(position) {
             request.over_http2(connection)
@@ -140,7 +140,7 @@ impl Attempt {
     }
 
     /// Ends the attempt after a complete response.
-    pub(super) fn release(self, owner: Owner, route: &Route, buffers: &mut Buffers, local: &mut Local) {
+    pub(super) fn release(self, owner: Owner, route: &Route, buffers: &mut Buffers, local: &mut WorkerLocal) {
         if let Server::Http1(server) = self.server {
             server.release(owner, route, self.position, buffers, local);
         }
@@ -157,7 +157,7 @@ impl Attempt {
         self,
         client: Key,
         service: &Arc<ServicePlan>,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Option<ServerConnection> {
         let Server::Http1(server) = self.server else { return None };
         let mut stream = server.into_stream(&mut local.requests.pool);

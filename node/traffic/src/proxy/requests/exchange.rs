@@ -33,7 +33,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::events;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::ServerConnection;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 const BODY_TOO_LARGE: Fault = Fault { status: 413, reason: "the request's body is too large" };
 
@@ -80,7 +80,7 @@ impl Exchange {
         spare
     }
 
-    pub(super) fn accept(&mut self, request: Result<ParsedRequest<'_>, Fault>, local: &mut Local) {
+    pub(super) fn accept(&mut self, request: Result<ParsedRequest<'_>, Fault>, local: &mut WorkerLocal) {
         let fault = match request {
             Ok(request) if local.head_budget.charge(&mut self.charged, request.head.len()) => {
                 self.tx.head.extend_from_slice(request.head);
@@ -142,12 +142,12 @@ impl Exchange {
         forwarding.record(tx, signal);
     }
 
-    pub(super) fn try_dequeue(&mut self, client: &Client, local: &mut Local) -> bool {
+    pub(super) fn try_dequeue(&mut self, client: &Client, local: &mut WorkerLocal) -> bool {
         let (forwarding, tx) = self.upstream_mut();
         forwarding.try_dequeue(tx, client, local)
     }
 
-    pub(super) fn half_close(&mut self, local: &mut Local) {
+    pub(super) fn half_close(&mut self, local: &mut WorkerLocal) {
         self.forwarding.half_close(&mut self.tx, local);
     }
 
@@ -172,7 +172,7 @@ impl Exchange {
         sink: &mut impl ResponseSink,
         client: &mut Client,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Progress {
         loop {
             if matches!(self.state, State::Routing) {
@@ -210,7 +210,7 @@ impl Exchange {
     }
 
     /// Enters the stage that the rules select, unless a password is still being verified.
-    fn route(&mut self, client: &mut Client, local: &mut Local) {
+    fn route(&mut self, client: &mut Client, local: &mut WorkerLocal) {
         let tx = &mut self.tx;
         if tx.owner.is_http2 && tx.facts.authenticates_connection {
             tx.trace.end = Some(End::new(By::Proxy, Phase::Request));
@@ -256,7 +256,7 @@ impl Exchange {
         sink: &mut impl ResponseSink,
         client: &Client,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         let tx = &mut self.tx;
         match &mut self.state {
@@ -282,7 +282,7 @@ impl Exchange {
         sink: &mut impl ResponseSink,
         client: &Client,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         let Self { tx, forwarding, spooled, .. } = self;
         let step = forwarding.advance(tx, sink, client, buffers, local);
@@ -299,7 +299,7 @@ impl Exchange {
     }
 
     /// Releases what the current stage holds.
-    fn enter(&mut self, next: State, local: &mut Local) {
+    fn enter(&mut self, next: State, local: &mut WorkerLocal) {
         match std::mem::replace(&mut self.state, next) {
             State::Authenticating(mut stage) => stage.forwarding.release_server(&stage.tx, local),
             State::Buffering(stage) => stage.close(local),
@@ -309,20 +309,20 @@ impl Exchange {
         self.tx.set_timeout(None, local);
     }
 
-    fn enter_error(&mut self, fault: Fault, local: &mut Local) {
+    fn enter_error(&mut self, fault: Fault, local: &mut WorkerLocal) {
         let has_begun = self.tx.responder.has_begun();
         self.enter(if has_begun { State::Ended(Progress::Truncated) } else { State::Failing(fault) }, local);
     }
 
     /// Ends the exchange with an error response, or truncates a response that has begun.
-    pub(super) fn fail(&mut self, fault: Fault, end: End, local: &mut Local) {
+    pub(super) fn fail(&mut self, fault: Fault, end: End, local: &mut WorkerLocal) {
         if !matches!(self.state, State::Failing(_) | State::Responding(_) | State::Ended(_)) {
             self.forwarding.fail(&mut self.tx, fault, end, local);
             self.enter_error(fault, local);
         }
     }
 
-    fn error_response(&mut self, fault: Fault, client: &Client, local: &Local) -> OwnResponse {
+    fn error_response(&mut self, fault: Fault, client: &Client, local: &WorkerLocal) -> OwnResponse {
         let tx = &mut self.tx;
         let route = tx.route.get_or_insert_with(|| {
             let site = local.requests.site_of(tx.owner.connection).unwrap_or(&client.service);
@@ -337,7 +337,11 @@ impl Exchange {
     }
 
     /// Hands the server's connection over to the client's relay.
-    pub(super) fn take_tunnel(&mut self, client: &mut Client, local: &mut Local) -> Option<ServerConnection> {
+    pub(super) fn take_tunnel(
+        &mut self,
+        client: &mut Client,
+        local: &mut WorkerLocal,
+    ) -> Option<ServerConnection> {
         self.tunnel_bytes = (client.bytes_in, client.bytes_out);
         let service = &self.tx.route.as_ref()?.service;
         let server = self.forwarding.take_attempt()?.into_tunnel(self.tx.owner.connection, service, local)?;
@@ -351,7 +355,7 @@ impl Exchange {
     }
 
     /// Releases everything but the buffers, and logs the request. `end` counts if it has not ended by itself.
-    pub(super) fn finish(&mut self, end: End, client: &Client, local: &mut Local) {
+    pub(super) fn finish(&mut self, end: End, client: &Client, local: &mut WorkerLocal) {
         if self.tx.trace.end.get_or_insert(end).by == By::Client {
             self.forwarding.observe_departure(&self.tx, local);
         }
@@ -368,7 +372,7 @@ impl Exchange {
         self.tx.recycle();
     }
 
-    fn log(&mut self, client: &Client, local: &mut Local) {
+    fn log(&mut self, client: &Client, local: &mut WorkerLocal) {
         let tx = &mut self.tx;
         let (logged_by, service, peer) = match &tx.route {
             Some(route) => (route.logger(), &*route.service, route.origin.client),

@@ -29,7 +29,7 @@ use crate::proxy::reporting::stage::Stage;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::results::{self, Observation};
 use crate::proxy::upstream::{self, Downstream, Upstream};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 const RESPONSE_TIMEOUT: Fault = Fault { status: 504, reason: "the server did not respond in time" };
 /// The first read of a response whose body may be spliced. A longer one would copy the body as well.
@@ -61,7 +61,7 @@ impl Forwarding {
         tx: &mut Transaction,
         choice: (Option<u64>, bool),
         client: &Client,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) {
         if let Some(route) = &tx.route {
             self.selection.begin(route, tx.request().lines(), choice, (tx.owner.connection, client), local);
@@ -75,7 +75,7 @@ impl Forwarding {
         sink: &mut impl ResponseSink,
         client: &Client,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         // Each state returns `None` after it has entered another one.
         loop {
@@ -101,7 +101,7 @@ impl Forwarding {
         self.attempt.take()
     }
 
-    pub(super) fn half_close(&mut self, tx: &mut Transaction, local: &mut Local) {
+    pub(super) fn half_close(&mut self, tx: &mut Transaction, local: &mut WorkerLocal) {
         if !std::mem::replace(&mut tx.signals.is_half_closed, true)
             && self.awaited(tx) == Awaited::AfterHalfClose
         {
@@ -156,13 +156,13 @@ impl Forwarding {
         }
     }
 
-    fn connect(&mut self, tx: &mut Transaction, client: &Client, local: &mut Local) {
+    fn connect(&mut self, tx: &mut Transaction, client: &Client, local: &mut WorkerLocal) {
         self.drive_upstream(tx, client, local, |upstream, downstream, local| {
             Some(upstream.connect(downstream, local))
         });
     }
 
-    fn select(&mut self, tx: &mut Transaction, client: &Client, local: &mut Local) -> Option<Progress> {
+    fn select(&mut self, tx: &mut Transaction, client: &Client, local: &mut WorkerLocal) -> Option<Progress> {
         if let Some(ready) = tx.signals.ready.take() {
             self.drive_upstream(tx, client, local, |upstream, downstream, local| {
                 Some(upstream.on_event(ready, downstream, local))
@@ -182,13 +182,18 @@ impl Forwarding {
         None
     }
 
-    pub(super) fn try_dequeue(&mut self, tx: &mut Transaction, client: &Client, local: &mut Local) -> bool {
+    pub(super) fn try_dequeue(
+        &mut self,
+        tx: &mut Transaction,
+        client: &Client,
+        local: &mut WorkerLocal,
+    ) -> bool {
         self.follow_plan(tx, local);
         self.drive_upstream(tx, client, local, Upstream::try_dequeue)
     }
 
     /// Continues with the servers of the newest plan. Only allowed while the exchange has none.
-    fn follow_plan(&mut self, tx: &mut Transaction, local: &mut Local) {
+    fn follow_plan(&mut self, tx: &mut Transaction, local: &mut WorkerLocal) {
         local.requests.follow_plan();
         if let Some(route) = &mut tx.route {
             self.selection.follow(local.requests.router.plan(), route, &mut tx.trace.server);
@@ -200,8 +205,8 @@ impl Forwarding {
         &mut self,
         tx: &mut Transaction,
         client: &Client,
-        local: &mut Local,
-        call: impl FnOnce(&mut Upstream, &mut Downstream<'_>, &mut Local) -> Option<upstream::Progress>,
+        local: &mut WorkerLocal,
+        call: impl FnOnce(&mut Upstream, &mut Downstream<'_>, &mut WorkerLocal) -> Option<upstream::Progress>,
     ) -> bool {
         let Some(route) = &tx.route else { return false };
         let request = Request {
@@ -237,7 +242,7 @@ impl Forwarding {
         true
     }
 
-    fn attach(&mut self, tx: &mut Transaction, attempt: Option<Attempt>, local: &mut Local) {
+    fn attach(&mut self, tx: &mut Transaction, attempt: Option<Attempt>, local: &mut WorkerLocal) {
         let Some(attempt) = attempt else {
             return self.fail(tx, NO_SERVER, End::new(By::Exhausted, Phase::Connect), local);
         };
@@ -252,7 +257,7 @@ impl Forwarding {
     }
 
     /// Handles a request that no server takes.
-    fn refuse(&mut self, tx: &mut Transaction, fault: Fault, end: End, local: &mut Local) {
+    fn refuse(&mut self, tx: &mut Transaction, fault: Fault, end: End, local: &mut WorkerLocal) {
         let is_outdated = tx.service().is_some_and(|it| it.state.is_outdated.load(Ordering::Relaxed));
         // A client that retries reaches the process that has taken over. It would not retry after status 503.
         if is_outdated && fault.status == NO_SERVER.status {
@@ -269,7 +274,7 @@ impl Forwarding {
         sink: &mut impl ResponseSink,
         client: &Client,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Option<Progress> {
         if std::mem::take(&mut tx.signals.is_server_down) {
             self.on_broken(tx, Broken::Closed, By::ServerDown, client, local);
@@ -323,7 +328,7 @@ impl Forwarding {
         tx: &mut Transaction,
         sink: &mut impl ResponseSink,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<bool, Broken> {
         let (Some(route), Some(attempt)) = (&tx.route, &mut self.attempt) else {
             return Err(Broken::Closed);
@@ -376,7 +381,7 @@ impl Forwarding {
             .receive(limit, buffers, local, &mut |part| responder.forward(part, &context, sink))
     }
 
-    fn on_response_head(&mut self, tx: &mut Transaction, local: &Local) {
+    fn on_response_head(&mut self, tx: &mut Transaction, local: &WorkerLocal) {
         tx.trace.responded = Some(local.now);
         if let (Some(service), Some(connected)) = (tx.service(), tx.trace.connected) {
             let (waited, worker) = (local.now.since(connected), local.worker.index);
@@ -388,7 +393,7 @@ impl Forwarding {
         tx.count_status(local);
     }
 
-    fn observe(&mut self, tx: &Transaction, observation: Observation, local: &Local) {
+    fn observe(&mut self, tx: &Transaction, observation: Observation, local: &WorkerLocal) {
         if let (Some(route), Some(attempt)) = (&tx.route, &self.attempt) {
             let lifecycle = &mut self.selection.lifecycle;
             results::record(
@@ -403,7 +408,7 @@ impl Forwarding {
     }
 
     /// Records that the client has left, if it was waiting for a response. A gRPC stream may rightly have none.
-    pub(super) fn observe_departure(&mut self, tx: &Transaction, local: &Local) {
+    pub(super) fn observe_departure(&mut self, tx: &Transaction, local: &WorkerLocal) {
         let is_waiting = tx.outgoing.has_ended() && !tx.responder.has_begun() && !tx.facts.is_grpc;
         if let Some(since) = tx.trace.connected.filter(|_| is_waiting) {
             self.observe(tx, Observation::ClientLeft(local.now.since(since)), local);
@@ -435,7 +440,7 @@ impl Forwarding {
 
     /// A machine that has lost power or its link does not close its pooled connections. So a reused one has to
     /// acknowledge the request within `connect_timeout`, as a new one has to accept the connect.
-    fn restart_timeout(&mut self, tx: &Transaction, local: &mut Local) {
+    fn restart_timeout(&mut self, tx: &Transaction, local: &mut WorkerLocal) {
         let mut timeout = self.timeout(tx);
         if let (Some(route), Some(attempt)) = (&tx.route, &mut self.attempt) {
             let connect_timeout = route.service.settings.connect_timeout;
@@ -448,7 +453,7 @@ impl Forwarding {
         local.requests.timeouts.set(tx.key.index(), timeout);
     }
 
-    fn on_timeout(&mut self, tx: &mut Transaction, client: &Client, local: &mut Local) {
+    fn on_timeout(&mut self, tx: &mut Transaction, client: &Client, local: &mut WorkerLocal) {
         if let Some(attempt) = &mut self.attempt
             && let Some(since) = attempt.unconfirmed_since.take()
         {
@@ -472,7 +477,7 @@ impl Forwarding {
     }
 
     /// Only a timeout that ejects its server is retried: a request that is slow everywhere must not double the load.
-    fn on_response_timeout(&mut self, tx: &mut Transaction, client: &Client, local: &mut Local) {
+    fn on_response_timeout(&mut self, tx: &mut Transaction, client: &Client, local: &mut WorkerLocal) {
         self.observe(tx, Observation::Failure(RequestFailure::Timeout), local);
         let may_retry = self.may_retry(tx) && !tx.responder.has_interim && !tx.signals.is_half_closed;
         if let (Some(route), Some(attempt)) = (&tx.route, &mut self.attempt)
@@ -486,7 +491,7 @@ impl Forwarding {
         self.fail(tx, RESPONSE_TIMEOUT, End::new(By::ServerTimeout, Phase::Response), local);
     }
 
-    fn complete(&mut self, tx: &mut Transaction, buffers: &mut Buffers, local: &mut Local) {
+    fn complete(&mut self, tx: &mut Transaction, buffers: &mut Buffers, local: &mut WorkerLocal) {
         if let (Some(route), Some(attempt)) = (&tx.route, self.attempt.take()) {
             attempt.release(tx.owner, route, buffers, local);
         }
@@ -507,7 +512,7 @@ impl Forwarding {
         broken: Broken,
         by: By,
         client: &Client,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) {
         let phase = self.phase(tx);
         if tx.signals.is_half_closed && by == By::Server && !matches!(broken, Broken::Invalid(_)) {
@@ -546,7 +551,7 @@ impl Forwarding {
         self.fail(tx, Fault { status: 502, reason }, End::new(by, phase), local);
     }
 
-    fn retry(&mut self, tx: &mut Transaction, broken: Broken, client: &Client, local: &mut Local) {
+    fn retry(&mut self, tx: &mut Transaction, broken: Broken, client: &Client, local: &mut WorkerLocal) {
         let was_reused = self.attempt.as_ref().is_some_and(|attempt| attempt.is_reused);
         self.abort_attempt(local);
         self.follow_plan(tx, local);
@@ -557,7 +562,7 @@ impl Forwarding {
         self.connect(tx, client, local);
     }
 
-    pub(super) fn fail(&mut self, tx: &mut Transaction, fault: Fault, end: End, local: &mut Local) {
+    pub(super) fn fail(&mut self, tx: &mut Transaction, fault: Fault, end: End, local: &mut WorkerLocal) {
         // The client has got another status, but the server has failed all the same.
         if let Some(attempt) = &self.attempt
             && tx.responder.has_begun()
@@ -570,13 +575,13 @@ impl Forwarding {
         self.state = State::Ended(tx.fail(fault, end));
     }
 
-    fn truncate(&mut self, tx: &mut Transaction, end: End, local: &mut Local) {
+    fn truncate(&mut self, tx: &mut Transaction, end: End, local: &mut WorkerLocal) {
         tx.trace.end = Some(end);
         self.release_server(tx, local);
         self.state = State::Ended(Step::End(Progress::Truncated));
     }
 
-    pub(super) fn release_server(&mut self, tx: &Transaction, local: &mut Local) {
+    pub(super) fn release_server(&mut self, tx: &Transaction, local: &mut WorkerLocal) {
         if let Some(route) = &tx.route {
             self.selection.cancel(&route.service, local);
         }
@@ -584,7 +589,7 @@ impl Forwarding {
         local.requests.timeouts.set(tx.key.index(), None);
     }
 
-    fn abort_attempt(&mut self, local: &mut Local) {
+    fn abort_attempt(&mut self, local: &mut WorkerLocal) {
         if let Some(attempt) = self.attempt.take() {
             attempt.abort(&mut local.requests.pool);
         }

@@ -75,7 +75,7 @@ use crate::proxy::pool::Pool;
 use crate::proxy::reporting::events;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::ServerConnection;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// How many exchanges are kept for reuse.
 const SPARE_MAX: usize = 1024;
@@ -197,7 +197,7 @@ impl Requests {
 }
 
 /// Releases all that a client's connection has left, at its end. The end is counted for the client's last site.
-pub(crate) fn close_client(key: Key, end: End, client: &mut Client, local: &mut Local) {
+pub(crate) fn close_client(key: Key, end: End, client: &mut Client, local: &mut WorkerLocal) {
     local.requests.pool.close_private(key);
     let (site, tunnel) = local.requests.router.forget(key);
     if let Some(tunnel) = tunnel {
@@ -210,7 +210,7 @@ pub(crate) fn close_client(key: Key, end: End, client: &mut Client, local: &mut 
 }
 
 /// Reports and logs a request that was refused on the level of HTTP/2, so that neither its head nor a status is known.
-pub(crate) fn log_refusal(connection: Key, reason: &str, by: By, client: &Client, local: &mut Local) {
+pub(crate) fn log_refusal(connection: Key, reason: &str, by: By, client: &Client, local: &mut WorkerLocal) {
     let site = Arc::clone(local.requests.site_of(connection).unwrap_or(&client.service));
     events::client_refused(&site, &local.worker, local.now, client.peer, reason);
     local.log.on_request(connection);
@@ -239,7 +239,11 @@ pub(crate) struct ExchangeId(pub(crate) Key);
 
 impl ExchangeId {
     /// Starts an exchange, without any I/O. One for a refused request only responds with the error.
-    pub(crate) fn start(request: Result<ParsedRequest<'_>, Fault>, owner: Owner, local: &mut Local) -> Self {
+    pub(crate) fn start(
+        request: Result<ParsedRequest<'_>, Fault>,
+        owner: Owner,
+        local: &mut WorkerLocal,
+    ) -> Self {
         let key = local.requests.exchanges.insert(None);
         let mut exchange = Exchange::new(key, owner, local.requests.spare.pop(), local.now);
         exchange.accept(request, local);
@@ -251,35 +255,35 @@ impl ExchangeId {
     }
 
     /// Records when the first byte of the request arrived, if that was before its head was complete.
-    pub(crate) fn set_begun(self, begun: Time, local: &mut Local) {
+    pub(crate) fn set_begun(self, begun: Time, local: &mut WorkerLocal) {
         self.with(local, |exchange, _| exchange.set_begun(begun));
     }
 
-    pub(crate) fn send_body(self, data: &[u8], local: &mut Local) {
+    pub(crate) fn send_body(self, data: &[u8], local: &mut WorkerLocal) {
         self.with(local, |exchange, _| exchange.outgoing().push(data));
     }
 
-    pub(crate) fn end_body(self, trailers: &[u8], local: &mut Local) {
+    pub(crate) fn end_body(self, trailers: &[u8], local: &mut WorkerLocal) {
         self.with(local, |exchange, _| exchange.outgoing().push_end(trailers));
     }
 
     /// The bytes of the request that no server has taken yet. The driver feeds more when there are none.
-    pub(crate) fn unsent(self, local: &mut Local) -> usize {
+    pub(crate) fn unsent(self, local: &mut WorkerLocal) -> usize {
         local.requests.exchange(self.0).map_or(0, Exchange::unsent)
     }
 
     /// The memory of the body beyond its unsent bytes: the copy for a retry, and unused capacity.
-    pub(crate) fn spare(self, local: &mut Local) -> usize {
+    pub(crate) fn spare(self, local: &mut WorkerLocal) -> usize {
         local.requests.exchange(self.0).map_or(0, |exchange| exchange.outgoing().spare())
     }
 
     /// Frees the [`spare`](Self::spare) memory.
-    pub(crate) fn shrink(self, local: &mut Local) {
+    pub(crate) fn shrink(self, local: &mut WorkerLocal) {
         self.with(local, |exchange, _| exchange.outgoing().shrink());
     }
 
     /// Fails a request whose body is invalid or cannot be kept.
-    pub(crate) fn fail_request(self, fault: Fault, local: &mut Local) {
+    pub(crate) fn fail_request(self, fault: Fault, local: &mut WorkerLocal) {
         self.with(local, |exchange, local| {
             exchange.fail(fault, End::new(By::Proxy, Phase::Request), local);
             exchange.outgoing().discard();
@@ -288,7 +292,7 @@ impl ExchangeId {
 
     /// Passes the client's half-close on after the request. An HTTP/1 server decides whether it still responds;
     /// one of HTTP/2 gets a short time for that.
-    pub(crate) fn half_close(self, local: &mut Local) {
+    pub(crate) fn half_close(self, local: &mut WorkerLocal) {
         self.with(local, Exchange::half_close);
     }
 
@@ -298,20 +302,24 @@ impl ExchangeId {
         sink: &mut impl ResponseSink,
         client: &mut Client,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Progress {
         let progress = self.with(local, |exchange, local| exchange.advance(sink, client, buffers, local));
         progress.unwrap_or(Progress::Truncated)
     }
 
     /// Offers a free server to a queued exchange. Returns whether it has left the queue, and has to be advanced.
-    pub(crate) fn try_dequeue(self, client: &Client, local: &mut Local) -> bool {
+    pub(crate) fn try_dequeue(self, client: &Client, local: &mut WorkerLocal) -> bool {
         self.with(local, |exchange, local| exchange.try_dequeue(client, local)).unwrap_or(false)
     }
 
     /// After [`Progress::Upgraded`], in place of [`ExchangeId::finish`]: returns the server's connection for a relay,
     /// and gives the client that server's service. The exchange is logged when the client's connection ends.
-    pub(crate) fn into_tunnel(self, client: &mut Client, local: &mut Local) -> Option<ServerConnection> {
+    pub(crate) fn into_tunnel(
+        self,
+        client: &mut Client,
+        local: &mut WorkerLocal,
+    ) -> Option<ServerConnection> {
         self.with(local, |exchange, local| {
             local.requests.router.keep_tunnel(exchange.owner().connection, self);
             exchange.take_tunnel(client, local)
@@ -319,12 +327,12 @@ impl ExchangeId {
     }
 
     /// Logs and frees the exchange. `cause` counts if it has not ended by itself.
-    pub(crate) fn finish(self, cause: By, client: &Client, local: &mut Local) {
+    pub(crate) fn finish(self, cause: By, client: &Client, local: &mut WorkerLocal) {
         let phase = local.requests.exchange(self.0).map_or(Phase::Data, |exchange| exchange.phase());
         self.finish_with(End::new(cause, phase), client, local);
     }
 
-    fn finish_with(self, end: End, client: &Client, local: &mut Local) {
+    fn finish_with(self, end: End, client: &Client, local: &mut WorkerLocal) {
         let Some(mut exchange) = local.requests.exchanges.remove(self.0).flatten() else { return };
         exchange.finish(end, client, local);
         if local.requests.spare.len() < SPARE_MAX {
@@ -333,7 +341,11 @@ impl ExchangeId {
     }
 
     /// Takes the exchange out of the table for the time of `work`, which may need the table's other entries.
-    fn with<T>(self, local: &mut Local, work: impl FnOnce(&mut Exchange, &mut Local) -> T) -> Option<T> {
+    fn with<T>(
+        self,
+        local: &mut WorkerLocal,
+        work: impl FnOnce(&mut Exchange, &mut WorkerLocal) -> T,
+    ) -> Option<T> {
         let mut exchange = local.requests.exchanges.get(self.0)?.take()?;
         let result = work(&mut exchange, local);
         *local.requests.exchanges.get(self.0)? = Some(exchange);

@@ -7,7 +7,7 @@ use super::route::Route;
 use super::sink::{Progress, ResponseSink};
 use super::transaction::{Step, Transaction};
 use crate::http::Fault;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 pub(super) struct OwnResponse {
     /// The part that the client has not got yet.
@@ -23,7 +23,7 @@ impl OwnResponse {
     }
 
     /// An error response, with the operator's page or else with the reason as a line of text.
-    pub(super) fn error(fault: Fault, route: &Route, responder: &mut Responder, local: &Local) -> Self {
+    pub(super) fn error(fault: Fault, route: &Route, responder: &mut Responder, local: &WorkerLocal) -> Self {
         let Fault { status, reason } = fault;
         let (content_type, body) = match route.service.page(status).or_else(|| route.site.page(status)) {
             Some(page) => (page.content_type, page.body),
@@ -42,7 +42,7 @@ impl OwnResponse {
         &mut self,
         tx: &mut Transaction,
         sink: &mut impl ResponseSink,
-        local: &Local,
+        local: &WorkerLocal,
     ) -> Step {
         if !tx.responder.has_begun() && !tx.send_own_head(self.body.len() as u64, self.reason, sink, local) {
             self.body.clear();

@@ -24,7 +24,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::pool::host::{Host, HostId};
 use crate::proxy::reporting::events;
 use crate::proxy::tcp::client::Client;
-use crate::proxy::worker_shared::Worker;
+use crate::proxy::worker_shared::WorkerShared;
 use crate::tls::Session;
 
 pub(super) const TOO_MANY_CONNECTIONS: Fault =
@@ -173,7 +173,7 @@ impl Router {
         &mut self,
         routing: Routing<'_>,
         client: &mut Client,
-        worker: &Worker,
+        worker: &WorkerShared,
         now: Time,
     ) -> (Route, Verdict) {
         let Routing { request, connection, history, head, responder } = routing;
@@ -317,7 +317,7 @@ impl ClientEntry {
     }
 
     /// Records the site of a request. The first one counts the connection: a shared port cannot know the site earlier.
-    fn visit(&mut self, site: &Arc<ServicePlan>, client: &Client, worker: &Worker) {
+    fn visit(&mut self, site: &Arc<ServicePlan>, client: &Client, worker: &WorkerShared) {
         if site.sites.is_some() || self.site.as_ref().is_some_and(|last| Arc::ptr_eq(last, site)) {
             return;
         }
@@ -327,7 +327,7 @@ impl ClientEntry {
     }
 
     /// Counts the connection once for each service that a rule sends one of its requests to.
-    fn count_for_target(&mut self, target: &ServicePlan, worker: &Worker) {
+    fn count_for_target(&mut self, target: &ServicePlan, worker: &WorkerShared) {
         if !self.targets.iter().any(|state| Arc::ptr_eq(state, &target.state)) {
             self.targets.push(Arc::clone(&target.state));
             target.state.shard(worker.index).accepted.add(1);

@@ -19,7 +19,7 @@ use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::Stage;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::{Downstream, Progress, Requester, Unavailable, Upstream};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 const SERVER_FAILED: Fault =
     Fault { status: 502, reason: "the server failed, and no other one is available" };
@@ -43,7 +43,7 @@ impl Selection {
         lines: &[u8],
         (hash, is_rate_limited): (Option<u64>, bool),
         (connection, client): (Key, &Client),
-        local: &Local,
+        local: &WorkerLocal,
     ) {
         let service = &*route.service;
         let by_cookie = route.http().and_then(|http| http.cookie.as_deref()).and_then(|name| {
@@ -104,8 +104,8 @@ impl Selection {
         &mut self,
         request: &Request<'_>,
         client: &Client,
-        local: &mut Local,
-        call: impl FnOnce(&mut Upstream, &mut Downstream<'_>, &mut Local) -> Option<Progress>,
+        local: &mut WorkerLocal,
+        call: impl FnOnce(&mut Upstream, &mut Downstream<'_>, &mut WorkerLocal) -> Option<Progress>,
     ) -> Option<Progress> {
         let mut downstream = Downstream {
             requester: Requester::Exchange(request.exchange),
@@ -143,7 +143,12 @@ impl Selection {
     }
 
     /// Reports a request that no server takes. Returns the error for the client, and the end for the log.
-    pub(super) fn refuse(&mut self, unavailable: &Unavailable, route: &Route, local: &Local) -> (Fault, End) {
+    pub(super) fn refuse(
+        &mut self,
+        unavailable: &Unavailable,
+        route: &Route,
+        local: &WorkerLocal,
+    ) -> (Fault, End) {
         let Unavailable { why, local_error } = unavailable;
         let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
         events::no_server(&route.service, &local.worker, local.now, route.origin.client, why, local_error);
@@ -159,7 +164,7 @@ impl Selection {
     }
 
     /// Leaves the queue, or gives up the connect in progress.
-    pub(super) fn cancel(&mut self, service: &ServicePlan, local: &mut Local) {
+    pub(super) fn cancel(&mut self, service: &ServicePlan, local: &mut WorkerLocal) {
         if let Some(mut upstream) = self.upstream.take() {
             upstream.cancel(service, local);
         }

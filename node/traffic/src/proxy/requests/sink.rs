@@ -6,7 +6,7 @@ use super::outgoing::Outgoing;
 use crate::http::message::{BodyLength, Part};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::splice::FilledPipe;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// The client's side: takes the response of one exchange.
 pub(crate) trait ResponseSink {
@@ -78,21 +78,21 @@ pub(super) trait Transport {
         &mut self,
         request: &mut Outgoing,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<(), Broken>;
 
     /// The bytes that [`Transport::send`] has accepted, and the server has not.
     fn pending(&self) -> usize;
 
     /// Whether the server's host has acknowledged none of the `sent` bytes of the request.
-    fn is_unreachable(&self, sent: u64, local: &mut Local) -> bool;
+    fn is_unreachable(&self, sent: u64, local: &mut WorkerLocal) -> bool;
 
     /// Delivers the parts of the response in about `limit` bytes of input. Returns whether there may be more.
     fn receive(
         &mut self,
         limit: usize,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
         deliver: &mut dyn FnMut(Part<'_>),
     ) -> Result<bool, Broken>;
 }

@@ -13,7 +13,7 @@ use crate::http::{LOGGED_VALUE_MAX, logged_values};
 use crate::log::{ClientText, Kind, Record, Spans};
 use crate::plan::ServicePlan;
 use crate::proxy::tcp::client::Client;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 use crate::tls::Session;
 
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl Trace {
         finished: &Finished<'_>,
         client: &Client,
         text: &mut Vec<u8>,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) {
         let (tls, tls_name) = client.stream.tls().map_or(("", ""), Session::version_and_name);
         let between = |earlier: Option<Time>, later: Option<Time>| Some(later?.since(earlier?));

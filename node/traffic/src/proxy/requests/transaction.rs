@@ -18,7 +18,7 @@ use crate::plan::ServicePlan;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::events;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 pub(super) struct Transaction {
     /// The key of the exchange, for its events and its timeout.
@@ -113,7 +113,7 @@ impl Transaction {
         length: u64,
         reason: &'static str,
         sink: &mut impl ResponseSink,
-        local: &Local,
+        local: &WorkerLocal,
     ) -> bool {
         let to = Addressee {
             logged_by: self.route.as_ref().and_then(Route::logged_http),
@@ -125,7 +125,7 @@ impl Transaction {
     }
 
     /// Restarts the timeout, or cancels it.
-    pub(super) fn set_timeout(&mut self, timeout: Option<Duration>, local: &mut Local) {
+    pub(super) fn set_timeout(&mut self, timeout: Option<Duration>, local: &mut WorkerLocal) {
         self.signals.has_timed_out = false;
         local.requests.timeouts.set(self.key.index(), timeout);
     }
@@ -136,14 +136,14 @@ impl Transaction {
     }
 
     /// Records an event with the cause of a failure, which the client is not shown.
-    pub(super) fn report(&self, cause: &str, local: &Local) {
+    pub(super) fn report(&self, cause: &str, local: &WorkerLocal) {
         if let Some(route) = &self.route {
             events::client_refused(&route.site, &local.worker, local.now, route.origin.client, cause);
         }
     }
 
     /// Counts the status that the client gets. The proxy's own 502 and 504 count for the server that has caused them.
-    pub(super) fn count_status(&self, local: &Local) {
+    pub(super) fn count_status(&self, local: &WorkerLocal) {
         let (status, worker) = (self.responder.status, local.worker.index);
         let Some(route) = &self.route else { return };
         route.site.state.shard(worker).responses.count(status);

@@ -19,7 +19,7 @@ use crate::proxy::reporting::access_log::Subject;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::{Outcome, Step};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// Reads whose bytes are discarded before the other connections of the worker get their turn.
 const DISCARDS_PER_TURN: usize = 4;
@@ -80,7 +80,7 @@ impl Client {
     }
 
     /// Reports that the client is refused for its PROXY protocol header.
-    pub(crate) fn refuse_proxy_header(&self, local: &Local) -> Step {
+    pub(crate) fn refuse_proxy_header(&self, local: &WorkerLocal) -> Step {
         events::client_refused(&self.service, &local.worker, local.now, self.peer, proxy_protocol::UNTRUSTED);
         Step::End(Outcome::Refused)
     }
@@ -120,7 +120,7 @@ impl Client {
     }
 
     /// Has the worker continue this connection in its next turn, without waiting for an event.
-    pub(crate) fn reschedule(&mut self, key: Key, local: &mut Local) {
+    pub(crate) fn reschedule(&mut self, key: Key, local: &mut WorkerLocal) {
         if !std::mem::replace(&mut self.stream.socket.is_rescheduled, true) {
             local.rescheduled.push(key);
         }
@@ -131,7 +131,7 @@ impl Client {
         &mut self,
         eof: &mut bool,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<usize, Errno> {
         let mut discarded = 0;
         for _ in 0..DISCARDS_PER_TURN {

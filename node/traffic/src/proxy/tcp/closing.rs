@@ -13,7 +13,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::AckProgress;
 use crate::proxy::limits::head_budget::MeteredFilter;
 use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// How long to wait for the client to close.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,7 +61,7 @@ impl Closing {
         leftover: Leftover,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> (Self, Option<Outcome>) {
         let mut closing = Self { mode: Mode::Flushing, is_sending: false, extensions: 0, leftover };
         let outcome = match close {
@@ -84,7 +84,12 @@ impl Closing {
         (closing, outcome)
     }
 
-    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(super) fn advance(
+        &mut self,
+        client: &mut Client,
+        key: Key,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         let client_eof = &mut self.leftover.client_eof;
         match self.mode {
             Mode::Flushing => match client.stream.flush() {
@@ -103,7 +108,7 @@ impl Closing {
         }
     }
 
-    fn linger(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Option<Outcome> {
+    fn linger(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         self.mode = Mode::Lingering;
         if !self.leftover.output_finished && client.stream.socket.shutdown_write().is_err() {
             return Some(Outcome::Aborted);
@@ -114,7 +119,12 @@ impl Closing {
 
     /// Ends the connection if the client has acknowledged everything. The kernel has no event for that, so the worker
     /// calls this once a tick.
-    pub(super) fn poll_reset(&mut self, client: &Client, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(super) fn poll_reset(
+        &mut self,
+        client: &Client,
+        key: Key,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         let socket = &client.stream.socket;
         let unacknowledged = socket.unacknowledged();
         if unacknowledged == 0 || socket.ready().any(Ready::ERROR.with(Ready::FAILED)) {
@@ -128,7 +138,12 @@ impl Closing {
     }
 
     /// Ends the connection, or extends the timeout of a client that is still receiving or uploading.
-    pub(super) fn on_timeout(&mut self, client: &Client, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(super) fn on_timeout(
+        &mut self,
+        client: &Client,
+        key: Key,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         let is_uploading = std::mem::take(&mut self.is_sending) && client.service.settings.http.is_some();
         if is_uploading && LINGER_TIMEOUT * u32::from(self.extensions + 1) < DISCARD_TIMEOUT {
             self.extensions += 1;
@@ -152,7 +167,7 @@ impl Closing {
         None
     }
 
-    pub(super) fn release(&mut self, local: &mut Local) {
+    pub(super) fn release(&mut self, local: &mut WorkerLocal) {
         if let Some(http) = &mut self.leftover.http {
             http.release(&mut local.head_budget);
         }

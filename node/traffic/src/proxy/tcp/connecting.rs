@@ -10,7 +10,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status, Step};
 use crate::proxy::upstream::{Downstream, Progress, Requester, Unavailable, Upstream};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 pub(super) struct Connecting {
     /// Boxed, because it is larger than all the state of an established connection.
@@ -26,7 +26,7 @@ impl Connecting {
         early_data: Vec<u8>,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> (Self, Progress) {
         let downstream = &mut downstream(client, &early_data, key);
         let mut upstream = Box::new(Upstream::new(downstream, local));
@@ -47,7 +47,7 @@ impl Connecting {
         ready: Ready,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Progress {
         self.upstream.on_event(ready, &mut downstream(client, &self.early_data, key), local)
     }
@@ -57,7 +57,7 @@ impl Connecting {
         plan: &Plan,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Progress {
         if self.upstream.stage() == Stage::Retrying {
             self.adopt_plan(plan, client);
@@ -70,7 +70,7 @@ impl Connecting {
         &mut self,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Option<Progress> {
         self.upstream.try_dequeue(&mut downstream(client, &self.early_data, key), local)
     }
@@ -90,7 +90,7 @@ impl Connecting {
         unavailable: &Unavailable,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         let Unavailable { why, local_error } = unavailable;
         let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
@@ -109,7 +109,7 @@ impl Connecting {
     }
 
     /// Reads the request of a client that gets status 503 in `length` bytes, only to log it.
-    fn log_request(&mut self, length: usize, client: &mut Client, key: Key, local: &mut Local) {
+    fn log_request(&mut self, length: usize, client: &mut Client, key: Key, local: &mut WorkerLocal) {
         local.with_buffers(|buffers, local| {
             let read = if self.early_data.is_empty() {
                 // After a read error, the line is logged without the request.
@@ -135,7 +135,7 @@ impl Connecting {
         self.client_eof
     }
 
-    pub(super) fn cancel(&mut self, client: &Client, local: &mut Local) {
+    pub(super) fn cancel(&mut self, client: &Client, local: &mut WorkerLocal) {
         self.upstream.cancel(&client.service, local);
     }
 

@@ -38,7 +38,7 @@ use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status, Step};
 use crate::proxy::requests::{self, Owner};
 use crate::proxy::upstream::Progress;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 use crate::{balance, http2};
 
 /// A connection as shown to an operator.
@@ -97,7 +97,7 @@ impl Connection {
     }
 
     /// Enters the first stage, and registers the client's socket unless the connection is over already.
-    pub(crate) fn start(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(crate) fn start(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         let client = &mut self.client;
         if let Some(observer) = &client.service.observer {
             observer.opened(local.worker.index, client.peer);
@@ -125,7 +125,12 @@ impl Connection {
         })
     }
 
-    pub(crate) fn on_client_event(&mut self, ready: Ready, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(crate) fn on_client_event(
+        &mut self,
+        ready: Ready,
+        key: Key,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         self.client.stream.socket.mark_ready(ready);
         match &self.state {
             State::Connecting(connecting) => connecting.on_client_event(ready, &mut self.client, key),
@@ -133,7 +138,12 @@ impl Connection {
         }
     }
 
-    pub(crate) fn on_server_event(&mut self, ready: Ready, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(crate) fn on_server_event(
+        &mut self,
+        ready: Ready,
+        key: Key,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         match &mut self.state {
             State::Connecting(connecting) => {
                 let progress = connecting.on_server_event(ready, &mut self.client, key, local);
@@ -154,14 +164,14 @@ impl Connection {
     }
 
     /// Continues after an event of one of the client's requests.
-    pub(crate) fn on_exchange(&mut self, owner: Owner, local: &mut Local) -> Option<Outcome> {
+    pub(crate) fn on_exchange(&mut self, owner: Owner, local: &mut WorkerLocal) -> Option<Outcome> {
         let State::Http2(http) = &mut self.state else { return self.advance(owner.connection, local) };
         let step = http.on_exchange(owner, &mut self.client, local);
         self.take_step(step, owner.connection, local)
     }
 
     /// Makes a client whose requests are balanced leave with its next response, or after it was idle for `grace`.
-    pub(crate) fn reconnect(&mut self, grace: Duration, key: Key, local: &mut Local) {
+    pub(crate) fn reconnect(&mut self, grace: Duration, key: Key, local: &mut WorkerLocal) {
         match &mut self.state {
             State::Http1(http) => http.reconnect(grace, &self.client, key, local),
             State::Http2(http) => http.reconnect(grace, key, local),
@@ -170,14 +180,14 @@ impl Connection {
     }
 
     /// Closes an HTTP/1 connection that has no request in progress.
-    pub(crate) fn close_if_idle(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(crate) fn close_if_idle(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         let State::Http1(http) = &mut self.state else { return None };
         let step = http.close_if_idle(&self.client, key, local);
         self.take_step(step, key, local)
     }
 
     /// Handles the expiry of the connection's timeout. A retry selects among the servers of `plan`.
-    pub(crate) fn on_timeout(&mut self, plan: &Plan, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(crate) fn on_timeout(&mut self, plan: &Plan, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         match &mut self.state {
             State::Handshake(_) => Some(Outcome::Aborted),
             State::Connecting(connecting) => {
@@ -206,13 +216,13 @@ impl Connection {
     }
 
     /// Continues the work that did not fit into the last turn.
-    pub(crate) fn on_rescheduled(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(crate) fn on_rescheduled(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         self.client.stream.socket.is_rescheduled = false;
         self.advance(key, local)
     }
 
     /// Offers a free server to a client in the queue. Returns `None` if the client stays in the queue.
-    pub(crate) fn try_dequeue(&mut self, key: Key, local: &mut Local) -> Option<Option<Outcome>> {
+    pub(crate) fn try_dequeue(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Option<Outcome>> {
         let State::Connecting(connecting) = &mut self.state else { return None };
         let progress = connecting.try_dequeue(&mut self.client, key, local)?;
         Some(self.after_connecting(progress, key, local))
@@ -226,14 +236,14 @@ impl Connection {
     }
 
     /// Ends the relay to a server that is down, so that the client reconnects and gets another one.
-    pub(crate) fn abandon_server(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(crate) fn abandon_server(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         let State::Relay(relay) = &mut self.state else { return None };
         relay.abandon_server(&mut self.client);
         self.advance(key, local)
     }
 
     /// Keeps the client's sticky entry from expiring while the connection is idle. Under Pen's rules it does expire.
-    pub(crate) fn keep_sticky(&mut self, key: Key, local: &Local) {
+    pub(crate) fn keep_sticky(&mut self, key: Key, local: &WorkerLocal) {
         let client = &self.client;
         match &mut self.state {
             _ if client.service.settings.quirks.remembers_attempts => {}
@@ -247,19 +257,19 @@ impl Connection {
     }
 
     /// Checks whether a pending reset can be sent. Called once a tick.
-    pub(crate) fn poll_reset(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(crate) fn poll_reset(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         let State::Closing(closing) = &mut self.state else { return None };
         closing.poll_reset(&self.client, key, local)
     }
 
     /// Returns idle pipes to the worker's pool, and whether the connection still has any. Called once a tick.
-    pub(crate) fn release_idle_pipes(&mut self, local: &mut Local) -> bool {
+    pub(crate) fn release_idle_pipes(&mut self, local: &mut WorkerLocal) -> bool {
         let State::Relay(relay) = &mut self.state else { return false };
         relay.release_idle_pipes(local)
     }
 
     /// Does all the work that the known readiness of the sockets allows.
-    fn advance(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+    fn advance(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         let client = &mut self.client;
         let step = match &mut self.state {
             State::Accepted | State::Connecting(_) => return None,
@@ -283,7 +293,7 @@ impl Connection {
         &mut self,
         progress: handshake::Progress,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Option<Outcome> {
         match progress {
             handshake::Progress::Incomplete(step) => self.take_step(step, key, local),
@@ -295,7 +305,7 @@ impl Connection {
     }
 
     /// Starts to serve the client. `early_data` was read during the handshake.
-    fn serve(&mut self, early_data: Vec<u8>, key: Key, local: &mut Local) -> Option<Outcome> {
+    fn serve(&mut self, early_data: Vec<u8>, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         if self.client.service.responds_locally() {
             if let Some(why) = self.client.denial(local.now) {
                 let Client { service, peer, lifecycle, .. } = &mut self.client;
@@ -321,7 +331,7 @@ impl Connection {
         input: Vec<u8>,
         is_http2: bool,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Option<Outcome> {
         local.timeouts.set(key.index(), None);
         self.state = if is_http2 {
@@ -335,7 +345,7 @@ impl Connection {
         self.advance(key, local)
     }
 
-    fn after_http1(&mut self, next: http1::Next, key: Key, local: &mut Local) -> Option<Outcome> {
+    fn after_http1(&mut self, next: http1::Next, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         match next {
             http1::Next::Step(step) => self.take_step(step, key, local),
             http1::Next::Http2(input) => {
@@ -351,7 +361,7 @@ impl Connection {
         }
     }
 
-    fn after_connecting(&mut self, progress: Progress, key: Key, local: &mut Local) -> Option<Outcome> {
+    fn after_connecting(&mut self, progress: Progress, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         let State::Connecting(connecting) = &mut self.state else { return None };
         match progress {
             Progress::Pending => None,
@@ -369,7 +379,7 @@ impl Connection {
         }
     }
 
-    fn take_step(&mut self, step: Step, key: Key, local: &mut Local) -> Option<Outcome> {
+    fn take_step(&mut self, step: Step, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
         let close = match step {
             Step::Continue => return None,
             Step::End(outcome) => return Some(outcome),
@@ -386,7 +396,7 @@ impl Connection {
     }
 
     /// Drops the current stage with its server's socket, and returns what [`Closing`] needs of it.
-    fn leave_stage(&mut self, local: &mut Local) -> Leftover {
+    fn leave_stage(&mut self, local: &mut WorkerLocal) -> Leftover {
         match std::mem::take(&mut self.state) {
             State::Relay(relay) => relay.into_leftover(&self.client, local),
             mut state => {
@@ -405,7 +415,7 @@ impl Connection {
     }
 
     /// Logs and counts the connection, and closes its sockets so that both peers can tell how it ended.
-    pub(crate) fn end(mut self, key: Key, outcome: Outcome, local: &mut Local) {
+    pub(crate) fn end(mut self, key: Key, outcome: Outcome, local: &mut WorkerLocal) {
         local.timeouts.set(key.index(), None);
         let status = self.state.status(&self.client);
         let end = self.client.lifecycle.end(outcome, &status, &self.client.service);
@@ -513,7 +523,7 @@ impl State {
 
     /// Returns everything that the stage holds of the worker's and the server's limits. Called once for a stage.
     /// `cause` is to blame for the requests that are still in progress.
-    fn release(&mut self, cause: By, client: &Client, local: &mut Local) {
+    fn release(&mut self, cause: By, client: &Client, local: &mut WorkerLocal) {
         match self {
             Self::Accepted => {}
             Self::Handshake(_) => local.handshakes.finish(),

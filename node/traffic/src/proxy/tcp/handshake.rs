@@ -25,7 +25,7 @@ use crate::proxy::io::socket::Socket;
 use crate::proxy::io::stream::HANDSHAKE_TIMEOUT;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 use crate::tls::client_hello::{self, Hello};
 use crate::tls::{self, HandshakeFailure, Session};
 
@@ -83,7 +83,7 @@ impl Handshake {
     }
 
     /// Returns `None`, and reports the client as refused, if the service's TLS is unusable.
-    pub(super) fn start(client: &mut Client, key: Key, local: &mut Local) -> Option<Self> {
+    pub(super) fn start(client: &mut Client, key: Key, local: &mut WorkerLocal) -> Option<Self> {
         if client.service.routes.is_none()
             && let Err(reason) = start_tls(client)
         {
@@ -98,7 +98,7 @@ impl Handshake {
         Some(Self { expects, input: Vec::new(), server_name: None })
     }
 
-    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Progress {
+    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Progress {
         let outcome = match local.with_buffers(|buffers, local| self.run_steps(client, buffers, local)) {
             Ok(()) if client.is_proxy_header_forbidden() && proxy_protocol::has_signature(&self.input) => {
                 return Progress::Incomplete(client.refuse_proxy_header(local));
@@ -136,7 +136,7 @@ impl Handshake {
         &mut self,
         client: &mut Client,
         buffers: &mut Buffers,
-        local: &Local,
+        local: &WorkerLocal,
     ) -> Result<(), Interrupted> {
         loop {
             self.expects = match self.expects {
@@ -171,7 +171,7 @@ impl Handshake {
         &mut self,
         client: &mut Client,
         buffers: &mut Buffers,
-        local: &Local,
+        local: &WorkerLocal,
     ) -> Result<(), Interrupted> {
         let is_trusted = may_pass(client.service.fronts.as_ref(), client.peer);
         let reason = loop {
@@ -203,7 +203,7 @@ impl Handshake {
         &mut self,
         client: &mut Client,
         buffers: &mut Buffers,
-        local: &Local,
+        local: &WorkerLocal,
     ) -> Result<(), Interrupted> {
         let (is_tls, name) = loop {
             match client_hello::peek(&self.input) {

@@ -6,7 +6,7 @@ use cygnet_ha::time::Time;
 
 use crate::plan::ServicePlan;
 use crate::proxy::io::slots::Key;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// The incomplete head, by a number that differs from that of the head before it, and its deadline.
 #[derive(Default)]
@@ -21,7 +21,7 @@ impl HeadDeadline {
         service: &ServicePlan,
         idle_timeout: Option<Duration>,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) {
         let limit = || service.settings.http.as_ref()?.head_timeout;
         let Some((head, limit)) = head.and_then(|head| Some((head, limit()?))) else {

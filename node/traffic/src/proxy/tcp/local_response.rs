@@ -11,7 +11,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::stream::StreamError;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// The longest idle timeout of a client that is redirected: its next request belongs on another connection.
 const REDIRECT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ pub(super) struct Redirect {
 }
 
 impl LocalResponse {
-    pub(super) fn start(early_data: Vec<u8>, client: &Client, key: Key, local: &mut Local) -> Self {
+    pub(super) fn start(early_data: Vec<u8>, client: &Client, key: Key, local: &mut WorkerLocal) -> Self {
         let service = &client.service;
         let idle_timeout = service.settings.idle_timeout;
         if !service.http.as_ref().is_some_and(|http| http.redirects()) {
@@ -53,7 +53,7 @@ impl LocalResponse {
     }
 
     /// Responds to the requests that have arrived.
-    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
         let step = match self {
             Self::Redirect(redirect) => redirect.advance(client, key, local),
             Self::Dummy(early_data) => {
@@ -63,7 +63,7 @@ impl LocalResponse {
         step.unwrap_or(Step::End(Outcome::Aborted))
     }
 
-    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
         match self {
             Self::Redirect(redirect) if redirect.deadline.has_passed(local.now) => {
                 redirect.refuse_late_head(client, key, local)
@@ -76,7 +76,7 @@ impl LocalResponse {
         matches!(self, Self::Redirect(redirect) if redirect.client_eof)
     }
 
-    pub(super) fn release(&mut self, local: &mut Local) {
+    pub(super) fn release(&mut self, local: &mut WorkerLocal) {
         if let Self::Redirect(redirect) = self {
             local.head_budget.charge(&mut redirect.charged, 0);
         }
@@ -91,7 +91,12 @@ impl LocalResponse {
 }
 
 impl Redirect {
-    fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Result<Step, StreamError> {
+    fn advance(
+        &mut self,
+        client: &mut Client,
+        key: Key,
+        local: &mut WorkerLocal,
+    ) -> Result<Step, StreamError> {
         if let Some(exchanges) = &mut self.requests.exchanges {
             exchanges.set_time(local.now);
         }
@@ -121,7 +126,7 @@ impl Redirect {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<Step, StreamError> {
         for _ in 0..READS_PER_TURN {
             client.stream.flush()?;
@@ -151,7 +156,7 @@ impl Redirect {
         Ok(Step::Continue)
     }
 
-    fn refuse_late_head(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+    fn refuse_late_head(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
         let refusal = Refusal::new(HEAD_TIMEOUT, true).dated(local.worker.clock.unix());
         self.report(&refusal, By::ClientTimeout, client, key, local);
         local.timeouts.set(key.index(), Some(redirect_idle_timeout(client)));
@@ -159,7 +164,7 @@ impl Redirect {
     }
 
     /// Records the event and the line in the log for a refused request.
-    fn report(&mut self, refusal: &Refusal, by: By, client: &mut Client, key: Key, local: &mut Local) {
+    fn report(&mut self, refusal: &Refusal, by: By, client: &mut Client, key: Key, local: &mut WorkerLocal) {
         events::client_refused(&client.service, &local.worker, local.now, client.peer, refusal.reason);
         client.lifecycle.blame(by, Phase::Request);
         if let Some(exchanges) = self.requests.exchanges.take() {

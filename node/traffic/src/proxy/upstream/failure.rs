@@ -11,7 +11,7 @@ use crate::balance::Choice;
 use crate::ending::By;
 use crate::plan::{RequestFailure, ServicePlan};
 use crate::proxy::reporting::events;
-use crate::proxy::worker_shared::Worker;
+use crate::proxy::worker_shared::WorkerShared;
 
 /// Why a connect failed.
 pub(crate) enum Failure {
@@ -52,7 +52,7 @@ impl Failure {
     }
 
     /// Blacklists the server at `position` if it is at fault, and records an event.
-    pub(crate) fn record(&self, service: &ServicePlan, position: usize, worker: &Worker, now: Time) {
+    pub(crate) fn record(&self, service: &ServicePlan, position: usize, worker: &WorkerShared, now: Time) {
         let Some(server) = service.servers.get(position) else { return };
         service.state.results.set_last_failure(self.cause());
         match self {

@@ -16,7 +16,7 @@ use crate::plan::{Admin, Lease, Plan, ServerPlan, ServicePlan, SourceAddress};
 use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::reporting::events;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// Maximum number of connects of a worker to the servers of one service in one tick, so that servers that close at
 /// once are not flooded.
@@ -47,7 +47,7 @@ pub(crate) struct Idlers {
 impl Idlers {
     /// Handles an event of such a connection. Servers are not expected to send anything, so only the end of
     /// the connect and the end of the connection count.
-    pub(crate) fn on_event(&mut self, key: Key, ready: Ready, local: &Local) {
+    pub(crate) fn on_event(&mut self, key: Key, ready: Ready, local: &WorkerLocal) {
         let Some(idler) = self.open.get(key) else { return };
         if ready.any(Ready::READ_CLOSED.with(Ready::ERROR).with(Ready::CLOSED)) {
             if !idler.is_connected
@@ -65,7 +65,7 @@ impl Idlers {
     }
 
     /// Opens missing connections and closes surplus ones, according to the plan.
-    pub(crate) fn tick(&mut self, plan: &Plan, local: &Local, is_stopping: bool) {
+    pub(crate) fn tick(&mut self, plan: &Plan, local: &WorkerLocal, is_stopping: bool) {
         let wanted = |service: &ServicePlan| {
             let is_enabled = !is_stopping && service.settings.transport == Transport::Tcp;
             if is_enabled {
@@ -89,7 +89,7 @@ impl Idlers {
     }
 
     /// Closes connections whose connect has timed out.
-    fn expire_connects(&mut self, local: &Local) {
+    fn expire_connects(&mut self, local: &WorkerLocal) {
         let late = self.keys(|idler| {
             !idler.is_connected && local.now.since(idler.begun) >= idler.service.settings.connect_timeout
         });
@@ -116,7 +116,7 @@ impl Idlers {
     }
 
     /// Opens one more, to the next server that can take one. If none can, the next tick tries again.
-    fn connect(&mut self, service: &Arc<ServicePlan>, local: &Local) {
+    fn connect(&mut self, service: &Arc<ServicePlan>, local: &WorkerLocal) {
         let all = service.regular().len();
         let mut turns = (1..=all).map(|step| self.turn.wrapping_add(step) % all);
         let next = turns.find(|position| is_usable(service, *position, local.now));
@@ -141,14 +141,14 @@ impl Idlers {
     }
 
     /// Publishes the number of connections.
-    fn publish_count(&self, local: &Local) {
+    fn publish_count(&self, local: &WorkerLocal) {
         local.worker.counters.idlers.store(self.connected, Ordering::Relaxed);
     }
 }
 
 impl Idler {
     /// Reports the failure. As with a client's connection, the server is then blacklisted for a while.
-    fn failed(&self, failure: &Failure, local: &Local) {
+    fn failed(&self, failure: &Failure, local: &WorkerLocal) {
         failure.record(&self.service, self.position, &local.worker, local.now);
     }
 
@@ -170,7 +170,7 @@ fn is_usable(service: &ServicePlan, position: usize, now: Time) -> bool {
     !is_unset && !is_skipped && server.admin == Admin::Ready && server.source.is_ok()
 }
 
-fn begin(server: &ServerPlan, service: &ServicePlan, local: &Local) -> io::Result<OwnedFd> {
+fn begin(server: &ServerPlan, service: &ServicePlan, local: &WorkerLocal) -> io::Result<OwnedFd> {
     let origin = match &server.source {
         Err(reason) => return Err(io::Error::other(reason.to_string())),
         Ok(SourceAddress::Kernel) => Origin::Kernel,

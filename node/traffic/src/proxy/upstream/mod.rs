@@ -43,7 +43,7 @@ use crate::proxy::pool::Reuse;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::{Stage, Status};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 use crate::tls::{self, Scratch, Session};
 
 /// The pause before a retry. Timeouts are late by up to two ticks, so the pause lasts 200 to 300 ms.
@@ -64,7 +64,7 @@ impl Requester {
         }
     }
 
-    fn set_timeout(self, time: Duration, local: &mut Local) {
+    fn set_timeout(self, time: Duration, local: &mut WorkerLocal) {
         match self {
             Self::Connection(key) => local.timeouts.set(key.index(), Some(time)),
             Self::Exchange(key) => local.requests.timeouts.set(key.index(), Some(time)),
@@ -163,7 +163,7 @@ struct Attempt {
 
 impl Upstream {
     /// Looks the client up in the sticky table, and counts it against `client_rate`.
-    pub(crate) fn new(downstream: &Downstream<'_>, local: &Local) -> Self {
+    pub(crate) fn new(downstream: &Downstream<'_>, local: &WorkerLocal) -> Self {
         let (service, client) = (downstream.service, (downstream.peer, downstream.sticky_key));
         let choice = Choice::begin(service, &local.worker.clients, client, local.now, local.unix(service));
         Self::with_choice(choice)
@@ -178,7 +178,7 @@ impl Upstream {
     }
 
     /// Selects the next server, and starts to connect to it.
-    pub(crate) fn connect(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+    pub(crate) fn connect(&mut self, downstream: &mut Downstream<'_>, local: &mut WorkerLocal) -> Progress {
         let selected = self.select(downstream.service, local);
         self.try_servers(selected, downstream, local)
     }
@@ -188,7 +188,7 @@ impl Upstream {
         &mut self,
         ready: Ready,
         downstream: &mut Downstream<'_>,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Progress {
         match &mut self.state {
             State::Connecting(attempt) => {
@@ -211,7 +211,11 @@ impl Upstream {
     }
 
     /// Handles the expiry of the timeout that this `Upstream` has set.
-    pub(crate) fn on_timeout(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+    pub(crate) fn on_timeout(
+        &mut self,
+        downstream: &mut Downstream<'_>,
+        local: &mut WorkerLocal,
+    ) -> Progress {
         let settings = &downstream.service.settings;
         match self.state {
             State::Connecting(_) => {
@@ -236,7 +240,7 @@ impl Upstream {
     pub(crate) fn try_dequeue(
         &mut self,
         downstream: &mut Downstream<'_>,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Option<Progress> {
         let selected = self.select(downstream.service, local);
         if selected.as_ref().is_err_and(|why| may_queue(downstream.service, why)) {
@@ -252,7 +256,7 @@ impl Upstream {
     }
 
     /// Leaves the queue, or closes the socket of the current attempt and releases its lease.
-    pub(crate) fn cancel(&mut self, service: &ServicePlan, local: &mut Local) {
+    pub(crate) fn cancel(&mut self, service: &ServicePlan, local: &mut WorkerLocal) {
         if let (State::Queued, Some(ticket)) = (&self.state, self.choice.ticket()) {
             local.queues.remove(local.worker.index, service.state.queue(), ticket);
         }
@@ -276,7 +280,7 @@ impl Upstream {
         Status { server: Some(self.position), server_fd, pending_up: attempt.stream.pending(), ..status }
     }
 
-    fn select(&mut self, service: &ServicePlan, local: &Local) -> Result<Pick, NoServer> {
+    fn select(&mut self, service: &ServicePlan, local: &WorkerLocal) -> Result<Pick, NoServer> {
         self.choice.next(service, &local.worker.clients, local.now, local.unix(service))
     }
 
@@ -289,7 +293,7 @@ impl Upstream {
         &mut self,
         mut selected: Result<Pick, NoServer>,
         downstream: &mut Downstream<'_>,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Progress {
         let (service, requester) = (downstream.service, downstream.requester);
         let mut local_error = None;
@@ -346,7 +350,12 @@ impl Upstream {
         }
     }
 
-    fn enqueue(&mut self, why: NoServer, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+    fn enqueue(
+        &mut self,
+        why: NoServer,
+        downstream: &mut Downstream<'_>,
+        local: &mut WorkerLocal,
+    ) -> Progress {
         if downstream.has_closed() {
             return Progress::ClientGone;
         }
@@ -362,7 +371,12 @@ impl Upstream {
     }
 
     /// Tries the emergency server for a client that cannot wait in the queue.
-    fn overflow(&mut self, why: NoServer, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+    fn overflow(
+        &mut self,
+        why: NoServer,
+        downstream: &mut Downstream<'_>,
+        local: &mut WorkerLocal,
+    ) -> Progress {
         self.choice.overflow();
         match self.select(downstream.service, local) {
             Ok(pick) => self.try_servers(Ok(pick), downstream, local),
@@ -371,7 +385,7 @@ impl Upstream {
     }
 
     /// Continues after the connect: sends the PROXY protocol header and starts TLS, if the server expects them.
-    fn on_connect(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+    fn on_connect(&mut self, downstream: &mut Downstream<'_>, local: &mut WorkerLocal) -> Progress {
         let server = self.server(downstream.service);
         let State::Connecting(attempt) = &mut self.state else { return Progress::Pending };
         if let Err(failure) = attempt.prepare(server, downstream) {
@@ -387,7 +401,7 @@ impl Upstream {
         self.continue_tls(downstream, local)
     }
 
-    fn continue_tls(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+    fn continue_tls(&mut self, downstream: &mut Downstream<'_>, local: &mut WorkerLocal) -> Progress {
         let State::TlsHandshake(attempt) = &mut self.state else { return Progress::Pending };
         match local.with_buffers(|buffers, _| attempt.tls_handshake(&mut buffers.scratch)) {
             Ok(tls::Handshake::NeedsInput) => Progress::Pending,
@@ -404,7 +418,7 @@ impl Upstream {
         &mut self,
         error: &io::Error,
         downstream: &mut Downstream<'_>,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Progress {
         let service = downstream.service;
         events::request_failed(service, self.server(service), &local.worker, local.now, &error.to_string());
@@ -415,7 +429,7 @@ impl Upstream {
     }
 
     /// Counts the successful attempt, and hands its connection to the owner.
-    fn establish(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+    fn establish(&mut self, downstream: &mut Downstream<'_>, local: &mut WorkerLocal) -> Progress {
         let (service, position) = (downstream.service, self.position as usize);
         // Health checks may have taken the server out since it was selected.
         let is_admitted =
@@ -434,7 +448,7 @@ impl Upstream {
     }
 
     /// Records that the client has got the selected server.
-    fn confirm(&self, lease: &mut Lease, service: &ServicePlan, local: &Local) {
+    fn confirm(&self, lease: &mut Lease, service: &ServicePlan, local: &WorkerLocal) {
         let (worker, position) = (&local.worker, self.position as usize);
         let connected = self.choice.connected(service, &worker.clients, position, lease, local.unix(service));
         if connected.returned {
@@ -450,14 +464,19 @@ impl Upstream {
         &mut self,
         failure: &Failure,
         downstream: &mut Downstream<'_>,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Progress {
         self.take_attempt(local);
         self.record_failure(failure, downstream, local);
         self.connect(downstream, local)
     }
 
-    fn record_failure(&mut self, failure: &Failure, downstream: &mut Downstream<'_>, local: &mut Local) {
+    fn record_failure(
+        &mut self,
+        failure: &Failure,
+        downstream: &mut Downstream<'_>,
+        local: &mut WorkerLocal,
+    ) {
         let (service, position) = (downstream.service, self.position as usize);
         downstream.lifecycle.on_connect_failure(failure.blame());
         if let Some(key) = downstream.logged() {
@@ -480,7 +499,7 @@ impl Upstream {
     }
 
     /// Returns to [`State::Idle`], with the attempt that was in progress.
-    fn take_attempt(&mut self, local: &mut Local) -> Option<Attempt> {
+    fn take_attempt(&mut self, local: &mut WorkerLocal) -> Option<Attempt> {
         let (State::Connecting(attempt) | State::TlsHandshake(attempt)) = std::mem::take(&mut self.state)
         else {
             return None;
@@ -562,7 +581,7 @@ fn may_queue(service: &ServicePlan, why: &NoServer) -> bool {
 fn open_socket(
     server: &ServerPlan,
     downstream: &Downstream<'_>,
-    local: &mut Local,
+    local: &mut WorkerLocal,
 ) -> Result<OwnedFd, Failure> {
     // Servers without a source address are never selected, because the kernel might choose a virtual address.
     let source =
@@ -581,7 +600,7 @@ fn connect_tcp(
     address: SocketAddr,
     source: SourceAddress,
     downstream: &Downstream<'_>,
-    local: &mut Local,
+    local: &mut WorkerLocal,
 ) -> Result<OwnedFd, Failure> {
     let (service, client) = (downstream.service, downstream.peer.ip().to_canonical());
     let is_same_family = client.is_ipv4() == address.is_ipv4() && !client.is_unspecified();

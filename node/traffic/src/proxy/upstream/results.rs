@@ -10,7 +10,7 @@ use cygnet_ha::time::Time;
 
 use crate::plan::{RequestFailure, Role, ServicePlan, Streak};
 use crate::proxy::reporting::lifecycle::Lifecycle;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// A client that leaves sooner than this has not waited for a response.
 const ABANDONED_AFTER: Duration = Duration::from_millis(500);
@@ -33,7 +33,7 @@ pub(crate) fn record(
     position: usize,
     peer: SocketAddr,
     lifecycle: &mut Lifecycle,
-    local: &Local,
+    local: &WorkerLocal,
 ) {
     let Some(server) = service.servers.get(position).filter(|_| service.role(position) != Role::Abuse) else {
         return;

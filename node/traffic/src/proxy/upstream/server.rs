@@ -7,7 +7,7 @@ use crate::balance;
 use crate::plan::{Lease, ServerShard, ServerState, ServicePlan, ServiceShard};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::io::timeouts::TICK;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 pub(crate) struct ServerConnection {
     pub(crate) stream: Stream,
@@ -24,7 +24,7 @@ impl ServerConnection {
         lease: Lease,
         position: u32,
         service: &ServicePlan,
-        local: &Local,
+        local: &WorkerLocal,
     ) -> Self {
         Self { stream, lease: Some(lease), position, refresh_at: next_refresh(service, local) }
     }
@@ -48,21 +48,21 @@ impl ServerConnection {
     pub(crate) fn shards<'s>(
         &self,
         service: &'s ServicePlan,
-        local: &Local,
+        local: &WorkerLocal,
     ) -> (&'s ServiceShard, &'s ServerShard) {
         let server = &service.servers[self.position as usize];
         (service.state.shard(local.worker.index), server.state.shard(local.worker.index))
     }
 
     /// Adds relayed bytes to the server's counters.
-    pub(crate) fn count(&self, up: u64, down: u64, service: &ServicePlan, local: &Local) {
+    pub(crate) fn count(&self, up: u64, down: u64, service: &ServicePlan, local: &WorkerLocal) {
         // Bytes may still flow after the lease is released, if the server has shut down only its direction.
         let server = self.leased().unwrap_or_else(|| &service.servers[self.position as usize].state);
         server.shard(local.worker.index).count_bytes(up, down);
     }
 
     /// Refreshes the client's sticky entry if that is due, so that it does not expire during a long connection.
-    pub(crate) fn keep_sticky(&mut self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
+    pub(crate) fn keep_sticky(&mut self, sticky_key: IpAddr, service: &ServicePlan, local: &WorkerLocal) {
         if local.timeouts.now() >= self.refresh_at {
             self.refresh_at = next_refresh(service, local);
             refresh_sticky(sticky_key, self.position, service, local);
@@ -70,14 +70,14 @@ impl ServerConnection {
     }
 
     /// Stops counting the connection against the server's limit, and leaves the socket open.
-    pub(crate) fn release(&mut self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
+    pub(crate) fn release(&mut self, sticky_key: IpAddr, service: &ServicePlan, local: &WorkerLocal) {
         if self.lease.take().is_some() {
             refresh_sticky(sticky_key, self.position, service, local);
         }
     }
 
     /// Closes the socket, and then releases the lease.
-    pub(crate) fn close(self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
+    pub(crate) fn close(self, sticky_key: IpAddr, service: &ServicePlan, local: &WorkerLocal) {
         let Self { stream, mut lease, position, .. } = self;
         drop(stream);
         if lease.take().is_some() {
@@ -86,14 +86,14 @@ impl ServerConnection {
     }
 }
 
-fn next_refresh(service: &ServicePlan, local: &Local) -> u32 {
+fn next_refresh(service: &ServicePlan, local: &WorkerLocal) -> u32 {
     let ticks_per_second = 1_000 / TICK.as_millis() as u32;
     let ticks =
         service.sticky.map_or(u32::MAX, |sticky| sticky.refresh.saturating_mul(ticks_per_second).max(1));
     local.timeouts.now().saturating_add(ticks)
 }
 
-fn refresh_sticky(sticky_key: IpAddr, position: u32, service: &ServicePlan, local: &Local) {
+fn refresh_sticky(sticky_key: IpAddr, position: u32, service: &ServicePlan, local: &WorkerLocal) {
     if service.sticky.is_some() {
         let worker = &local.worker;
         balance::refresh(service, &worker.clients, sticky_key, position as usize, worker.clock.unix());

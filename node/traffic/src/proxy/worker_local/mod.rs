@@ -23,15 +23,15 @@ use crate::proxy::limits::handshakes::HandshakeLimit;
 use crate::proxy::limits::head_budget::HeadBudget;
 use crate::proxy::reporting::access_log::AccessLog;
 use crate::proxy::requests::Requests;
-use crate::proxy::worker_shared::Worker;
+use crate::proxy::worker_shared::WorkerShared;
 
 /// The size of the buffer through which all bytes of a worker pass. 8 KiB cost a quarter more CPU on large
 /// bodies. One buffer of this size per connection costs half as much again on short ones, because its pages
 /// have to be faulted in each time.
 pub(crate) const BUFFER: usize = 64 * 1024;
 
-pub(crate) struct Local {
-    pub(crate) worker: Arc<Worker>,
+pub(crate) struct WorkerLocal {
+    pub(crate) worker: Arc<WorkerShared>,
     pub(crate) reactor: Reactor,
     pub(crate) buffer: Box<[u8]>,
     pub(crate) timeouts: Timeouts,
@@ -61,10 +61,10 @@ pub(crate) struct Local {
     pub(crate) now: Time,
 }
 
-impl Local {
+impl WorkerLocal {
     pub(crate) fn new(
         reactor: Reactor,
-        worker: Arc<Worker>,
+        worker: Arc<WorkerShared>,
         plans: Arc<Plans>,
         pipes: PipeLimits,
         log: Queue,

@@ -111,7 +111,7 @@ impl Bounds {
 }
 
 /// The state that a worker's thread, its connections and the rest of the process share.
-pub(crate) struct Worker {
+pub(crate) struct WorkerShared {
     pub(crate) index: usize,
     /// The number of workers.
     pub(crate) count: usize,
@@ -147,7 +147,7 @@ pub(crate) struct WorkerCounters {
     pub(crate) cut: AtomicUsize,
 }
 
-impl Worker {
+impl WorkerShared {
     pub(crate) fn new(
         (index, count): (usize, usize),
         clock: Clock,

@@ -16,7 +16,7 @@ use crate::http::message::ParsedRequest;
 use crate::http::rules::AuthResponse;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::tcp::client::Client;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// How long a server may be silent.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,7 +45,7 @@ impl Authentication {
         settings: Arc<Auth>,
         protected: &Transaction,
         client: &Client,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Box<Self> {
         let tx = Transaction::new(protected.key, protected.owner, Memory::default(), local.now);
         let mut stage = Box::new(Self {
@@ -73,7 +73,7 @@ impl Authentication {
         protected: &mut Transaction,
         client: &Client,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         let failure = match self.forwarding.advance(&mut self.tx, &mut self.response, client, buffers, local)
         {

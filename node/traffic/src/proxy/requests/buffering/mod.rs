@@ -12,7 +12,7 @@ use crate::http::message::BodyLength;
 use crate::proxy::disk::spool::{Share, Spool};
 use crate::proxy::disk::{Reader, Task};
 use crate::proxy::io::buffers::Buffers;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// The longest body that stays in memory.
 const MEMORY_MAX: usize = 256 * 1024;
@@ -41,7 +41,7 @@ pub(super) struct SpooledBody {
 }
 
 impl Buffering {
-    pub(super) fn begin(tx: &mut Transaction, local: &mut Local) -> Box<Self> {
+    pub(super) fn begin(tx: &mut Transaction, local: &mut WorkerLocal) -> Box<Self> {
         restart_timeout(tx, local);
         Box::new(Self { store: Store::Memory(Vec::new()), charged: 0 })
     }
@@ -57,7 +57,7 @@ impl Buffering {
         tx: &mut Transaction,
         spooled: &mut Option<Box<SpooledBody>>,
         sink: &mut impl ResponseSink,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         if std::mem::take(&mut tx.facts.expects_continue) && !tx.outgoing.has_ended() {
             sink.interim(b"HTTP/1.1 100 Continue\r\n");
@@ -84,7 +84,7 @@ impl Buffering {
         Step::Decide
     }
 
-    pub(super) fn close(mut self, local: &mut Local) {
+    pub(super) fn close(mut self, local: &mut WorkerLocal) {
         self.charge(0, local);
         if !matches!(self.store, Store::Memory(_)) {
             local.disk.discard(&local.worker.spool.directory, self.store);
@@ -92,7 +92,7 @@ impl Buffering {
     }
 
     /// Stores the data that has arrived, once the last write has ended.
-    fn store(&mut self, tx: &mut Transaction, local: &mut Local) -> io::Result<()> {
+    fn store(&mut self, tx: &mut Transaction, local: &mut WorkerLocal) -> io::Result<()> {
         if let Store::Writing(task, _) = &self.store {
             match task.take() {
                 Some(spool) => self.store = Store::Written(spool?),
@@ -117,7 +117,12 @@ impl Buffering {
         Ok(())
     }
 
-    fn keep_or_spill(&mut self, body: Vec<u8>, tx: &Transaction, local: &mut Local) -> io::Result<Store> {
+    fn keep_or_spill(
+        &mut self,
+        body: Vec<u8>,
+        tx: &Transaction,
+        local: &mut WorkerLocal,
+    ) -> io::Result<Store> {
         let expected = if let BodyLength::Known(length) = tx.facts.body { length } else { body.len() as u64 };
         self.charge(body.capacity(), local);
         let has_room = local.requests.buffered <= ALL_MEMORY_MAX / local.worker.count;
@@ -137,7 +142,7 @@ impl Buffering {
         std::mem::replace(&mut self.store, Store::Memory(Vec::new()))
     }
 
-    fn charge(&mut self, bytes: usize, local: &mut Local) {
+    fn charge(&mut self, bytes: usize, local: &mut WorkerLocal) {
         local.requests.buffered =
             local.requests.buffered - std::mem::replace(&mut self.charged, bytes) + bytes;
     }
@@ -149,7 +154,7 @@ impl SpooledBody {
         &mut self,
         tx: &mut Transaction,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<bool, Fault> {
         let block = self.reader.read(usize::MAX, &mut buffers.plain, tx.key, &mut local.disk);
         let Some(block) = block.map_err(|error| report(&error, tx, local))? else { return Ok(false) };
@@ -160,7 +165,7 @@ impl SpooledBody {
         Ok(true)
     }
 
-    pub(super) fn close(self, local: &mut Local) {
+    pub(super) fn close(self, local: &mut WorkerLocal) {
         self.reader.close(&mut local.disk);
     }
 }
@@ -169,7 +174,7 @@ fn write(
     spool: impl FnOnce() -> io::Result<Spool> + Send + 'static,
     data: Vec<u8>,
     tx: &Transaction,
-    local: &mut Local,
+    local: &mut WorkerLocal,
 ) -> Store {
     let length = data.len();
     Store::Writing(
@@ -178,7 +183,7 @@ fn write(
     )
 }
 
-fn restart_timeout(tx: &mut Transaction, local: &mut Local) {
+fn restart_timeout(tx: &mut Transaction, local: &mut WorkerLocal) {
     let timeout = tx.service().and_then(|service| Awaited::RequestBody.timeout(&tx.facts, &service.settings));
     tx.set_timeout(timeout, local);
 }
@@ -187,7 +192,7 @@ fn no_response() -> io::Error {
     io::Error::other("the disk does not respond")
 }
 
-fn report(error: &io::Error, tx: &Transaction, local: &Local) -> Fault {
+fn report(error: &io::Error, tx: &Transaction, local: &WorkerLocal) -> Fault {
     tx.report(
         &format!("its body cannot be buffered in {}: {error}", local.worker.spool.directory.display()),
         local,

@@ -10,7 +10,7 @@ use super::transaction::{Step, Transaction};
 use crate::http::compression::{Coding, Encoder, Encoders, Negotiation};
 use crate::http::message::BodyLength;
 use crate::proxy::io::splice::FilledPipe;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// The most input at a time, so that other clients get their turn.
 const INPUT_MAX: usize = 32 * 1024;
@@ -43,8 +43,8 @@ impl Compression {
     pub(super) fn around<S: ResponseSink>(
         &mut self,
         client: &mut S,
-        local: &mut Local,
-        advance: impl FnOnce(&mut Compressing<'_, S>, &mut Local) -> Step,
+        local: &mut WorkerLocal,
+        advance: impl FnOnce(&mut Compressing<'_, S>, &mut WorkerLocal) -> Step,
     ) -> Step {
         let is_lagging = self.encoder.is_none() && local.worker.clock.now().since(local.now) > LAG_MAX;
         let mut sink = Compressing {
@@ -64,7 +64,7 @@ impl Compression {
     }
 
     /// Frees the encoder, and corrects the bytes for the log.
-    pub(super) fn finish(self, tx: &mut Transaction, local: &mut Local) {
+    pub(super) fn finish(self, tx: &mut Transaction, local: &mut WorkerLocal) {
         if let Some(encoder) = self.encoder {
             let (plain, compressed) = encoder.totals();
             tx.responder.bytes = tx.responder.bytes.saturating_sub(plain) + compressed;

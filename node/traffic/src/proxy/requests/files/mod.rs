@@ -18,7 +18,7 @@ use crate::http::files::{Selected, directory_redirect};
 use crate::http::rules::FileRequest;
 use crate::proxy::disk::{OpenFile, Reader, STALL_TIMEOUT, Task};
 use crate::proxy::io::buffers::Buffers;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// How long a response that has begun waits for the disk.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,7 +42,7 @@ enum State {
 }
 
 impl Serving {
-    pub(super) fn begin(request: FileRequest, tx: &mut Transaction, local: &mut Local) -> Box<Self> {
+    pub(super) fn begin(request: FileRequest, tx: &mut Transaction, local: &mut WorkerLocal) -> Box<Self> {
         let FileRequest { root, wanted, has_servers } = request;
         let mut state = State::Stalled;
         if local.disk.admits(&root, local.now) {
@@ -60,7 +60,7 @@ impl Serving {
         tx: &mut Transaction,
         sink: &mut impl ResponseSink,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         let result = match &mut self.state {
             State::Opening(task) => match task.take() {
@@ -82,7 +82,7 @@ impl Serving {
         result.unwrap_or_else(|failure| self.fail(&failure, tx, local))
     }
 
-    pub(super) fn close(self, local: &mut Local) {
+    pub(super) fn close(self, local: &mut WorkerLocal) {
         match self.state {
             State::Opening(task) => local.disk.discard(&self.root, task),
             State::FromDisk(reader) => reader.close(&mut local.disk),
@@ -96,7 +96,7 @@ impl Serving {
         found: Found,
         tx: &mut Transaction,
         sink: &mut impl ResponseSink,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<(), Failure> {
         tx.set_timeout(None, local);
         let (mut lines, now) = (Vec::with_capacity(256), local.worker.clock.unix());
@@ -127,7 +127,7 @@ impl Serving {
         Ok(())
     }
 
-    fn fail(&self, failure: &Failure, tx: &mut Transaction, local: &Local) -> Step {
+    fn fail(&self, failure: &Failure, tx: &mut Transaction, local: &WorkerLocal) -> Step {
         let (Failure::Root(error) | Failure::File(error)) = failure;
         if !self.has_servers || tx.responder.has_begun() {
             let path = tx.request().target().split(|byte| *byte == b'?').next().unwrap_or_default();
@@ -156,7 +156,7 @@ fn send_block(
     tx: &mut Transaction,
     sink: &mut impl ResponseSink,
     buffers: &mut Buffers,
-    local: &mut Local,
+    local: &mut WorkerLocal,
 ) -> Result<Step, Failure> {
     if !reader.is_done() {
         let (limit, was_waiting) = (sink.capacity(), reader.is_waiting());

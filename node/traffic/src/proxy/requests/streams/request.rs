@@ -15,7 +15,7 @@ use crate::proxy::io::reactor::Token;
 use crate::proxy::requests::sink::Progress;
 use crate::proxy::requests::{ExchangeId, Owner};
 use crate::proxy::tcp::client::{Client, DISCARD_TIMEOUT};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// Rounds of reading and writing before the other streams get their turn.
 const ROUNDS_PER_TURN: usize = 4;
@@ -45,7 +45,7 @@ impl Request {
         head: &[u8],
         charge: usize,
         owner: Owner,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Self {
         let parsed = fault.map_or_else(|| ParsedRequest::parse(head), Err);
         let facts = parsed.map(|request| request.facts).unwrap_or_default();
@@ -67,7 +67,7 @@ impl Request {
         stream: &mut ServerStream<'_>,
         client: &mut Client,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) {
         if stream.pending() == 0 {
             // The next piece may have the length of the last one, and would then look like a stall.
@@ -88,7 +88,7 @@ impl Request {
         stream: &mut ServerStream<'_>,
         client: &mut Client,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) {
         let Some(exchange) = self.exchange else { return };
         if stream.is_cancelled() {
@@ -121,7 +121,7 @@ impl Request {
     }
 
     /// Frees the memory of the body that serves only a retry or later data.
-    pub(crate) fn shrink(&mut self, stream: &ServerStream<'_>, local: &mut Local) {
+    pub(crate) fn shrink(&mut self, stream: &ServerStream<'_>, local: &mut WorkerLocal) {
         if let (Some(upload), Some(exchange)) = (&mut self.upload, self.exchange) {
             exchange.shrink(local);
             self.held = upload.measure(stream, exchange, local);
@@ -134,7 +134,7 @@ impl Request {
     }
 
     /// Gives the body up. The next advance responds with `fault`.
-    pub(crate) fn refuse_body(&mut self, fault: Fault, local: &mut Local) {
+    pub(crate) fn refuse_body(&mut self, fault: Fault, local: &mut WorkerLocal) {
         if let Some(exchange) = self.exchange {
             exchange.fail_request(fault, local);
         }
@@ -142,7 +142,7 @@ impl Request {
     }
 
     /// Ends the exchange, and frees its server. `cause` counts if it has not ended by itself.
-    pub(crate) fn finish(&mut self, cause: By, client: &Client, local: &mut Local) {
+    pub(crate) fn finish(&mut self, cause: By, client: &Client, local: &mut WorkerLocal) {
         if let Some(exchange) = self.exchange.take() {
             exchange.finish(cause, client, local);
         }
@@ -181,7 +181,7 @@ impl Request {
         limit: Duration,
         since: Time,
         client: &Client,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) {
         if self.stall.is_some_and(|(_, stalled)| local.now.since(stalled.max(since)) >= limit) {
             stream.reset(Reset::Cancel);

@@ -6,7 +6,7 @@ use crate::http::Fault;
 use crate::http::message::check_trailers;
 use crate::http2::{Body, ServerStream};
 use crate::proxy::requests::ExchangeId;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 #[derive(Default)]
 pub(super) struct Upload {
@@ -25,7 +25,7 @@ impl Upload {
         stream: &mut ServerStream<'_>,
         exchange: ExchangeId,
         data: &mut Vec<u8>,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> bool {
         if exchange.unsent(local) > 0 {
             return false;
@@ -54,7 +54,7 @@ impl Upload {
         &mut self,
         stream: &ServerStream<'_>,
         exchange: ExchangeId,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> usize {
         let unsent = exchange.unsent(local);
         let unchanged = self.backlog.filter(|(before, _)| *before == unsent);

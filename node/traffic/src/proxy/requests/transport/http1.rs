@@ -15,7 +15,7 @@ use crate::proxy::requests::Owner;
 use crate::proxy::requests::outgoing::Outgoing;
 use crate::proxy::requests::route::Route;
 use crate::proxy::requests::sink::{Broken, Transport};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// How long before the server's own `Keep-Alive` timeout a connection is closed.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
@@ -99,7 +99,7 @@ impl Http1Server {
         route: &Route,
         position: usize,
         buffers: &mut Buffers,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) {
         let response = self.reader.facts().copied().unwrap_or_default();
         if response.authenticates_connection {
@@ -163,7 +163,12 @@ impl Http1Server {
 }
 
 impl Transport for Http1Server {
-    fn send(&mut self, request: &mut Outgoing, buffers: &mut Buffers, _: &mut Local) -> Result<(), Broken> {
+    fn send(
+        &mut self,
+        request: &mut Outgoing,
+        buffers: &mut Buffers,
+        _: &mut WorkerLocal,
+    ) -> Result<(), Broken> {
         if self.sending != Sending::Closed && self.stream.flush().is_err() {
             (self.sending, self.is_reusable) = (Sending::Closed, false);
         }
@@ -200,7 +205,7 @@ impl Transport for Http1Server {
         self.stream.pending()
     }
 
-    fn is_unreachable(&self, sent: u64, _: &mut Local) -> bool {
+    fn is_unreachable(&self, sent: u64, _: &mut WorkerLocal) -> bool {
         !self.has_received && self.stream.is_unacknowledged(sent)
     }
 
@@ -208,7 +213,7 @@ impl Transport for Http1Server {
         &mut self,
         limit: usize,
         buffers: &mut Buffers,
-        _: &mut Local,
+        _: &mut WorkerLocal,
         deliver: &mut dyn FnMut(Part<'_>),
     ) -> Result<bool, Broken> {
         if !self.stream.may_have_input() {

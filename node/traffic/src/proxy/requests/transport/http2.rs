@@ -8,7 +8,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::pool::sessions::Traffic;
 use crate::proxy::requests::outgoing::Outgoing;
 use crate::proxy::requests::sink::{Broken, Transport};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// Dropping it cancels the stream, and leaves the connection to the other requests.
 pub(in crate::proxy::requests) struct Http2Server {
@@ -40,7 +40,12 @@ impl Http2Server {
 }
 
 impl Transport for Http2Server {
-    fn send(&mut self, request: &mut Outgoing, _: &mut Buffers, local: &mut Local) -> Result<(), Broken> {
+    fn send(
+        &mut self,
+        request: &mut Outgoing,
+        _: &mut Buffers,
+        local: &mut WorkerLocal,
+    ) -> Result<(), Broken> {
         let has_body = self.request.body != BodyLength::None;
         if let Some(head) = request.unsent_head() {
             let token = Token::Exchange(self.exchange).to_bits();
@@ -65,7 +70,7 @@ impl Transport for Http2Server {
         self.stream.as_ref().map_or(0, Stream::pending)
     }
 
-    fn is_unreachable(&self, _: u64, local: &mut Local) -> bool {
+    fn is_unreachable(&self, _: u64, local: &mut WorkerLocal) -> bool {
         local.requests.pool.sessions.retire_if_silent(self.session, self.opened_at)
     }
 
@@ -74,7 +79,7 @@ impl Transport for Http2Server {
         &mut self,
         _: usize,
         buffers: &mut Buffers,
-        _: &mut Local,
+        _: &mut WorkerLocal,
         deliver: &mut dyn FnMut(Part<'_>),
     ) -> Result<bool, Broken> {
         let (Some(stream), bytes) = (&mut self.stream, &mut buffers.edited) else { return Ok(false) };

@@ -25,7 +25,7 @@ use crate::proxy::reporting::stage::{Close, Outcome, Step};
 use crate::proxy::requests::sink::Progress;
 use crate::proxy::requests::{ExchangeId, Owner};
 use crate::proxy::upstream::ServerConnection;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_local::reconnect::IdleTime;
 use crate::tls::INPUT_LEN;
 
@@ -102,7 +102,7 @@ impl Http1Client {
         Self { stored: early_data, ..Self::default() }
     }
 
-    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Next {
+    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Next {
         let result = local.with_buffers(|buffers, local| self.run(client, buffers, key, local));
         self.update_timer(client, key, local);
         result.unwrap_or_else(|error| {
@@ -123,7 +123,7 @@ impl Http1Client {
         })
     }
 
-    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Next {
+    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Next {
         match std::mem::take(&mut self.timer) {
             Timer::Write => return Next::Step(Step::End(Outcome::TimedOut)),
             Timer::Head => {
@@ -138,14 +138,14 @@ impl Http1Client {
     }
 
     /// Ends the connection with the next response, or after it was idle for `grace`.
-    pub(super) fn reconnect(&mut self, grace: Duration, client: &Client, key: Key, local: &mut Local) {
+    pub(super) fn reconnect(&mut self, grace: Duration, client: &Client, key: Key, local: &mut WorkerLocal) {
         self.idle.leave_by(local.now + grace);
         if self.timer == Timer::Idle && self.has_served {
             self.set_timer(Timer::Idle, client, key, local);
         }
     }
 
-    pub(super) fn close_if_idle(&mut self, client: &Client, key: Key, local: &mut Local) -> Step {
+    pub(super) fn close_if_idle(&mut self, client: &Client, key: Key, local: &mut WorkerLocal) -> Step {
         if !self.is_idle() || !self.stored.is_empty() || client.stream.may_have_input() {
             return Step::Continue;
         }
@@ -157,7 +157,7 @@ impl Http1Client {
     }
 
     /// Ends the request in progress, for which `cause` is to blame.
-    pub(super) fn release(&mut self, cause: By, client: &Client, local: &mut Local) {
+    pub(super) fn release(&mut self, cause: By, client: &Client, local: &mut WorkerLocal) {
         local.head_budget.charge(&mut self.charged, 0);
         if let Some(current) = self.current.take() {
             current.exchange.finish(cause, client, local);
@@ -176,7 +176,7 @@ impl Http1Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<Next, StreamError> {
         for _ in 0..ROUNDS_PER_TURN {
             let pending = client.stream.pending();
@@ -210,7 +210,7 @@ impl Http1Client {
     }
 
     /// Whether the next bytes of the client would be used now.
-    fn wants_input(&self, client: &Client, local: &mut Local) -> bool {
+    fn wants_input(&self, client: &Client, local: &mut WorkerLocal) -> bool {
         match &self.current {
             None => client.stream.pending() == 0,
             Some(current) => current.body.is_some() && current.exchange.unsent(local) == 0,
@@ -218,7 +218,7 @@ impl Http1Client {
     }
 
     /// A client that waits for its response is read once more, to notice when it leaves.
-    fn can_read(&self, client: &Client, local: &mut Local) -> bool {
+    fn can_read(&self, client: &Client, local: &mut WorkerLocal) -> bool {
         if !self.stored.is_empty() {
             return self.wants_input(client, local);
         }
@@ -234,7 +234,7 @@ impl Http1Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<(), StreamError> {
         if !self.can_read(client, local) {
             // No read would find the error.
@@ -280,7 +280,7 @@ impl Http1Client {
 
     /// Uses the bytes of `input` that belong to the current request, or to the next one if there is none. Returns
     /// their number.
-    fn consume(&mut self, input: &[u8], client: &mut Client, key: Key, local: &mut Local) -> usize {
+    fn consume(&mut self, input: &[u8], client: &mut Client, key: Key, local: &mut WorkerLocal) -> usize {
         let mut at = 0;
         if self.current.is_none() && !input.is_empty() {
             // With TLS, only ALPN selects HTTP/2 (RFC 9113 section 3.3).
@@ -323,7 +323,7 @@ impl Http1Client {
         at
     }
 
-    fn read_head(&mut self, input: &[u8], at: &mut usize, key: Key, local: &mut Local) {
+    fn read_head(&mut self, input: &[u8], at: &mut usize, key: Key, local: &mut WorkerLocal) {
         let start =
             |request: ParsedRequest<'_>| (ExchangeId::start(Ok(request), owner(key), local), request.facts);
         let fault = match self.reader.read(input, at, start) {
@@ -341,7 +341,7 @@ impl Http1Client {
         self.refuse(fault, key, local);
     }
 
-    fn begin(&mut self, exchange: ExchangeId, facts: &RequestFacts, key: Key, local: &mut Local) {
+    fn begin(&mut self, exchange: ExchangeId, facts: &RequestFacts, key: Key, local: &mut WorkerLocal) {
         if let Some(begun) = self.head_begun.take() {
             exchange.set_begun(begun, local);
         }
@@ -356,7 +356,7 @@ impl Http1Client {
     }
 
     /// Responds to an invalid head with an error, and then closes the connection.
-    fn refuse(&mut self, fault: Fault, key: Key, local: &mut Local) {
+    fn refuse(&mut self, fault: Fault, key: Key, local: &mut WorkerLocal) {
         self.reader = RequestReader::default();
         let exchange = ExchangeId::start(Err(fault), owner(key), local);
         self.begin(exchange, &RequestFacts::default(), key, local);
@@ -374,7 +374,7 @@ impl Http1Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<bool, StreamError> {
         let Some(Current { exchange, body, framing }) = &mut self.current else { return Ok(false) };
         let (exchange, mut out) = (*exchange, std::mem::take(&mut buffers.response));
@@ -417,7 +417,7 @@ impl Http1Client {
         Ok(self.ending.is_some() || self.has_input_ended())
     }
 
-    fn leave(&mut self, ending: Ending, client: &mut Client, local: &mut Local) -> Next {
+    fn leave(&mut self, ending: Ending, client: &mut Client, local: &mut WorkerLocal) -> Next {
         let exchange = match ending {
             Ending::Close => return Next::Step(Step::Close(Close::Linger)),
             Ending::Reset => return Next::Step(Step::Close(Close::Reset)),
@@ -438,7 +438,7 @@ impl Http1Client {
         Next::Tunnel(server, self.stored.split_off(self.consumed))
     }
 
-    fn update_timer(&mut self, client: &Client, key: Key, local: &mut Local) {
+    fn update_timer(&mut self, client: &Client, key: Key, local: &mut WorkerLocal) {
         let timer = match &self.current {
             _ if client.stream.pending() > 0 || self.ending.is_some() => Timer::Write,
             Some(_) => Timer::Off,
@@ -453,7 +453,7 @@ impl Http1Client {
         }
     }
 
-    fn set_timer(&mut self, timer: Timer, client: &Client, key: Key, local: &mut Local) {
+    fn set_timer(&mut self, timer: Timer, client: &Client, key: Key, local: &mut WorkerLocal) {
         let settings = &client.service.settings;
         let Some(http) = &settings.http else { return };
         let limit = match timer {
@@ -469,14 +469,14 @@ impl Http1Client {
 }
 
 /// Closes a connection between two requests.
-fn close(client: &Client, key: Key, local: &mut Local) -> Step {
+fn close(client: &Client, key: Key, local: &mut WorkerLocal) -> Step {
     local.timeouts.set(key.index(), client.service.settings.idle_timeout);
     Step::Close(Close::Respond(Vec::new().into()))
 }
 
 /// Closes a connection that has been idle. A client's pool may not notice that until its next request, so waiting for
 /// the client to close would only delay a stop.
-fn close_idle(client: &mut Client, key: Key, local: &mut Local) -> Step {
+fn close_idle(client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
     if client.stream.socket.unacknowledged() > 0 {
         return close(client, key, local);
     }

@@ -22,7 +22,7 @@ use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
 use crate::proxy::requests::streams::request::Request;
 use crate::proxy::requests::{Owner, log_refusal};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_local::reconnect::IdleTime;
 
 /// The most that is read at a time, before the other connections of the worker get their turn.
@@ -82,7 +82,7 @@ enum Timer {
 
 impl Http2Client {
     /// `input` was read before the protocol was known.
-    pub(super) fn new(input: &[u8], client: &mut Client, local: &Local) -> Self {
+    pub(super) fn new(input: &[u8], client: &mut Client, local: &WorkerLocal) -> Self {
         let max_streams = client.service.settings.http.as_ref().map_or(1, |http| http.max_streams);
         let mut session = ServerSession::new(&local.requests.http2_buffers, max_streams);
         session.receive(input, local.now);
@@ -106,7 +106,7 @@ impl Http2Client {
     }
 
     /// Writes the session's output, and reads once.
-    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
         let result = local.with_buffers(|buffers, local| self.run(client, buffers, key, local));
         result.unwrap_or_else(|error| {
             if let StreamError::Tls(error) = error {
@@ -127,7 +127,7 @@ impl Http2Client {
     }
 
     /// Continues one request, after an event of its exchange or its stream.
-    pub(super) fn on_exchange(&mut self, owner: Owner, client: &mut Client, local: &mut Local) -> Step {
+    pub(super) fn on_exchange(&mut self, owner: Owner, client: &mut Client, local: &mut WorkerLocal) -> Step {
         local.with_buffers(|buffers, local| self.serve(owner, client, buffers, local));
         if self.session.output().len() < EARLY_WRITE {
             return Step::Continue;
@@ -135,7 +135,7 @@ impl Http2Client {
         self.advance(client, owner.connection, local)
     }
 
-    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
         match self.timer {
             Timer::Idle if self.requests.is_empty() => self.session.close(),
             Timer::Idle | Timer::Off => {}
@@ -150,7 +150,7 @@ impl Http2Client {
     }
 
     /// Sends GOAWAY, and ends the connection after it was idle for `grace` at the latest.
-    pub(super) fn reconnect(&mut self, grace: Duration, key: Key, local: &mut Local) {
+    pub(super) fn reconnect(&mut self, grace: Duration, key: Key, local: &mut WorkerLocal) {
         self.idle.leave_by(local.now + grace);
         self.go_away_at.get_or_insert(local.now + GO_AWAY_DELAY.min(grace / 2));
         if self.timer == Timer::Idle && self.has_served {
@@ -164,7 +164,7 @@ impl Http2Client {
     }
 
     /// Ends the requests in progress, for which `cause` is to blame.
-    pub(super) fn release(&mut self, cause: By, client: &Client, local: &mut Local) {
+    pub(super) fn release(&mut self, cause: By, client: &Client, local: &mut WorkerLocal) {
         local.head_budget.charge(&mut self.charged, 0);
         self.bodies.release(&local.worker.body_budget);
         self.requests.drain(..).flatten().for_each(|mut request| request.finish(cause, client, local));
@@ -175,7 +175,7 @@ impl Http2Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<Step, StreamError> {
         self.is_woken = false;
         self.is_paused = self.lacks_memory(local) && !self.free_memory(client, buffers, key, local);
@@ -241,7 +241,7 @@ impl Http2Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Result<Progress, StreamError> {
         let progress = self.session.advance();
         let output = self.session.output();
@@ -257,7 +257,7 @@ impl Http2Client {
     }
 
     /// Starts the requests of the last read. The session has seen the whole read, so it knows which are cancelled.
-    fn accept(&mut self, client: &mut Client, buffers: &mut Buffers, key: Key, local: &mut Local) {
+    fn accept(&mut self, client: &mut Client, buffers: &mut Buffers, key: Key, local: &mut WorkerLocal) {
         while let Some(mut request) = self.session.accept(&mut buffers.edited) {
             if self.requests.len() <= request.slot {
                 self.requests.resize_with(request.slot + 1, || None);
@@ -278,7 +278,7 @@ impl Http2Client {
         }
     }
 
-    fn serve(&mut self, owner: Owner, client: &mut Client, buffers: &mut Buffers, local: &mut Local) {
+    fn serve(&mut self, owner: Owner, client: &mut Client, buffers: &mut Buffers, local: &mut WorkerLocal) {
         let slot = owner.stream as usize;
         let (Some(Some(request)), Some(mut stream)) =
             (self.requests.get_mut(slot), self.session.stream(slot))
@@ -303,13 +303,13 @@ impl Http2Client {
         }
     }
 
-    fn wake(&mut self, key: Key, local: &Local) {
+    fn wake(&mut self, key: Key, local: &WorkerLocal) {
         if !std::mem::replace(&mut self.is_woken, true) {
             local.wakeups.wake(Token::Client(key).to_bits());
         }
     }
 
-    fn lacks_memory(&self, local: &Local) -> bool {
+    fn lacks_memory(&self, local: &WorkerLocal) -> bool {
         self.bodies.is_excessive(&local.worker.body_budget)
     }
 
@@ -320,7 +320,7 @@ impl Http2Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> bool {
         for_each(&mut self.requests, &mut self.session, |request, stream| {
             let held = request.held;
@@ -356,7 +356,7 @@ impl Http2Client {
     }
 
     /// Drops the requests that have ended.
-    fn settle(&mut self, local: &Local) {
+    fn settle(&mut self, local: &WorkerLocal) {
         for (slot, entry) in self.requests.iter_mut().enumerate() {
             let Some(mut stream) = self.session.stream(slot) else { continue };
             if let Some(request) = entry.take_if(|request| request.settle(&mut stream, local.now)) {
@@ -374,7 +374,7 @@ impl Http2Client {
     }
 
     /// Applies the timeouts of stalled output and of an incomplete head.
-    fn check(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Option<Step> {
+    fn check(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Option<Step> {
         let settings = &client.service.settings;
         let limit = STALL_TIMEOUT.min(settings.idle_timeout.unwrap_or(Duration::MAX));
         let head_timeout = settings.http.as_ref().and_then(|http| http.head_timeout).unwrap_or(limit);
@@ -397,7 +397,7 @@ impl Http2Client {
         None
     }
 
-    fn update_timer(&mut self, client: &Client, key: Key, local: &mut Local) {
+    fn update_timer(&mut self, client: &Client, key: Key, local: &mut WorkerLocal) {
         let mut needs_check = client.stream.pending() > 0 || self.session.incomplete_head().is_some();
         needs_check |= self.is_paused || self.bodies.is_charged();
         needs_check |= self.go_away_at.is_some() && !self.requests.is_empty();
@@ -425,14 +425,14 @@ impl Http2Client {
         }
     }
 
-    fn fail(&self, error: Error, client: &mut Client, key: Key, local: &mut Local) -> Step {
+    fn fail(&self, error: Error, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
         if let Error::Protocol(_) = error {
             refuse(&error.to_string(), By::Proxy, client, key, local);
         }
         self.close(client, key, local)
     }
 
-    fn close(&self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+    fn close(&self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
         if self.requests.iter().flatten().any(Request::has_exchange) {
             client.lifecycle.blame(By::Client, Phase::Data);
         }
@@ -458,7 +458,7 @@ fn for_each(
 }
 
 /// Reports why the proxy ends a connection.
-fn refuse(reason: &str, by: By, client: &mut Client, key: Key, local: &mut Local) {
+fn refuse(reason: &str, by: By, client: &mut Client, key: Key, local: &mut WorkerLocal) {
     log_refusal(key, reason, by, client, local);
     client.lifecycle.blame(by, Phase::Request);
 }

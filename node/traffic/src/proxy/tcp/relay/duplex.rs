@@ -13,7 +13,7 @@ use crate::proxy::io::socket::AckProgress;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::ServerConnection;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// How long a client may be idle after its server has closed. The server may have shut down only its own direction, and
 /// still read. That is rare; a client that keeps the connection for reuse notices the close at its next request.
@@ -49,7 +49,14 @@ impl Duplex {
     }
 
     /// Accounts for a turn that made progress, with the bytes read in each direction.
-    pub(super) fn count(&mut self, up: u64, down: u64, client: &mut Client, key: Key, local: &mut Local) {
+    pub(super) fn count(
+        &mut self,
+        up: u64,
+        down: u64,
+        client: &mut Client,
+        key: Key,
+        local: &mut WorkerLocal,
+    ) {
         local.timeouts.touch(key.index());
         let service = &client.service;
         if client.bytes_in + client.bytes_out == 0 && up + down > 0 {
@@ -109,7 +116,7 @@ impl Duplex {
     }
 
     /// Lets other clients use the server, which has closed with nothing left to write to it, and shortens the timeout.
-    pub(super) fn on_server_close(&mut self, client: &Client, key: Key, local: &mut Local) {
+    pub(super) fn on_server_close(&mut self, client: &Client, key: Key, local: &mut WorkerLocal) {
         let settings = &client.service.settings;
         if self.server.leased().is_none() || settings.quirks.counts_to_the_end {
             return;
@@ -126,7 +133,7 @@ impl Duplex {
         down: Option<Flow>,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         self.server_failed = true;
         self.release_server(client, local);
@@ -147,7 +154,7 @@ impl Duplex {
         Step::Continue
     }
 
-    pub(super) fn release_server(&mut self, client: &Client, local: &Local) {
+    pub(super) fn release_server(&mut self, client: &Client, local: &WorkerLocal) {
         self.server.release(client.sticky_key(), &client.service, local);
     }
 }

@@ -22,7 +22,7 @@ use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::request_phase;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
 use crate::proxy::tcp::client::Client;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// Reads of one direction before the other connections of the worker get their turn: 2 MiB.
 const READS_PER_TURN: usize = 8;
@@ -59,7 +59,7 @@ impl Layered {
         duplex: &mut Duplex,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         if let Some(exchanges) = self.filter_mut().and_then(|filter| filter.exchanges.as_mut()) {
             exchanges.set_time(local.now);
@@ -110,7 +110,7 @@ impl Layered {
         duplex: &Duplex,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Option<Step> {
         let http = self.http.as_mut().filter(|http| http.deadline.has_passed(local.now))?;
         let refusal = http.filter.refuse_head(HEAD_TIMEOUT).err()?;
@@ -132,7 +132,7 @@ impl Layered {
         duplex: &mut Duplex,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         let pending = client.stream.pending() + duplex.server.stream.pending();
         match flows {
@@ -175,7 +175,13 @@ impl Layered {
 
     /// Handles a server that has closed with nothing left to write to it. An HTTP client that has all its responses is
     /// closed too.
-    fn on_server_close(&self, duplex: &mut Duplex, client: &Client, key: Key, local: &mut Local) -> Step {
+    fn on_server_close(
+        &self,
+        duplex: &mut Duplex,
+        client: &Client,
+        key: Key,
+        local: &mut WorkerLocal,
+    ) -> Step {
         if self.filter().is_some_and(Filter::is_idle) && !client.service.settings.quirks.counts_to_the_end {
             // The server may have shut down only its own direction, and wait for a close_notify.
             let _ =
@@ -194,7 +200,7 @@ impl Layered {
         duplex: &mut Duplex,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         if self.filter().is_some_and(Filter::has_completed_all) {
             return Step::Close(Close::Respond(Vec::new().into()));
@@ -222,7 +228,7 @@ impl Layered {
         duplex: &Duplex,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         let refusal = refusal.dated(local.worker.clock.unix());
         if client.lifecycle.known_end().is_none_or(|end| end.by != By::Client) {
@@ -392,19 +398,19 @@ impl Layered {
     }
 }
 
-fn count_statuses(statuses: [u32; 5], duplex: &Duplex, client: &Client, local: &Local) {
+fn count_statuses(statuses: [u32; 5], duplex: &Duplex, client: &Client, local: &WorkerLocal) {
     if statuses != [0; 5] {
         client.service.state.shard(local.worker.index).responses.add(statuses);
         server_shard(duplex, client, local).responses.add(statuses);
     }
 }
 
-fn server_shard<'a>(duplex: &Duplex, client: &'a Client, local: &Local) -> &'a ServerShard {
+fn server_shard<'a>(duplex: &Duplex, client: &'a Client, local: &WorkerLocal) -> &'a ServerShard {
     client.service.servers[duplex.server.position() as usize].state.shard(local.worker.index)
 }
 
 /// Reports a TLS error, unless the client had closed first: many servers then close without a close_notify.
-fn report_server_tls(error: &StreamError, duplex: &Duplex, client: &Client, local: &Local) {
+fn report_server_tls(error: &StreamError, duplex: &Duplex, client: &Client, local: &WorkerLocal) {
     if let (StreamError::Tls(error), By::Server) = (error, client.lifecycle.first_to_close()) {
         let server = &client.service.servers[duplex.server.position() as usize];
         events::response_truncated(&client.service, server, &local.worker, local.now, error);

@@ -30,7 +30,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::limits::head_budget::MeteredFilter;
 use crate::proxy::reporting::stage::{Outcome, Stage, Status, Step};
 use crate::proxy::upstream::ServerConnection;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 pub(super) struct Relay {
     duplex: Duplex,
@@ -49,7 +49,7 @@ impl Relay {
         early_data: Vec<u8>,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Self {
         let http = client.service.http.as_ref().map(|http| {
             let mut filter = Filter::new(http, client.peer.ip(), client.stream.tls().is_some());
@@ -72,7 +72,7 @@ impl Relay {
         early_data: Vec<u8>,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Self {
         local.timeouts.set(key.index(), client.service.settings.idle_timeout);
         let is_https = client.stream.tls().is_some();
@@ -90,7 +90,7 @@ impl Relay {
     }
 
     /// Moves bytes in both directions until the sockets block, or the turn is over.
-    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
         let bytes_in = client.bytes_in;
         let step = match &mut self.path {
             Path::Plain(plain) => plain.advance(&mut self.duplex, client, key, local),
@@ -106,7 +106,7 @@ impl Relay {
         step
     }
 
-    fn observe(&mut self, turn: Turn, client: &mut Client, local: &Local) {
+    fn observe(&mut self, turn: Turn, client: &mut Client, local: &WorkerLocal) {
         let filter = match &mut self.path {
             Path::Layered(Layered { http: Some(http) }) => Some(&mut http.filter),
             Path::Layered(Layered { http: None }) | Path::Plain(_) => None,
@@ -119,7 +119,7 @@ impl Relay {
     }
 
     /// Ends an idle relay. After the server has closed, a client that is still receiving gets the idle timeout anew.
-    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
         let duplex = &mut self.duplex;
         if let Path::Layered(layered) = &mut self.path
             && let Some(step) = layered.on_head_timeout(duplex, client, key, local)
@@ -149,13 +149,13 @@ impl Relay {
     }
 
     /// Returns idle pipes to the pool, and whether the relay still has any.
-    pub(super) fn release_idle_pipes(&mut self, local: &mut Local) -> bool {
+    pub(super) fn release_idle_pipes(&mut self, local: &mut WorkerLocal) -> bool {
         let Path::Plain(plain) = &mut self.path else { return false };
         plain.release_idle_pipes(&mut self.duplex, &mut local.pipes)
     }
 
     /// Releases the lease, the pipes and the head budget, at the end of the connection.
-    pub(super) fn release(&mut self, client: &Client, local: &mut Local) {
+    pub(super) fn release(&mut self, client: &Client, local: &mut WorkerLocal) {
         match &mut self.path {
             Path::Plain(plain) => plain.release_pipes(&self.duplex, &mut local.pipes),
             Path::Layered(Layered { http: Some(http) }) => http.release(&mut local.head_budget),
@@ -165,7 +165,7 @@ impl Relay {
     }
 
     /// Closes the server's socket, and releases the lease and the pipes.
-    pub(super) fn into_leftover(self, client: &Client, local: &mut Local) -> Leftover {
+    pub(super) fn into_leftover(self, client: &Client, local: &mut WorkerLocal) -> Leftover {
         let http = match self.path {
             Path::Plain(mut plain) => {
                 plain.release_pipes(&self.duplex, &mut local.pipes);
@@ -191,7 +191,7 @@ impl Relay {
         self.duplex.server.leased().is_some_and(|leased| Arc::ptr_eq(leased, server))
     }
 
-    pub(super) fn keep_sticky(&mut self, client: &Client, local: &Local) {
+    pub(super) fn keep_sticky(&mut self, client: &Client, local: &WorkerLocal) {
         self.duplex.server.keep_sticky(client.sticky_key(), &client.service, local);
     }
 

@@ -11,7 +11,7 @@ use crate::http::Filter;
 use crate::plan::RequestFailure;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::results::{self, Observation};
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// A server that closes sooner than this has turned the client away. Later it may only be ending an idle connection.
 const AT_ONCE: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub(super) fn after(
     duplex: &Duplex,
     filter: Option<&mut Filter>,
     client: &mut Client,
-    local: &Local,
+    local: &WorkerLocal,
 ) {
     let waited = client.lifecycle.waited(local.now);
     let observation = match filter {

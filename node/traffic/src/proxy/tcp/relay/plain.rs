@@ -12,7 +12,7 @@ use crate::proxy::io::socket::Socket;
 use crate::proxy::io::splice::{BorrowedPipes, PipePool};
 use crate::proxy::reporting::stage::{Outcome, Step};
 use crate::proxy::tcp::client::Client;
-use crate::proxy::worker_local::Local;
+use crate::proxy::worker_local::WorkerLocal;
 
 /// Reads of one direction before the other connections of the worker get their turn: 1 MiB copied, some more spliced.
 const READS_PER_TURN: usize = 16;
@@ -66,7 +66,7 @@ impl Plain {
         duplex: &mut Duplex,
         client: &mut Client,
         key: Key,
-        local: &mut Local,
+        local: &mut WorkerLocal,
     ) -> Step {
         let had_pipes = self.pipes.is_some();
         let observer = client.service.observer.as_deref().filter(|observer| observer.wants_chunks());
@@ -157,7 +157,7 @@ fn next_step(
     duplex: &mut Duplex,
     client: &mut Client,
     key: Key,
-    local: &mut Local,
+    local: &mut WorkerLocal,
 ) -> Step {
     match (up, down) {
         (Err(Error::Read), _) | (_, Err(Error::Write)) => Step::End(Outcome::Aborted),
