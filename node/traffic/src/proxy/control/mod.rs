@@ -26,9 +26,11 @@ use self::stats::{ServiceTimings, Stats};
 use crate::clients::ClientTable;
 use crate::log::{Log, Queue, WriterContext};
 use crate::plan::{ListenAt, Plan, ServerState, ServicePlan};
+use crate::proxy::disk::DirectoryId;
 use crate::proxy::disk::spool::SpoolSpace;
+use crate::proxy::event_loop::command::{COMMANDS_QUEUED, Command};
 use crate::proxy::event_loop::datagrams::Receiver;
-use crate::proxy::event_loop::listeners::{ACCEPTS_PER_TURN, Listener, Plans, defer_seconds};
+use crate::proxy::event_loop::listeners::{ACCEPTS_PER_TURN, Listener, defer_seconds};
 use crate::proxy::event_loop::open::{ConnectionFilter, OpenConnection};
 use crate::proxy::event_loop::{EventLoop, Limits};
 use crate::proxy::io::reactor::{Reactor, Waker};
@@ -36,10 +38,10 @@ use crate::proxy::io::splice::PipeLimits;
 use crate::proxy::io::timeouts::TICK;
 use crate::proxy::limits::body_budget::BodyBudget;
 use crate::proxy::limits::capacity::Capacity;
-use crate::proxy::requests::DirectoryId;
 use crate::proxy::tcp::connection::ConnectionInfo;
 use crate::proxy::tcp::sweep::Sweep;
-use crate::proxy::worker_shared::{Bounds, COMMANDS_QUEUED, Clock, Command, WorkerShared};
+use crate::proxy::worker_shared::plans::Plans;
+use crate::proxy::worker_shared::{Bounds, Clock, WorkerShared};
 use crate::proxy::{dsr, udp};
 
 const NO_LOG_THREAD: Fault = Fault::alert(

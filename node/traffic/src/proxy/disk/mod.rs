@@ -1,8 +1,10 @@
 //! Access to files that never blocks a worker.
 
+mod directory;
 mod jobs;
 mod reader;
 pub(crate) mod spool;
 
+pub(crate) use self::directory::DirectoryId;
 pub(crate) use self::jobs::{Disk, STALL_TIMEOUT, Task};
 pub(crate) use self::reader::{OpenFile, Reader};

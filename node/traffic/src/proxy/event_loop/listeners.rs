@@ -4,10 +4,9 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use cygnet_config::model::Endpoint;
 use cygnet_ha::events::{CLIENT_REFUSED, Fault, Severity};
 use cygnet_ha::time::Time;
@@ -16,7 +15,7 @@ use rustix::io::Errno;
 use rustix::net::{SocketFlags, acceptfrom_with, sockopt};
 
 use super::EventLoop;
-use crate::plan::{EventLimiter, ListenAt, Plan, ServicePlan};
+use crate::plan::{EventLimiter, ListenAt, ServicePlan};
 use crate::proxy::io::reactor::Token;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::Socket;
@@ -25,6 +24,7 @@ use crate::proxy::tcp::client::Client;
 use crate::proxy::tcp::connection::Connection;
 use crate::proxy::upstream::failure::is_exhaustion;
 use crate::proxy::worker_shared::WorkerShared;
+use crate::proxy::worker_shared::plans::Plans;
 
 /// How long a worker stops accepting after an error of accept(2), most likely because descriptors are used
 /// up. The listener stays readable, and without a pause the worker would do nothing else.
@@ -44,33 +44,6 @@ const LAST_CLIENTS_MAX: usize = 65_536;
 const NOT_ACCEPTING: Fault =
     Fault::alert("node", "cannot be accepted", "see `dmesg`, and restart the node if it lasts")
         .expiring(EVENT_INTERVAL.saturating_add(Duration::from_secs(2)));
-
-/// The current plan, as the workers see it.
-pub(crate) struct Plans {
-    plan: ArcSwap<Plan>,
-    /// The generation of `plan`: comparing one number per client is cheaper than loading the shared pointer.
-    generation: AtomicU64,
-}
-
-impl Plans {
-    pub(crate) fn new(plan: Arc<Plan>) -> Self {
-        Self { generation: AtomicU64::new(plan.generation), plan: ArcSwap::new(plan) }
-    }
-
-    pub(crate) fn set(&self, plan: Arc<Plan>) {
-        let generation = plan.generation;
-        self.plan.store(plan);
-        self.generation.store(generation, Ordering::Release);
-    }
-
-    pub(crate) fn generation(&self) -> u64 {
-        self.generation.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn current(&self) -> Arc<Plan> {
-        self.plan.load_full()
-    }
-}
 
 /// How long the kernel keeps a client that has to speak first in its queue until it does
 /// (`TCP_DEFER_ACCEPT`). A client that only connects costs nothing.
@@ -136,7 +109,7 @@ impl Listener {
 
     /// The service at this address in the current plan.
     fn service(&mut self, plans: &Plans) -> Arc<ServicePlan> {
-        if plans.generation.load(Ordering::Acquire) != self.generation {
+        if plans.generation() != self.generation {
             let plan = plans.current();
             self.generation = plan.generation;
             // When the plan lacks this address, the listener is about to be closed, and its queue belongs to

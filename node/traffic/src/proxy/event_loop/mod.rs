@@ -1,5 +1,6 @@
 //! A worker's thread: its event loop, its listeners, its connections.
 
+pub(crate) mod command;
 pub(crate) mod datagrams;
 pub(crate) mod listeners;
 pub(crate) mod open;
@@ -12,7 +13,8 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
-use self::listeners::{Listener, Plans};
+use self::command::Command;
+use self::listeners::Listener;
 use crate::local_arc;
 use crate::log::Queue;
 use crate::plan::{self, ServerState, ServicePlan};
@@ -20,18 +22,17 @@ use crate::proxy::io::cursor::Cursor;
 use crate::proxy::io::reactor::{Reactor, Ready, Token};
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::io::splice::PipeLimits;
-use crate::proxy::pool::Pool;
-use crate::proxy::pool::sessions::Sessions;
 use crate::proxy::reporting::stage::Outcome;
 use crate::proxy::requests::{ExchangeId, Signal};
 use crate::proxy::tcp::client::Client;
 use crate::proxy::tcp::connection::Connection;
 use crate::proxy::tcp::sweep::Sweeper;
 use crate::proxy::udp::{self, Udp};
-use crate::proxy::upstream::Requester;
 use crate::proxy::upstream::idlers::Idlers;
 use crate::proxy::worker_local::WorkerLocal;
-use crate::proxy::worker_shared::{Command, WorkerShared};
+use crate::proxy::worker_local::requester::Requester;
+use crate::proxy::worker_shared::WorkerShared;
+use crate::proxy::worker_shared::plans::Plans;
 
 /// Maximum number of connections to a removed server that are closed in one turn; each takes some 10 us.
 const CLOSED_PER_TURN: usize = 256;
@@ -159,12 +160,8 @@ impl EventLoop {
                     self.connection(key, |connection, local| connection.on_server_event(ready, key, local));
                 }
                 Some((Token::Exchange(key), ready)) => self.signal(key, Signal::Ready(ready)),
-                Some((Token::Pooled(key), ready)) => {
-                    if let Some(exchange) = Pool::on_event(key, ready, &mut self.local) {
-                        self.signal(exchange, Signal::Ready(ready));
-                    }
-                }
-                Some((Token::Session(key), ready)) => Sessions::on_event(key, ready, &mut self.local),
+                Some((Token::Pooled(key), ready)) => self.on_pooled_event(key, ready),
+                Some((Token::Session(key), ready)) => self.on_session_event(key, ready),
                 Some((Token::Datagrams(number), _)) => self.datagrams(number),
                 Some((Token::Idler(key), ready)) => self.idlers.on_event(key, ready, &self.local),
                 Some((Token::Wake, _)) => was_woken = true,
@@ -230,6 +227,20 @@ impl EventLoop {
         }
     }
 
+    fn on_pooled_event(&mut self, key: Key, ready: Ready) {
+        if let Some(exchange) = self.local.requests.pool.user_of(key) {
+            self.signal(exchange, Signal::Ready(ready));
+        } else {
+            self.local.with_buffers(|buffers, local| local.requests.pool.on_idle_event(key, ready, buffers));
+        }
+    }
+
+    fn on_session_event(&mut self, key: Key, ready: Ready) {
+        self.local.with_buffers(|buffers, local| {
+            local.requests.pool.sessions.on_event(key, ready, buffers, local.now);
+        });
+    }
+
     /// Continues the HTTP/2 streams that were woken in this turn, and writes the output of their sessions.
     fn handle_wakeups(&mut self) {
         let mut woken = std::mem::take(&mut self.woken);
@@ -241,7 +252,7 @@ impl EventLoop {
             for token in woken.iter().filter_map(|bits| Token::from_bits(*bits)) {
                 match token {
                     Token::Exchange(key) => self.signal(key, Signal::Wake),
-                    Token::Session(key) => Sessions::on_event(key, Ready::default(), &mut self.local),
+                    Token::Session(key) => self.on_session_event(key, Ready::default()),
                     Token::Client(key) => {
                         self.connection(key, |connection, local| {
                             connection.on_client_event(Ready::default(), key, local)
@@ -472,11 +483,9 @@ impl EventLoop {
                         .hurry(http_clients(&self.connections).map(|(key, _)| key), self.local.now);
                 }
                 Command::Moved(addresses) => {
-                    self.local.reconnects.set_moved(
-                        addresses,
-                        http_clients(&self.connections),
-                        self.local.now,
-                    );
+                    let clients = http_clients(&self.connections)
+                        .map(|(key, client)| (key, || client.stream.socket.local_ip()));
+                    self.local.reconnects.set_moved(addresses, clients, self.local.now);
                 }
             }
         }

@@ -1,9 +1,6 @@
 //! The memory budget for incomplete HTTP request heads. Each connection may hold a head of ordinary size. The bytes
 //! beyond that share one limit, so that clients who never finish a head cannot use up the memory.
 
-use crate::http::{Filter, NO_ROOM_FOR_HEAD, Refusal};
-use crate::proxy::tcp::head_deadline::HeadDeadline;
-
 /// The size below which a head does not count, bytes: far more than browsers send without a Kerberos ticket.
 pub(crate) const ORDINARY: usize = 32 * 1024;
 /// The most that all heads may have beyond that, over all workers, bytes: some thousand Kerberos tickets at
@@ -31,32 +28,6 @@ impl HeadBudget {
         self.bytes = self.bytes.saturating_sub(*charged as usize) + long as usize;
         *charged = long;
         long == 0 || self.bytes <= self.max
-    }
-}
-
-/// An HTTP filter with the limits on its incomplete heads: a deadline, and a share of the budget.
-pub(crate) struct MeteredFilter {
-    pub(crate) filter: Filter,
-    pub(crate) deadline: HeadDeadline,
-    charged: u32,
-}
-
-impl MeteredFilter {
-    pub(crate) fn new(filter: Filter) -> Self {
-        Self { filter, deadline: HeadDeadline::default(), charged: 0 }
-    }
-
-    /// Charges the budget for the filter's incomplete head, and refuses that request if the limit is exceeded.
-    pub(crate) fn charge(&mut self, budget: &mut HeadBudget) -> Result<(), Refusal> {
-        if budget.charge(&mut self.charged, self.filter.held()) {
-            Ok(())
-        } else {
-            self.filter.refuse_head(NO_ROOM_FOR_HEAD)
-        }
-    }
-
-    pub(crate) fn release(&mut self, budget: &mut HeadBudget) {
-        budget.charge(&mut self.charged, 0);
     }
 }
 

@@ -1,6 +1,12 @@
-//! The bounds on the descriptors and the memory that clients can take.
+//! The bounds on the descriptors, the memory and the time that clients can take.
 
 pub(crate) mod body_budget;
 pub(crate) mod capacity;
 pub(crate) mod handshakes;
 pub(crate) mod head_budget;
+
+use std::time::Duration;
+
+/// How long a request's body is read and dropped after an early response. Some clients read no response until they have
+/// sent all of it, and a reset makes them fail or hang.
+pub(crate) const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,33 +4,27 @@
 //! needs no system call. Idle connections are used newest first, so that a surplus expires.
 
 pub(crate) mod host;
+pub(crate) mod idle;
 pub(crate) mod sessions;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
-use self::host::HostId;
+use self::idle::{GROUPS_MAX, Group, Idle, Reuse, Scope};
 use self::sessions::Sessions;
 use crate::http2::Wakeups;
-use crate::local_arc::LocalArc;
-use crate::plan::{Plan, ServerPlan, ServerState, ServicePlan};
+use crate::plan::{Plan, ServerState, ServicePlan};
 use crate::proxy::io::buffers::{Buffers, Read};
 use crate::proxy::io::reactor::{Reactor, Ready, Token};
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::io::timeouts::Timeouts;
-use crate::proxy::worker_local::WorkerLocal;
 
 /// The most idle connections of a worker to one server.
 const IDLE_MAX: usize = 1024;
-/// With this many groups, connections for further hosts are not kept. Clients can invent any number of hosts.
-pub(crate) const GROUPS_MAX: usize = 4096;
-/// The longest that a connection may have been idle, for a request that cannot be retried.
-const FRESH: Duration = Duration::from_secs(1);
 
 pub(crate) struct Pool {
     /// The connections to servers with `http2`. All other fields are for HTTP/1.
@@ -49,130 +43,6 @@ enum Entry {
     /// The exchange with this key has the stream.
     Busy(Key),
     Idle(Idle),
-}
-
-/// A connection between two requests.
-pub(crate) struct Idle {
-    pub(crate) stream: Stream,
-    pub(crate) scope: Scope,
-    pub(crate) host: Option<HostId>,
-    /// The service in the current plan, and the server's position in it.
-    pub(crate) service: LocalArc<ServicePlan>,
-    pub(crate) position: usize,
-    pub(crate) since: Time,
-    /// How long it may stay idle; `None` for as long as its client stays.
-    pub(crate) timeout: Option<Duration>,
-    /// Whether its last response was a server error. Uvicorn and others then close without announcing it.
-    pub(crate) is_suspect: bool,
-}
-
-/// The requests that may use a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scope {
-    Shared,
-    /// Those of one client connection, whose address it carries (`proxy_protocol`, `transparent`).
-    Private(Key),
-    /// Those of one client connection, for which it is authenticated (NTLM, Negotiate). Both end together.
-    Pinned(Key),
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Group {
-    /// The bits of the client's key; `None` for shared connections.
-    client: Option<u64>,
-    is_pinned: bool,
-    /// The address of the server's state, which a plan replaces when the server's address changes.
-    server: usize,
-    host: Option<HostId>,
-}
-
-/// The pooled connections that a request may take.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Reuse {
-    pub(crate) client: Key,
-    pub(crate) host: Option<HostId>,
-    /// Whether the request is retried if the server closes the connection.
-    pub(crate) is_repeatable: bool,
-    /// Whether the request takes a connection of HTTP/2 for itself.
-    pub(crate) is_upload: bool,
-    /// Whether the request authenticates its connection (NTLM, Negotiate).
-    pub(crate) authenticates: bool,
-}
-
-impl Reuse {
-    /// The longer a connection was idle, the more likely the server is closing it at this moment.
-    pub(crate) fn max_idle(self) -> Duration {
-        if self.is_repeatable { Duration::MAX } else { FRESH }
-    }
-}
-
-impl Scope {
-    /// The scope of a new connection to `server`.
-    pub(crate) fn of(service: &ServicePlan, server: &ServerPlan, client: Key) -> Self {
-        if server.settings.proxy_protocol || service.settings.transparent {
-            Self::Private(client)
-        } else {
-            Self::Shared
-        }
-    }
-
-    fn group(self, server: &Arc<ServerState>, host: Option<HostId>) -> Group {
-        let (client, is_pinned) = match self {
-            Self::Shared => (None, false),
-            Self::Private(client) => (Some(client.to_bits()), false),
-            Self::Pinned(client) => (Some(client.to_bits()), true),
-        };
-        Group { client, is_pinned, server: Arc::as_ptr(server).addr(), host }
-    }
-}
-
-impl Group {
-    pub(crate) fn all_of(client: Key) -> RangeInclusive<Self> {
-        let client = Some(client.to_bits());
-        Self { client, is_pinned: false, server: 0, host: None }..=Self {
-            client,
-            is_pinned: true,
-            server: usize::MAX,
-            host: Some(HostId::MAX),
-        }
-    }
-}
-
-impl Idle {
-    pub(crate) fn group(&self) -> Group {
-        self.scope.group(&self.server().state, self.host)
-    }
-
-    pub(crate) fn server(&self) -> &ServerPlan {
-        &self.service.servers[self.position]
-    }
-
-    /// Moves the connection to `plan`. Returns false if its server is gone, was drained or made ready, or is now
-    /// connected to in another way.
-    pub(crate) fn follow(&mut self, plan: &Plan) -> bool {
-        let (old_service, old) = (&self.service, self.server());
-        let Some(service) = plan.version_of(old_service) else {
-            return false;
-        };
-        let is_same = |new: &ServerPlan| {
-            let (before, now) = (&old.settings, &new.settings);
-            new.is(old)
-                && (new.admin, &new.source) == (old.admin, &old.source)
-                && (now.proxy_protocol, now.proxy_v1, now.http2)
-                    == (before.proxy_protocol, before.proxy_v1, before.http2)
-                && now.tls == before.tls
-        };
-        let pool_timeout =
-            |service: &ServicePlan| service.settings.http.as_ref().map(|http| http.pool_timeout);
-        let is_alike = service.balances_requests()
-            && service.settings.transparent == old_service.settings.transparent
-            && pool_timeout(service) == pool_timeout(old_service);
-        let Some(position) = service.servers.iter().position(is_same).filter(|_| is_alike) else {
-            return false;
-        };
-        (self.service, self.position) = (LocalArc::new(service), position);
-        true
-    }
 }
 
 impl Pool {
@@ -288,21 +158,21 @@ impl Pool {
         })
     }
 
-    /// Handles an event of a connection. Returns the exchange that it is for, if the connection is in use.
-    pub(crate) fn on_event(key: Key, ready: Ready, local: &mut WorkerLocal) -> Option<Key> {
-        if let Entry::Busy(exchange) = local.requests.pool.entries.get(key)? {
-            return Some(*exchange);
+    /// The exchange that uses a connection, and so gets its events.
+    pub(crate) fn user_of(&mut self, key: Key) -> Option<Key> {
+        match self.entries.get(key)? {
+            Entry::Busy(exchange) => Some(*exchange),
+            Entry::Idle(_) => None,
         }
-        local.with_buffers(|buffers, local| {
-            let pool = &mut local.requests.pool;
-            if let Some(Entry::Idle(idle)) = pool.entries.get(key) {
-                idle.stream.socket.mark_ready(ready);
-                if !is_quiet(&mut idle.stream, buffers) {
-                    pool.close(key);
-                }
-            }
-        });
-        None
+    }
+
+    /// Closes an idle connection if its server has closed it, or has sent data.
+    pub(crate) fn on_idle_event(&mut self, key: Key, ready: Ready, buffers: &mut Buffers) {
+        let Some(Entry::Idle(idle)) = self.entries.get(key) else { return };
+        idle.stream.socket.mark_ready(ready);
+        if !is_quiet(&mut idle.stream, buffers) {
+            self.close(key);
+        }
     }
 
     /// Closes the connections that were idle for too long.

@@ -13,14 +13,13 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use rustix::net::sockopt::set_tcp_user_timeout;
 
-use super::{GROUPS_MAX, Group, Idle, Reuse};
+use super::idle::{GROUPS_MAX, Group, Idle, Reuse};
 use crate::http2::{ClientSession, Error, Progress, Stream, Wakeups};
 use crate::plan::{Plan, ServerState};
 use crate::proxy::io::buffers::Buffers;
-use crate::proxy::io::reactor::{Ready, Token};
+use crate::proxy::io::reactor::{Reactor, Ready, Token};
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::io::timeouts::Timeouts;
-use crate::proxy::worker_local::WorkerLocal;
 
 /// How long sent bytes may stay unacknowledged, ms. A busy connection never becomes idle, so without this one that a
 /// firewall has forgotten would swallow new requests for a quarter of an hour, while the health checks pass.
@@ -67,14 +66,13 @@ impl Sessions {
 
     /// Starts HTTP/2 on a new connection, and directs its events to the returned entry. One that is not reusable serves
     /// only the request that has made it.
-    pub(crate) fn add(connection: Idle, is_reusable: bool, local: &mut WorkerLocal) -> Option<Key> {
-        let sessions = &mut local.requests.pool.sessions;
-        let session = ClientSession::new(&sessions.wakeups).ok()?;
+    pub(crate) fn add(&mut self, connection: Idle, is_reusable: bool, reactor: &Reactor) -> Option<Key> {
+        let session = ClientSession::new(&self.wakeups).ok()?;
         // Unix sockets have no such option, and do not need it.
         let _ = set_tcp_user_timeout(connection.stream.socket.fd(), UNACKNOWLEDGED_TIMEOUT);
-        let has_room = connection.host.is_none() || sessions.active.len() < GROUPS_MAX;
+        let has_room = connection.host.is_none() || self.active.len() < GROUPS_MAX;
         let group = (is_reusable && has_room).then(|| connection.group());
-        let key = sessions.entries.insert(Entry {
+        let key = self.entries.insert(Entry {
             connection,
             session,
             group,
@@ -84,18 +82,15 @@ impl Sessions {
             is_eof: false,
             traffic: Traffic::default(),
         });
-        let entry = sessions.entries.get(key)?;
+        let entry = self.entries.get(key)?;
         entry.session.start(Token::Session(key).to_bits());
-        if local
-            .reactor
-            .change_connection(entry.connection.stream.socket.fd(), Token::Session(key), false)
-            .is_err()
+        if reactor.change_connection(entry.connection.stream.socket.fd(), Token::Session(key), false).is_err()
         {
-            sessions.entries.remove(key);
+            self.entries.remove(key);
             return None;
         }
         if let Some(group) = group {
-            sessions.active.entry(group).or_default().push(key);
+            self.active.entry(group).or_default().push(key);
         }
         Some(key)
     }
@@ -136,13 +131,7 @@ impl Sessions {
     }
 
     /// Handles an event of a connection's socket, or a wake-up of its session.
-    pub(crate) fn on_event(key: Key, ready: Ready, local: &mut WorkerLocal) {
-        local.with_buffers(|buffers, local| {
-            local.requests.pool.sessions.advance(key, ready, buffers, local.now);
-        });
-    }
-
-    fn advance(&mut self, key: Key, ready: Ready, buffers: &mut Buffers, now: Time) {
+    pub(crate) fn on_event(&mut self, key: Key, ready: Ready, buffers: &mut Buffers, now: Time) {
         let Some(entry) = self.entries.get(key) else { return };
         entry.connection.stream.socket.mark_ready(ready);
         let progress = entry.transfer(buffers);

@@ -11,7 +11,6 @@ use cygnet_ha::time::Time;
 
 use crate::balance::NoServer;
 use crate::plan::{ServerPlan, ServicePlan, SourceAddress};
-use crate::proxy::upstream::results;
 use crate::proxy::worker_shared::WorkerShared;
 use crate::tls::TlsError;
 
@@ -82,7 +81,7 @@ pub(crate) fn no_server(
     // A datagram needs no response, so UDP has no successes to set against its failures.
     let has_failed = local_error.is_some() || (why.tried > 0 && !why.is_full());
     if has_failed && service.settings.transport == Transport::Tcp {
-        results::count_failed_client(service, peer, worker.index);
+        count_failed_client(service, peer, worker.index);
     }
     if let Some(suppressed) = service.state.refusals.pass(now, REPORT_INTERVAL) {
         let what = format!("{} was refused{}: no server is left", client(peer), more(suppressed));
@@ -203,6 +202,12 @@ pub(crate) fn source_replaced(service: &ServicePlan, worker: &WorkerShared, now:
         );
         worker.events.record(Severity::Warning, &subject(service), what, error.to_string());
     }
+}
+
+/// Counts a client that was not served, for the cause that was recorded last.
+pub(crate) fn count_failed_client(service: &ServicePlan, peer: SocketAddr, worker: usize) {
+    service.state.results.set_last_client(peer.ip());
+    service.state.shard(worker).failures.add(1);
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use cygnet_ha::time::Time;
 
 use super::Owner;
 use super::route::Route;
-use super::sink::Transport;
+use super::transport::Transport;
 use super::transport::http1::Http1Server;
 use super::transport::http2::Http2Server;
 use crate::http::message::RequestFacts;
@@ -16,8 +16,8 @@ use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::stream::Stream;
-use crate::proxy::pool::sessions::Sessions;
-use crate::proxy::pool::{Idle, Pool, Scope};
+use crate::proxy::pool::Pool;
+use crate::proxy::pool::idle::{Idle, Scope};
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -84,7 +84,7 @@ impl Request<'_> {
         let is_reusable = timeout != Some(Duration::ZERO)
             && !self.facts.authenticates_connection
             && (self.route.generation == plan.generation || connection.follow(plan));
-        Sessions::add(connection, is_reusable, local)
+        local.requests.pool.sessions.add(connection, is_reusable, &local.reactor)
     }
 }
 

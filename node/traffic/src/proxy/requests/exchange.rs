@@ -330,7 +330,9 @@ impl Exchange {
             Route::unknown(site, client)
         });
         // The address may have moved because this node has lost its servers, so the client must not wait for its turn.
-        if (502..=504).contains(&fault.status) && local.reconnects.applies_to(client) {
+        if (502..=504).contains(&fault.status)
+            && local.reconnects.applies_to(|| client.stream.socket.local_ip())
+        {
             tx.responder.reuse = ClientReuse::Forbidden;
         }
         OwnResponse::error(fault, route, &mut tx.responder, local)

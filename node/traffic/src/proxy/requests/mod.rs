@@ -56,7 +56,6 @@ use std::sync::Arc;
 use cygnet_ha::time::Time;
 
 use self::exchange::Exchange;
-pub(crate) use self::files::DirectoryId;
 use self::route::Router;
 use self::sink::{Progress, ResponseSink};
 use self::trace::{Finished, Trace};
@@ -66,7 +65,6 @@ use crate::http::compression::Encoders;
 use crate::http::message::ParsedRequest;
 use crate::http2::{BufferPool, Wakeups};
 use crate::plan::{ServerPlan, ServerState, ServicePlan};
-use crate::proxy::event_loop::listeners::Plans;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::{Key, Slots};
@@ -76,6 +74,7 @@ use crate::proxy::reporting::events;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
+use crate::proxy::worker_shared::plans::Plans;
 
 /// How many exchanges are kept for reuse.
 const SPARE_MAX: usize = 1024;

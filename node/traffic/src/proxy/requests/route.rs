@@ -19,12 +19,12 @@ use crate::http::rules::{self, FileRequest, History, Origin, Scratch};
 use crate::local_arc::LocalArc;
 use crate::plan::admission::{Coverage, coverage_of, leads_elsewhere};
 use crate::plan::{Action, Forward, Plan, ServicePlan, ServiceState, dispatch, dispatch_routed};
-use crate::proxy::event_loop::listeners::Plans;
 use crate::proxy::io::slots::Key;
 use crate::proxy::pool::host::{Host, HostId};
 use crate::proxy::reporting::events;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::worker_shared::WorkerShared;
+use crate::proxy::worker_shared::plans::Plans;
 use crate::tls::Session;
 
 pub(super) const TOO_MANY_CONNECTIONS: Fault =

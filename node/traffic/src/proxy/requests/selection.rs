@@ -12,14 +12,15 @@ use crate::http::{Fault, NO_SERVER};
 use crate::local_arc::LocalArc;
 use crate::plan::{Plan, ServicePlan};
 use crate::proxy::io::slots::Key;
-use crate::proxy::pool::Reuse;
 use crate::proxy::pool::host::Host;
+use crate::proxy::pool::idle::Reuse;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::Stage;
 use crate::proxy::tcp::client::Client;
-use crate::proxy::upstream::{Downstream, Progress, Requester, Unavailable, Upstream};
+use crate::proxy::upstream::{Downstream, Progress, Unavailable, Upstream};
 use crate::proxy::worker_local::WorkerLocal;
+use crate::proxy::worker_local::requester::Requester;
 
 const SERVER_FAILED: Fault =
     Fault { status: 502, reason: "the server failed, and no other one is available" };

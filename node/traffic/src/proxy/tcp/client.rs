@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use cygnet_ha::time::Time;
 use rustix::io::Errno;
@@ -23,9 +22,6 @@ use crate::proxy::worker_local::WorkerLocal;
 
 /// Reads whose bytes are discarded before the other connections of the worker get their turn.
 const DISCARDS_PER_TURN: usize = 4;
-/// How long a request's body is read and dropped after an early response. Some clients read no response until they have
-/// sent all of it, and a reset makes them fail or hang.
-pub(crate) const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Client {
     pub(crate) stream: Stream,

@@ -6,12 +6,13 @@
 
 use std::time::Duration;
 
-use super::client::{Client, DISCARD_TIMEOUT};
+use super::client::Client;
+use super::metered_filter::MeteredFilter;
 use crate::http::Exchanges;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::AckProgress;
-use crate::proxy::limits::head_budget::MeteredFilter;
+use crate::proxy::limits::DISCARD_TIMEOUT;
 use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status};
 use crate::proxy::worker_local::WorkerLocal;
 

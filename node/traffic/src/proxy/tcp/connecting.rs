@@ -9,8 +9,9 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status, Step};
-use crate::proxy::upstream::{Downstream, Progress, Requester, Unavailable, Upstream};
+use crate::proxy::upstream::{Downstream, Progress, Unavailable, Upstream};
 use crate::proxy::worker_local::WorkerLocal;
+use crate::proxy::worker_local::requester::Requester;
 
 pub(super) struct Connecting {
     /// Boxed, because it is larger than all the state of an established connection.

@@ -339,7 +339,7 @@ impl Connection {
         } else {
             State::Http1(Box::new(Http1Client::new(input, &mut self.client)))
         };
-        if let Some(grace) = local.reconnects.grace_for_new(&self.client) {
+        if let Some(grace) = local.reconnects.grace_for_new(|| self.client.stream.socket.local_ip()) {
             self.reconnect(grace, key, local);
         }
         self.advance(key, local)

@@ -10,12 +10,12 @@ use crate::proxy::worker_local::WorkerLocal;
 
 /// The incomplete head, by a number that differs from that of the head before it, and its deadline.
 #[derive(Default)]
-pub(crate) struct HeadDeadline(Option<(u64, Time)>);
+pub(super) struct HeadDeadline(Option<(u64, Time)>);
 
 impl HeadDeadline {
     /// Sets the connection's timeout after a turn: to the deadline while `head` is awaited, and back to `idle_timeout`
     /// once it is complete.
-    pub(crate) fn update(
+    pub(super) fn update(
         &mut self,
         head: Option<u64>,
         service: &ServicePlan,
@@ -40,7 +40,7 @@ impl HeadDeadline {
 
     /// Whether the deadline has passed. Each byte restarts the timeout, so a client that keeps sending is noticed only
     /// by this check.
-    pub(crate) fn has_passed(&self, now: Time) -> bool {
+    pub(super) fn has_passed(&self, now: Time) -> bool {
         self.0.is_some_and(|(_, deadline)| now >= deadline)
     }
 }

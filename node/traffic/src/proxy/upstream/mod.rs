@@ -35,42 +35,20 @@ use self::source::{connect_from, connect_from_any};
 use crate::balance::{Choice, NoServer, Pick, QueueEnd};
 use crate::plan::{Lease, ServerPlan, ServicePlan, SourceAddress, Standing};
 use crate::proxy::io::proxy_protocol;
-use crate::proxy::io::reactor::{Ready, Token};
+use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::{Socket, set_keepalive_time};
 use crate::proxy::io::stream::{HANDSHAKE_TIMEOUT, Stream};
-use crate::proxy::pool::Reuse;
+use crate::proxy::pool::idle::Reuse;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::{Stage, Status};
 use crate::proxy::worker_local::WorkerLocal;
+use crate::proxy::worker_local::requester::Requester;
 use crate::tls::{self, Scratch, Session};
 
 /// The pause before a retry. Timeouts are late by up to two ticks, so the pause lasts 200 to 300 ms.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// Identifies the owner of an [`Upstream`] in events, timeouts and the queue.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Requester {
-    Connection(Key),
-    Exchange(Key),
-}
-
-impl Requester {
-    fn token(self) -> Token {
-        match self {
-            Self::Connection(key) => Token::Server(key),
-            Self::Exchange(key) => Token::Exchange(key),
-        }
-    }
-
-    fn set_timeout(self, time: Duration, local: &mut WorkerLocal) {
-        match self {
-            Self::Connection(key) => local.timeouts.set(key.index(), Some(time)),
-            Self::Exchange(key) => local.requests.timeouts.set(key.index(), Some(time)),
-        }
-    }
-}
 
 /// The client on whose behalf an [`Upstream`] connects. Each call must pass the same service, unless
 /// [`Upstream::change_service`] has replaced it.
@@ -303,7 +281,7 @@ impl Upstream {
                 Err(why) if may_queue(service, &why) => return self.enqueue(why, downstream, local),
                 Err(_) if self.choice.retry(service, local.now) => {
                     self.state = State::Backoff;
-                    requester.set_timeout(RETRY_PAUSE, local);
+                    local.set_timeout(requester, RETRY_PAUSE);
                     return Progress::Pending;
                 }
                 Err(why) => {
@@ -335,7 +313,7 @@ impl Upstream {
                         // A Unix socket is connected at once.
                         return self.on_connect(downstream, local);
                     }
-                    requester.set_timeout(service.settings.connect_timeout, local);
+                    local.set_timeout(requester, service.settings.connect_timeout);
                     return Progress::Pending;
                 }
                 Err(failure) => {
@@ -366,7 +344,7 @@ impl Upstream {
         let time_left = settings.queue_timeout.saturating_sub(local.now.since(since));
         self.state = State::Queued;
         local.queues.add(local.worker.index, queue, ticket, downstream.requester);
-        downstream.requester.set_timeout(time_left.max(Duration::from_millis(1)), local);
+        local.set_timeout(downstream.requester, time_left.max(Duration::from_millis(1)));
         Progress::Pending
     }
 
@@ -397,7 +375,7 @@ impl Upstream {
         if let State::Connecting(attempt) = std::mem::take(&mut self.state) {
             self.state = State::TlsHandshake(attempt);
         }
-        downstream.requester.set_timeout(HANDSHAKE_TIMEOUT, local);
+        local.set_timeout(downstream.requester, HANDSHAKE_TIMEOUT);
         self.continue_tls(downstream, local)
     }
 

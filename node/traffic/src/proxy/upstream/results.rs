@@ -9,6 +9,7 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 
 use crate::plan::{RequestFailure, Role, ServicePlan, Streak};
+use crate::proxy::reporting::events::count_failed_client;
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -75,12 +76,6 @@ pub(crate) fn record(
             }
         }
     }
-}
-
-/// Counts a client that was not served, for the cause that was recorded last.
-pub(crate) fn count_failed_client(service: &ServicePlan, peer: SocketAddr, worker: usize) {
-    service.state.results.set_last_client(peer.ip());
-    service.state.shard(worker).failures.add(1);
 }
 
 /// Whether the server at `position` has reached `max_fails`, and another one in the rotation succeeds.

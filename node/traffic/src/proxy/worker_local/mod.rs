@@ -2,18 +2,20 @@
 
 pub(crate) mod queues;
 pub(crate) mod reconnect;
+pub(crate) mod requester;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
 use self::queues::LocalQueues;
 use self::reconnect::Reconnects;
+use self::requester::Requester;
 use crate::http2::Wakeups;
 use crate::log::Queue;
 use crate::plan::ServicePlan;
 use crate::proxy::disk::Disk;
-use crate::proxy::event_loop::listeners::Plans;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Reactor;
 use crate::proxy::io::slots::Key;
@@ -24,6 +26,7 @@ use crate::proxy::limits::head_budget::HeadBudget;
 use crate::proxy::reporting::access_log::AccessLog;
 use crate::proxy::requests::Requests;
 use crate::proxy::worker_shared::WorkerShared;
+use crate::proxy::worker_shared::plans::Plans;
 
 /// The size of the buffer through which all bytes of a worker pass. 8 KiB cost a quarter more CPU on large
 /// bodies. One buffer of this size per connection costs half as much again on short ones, because its pages
@@ -102,6 +105,13 @@ impl WorkerLocal {
         buffers.scratch.clear();
         self.buffers = Some(buffers);
         result
+    }
+
+    pub(crate) fn set_timeout(&mut self, requester: Requester, time: Duration) {
+        match requester {
+            Requester::Connection(key) => self.timeouts.set(key.index(), Some(time)),
+            Requester::Exchange(key) => self.requests.timeouts.set(key.index(), Some(time)),
+        }
     }
 
     /// The Unix time in seconds if the service has sticky clients; otherwise 0, which saves reading the clock.

@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::requester::Requester;
 use crate::plan::{Queue, Wake};
-use crate::proxy::upstream::Requester;
 
 /// The waiting clients of one worker.
 pub(crate) struct LocalQueues {

@@ -10,7 +10,6 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 
 use crate::proxy::io::slots::Key;
-use crate::proxy::tcp::client::Client;
 
 /// The time over which the notifications are spread.
 const SPREAD: Duration = Duration::from_secs(5);
@@ -75,16 +74,16 @@ struct Notification {
 
 impl Reconnects {
     /// Replaces the addresses that have moved away, and schedules the clients of the new ones.
-    pub(crate) fn set_moved<'a>(
+    pub(crate) fn set_moved(
         &mut self,
         addresses: Vec<IpAddr>,
-        clients: impl Iterator<Item = (Key, &'a Client)>,
+        clients: impl Iterator<Item = (Key, impl Fn() -> Option<IpAddr>)>,
         now: Time,
     ) {
         let new: Vec<IpAddr> =
             addresses.iter().copied().filter(|address| !self.moved.contains(address)).collect();
         self.moved = addresses;
-        let keys = clients.filter(|(_, client)| is_connected_to(client, &new)).map(|(key, _)| key);
+        let keys = clients.filter(|(_, local_ip)| is_connected_to(local_ip, &new)).map(|(key, _)| key);
         self.schedule(keys.collect(), self.spread(), now);
     }
 
@@ -106,13 +105,13 @@ impl Reconnects {
     }
 
     /// Whether a client is to reconnect, now or in its turn.
-    pub(crate) fn applies_to(&self, client: &Client) -> bool {
-        self.is_stopping || is_connected_to(client, &self.moved)
+    pub(crate) fn applies_to(&self, local_ip: impl Fn() -> Option<IpAddr>) -> bool {
+        self.is_stopping || is_connected_to(local_ip, &self.moved)
     }
 
     /// How long a client that has just finished its handshake may be idle, if it is to leave with its first response.
-    pub(crate) fn grace_for_new(&self, client: &Client) -> Option<Duration> {
-        self.applies_to(client).then_some(GRACE)
+    pub(crate) fn grace_for_new(&self, local_ip: impl Fn() -> Option<IpAddr>) -> Option<Duration> {
+        self.applies_to(local_ip).then_some(GRACE)
     }
 
     /// The next client to notify, and how long it may still be idle.
@@ -133,8 +132,9 @@ impl Reconnects {
     }
 }
 
-fn is_connected_to(client: &Client, addresses: &[IpAddr]) -> bool {
-    !addresses.is_empty() && client.stream.socket.local_ip().is_some_and(|own| addresses.contains(&own))
+/// `local_ip` costs a system call, so it is called only after a move.
+fn is_connected_to(local_ip: impl Fn() -> Option<IpAddr>, addresses: &[IpAddr]) -> bool {
+    !addresses.is_empty() && local_ip().is_some_and(|own| addresses.contains(&own))
 }
 
 #[cfg(test)]

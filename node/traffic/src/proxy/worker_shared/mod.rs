@@ -1,11 +1,9 @@
 //! The state that a worker's thread shares with the rest of the process.
 
-use std::io;
-use std::net::IpAddr;
-use std::os::fd::OwnedFd;
+pub(crate) mod plans;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::SyncSender;
 use std::time::Instant;
 
 use cygnet_ha::clock::utc;
@@ -13,54 +11,13 @@ use cygnet_ha::events::EventLog;
 use cygnet_ha::time::Time;
 
 use crate::clients::ClientTable;
-use crate::plan::{ListenAt, ServerState};
+use crate::proxy::disk::DirectoryId;
 use crate::proxy::disk::spool::SpoolSpace;
-use crate::proxy::event_loop::datagrams::Receiver;
-use crate::proxy::event_loop::listeners::Listener;
-use crate::proxy::event_loop::open::{ConnectionFilter, OpenConnection};
 use crate::proxy::limits::body_budget::BodyBudget;
 use crate::proxy::limits::capacity::Capacity;
-use crate::proxy::requests::DirectoryId;
-use crate::proxy::tcp::connection::ConnectionInfo;
-use crate::proxy::tcp::sweep::Sweep;
 
-/// Commands that can wait for a worker. It takes all of them in each turn; a sender that finds the queue full
-/// waits for that.
-pub(crate) const COMMANDS_QUEUED: usize = 64;
 /// The deadline of a worker that is not stopping.
 const NEVER: u64 = u64::MAX;
-
-/// A command to a worker.
-pub(crate) enum Command {
-    /// Accept clients from this listener.
-    Listen(Box<Listener>),
-    /// Receive datagrams from this listener.
-    Receive(Box<Receiver>),
-    /// Accept the clients that wait at this address, then close it.
-    Unlisten(ListenAt),
-    /// List at most this many connections.
-    Connections(usize, SyncSender<Vec<ConnectionInfo>>),
-    /// List at most this many of the matching connections and flows.
-    List(ConnectionFilter, usize, SyncSender<Vec<OpenConnection>>),
-    /// Close the matching connections and flows, and return their number.
-    CloseMatching(ConnectionFilter, SyncSender<usize>),
-    /// Copy the sockets on which the worker listens.
-    Sockets(SyncSender<io::Result<Vec<(ListenAt, OwnedFd)>>>),
-    /// Close the connection in this slot, and return whether there was one.
-    Close(usize, SyncSender<bool>),
-    /// Close all connections and flows to this server, and return how many there were.
-    CloseServer(Arc<ServerState>, SyncSender<usize>),
-    /// Reset all connections to these local addresses at once, and return their number.
-    CloseAddresses(Vec<IpAddr>, SyncSender<usize>),
-    /// Make the HTTP clients of these virtual addresses reconnect. Replaces the former list.
-    Moved(Vec<IpAddr>),
-    /// Make clients that are to reconnect do so at once.
-    HurryReconnects,
-    /// Probe or close the connections to some addresses.
-    Sweep(Arc<Sweep>),
-    /// Mark the listeners of these spread addresses, and no others.
-    Spread(Vec<IpAddr>, SyncSender<io::Result<()>>),
-}
 
 /// The time of the data path: [`Time`] since the start of the workers, the same for all of them.
 #[derive(Clone, Copy, Debug)]

@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use super::V2_SIGNATURE;
+/// The first bytes of a version 2 header. No other protocol begins with them.
+pub(super) const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
 
 /// Version 2 and the command PROXY, TCP over IPv4, and the length of the addresses and ports that follow.
 const OVER_IPV4: [u8; 4] = [0x21, 0x11, 0, 12];

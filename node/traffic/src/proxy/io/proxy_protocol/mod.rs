@@ -8,8 +8,5 @@ pub(crate) use encode::check_header;
 pub(crate) use encode::client_header;
 pub(crate) use parse::{PARSED_MAX, Parsed, has_signature, parse};
 
-/// The first bytes of a version 2 header. No other protocol begins with them.
-const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
-
 /// The reason for refusing a client that sends a header without permission.
 pub(crate) const UNTRUSTED: &str = "it sends a PROXY protocol header, but is not listed in `accept_proxy`";

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use super::V2_SIGNATURE;
+use super::encode::V2_SIGNATURE;
 
 /// The first bytes of a version 1 header.
 const V1_SIGNATURE: &[u8] = b"PROXY ";

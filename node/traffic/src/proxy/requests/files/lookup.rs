@@ -10,10 +10,11 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Component, Path};
 
 use bytes::Bytes;
-use rustix::fs::{Mode, OFlags, Stat, fstat, open, openat, stat};
+use rustix::fs::{Mode, OFlags, fstat, open, openat};
 use rustix::io::Errno;
 
 use crate::http::files::{PRECOMPRESSED, Representation, Wanted, media_type};
+use crate::proxy::disk::DirectoryId;
 
 const INDEX: &str = "index.html";
 /// A file of up to this size is read and closed at once.
@@ -38,20 +39,6 @@ pub(super) enum Content {
 pub(super) enum Failure {
     Root(io::Error),
     File(io::Error),
-}
-
-/// The device and inode of a directory.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DirectoryId(u64, u64);
-
-impl DirectoryId {
-    pub(crate) fn at(path: &Path) -> io::Result<Self> {
-        Ok(Self::of(&stat(path)?))
-    }
-
-    fn of(status: &Stat) -> Self {
-        Self(status.st_dev, status.st_ino)
-    }
 }
 
 /// The root is resolved for each request, so that a deployment can switch a link to it. That link must not reveal the

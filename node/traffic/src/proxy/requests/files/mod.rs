@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use self::lookup::DirectoryId;
 use self::lookup::{Content, Failure, Found};
 use super::own_response::OwnResponse;
 use super::sink::{Progress, ResponseSink};

@@ -3,8 +3,9 @@ use std::os::unix::fs::symlink;
 
 use proptest::prelude::*;
 
-use super::lookup::{Content, DirectoryId, Failure, find};
+use super::lookup::{Content, Failure, find};
 use crate::http::files::Wanted;
+use crate::proxy::disk::DirectoryId;
 
 /// A root whose public files read `public`, with links of all kinds to files that read `secret`.
 fn tree() -> tempfile::TempDir {

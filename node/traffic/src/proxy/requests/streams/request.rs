@@ -12,9 +12,10 @@ use crate::http::message::{BodyLength, ParsedRequest};
 use crate::http2::{Reset, ServerStream};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Token;
+use crate::proxy::limits::DISCARD_TIMEOUT;
 use crate::proxy::requests::sink::Progress;
 use crate::proxy::requests::{ExchangeId, Owner};
-use crate::proxy::tcp::client::{Client, DISCARD_TIMEOUT};
+use crate::proxy::tcp::client::Client;
 use crate::proxy::worker_local::WorkerLocal;
 
 /// Rounds of reading and writing before the other streams get their turn.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::{Broken, Transport};
 use crate::http::message::{
     BodyLength, Part, RequestFacts, ResponseFacts, ResponseReader, write_chunk, write_last_chunk,
 };
@@ -10,11 +11,11 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::{FilledPipe, PipePool};
 use crate::proxy::io::stream::Stream;
-use crate::proxy::pool::{Idle, Pool, Scope, is_quiet};
+use crate::proxy::pool::idle::{Idle, Scope};
+use crate::proxy::pool::{Pool, is_quiet};
 use crate::proxy::requests::Owner;
 use crate::proxy::requests::outgoing::Outgoing;
 use crate::proxy::requests::route::Route;
-use crate::proxy::requests::sink::{Broken, Transport};
 use crate::proxy::worker_local::WorkerLocal;
 
 /// How long before the server's own `Keep-Alive` timeout a connection is closed.

@@ -1,5 +1,6 @@
 //! A stream to a server, while it carries an attempt of an exchange.
 
+use super::{Broken, Transport};
 use crate::http::message::{BodyLength, ParsedResponse, Part, RequestFacts};
 use crate::http2::{Body, Error, Stream};
 use crate::proxy::io::buffers::Buffers;
@@ -7,7 +8,6 @@ use crate::proxy::io::reactor::Token;
 use crate::proxy::io::slots::Key;
 use crate::proxy::pool::sessions::Traffic;
 use crate::proxy::requests::outgoing::Outgoing;
-use crate::proxy::requests::sink::{Broken, Transport};
 use crate::proxy::worker_local::WorkerLocal;
 
 /// Dropping it cancels the stream, and leaves the connection to the other requests.

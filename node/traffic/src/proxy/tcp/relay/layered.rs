@@ -17,11 +17,11 @@ use crate::proxy::io::buffers::{Buffers, Direction};
 use crate::proxy::io::proxy_protocol;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::stream::StreamError;
-use crate::proxy::limits::head_budget::MeteredFilter;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::request_phase;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
 use crate::proxy::tcp::client::Client;
+use crate::proxy::tcp::metered_filter::MeteredFilter;
 use crate::proxy::worker_local::WorkerLocal;
 
 /// Reads of one direction before the other connections of the worker get their turn: 2 MiB.
