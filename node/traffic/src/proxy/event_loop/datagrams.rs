@@ -12,13 +12,12 @@ use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::Listener;
 
-use super::EventLoop;
 use crate::balance::NoServer;
 use crate::log::ClientText;
-use crate::plan::{ListenAt, ServicePlan, Standing};
+use crate::plan::{ListenAt, Plan, ServicePlan, Standing};
 use crate::proxy::io::reactor;
 use crate::proxy::reporting::events;
-use crate::proxy::udp::{Host, Token};
+use crate::proxy::udp::{Host, Limits, Token, Udp};
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_shared::WorkerShared;
 
@@ -76,76 +75,80 @@ impl Host for WorkerHost<'_> {
     }
 }
 
-impl EventLoop {
-    /// Starts to receive datagrams.
-    pub(crate) fn receive(&mut self, receiver: Receiver) {
+/// A worker's UDP flows, with their counters and their access log.
+pub(super) struct Datagrams {
+    pub(super) udp: Udp,
+    /// The flows that the worker's count of connections includes.
+    counted: usize,
+}
+
+impl Datagrams {
+    pub(super) fn new(worker: &WorkerShared, limits: Limits) -> Self {
+        let clients = Arc::clone(&worker.clients);
+        let capacity = Arc::clone(&worker.capacity);
+        Self { udp: Udp::new(worker.index, clients, worker.clock.unix(), limits, capacity), counted: 0 }
+    }
+
+    pub(super) fn listen(&mut self, receiver: Receiver, local: &WorkerLocal) {
         let Receiver { at, socket, service } = receiver;
-        if let Err(error) = self.udp.open(at, socket, &service, &WorkerHost::of(&self.local)) {
+        if let Err(error) = self.udp.open(at, socket, &service, &WorkerHost::of(local)) {
             let item = format!("datagrams of service {} at {at}", service.name);
-            self.local.worker.events.raise_for(&NOT_RECEIVING, &item, error);
+            local.worker.events.raise_for(&NOT_RECEIVING, &item, error);
         }
     }
 
     /// The addresses at which datagrams are received, with copies of the sockets.
-    pub(crate) fn receiving(&self) -> impl Iterator<Item = io::Result<(ListenAt, OwnedFd)>> {
+    pub(super) fn sockets(&self) -> impl Iterator<Item = io::Result<(ListenAt, OwnedFd)>> {
         self.udp.sockets().map(|(at, socket)| socket.copy().map(|socket| (listen_at(at), socket)))
     }
 
     /// Stops receiving datagrams at this address; `None`: at all of them. Their flows end.
-    pub(crate) fn stop_receiving(&mut self, address: Option<&ListenAt>) {
-        let concerned = |at: &SocketAddr| address.is_none_or(|address| *address == listen_at(*at));
-        let addresses: Vec<SocketAddr> = self.udp.listening().filter(concerned).collect();
-        addresses.into_iter().for_each(|at| self.udp.close(at, self.local.now));
+    pub(super) fn unlisten(&mut self, address: Option<&ListenAt>, now: Time) {
+        for at in self.udp.listening().collect::<Vec<_>>() {
+            if address.is_none_or(|address| *address == listen_at(at)) {
+                self.udp.close(at, now);
+            }
+        }
     }
 
-    /// Handles a descriptor with datagrams.
-    pub(crate) fn datagrams(&mut self, token: u32) {
-        self.udp.ready(Token::from_bits(token), &WorkerHost::of(&self.local), self.local.now);
+    pub(super) fn on_event(&mut self, token: u32, local: &WorkerLocal) {
+        self.udp.ready(Token::from_bits(token), &WorkerHost::of(local), local.now);
     }
 
     /// Sends and receives the datagrams of this turn, and counts the flows.
-    pub(crate) fn end_datagrams(&mut self) {
-        self.follow_plan();
-        self.udp.end_turn(&WorkerHost::of(&self.local), self.local.now);
-        self.log_ended_flows();
-        let (now, before) = (self.udp.len(), std::mem::replace(&mut self.flows, self.udp.len()));
-        self.local.worker.counters.flows.store(now, Ordering::Relaxed);
-        let connections = &self.local.worker.counters.connections;
-        if now > before {
-            connections.fetch_add(now - before, Ordering::Relaxed);
-        } else if now < before {
-            connections.fetch_sub(before - now, Ordering::Relaxed);
+    pub(super) fn end_turn(&mut self, local: &mut WorkerLocal) {
+        self.udp.end_turn(&WorkerHost::of(local), local.now);
+        self.log_ended_flows(local);
+        let flows = self.udp.len();
+        let counters = &local.worker.counters;
+        counters.flows.store(flows, Ordering::Relaxed);
+        if flows > self.counted {
+            counters.connections.fetch_add(flows - self.counted, Ordering::Relaxed);
+        } else if flows < self.counted {
+            counters.connections.fetch_sub(self.counted - flows, Ordering::Relaxed);
         }
-    }
-
-    /// Logs the flows that have ended.
-    fn log_ended_flows(&mut self) {
-        for (service, record) in self.udp.log_records.drain(..) {
-            self.local.log.queue.push(&service, &record, &ClientText::default());
-        }
+        self.counted = flows;
     }
 
     /// Ends idle flows.
-    pub(crate) fn tick_datagrams(&mut self) {
-        self.follow_plan();
-        self.udp.tick(self.local.now, self.local.worker.clock.unix());
-        self.log_ended_flows();
+    pub(super) fn tick(&mut self, local: &mut WorkerLocal) {
+        self.udp.tick(local.now, local.worker.clock.unix());
+        self.log_ended_flows(local);
     }
 
-    /// Applies a new plan to the listeners.
-    fn follow_plan(&mut self) {
-        let generation = self.plans.generation();
-        if generation == self.flows_generation {
-            return;
-        }
-        self.flows_generation = generation;
-        self.adapt_listeners();
-        let plan = self.plans.current();
+    /// Gives each listener its service of a new plan.
+    pub(super) fn follow(&mut self, plan: &Plan, now: Time) {
         for at in self.udp.listening().collect::<Vec<_>>() {
             // When the plan lacks this address, the listener is about to be closed.
             if let Some(service) = plan.service_at(&listen_at(at)) {
-                self.udp.serve(at, service, self.local.now);
+                self.udp.serve(at, service, now);
             }
+        }
+    }
+
+    fn log_ended_flows(&mut self, local: &mut WorkerLocal) {
+        for (service, record) in self.udp.log_records.drain(..) {
+            local.log.queue.push(&service, &record, &ClientText::default());
         }
     }
 }

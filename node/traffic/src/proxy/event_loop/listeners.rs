@@ -4,7 +4,6 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cygnet_config::model::Endpoint;
@@ -14,15 +13,15 @@ use cygnet_netlink::sockets::stream;
 use rustix::io::Errno;
 use rustix::net::{SocketFlags, acceptfrom_with, sockopt};
 
-use super::EventLoop;
+use super::connections::Connections;
 use crate::plan::{EventLimiter, ListenAt, ServicePlan};
 use crate::proxy::io::reactor::Token;
-use crate::proxy::io::slots::Key;
+use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::io::socket::Socket;
 use crate::proxy::limits::capacity::Permit;
 use crate::proxy::tcp::client::Client;
-use crate::proxy::tcp::connection::Connection;
 use crate::proxy::upstream::failure::is_exhaustion;
+use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_shared::WorkerShared;
 use crate::proxy::worker_shared::plans::Plans;
 
@@ -213,7 +212,7 @@ impl Listener {
 
 /// The result of trying to accept a client.
 enum Next {
-    Client(OwnedFd, SocketAddr, Permit),
+    Client(Client, Permit),
     /// This client has given up; there may be others.
     Gone,
     /// No client waits.
@@ -222,47 +221,74 @@ enum Next {
     Pause(Duration),
 }
 
-impl EventLoop {
+/// A worker's listeners for TCP and Unix sockets.
+pub(super) struct Listeners {
+    table: Slots<Listener>,
+    plans: Arc<Plans>,
+    /// The spread addresses. While they are unknown, inherited listeners keep their mark.
+    spread: Option<Vec<IpAddr>>,
+    /// Listeners that are closed as soon as their queue is empty.
+    closing: Vec<Key>,
+    /// Until when no clients are accepted, and how long that pause was.
+    pause: Option<(Time, Duration)>,
+}
+
+impl Listeners {
+    pub(super) fn new(plans: Arc<Plans>) -> Self {
+        Self { table: Slots::default(), plans, spread: None, closing: Vec::new(), pause: None }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.table.is_empty()
+    }
+
+    pub(super) fn paused_until(&self) -> Option<Time> {
+        self.pause.map(|(until, _)| until)
+    }
+
+    /// Whether [`Self::drain_closing`] has work.
+    pub(super) fn is_draining(&self) -> bool {
+        !self.closing.is_empty() && self.pause.is_none()
+    }
+
     /// Starts to accept clients from a listener.
-    pub(crate) fn listen(&mut self, mut listener: Listener) {
+    pub(super) fn listen(&mut self, mut listener: Listener, local: &WorkerLocal) {
         if let Some(Err(error)) = self.spread.as_ref().map(|addresses| listener.set_spread(addresses)) {
-            listener.report_error(&self.local.worker, self.local.now, &error);
+            listener.report_error(&local.worker, local.now, &error);
         }
-        let key = self.listeners.insert(listener);
+        let key = self.table.insert(listener);
         if self.pause.is_none() {
-            self.watch(key);
+            self.watch(key, local);
         }
     }
 
     /// Marks the listeners of these addresses, and no others.
-    pub(crate) fn set_spread(&mut self, addresses: Vec<IpAddr>) -> io::Result<()> {
+    pub(super) fn set_spread(&mut self, addresses: Vec<IpAddr>) -> io::Result<()> {
         let addresses = self.spread.insert(addresses);
-        let keys: Vec<Key> = self.listeners.iter().map(|(key, _)| key).collect();
-        keys.into_iter()
-            .try_for_each(|key| self.listeners.get(key).map_or(Ok(()), |it| it.set_spread(addresses)))
+        let keys: Vec<Key> = self.table.iter().map(|(key, _)| key).collect();
+        keys.into_iter().try_for_each(|key| self.table.get(key).map_or(Ok(()), |it| it.set_spread(addresses)))
     }
 
-    /// Copies of all sockets on which this worker listens, for another process of this node.
-    pub(crate) fn sockets(&self) -> io::Result<Vec<(ListenAt, OwnedFd)>> {
-        let streams = self.listeners.iter().filter_map(|(_, listener)| listener.copy());
-        streams.chain(self.receiving()).collect()
+    /// Copies of the sockets, for another process of this node.
+    pub(super) fn sockets(&self) -> impl Iterator<Item = io::Result<(ListenAt, OwnedFd)>> {
+        self.table.iter().filter_map(|(_, listener)| listener.copy())
     }
 
-    fn watch(&mut self, key: Key) {
-        if let Some(listener) = self.listeners.get(key) {
+    fn watch(&mut self, key: Key, local: &WorkerLocal) {
+        if let Some(listener) = self.table.get(key) {
             let token = Token::Listener(key);
-            if let Err(error) = self.local.reactor.add_listener(&listener.socket, token, listener.shared) {
-                listener.report_error(&self.local.worker, self.local.now, &error);
+            if let Err(error) = local.reactor.add_listener(&listener.socket, token, listener.shared) {
+                listener.report_error(&local.worker, local.now, &error);
             }
         }
     }
 
     /// Closes a listener once its queue is empty. `None`: all listeners.
-    pub(crate) fn unlisten(&mut self, address: Option<&ListenAt>) {
+    pub(super) fn unlisten(&mut self, address: Option<&ListenAt>) {
         let concerned = |listener: &Listener| address.is_none_or(|address| listener.address == *address);
-        let keys = self.listeners.iter().filter(|(_, listener)| concerned(listener)).map(|(key, _)| key);
+        let keys = self.table.iter().filter(|(_, listener)| concerned(listener)).map(|(key, _)| key);
         for key in keys.collect::<Vec<_>>() {
-            if let Some(listener) = self.listeners.get(key)
+            if let Some(listener) = self.table.get(key)
                 && listener.last.is_none()
             {
                 listener.last = Some(LAST_CLIENTS_MAX);
@@ -273,124 +299,122 @@ impl EventLoop {
 
     /// Applies a new plan to the listeners before the next client connects, because accepted sockets inherit
     /// their options.
-    pub(crate) fn adapt_listeners(&mut self) {
-        let keys: Vec<Key> = self.listeners.iter().map(|(key, _)| key).collect();
+    pub(super) fn follow_plan(&mut self) {
+        let keys: Vec<Key> = self.table.iter().map(|(key, _)| key).collect();
         for key in keys {
-            if let Some(listener) = self.listeners.get(key) {
+            if let Some(listener) = self.table.get(key) {
                 listener.service(&self.plans);
             }
         }
     }
 
     /// Accepts clients, at most as many as one turn allows.
-    pub(crate) fn accept(&mut self, key: Key) {
-        let Some(listener) = self.listeners.get(key) else { return };
+    pub(super) fn accept(&mut self, key: Key, connections: &mut Connections, local: &mut WorkerLocal) {
+        let Some(listener) = self.table.get(key) else { return };
         let burst = listener.burst;
         for _ in 0..burst {
-            match self.next(key) {
-                Next::Client(socket, peer, permit) => self.admit(key, socket, peer, permit),
+            match self.next(key, local) {
+                Next::Client(client, permit) => connections.admit(client, permit, local),
                 Next::Gone => {}
                 Next::Empty => {
-                    if let Some(listener) = self.listeners.get(key) {
+                    if let Some(listener) = self.table.get(key) {
                         listener.burst = 1;
                         if listener.last.is_some() {
-                            self.close_listener(key);
+                            self.close(key, local);
                         }
                     }
                     return;
                 }
-                Next::Pause(time) => return self.pause(time),
+                Next::Pause(time) => return self.pause(time, local),
             }
         }
-        if let Some(listener) = self.listeners.get(key) {
-            listener.burst = (burst * 2).min(self.local.worker.bounds.accepts());
+        if let Some(listener) = self.table.get(key) {
+            listener.burst = (burst * 2).min(local.worker.bounds.accepts());
             let over = listener.last.as_mut().is_some_and(|last| {
                 *last = last.saturating_sub(burst);
                 *last == 0
             });
             if over {
-                self.close_listener(key);
+                self.close(key, local);
             }
         }
     }
 
-    fn next(&mut self, key: Key) -> Next {
-        let Some(listener) = self.listeners.get(key) else { return Next::Empty };
-        let (worker, now) = (&self.local.worker, self.local.now);
-        if self.local.connecting >= worker.bounds.pending() {
+    /// Accepts the clients that are still in the queues of closing listeners. No event reports an empty
+    /// queue, so each is tried.
+    pub(super) fn drain_closing(&mut self, connections: &mut Connections, local: &mut WorkerLocal) {
+        if self.is_draining() {
+            for key in self.closing.clone() {
+                self.accept(key, connections, local);
+            }
+        }
+    }
+
+    fn next(&mut self, key: Key, local: &mut WorkerLocal) -> Next {
+        let Some(listener) = self.table.get(key) else { return Next::Empty };
+        let worker = &local.worker;
+        if local.connecting >= worker.bounds.pending() {
             return Next::Pause(CAPACITY_PAUSE);
         }
         let Some(permit) = worker.capacity.acquire() else {
-            listener.report_limit(worker, now);
+            listener.report_limit(worker, local.now);
             return Next::Pause(CAPACITY_PAUSE);
         };
         match listener.accept() {
-            Ok(Some((socket, peer))) => Next::Client(socket, peer, permit),
+            Ok(Some((socket, peer))) => {
+                let socket = Socket::accepted(socket, listener.is_unix());
+                let service = listener.service(&self.plans);
+                Next::Client(Client::new(socket, peer, service), permit)
+            }
             Ok(None) => Next::Empty,
             // A client that gave up while it was in the queue is no error of ours (accept(2) lists more
             // errors of this kind).
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => Next::Gone,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Next::Gone,
             Err(error) => {
-                listener.report_error(worker, now, &error);
-                self.local.requests.pool.shrink();
+                listener.report_error(worker, local.now, &error);
+                local.requests.pool.shrink();
                 Next::Pause(ACCEPT_PAUSE)
             }
         }
     }
 
-    fn admit(&mut self, key: Key, socket: OwnedFd, peer: SocketAddr, permit: Permit) {
-        let Some(listener) = self.listeners.get(key) else { return };
-        let (is_unix, service) = (listener.is_unix(), listener.service(&self.plans));
-        let worker = &self.local.worker;
-        service.state.shard(worker.index).accepted.add(1);
-        worker.counters.accepted.fetch_add(1, Ordering::Relaxed);
-        worker.counters.connections.fetch_add(1, Ordering::Relaxed);
-        let client = Client::new(Socket::accepted(socket, is_unix), peer, service);
-        let key = self.connections.insert(Connection::new(client, permit));
-        let Some(connection) = self.connections.get(key) else { return };
-        if let Some(outcome) = connection.start(key, &mut self.local) {
-            self.end(key, outcome);
-        }
-        self.limit_handshakes();
-    }
-
-    fn close_listener(&mut self, key: Key) {
+    fn close(&mut self, key: Key, local: &WorkerLocal) {
         self.closing.retain(|closing| *closing != key);
-        if let Some(listener) = self.listeners.remove(key) {
-            self.local.reactor.remove_listener(&listener.socket);
+        if let Some(listener) = self.table.remove(key) {
+            local.reactor.remove_listener(&listener.socket);
         }
     }
 
     /// Closes all listeners at once, whatever is in their queues.
-    pub(crate) fn close_listeners(&mut self) {
-        let keys: Vec<Key> = self.listeners.iter().map(|(key, _)| key).collect();
-        keys.into_iter().for_each(|key| self.close_listener(key));
+    pub(super) fn close_all(&mut self, local: &WorkerLocal) {
+        let keys: Vec<Key> = self.table.iter().map(|(key, _)| key).collect();
+        keys.into_iter().for_each(|key| self.close(key, local));
     }
 
     /// Accepts no clients for a while.
-    fn pause(&mut self, time: Duration) {
+    fn pause(&mut self, time: Duration, local: &WorkerLocal) {
         if self.pause.is_none() {
-            let sockets = self.listeners.iter().map(|(_, listener)| &listener.socket);
-            sockets.for_each(|socket| self.local.reactor.remove_listener(socket));
+            let sockets = self.table.iter().map(|(_, listener)| &listener.socket);
+            sockets.for_each(|socket| local.reactor.remove_listener(socket));
         }
-        self.pause = Some((self.local.now + time, time));
+        self.pause = Some((local.now + time, time));
     }
 
     /// Accepts clients again when the pause is over, or earlier when the capacity that it waited for is free.
-    pub(crate) fn resume(&mut self) {
+    pub(super) fn resume(&mut self, local: &WorkerLocal) {
         let Some((until, time)) = self.pause else { return };
-        let worker = &self.local.worker;
-        let has_room = self.local.connecting < worker.bounds.pending() && worker.capacity.has_room();
-        if self.local.now < until && (time != CAPACITY_PAUSE || !has_room) {
+        let worker = &local.worker;
+        let has_room = local.connecting < worker.bounds.pending() && worker.capacity.has_room();
+        if local.now < until && (time != CAPACITY_PAUSE || !has_room) {
             return;
         }
         if !has_room {
-            self.pause = Some((self.local.now + CAPACITY_PAUSE, CAPACITY_PAUSE));
+            self.pause = Some((local.now + CAPACITY_PAUSE, CAPACITY_PAUSE));
             return;
         }
         self.pause = None;
-        let keys: Vec<Key> = self.listeners.iter().map(|(key, _)| key).collect();
-        keys.into_iter().for_each(|key| self.watch(key));
+        let keys: Vec<Key> = self.table.iter().map(|(key, _)| key).collect();
+        keys.into_iter().for_each(|key| self.watch(key, local));
     }
 }

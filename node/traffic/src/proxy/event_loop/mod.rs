@@ -1,6 +1,7 @@
-//! A worker's thread: its event loop, its listeners, its connections.
+//! A worker's thread: it waits for events, and passes them to its listeners, connections and flows.
 
 pub(crate) mod command;
+mod connections;
 pub(crate) mod datagrams;
 pub(crate) mod listeners;
 pub(crate) mod open;
@@ -11,30 +12,30 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
-
 use self::command::Command;
-use self::listeners::Listener;
+use self::connections::Connections;
+use self::datagrams::Datagrams;
+use self::listeners::Listeners;
+use self::open::ConnectionFilter;
 use crate::local_arc;
 use crate::log::Queue;
 use crate::plan::{self, ServerState, ServicePlan};
 use crate::proxy::io::cursor::Cursor;
 use crate::proxy::io::reactor::{Reactor, Ready, Token};
-use crate::proxy::io::slots::{Key, Slots};
+use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::PipeLimits;
 use crate::proxy::reporting::stage::Outcome;
-use crate::proxy::requests::{ExchangeId, Signal};
-use crate::proxy::tcp::client::Client;
+use crate::proxy::requests::handle::Signal;
 use crate::proxy::tcp::connection::Connection;
 use crate::proxy::tcp::sweep::Sweeper;
-use crate::proxy::udp::{self, Udp};
+use crate::proxy::udp;
 use crate::proxy::upstream::idlers::Idlers;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_local::requester::Requester;
 use crate::proxy::worker_shared::WorkerShared;
 use crate::proxy::worker_shared::plans::Plans;
 
-/// Maximum number of connections to a removed server that are closed in one turn; each takes some 10 us.
+/// Maximum number of connections of one list that are closed in one turn; each takes some 10 us.
 const CLOSED_PER_TURN: usize = 256;
 
 /// The most waiting clients of one queue that are offered a server in one turn. Several are only tried without success
@@ -53,29 +54,21 @@ pub(crate) struct Limits {
 }
 
 pub(crate) struct EventLoop {
-    pub(crate) local: WorkerLocal,
-    pub(crate) connections: Slots<Connection>,
-    pub(crate) listeners: Slots<Listener>,
-    /// The spread addresses. While they are unknown, inherited listeners keep their mark.
-    pub(crate) spread: Option<Vec<IpAddr>>,
-    pub(crate) idlers: Idlers,
-    /// Listeners that are closed as soon as their queue is empty.
-    pub(crate) closing: Vec<Key>,
+    local: WorkerLocal,
+    connections: Connections,
+    listeners: Listeners,
+    datagrams: Datagrams,
+    idlers: Idlers,
     /// Connections to a removed server, to be closed.
     to_close: Vec<Key>,
     /// Connections that an operator ends.
-    pub(crate) to_end: Vec<Key>,
+    to_end: Vec<Key>,
     sweeper: Sweeper,
     /// The connections whose sticky entries are renewed next.
     sticky_cursor: Cursor,
-    /// Until when no clients are accepted, and how long that pause was.
-    pub(crate) pause: Option<(Time, Duration)>,
-    pub(crate) plans: Arc<Plans>,
-    pub(crate) udp: Udp,
-    /// Flows that are already counted among the connections.
-    pub(crate) flows: usize,
-    /// The generation of the plan that the flows use.
-    pub(crate) flows_generation: u64,
+    plans: Arc<Plans>,
+    /// The generation of the plan that the listeners and the flows use.
+    generation: u64,
     commands: Receiver<Command>,
     stopping: bool,
     /// Kept to reuse its memory.
@@ -96,29 +89,17 @@ impl EventLoop {
         log: Queue,
     ) -> Self {
         let local = WorkerLocal::new(reactor, worker, Arc::clone(&plans), limits.pipes, log);
-        let clients = Arc::clone(&local.worker.clients);
-        let unix = local.worker.clock.unix();
         Self {
-            udp: Udp::new(
-                local.worker.index,
-                clients,
-                unix,
-                limits.flows,
-                Arc::clone(&local.worker.capacity),
-            ),
+            datagrams: Datagrams::new(&local.worker, limits.flows),
             local,
-            connections: Slots::default(),
-            listeners: Slots::default(),
-            spread: None,
+            connections: Connections::default(),
+            listeners: Listeners::new(Arc::clone(&plans)),
             idlers: Idlers::default(),
-            closing: Vec::new(),
             to_close: Vec::new(),
             to_end: Vec::new(),
             sweeper: Sweeper::default(),
             sticky_cursor: Cursor::default(),
-            pause: None,
-            flows: 0,
-            flows_generation: 0,
+            generation: 0,
             plans,
             commands,
             stopping: false,
@@ -131,10 +112,12 @@ impl EventLoop {
     /// Runs until the worker is stopped and all connections have ended, or the deadline is over.
     pub(crate) fn run(mut self) {
         while self.turn() {}
-        let left: Vec<Key> = self.connections.iter().map(|(key, _)| key).collect();
+        let left: Vec<Key> = self.connections.table.iter().map(|(key, _)| key).collect();
         self.local.worker.counters.cut.store(left.len(), Ordering::Relaxed);
-        left.into_iter().for_each(|key| self.end(key, Outcome::Killed));
-        self.close_listeners();
+        for key in left {
+            self.connections.end(key, Outcome::Killed, &mut self.local);
+        }
+        self.listeners.close_all(&self.local);
     }
 
     fn turn(&mut self) -> bool {
@@ -144,7 +127,8 @@ impl EventLoop {
         }
         self.local.now = self.local.worker.clock.now();
         self.local.worker.counters.last_turn.store(self.local.now.0, Ordering::Relaxed);
-        let (mut was_woken, has_ticked) = (false, self.local.reactor.has_ticked());
+        let mut was_woken = false;
+        let has_ticked = self.local.reactor.has_ticked();
         if has_ticked {
             local_arc::release_unused();
             self.local.timeouts.tick();
@@ -152,17 +136,21 @@ impl EventLoop {
         }
         for n in 0..self.local.reactor.count() {
             match self.local.reactor.event(n) {
-                Some((Token::Listener(key), _)) => self.accept(key),
+                Some((Token::Listener(key), _)) => {
+                    self.listeners.accept(key, &mut self.connections, &mut self.local);
+                }
                 Some((Token::Client(key), ready)) => {
-                    self.connection(key, |connection, local| connection.on_client_event(ready, key, local));
+                    self.connections.on_client_event(key, ready, &mut self.local);
                 }
                 Some((Token::Server(key), ready)) => {
-                    self.connection(key, |connection, local| connection.on_server_event(ready, key, local));
+                    self.connections.on_server_event(key, ready, &mut self.local);
                 }
-                Some((Token::Exchange(key), ready)) => self.signal(key, Signal::Ready(ready)),
+                Some((Token::Exchange(key), ready)) => {
+                    self.connections.signal(key, Signal::Ready(ready), &mut self.local);
+                }
                 Some((Token::Pooled(key), ready)) => self.on_pooled_event(key, ready),
                 Some((Token::Session(key), ready)) => self.on_session_event(key, ready),
-                Some((Token::Datagrams(number), _)) => self.datagrams(number),
+                Some((Token::Datagrams(number), _)) => self.datagrams.on_event(number, &self.local),
                 Some((Token::Idler(key), ready)) => self.idlers.on_event(key, ready, &self.local),
                 Some((Token::Wake, _)) => was_woken = true,
                 Some((Token::Tick, _)) | None => {}
@@ -172,7 +160,7 @@ impl EventLoop {
         let mut again = std::mem::take(&mut self.turns);
         std::mem::swap(&mut again, &mut self.local.rescheduled);
         for key in again.drain(..) {
-            self.connection(key, |connection, local| connection.on_rescheduled(key, local));
+            self.connections.drive(key, &mut self.local, Connection::on_rescheduled);
         }
         self.turns = again;
         if was_woken {
@@ -192,11 +180,12 @@ impl EventLoop {
             self.serve_queues(has_ticked);
         }
         while let Some(key) = self.local.requests.pool.next_orphan() {
-            self.connection(key, |connection, local| connection.close_if_idle(key, local));
+            self.connections.drive(key, &mut self.local, Connection::close_if_idle);
         }
-        self.end_datagrams();
-        self.resume();
-        self.drain_closing_listeners();
+        self.follow_plan();
+        self.datagrams.end_turn(&mut self.local);
+        self.listeners.resume(&self.local);
+        self.listeners.drain_closing(&mut self.connections, &mut self.local);
         self.local.disk.dispatch(self.local.now);
         self.should_continue()
     }
@@ -208,28 +197,16 @@ impl EventLoop {
             || !self.to_close.is_empty()
             || !self.to_end.is_empty()
             || self.sweeper.is_due(self.local.now)
-            || !self.closing.is_empty() && self.pause.is_none();
+            || self.listeners.is_draining();
         if is_busy {
             return Some(Duration::ZERO);
         }
-        self.pause.map(|(until, _)| until.since(self.local.now))
-    }
-
-    fn connection(
-        &mut self,
-        key: Key,
-        work: impl FnOnce(&mut Connection, &mut WorkerLocal) -> Option<Outcome>,
-    ) {
-        // An event may be older than the end of its connection; then the key matches nothing.
-        let Some(connection) = self.connections.get(key) else { return };
-        if let Some(outcome) = work(connection, &mut self.local) {
-            self.end(key, outcome);
-        }
+        self.listeners.paused_until().map(|until| until.since(self.local.now))
     }
 
     fn on_pooled_event(&mut self, key: Key, ready: Ready) {
         if let Some(exchange) = self.local.requests.pool.user_of(key) {
-            self.signal(exchange, Signal::Ready(ready));
+            self.connections.signal(exchange, Signal::Ready(ready), &mut self.local);
         } else {
             self.local.with_buffers(|buffers, local| local.requests.pool.on_idle_event(key, ready, buffers));
         }
@@ -251,33 +228,16 @@ impl EventLoop {
             }
             for token in woken.iter().filter_map(|bits| Token::from_bits(*bits)) {
                 match token {
-                    Token::Exchange(key) => self.signal(key, Signal::Wake),
+                    Token::Exchange(key) => self.connections.signal(key, Signal::Wake, &mut self.local),
                     Token::Session(key) => self.on_session_event(key, Ready::default()),
                     Token::Client(key) => {
-                        self.connection(key, |connection, local| {
-                            connection.on_client_event(Ready::default(), key, local)
-                        });
+                        self.connections.on_client_event(key, Ready::default(), &mut self.local);
                     }
                     _ => {}
                 }
             }
         }
         self.woken = woken;
-    }
-
-    /// Records an event of a request, and lets its client's connection continue.
-    fn signal(&mut self, exchange: Key, signal: Signal) {
-        if let Some(owner) = self.local.requests.signal(exchange, signal) {
-            self.connection(owner.connection, |connection, local| connection.on_exchange(owner, local));
-        }
-    }
-
-    /// Closes a connection.
-    pub(crate) fn end(&mut self, key: Key, outcome: Outcome) {
-        if let Some(connection) = self.connections.remove(key) {
-            connection.end(key, outcome, &mut self.local);
-            self.local.worker.counters.connections.fetch_sub(1, Ordering::Relaxed);
-        }
     }
 
     fn tick(&mut self) {
@@ -289,44 +249,49 @@ impl EventLoop {
         let mut expired = std::mem::take(&mut self.expired);
         self.local.timeouts.take_expired(&mut expired);
         for slot in expired.drain(..) {
-            if let Some(key) = self.connections.key_at(slot) {
-                self.connection(key, |connection, local| connection.on_timeout(&plan, key, local));
+            if let Some(key) = self.connections.table.key_at(slot) {
+                self.connections.drive(key, &mut self.local, |connection, key, exchanges, local| {
+                    connection.on_timeout(&plan, key, exchanges, local)
+                });
             }
         }
         self.expired = expired;
-        for (exchange, signal) in self.local.requests.tick() {
-            self.signal(exchange, signal);
+        for (exchange, signal) in self.connections.exchanges.tick(&mut self.local) {
+            self.connections.signal(exchange, signal, &mut self.local);
         }
         while let Some((key, grace)) = self.local.reconnects.next_due(self.local.now) {
-            if let Some(connection) = self.connections.get(key) {
+            if let Some(connection) = self.connections.table.get(key) {
                 connection.reconnect(grace, key, &mut self.local);
             }
         }
         for key in std::mem::take(&mut self.local.pending_resets) {
-            self.connection(key, |connection, local| connection.poll_reset(key, local));
+            self.connections
+                .drive(key, &mut self.local, |connection, key, _, local| connection.poll_reset(key, local));
         }
         let mut pipe_borrowers = std::mem::take(&mut self.local.pipe_borrowers);
         pipe_borrowers.retain(|key| {
             self.connections
+                .table
                 .get(*key)
                 .is_some_and(|connection| connection.release_idle_pipes(&mut self.local))
         });
         self.local.pipe_borrowers = pipe_borrowers;
-        let connections = &mut self.connections;
+        let connections = &mut self.connections.table;
         self.local
             .handshakes
             .prune(|key| connections.get(key).is_none_or(|connection| !connection.is_in_handshake()));
         self.keep_sticky();
-        self.tick_datagrams();
+        self.follow_plan();
+        self.datagrams.tick(&mut self.local);
         self.local.log.queue.tick();
     }
 
     fn keep_sticky(&mut self) {
-        for slot in self.sticky_cursor.advance(self.connections.slots()) {
-            if let Some(key) = self.connections.key_at(slot)
-                && let Some(connection) = self.connections.get(key)
+        for slot in self.sticky_cursor.advance(self.connections.table.slots()) {
+            if let Some(key) = self.connections.table.key_at(slot)
+                && let Some(connection) = self.connections.table.get(key)
             {
-                connection.keep_sticky(key, &self.local);
+                connection.keep_sticky(key, &self.connections.exchanges, &self.local);
             }
         }
     }
@@ -339,7 +304,7 @@ impl EventLoop {
         }
         for requester in self.local.queues.requesters() {
             if let Requester::Connection(key) = requester
-                && let Some(connection) = self.connections.get(key)
+                && let Some(connection) = self.connections.table.get(key)
             {
                 connection.adopt_plan(&plan);
             }
@@ -360,22 +325,19 @@ impl EventLoop {
 
     /// Offers a server to the clients of one queue in their order, until none is free.
     fn serve_queue(&mut self, queue: &Arc<plan::Queue>, was_notified: bool) {
-        let (mut skipped, mut offers, mut is_others_turn) = (0, 0, false);
+        let mut skipped = 0;
+        let mut offers = 0;
+        let mut is_others_turn = false;
         while offers < OFFERS_PER_TURN {
             let Some((ticket, requester)) = self.local.queues.client_at(queue, skipped) else { break };
-            let service = match requester {
-                Requester::Connection(key) => {
-                    self.connections.get(key).map(|connection| &*connection.client().service)
-                }
-                Requester::Exchange(key) => self.local.requests.service_of(key),
-            };
+            let service = self.connections.service_of(requester);
             let Some(is_fifo) = service.map(ServicePlan::has_same_servers_for_all) else { break };
             if is_fifo && !queue.is_first(self.local.worker.index, ticket) {
                 is_others_turn = was_notified;
                 break;
             }
             offers += 1;
-            match self.offer_server(requester) {
+            match self.connections.offer_server(requester, &mut self.local) {
                 true => {}
                 // No server is free for the clients behind this one either.
                 false if is_fifo => return,
@@ -388,83 +350,41 @@ impl EventLoop {
         }
     }
 
-    /// Returns whether the client has left its queue.
-    fn offer_server(&mut self, requester: Requester) -> bool {
-        match requester {
-            Requester::Connection(key) => {
-                let left = self
-                    .connections
-                    .get(key)
-                    .and_then(|connection| connection.try_dequeue(key, &mut self.local));
-                if let Some(Some(outcome)) = left {
-                    self.end(key, outcome);
-                }
-                left.is_some()
-            }
-            Requester::Exchange(key) => {
-                let connection = self
-                    .local
-                    .requests
-                    .owner_of(key)
-                    .and_then(|owner| self.connections.get(owner.connection));
-                let has_left = connection.is_some_and(|connection| {
-                    ExchangeId(key).try_dequeue(connection.client(), &mut self.local)
-                });
-                if has_left {
-                    self.signal(key, Signal::Wake);
-                }
-                has_left
-            }
-        }
-    }
-
-    /// Closes the oldest handshakes when there are too many.
-    pub(crate) fn limit_handshakes(&mut self) {
-        while let Some(key) = self.local.handshakes.pop_excess() {
-            if self.connections.get(key).is_some_and(|connection| connection.is_in_handshake()) {
-                self.end(key, Outcome::Aborted);
-            }
-        }
-    }
-
-    /// Accepts the clients that are still in the queues of closing listeners. No event reports an empty
-    /// queue, so each is tried.
-    fn drain_closing_listeners(&mut self) {
-        if self.pause.is_none() {
-            for key in self.closing.clone() {
-                self.accept(key);
-            }
-        }
-    }
-
     fn run_commands(&mut self) {
         while let Ok(command) = self.commands.try_recv() {
             match command {
-                Command::Listen(listener) if !self.stopping => self.listen(*listener),
-                Command::Receive(receiver) if !self.stopping => self.receive(*receiver),
+                Command::Listen(listener) if !self.stopping => self.listeners.listen(*listener, &self.local),
+                Command::Receive(receiver) if !self.stopping => self.datagrams.listen(*receiver, &self.local),
                 Command::Listen(_) | Command::Receive(_) => {}
                 Command::Unlisten(address) => {
-                    self.unlisten(Some(&address));
-                    self.stop_receiving(Some(&address));
+                    self.listeners.unlisten(Some(&address));
+                    self.datagrams.unlisten(Some(&address), self.local.now);
                 }
                 Command::Connections(limit, reply) => {
                     let index = self.local.worker.index;
-                    let infos = self.connections.iter().map(|(key, connection)| connection.info(key, index));
+                    let infos =
+                        self.connections.table.iter().map(|(key, connection)| connection.info(key, index));
                     // The caller may have given up waiting.
                     let _ = reply.try_send(infos.take(limit).collect());
                 }
                 Command::List(filter, limit, reply) => {
-                    let _ = reply.try_send(self.open(&filter, limit));
+                    let plan = self.plans.current();
+                    let connections = filter.connections(&self.connections, &plan, &self.local);
+                    let flows = filter.flows(&self.datagrams.udp, self.local.now);
+                    let _ = reply.try_send(connections.chain(flows).take(limit).collect());
                 }
                 Command::CloseMatching(filter, reply) => {
                     let _ = reply.try_send(self.close_matching(&filter));
                 }
                 Command::Sockets(reply) => {
-                    let _ = reply.try_send(self.sockets());
+                    let sockets = self.listeners.sockets().chain(self.datagrams.sockets());
+                    let _ = reply.try_send(sockets.collect());
                 }
                 Command::Close(slot, reply) => {
-                    let key = self.connections.key_at(slot);
-                    key.into_iter().for_each(|key| self.end(key, Outcome::Killed));
+                    let key = self.connections.table.key_at(slot);
+                    if let Some(key) = key {
+                        self.connections.end(key, Outcome::Killed, &mut self.local);
+                    }
                     let _ = reply.try_send(key.is_some());
                 }
                 Command::CloseServer(server, reply) => {
@@ -474,16 +394,17 @@ impl EventLoop {
                     let _ = reply.try_send(self.close_addresses(&addresses));
                 }
                 Command::Spread(addresses, reply) => {
-                    let _ = reply.try_send(self.set_spread(addresses));
+                    let _ = reply.try_send(self.listeners.set_spread(addresses));
                 }
-                Command::Sweep(sweep) => self.sweeper.begin(&sweep, &self.connections),
+                Command::Sweep(sweep) => self.sweeper.begin(&sweep, &self.connections.table),
                 Command::HurryReconnects => {
-                    self.local
-                        .reconnects
-                        .hurry(http_clients(&self.connections).map(|(key, _)| key), self.local.now);
+                    let clients = self.connections.http_clients().map(|(key, _)| key);
+                    self.local.reconnects.hurry(clients, self.local.now);
                 }
                 Command::Moved(addresses) => {
-                    let clients = http_clients(&self.connections)
+                    let clients = self
+                        .connections
+                        .http_clients()
                         .map(|(key, client)| (key, || client.stream.socket.local_ip()));
                     self.local.reconnects.set_moved(addresses, clients, self.local.now);
                 }
@@ -496,37 +417,69 @@ impl EventLoop {
     fn close_server(&mut self, server: &Arc<ServerState>) -> usize {
         let before = self.to_close.len();
         // A client that is still connecting is skipped: it gets another server if this one fails.
-        let affected = self.connections.iter().filter(|(_, connection)| connection.relays_to(server));
+        let affected = self.connections.table.iter().filter(|(_, connection)| connection.relays_to(server));
         self.to_close.extend(affected.map(|(key, _)| key));
         let connections = self.to_close.len() - before;
         self.local.requests.pool.close_server(server);
-        let requests = self.local.requests.to_server(server);
-        requests.iter().for_each(|exchange| self.signal(*exchange, Signal::ServerDown));
-        connections + requests.len() + self.udp.close_server(server, self.local.now)
+        let requests = self.connections.exchanges.to_server(server);
+        for exchange in &requests {
+            self.connections.signal(*exchange, Signal::ServerDown, &mut self.local);
+        }
+        connections + requests.len() + self.datagrams.udp.close_server(server, self.local.now)
     }
 
     fn close_addresses(&mut self, addresses: &[IpAddr]) -> usize {
         let is_affected = |connection: &Connection| {
             connection.client().stream.socket.local_ip().is_some_and(|own| addresses.contains(&own))
         };
-        let affected = self.connections.iter().filter(|(_, connection)| is_affected(connection));
+        let affected = self.connections.table.iter().filter(|(_, connection)| is_affected(connection));
         let keys: Vec<Key> = affected.map(|(key, _)| key).collect();
-        keys.iter().for_each(|key| self.end(*key, Outcome::Killed));
+        for key in &keys {
+            self.connections.end(*key, Outcome::Killed, &mut self.local);
+        }
         keys.len()
     }
 
     fn close_some(&mut self) {
         let mut to_close = std::mem::take(&mut self.to_close);
         for key in to_close.drain(to_close.len().saturating_sub(CLOSED_PER_TURN)..) {
-            self.connection(key, |connection, local| connection.abandon_server(key, local));
+            self.connections.drive(key, &mut self.local, Connection::abandon_server);
         }
         self.to_close = to_close;
     }
 
+    fn end_some(&mut self) {
+        for _ in 0..CLOSED_PER_TURN {
+            let Some(key) = self.to_end.pop() else { return };
+            self.connections.end(key, Outcome::Killed, &mut self.local);
+        }
+    }
+
+    /// Closes the matching connections and flows, in this turn and the next ones. Returns their number.
+    fn close_matching(&mut self, filter: &ConnectionFilter) -> usize {
+        let keys = filter.keys(&self.connections, &self.plans.current(), self.local.worker.index);
+        let flows = self.datagrams.udp.end_flows(self.local.now, |client, service, server| {
+            filter.has(None, client, service, Some(server))
+        });
+        let count = keys.len() + flows;
+        self.to_end.extend(keys);
+        count
+    }
+
+    /// Applies a new plan to the listeners of TCP and UDP.
+    fn follow_plan(&mut self) {
+        let generation = self.plans.generation();
+        if generation != self.generation {
+            self.generation = generation;
+            self.listeners.follow_plan();
+            self.datagrams.follow(&self.plans.current(), self.local.now);
+        }
+    }
+
     fn sweep_some(&mut self) {
         if self.sweeper.is_due(self.local.now) {
-            for key in self.sweeper.advance(&mut self.connections, self.local.now) {
-                self.end(key, Outcome::Aborted);
+            for key in self.sweeper.advance(&mut self.connections.table, self.local.now) {
+                self.connections.end(key, Outcome::Aborted, &mut self.local);
             }
         }
     }
@@ -536,21 +489,12 @@ impl EventLoop {
         let Some(deadline) = self.local.worker.stops_at() else { return true };
         if !self.stopping {
             self.stopping = true;
-            self.unlisten(None);
-            self.stop_receiving(None);
-            self.local.reconnects.stop(
-                http_clients(&self.connections).map(|(key, _)| key),
-                deadline,
-                self.local.now,
-            );
+            self.listeners.unlisten(None);
+            self.datagrams.unlisten(None, self.local.now);
+            let clients = self.connections.http_clients().map(|(key, _)| key);
+            self.local.reconnects.stop(clients, deadline, self.local.now);
         }
-        let at_rest = self.connections.is_empty() && self.listeners.is_empty();
+        let at_rest = self.connections.table.is_empty() && self.listeners.is_empty();
         !at_rest && self.local.now < deadline
     }
-}
-
-/// The clients whose requests are balanced.
-fn http_clients(connections: &Slots<Connection>) -> impl Iterator<Item = (Key, &Client)> {
-    let clients = connections.iter().map(|(key, connection)| (key, connection.client()));
-    clients.filter(|(_, client)| client.service.balances_requests())
 }

@@ -1,4 +1,4 @@
-//! Listing and closing selected connections and UDP flows, for `cygnet connections`.
+//! Selects and lists connections and UDP flows, for `cygnet connections`.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -8,15 +8,12 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use ipnet::IpNet;
 
-use super::EventLoop;
+use super::connections::Connections;
 use crate::plan::{Plan, ServerPlan, ServerState, ServicePlan, ServiceState};
 use crate::proxy::io::slots::Key;
-use crate::proxy::reporting::stage::Outcome;
 use crate::proxy::tcp::connection::Connection;
-use crate::proxy::udp::OpenFlow;
-
-/// Maximum number of connections that are ended in one turn; each takes some 10 us.
-const ENDED_PER_TURN: usize = 256;
+use crate::proxy::udp::{OpenFlow, Udp};
+use crate::proxy::worker_local::WorkerLocal;
 
 /// Selects the connections that match all fields that are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,6 +39,85 @@ impl ConnectionFilter {
     pub fn has_names(&self, service: &str, server: Option<&str>) -> bool {
         self.service.as_deref().is_none_or(|wanted| wanted == service)
             && self.server.as_deref().is_none_or(|wanted| server == Some(wanted))
+    }
+
+    /// The matching connections, each with its id and its target. A client whose requests are balanced has a server
+    /// only while a request is in flight, and matches by any of its requests.
+    fn matching<'a>(
+        &self,
+        connections: &'a Connections,
+        plan: &'a Plan,
+        worker: usize,
+    ) -> impl Iterator<Item = (Key, u64, &'a Connection, Target<'a>)> {
+        let requests = &connections.exchanges;
+        let names = Names::new(plan);
+        let mut in_flight: HashMap<Key, Vec<Target<'a>>> = HashMap::new();
+        for request in requests.in_flight() {
+            in_flight.entry(request.connection).or_default().push(names.of(request.service, request.server));
+        }
+        connections.table.iter().filter_map(move |(key, connection)| {
+            let id = key.name(worker);
+            let client = connection.client();
+            let own = names.of(requests.site_of(key).unwrap_or(&client.service), connection.server());
+            let mut targets = in_flight.get(&key).into_iter().flatten().copied().chain([own]);
+            let target = targets.find(|(service, server)| {
+                self.has(Some(id), client.peer, service, server.map(|name| &**name))
+            })?;
+            Some((key, id, connection, target))
+        })
+    }
+
+    /// The matching connections of a worker.
+    pub(super) fn connections<'a>(
+        &self,
+        connections: &'a Connections,
+        plan: &'a Plan,
+        local: &WorkerLocal,
+    ) -> impl Iterator<Item = OpenConnection> {
+        self.matching(connections, plan, local.worker.index).map(
+            |(key, id, connection, (service, server))| {
+                let (age, idle) = local.timeouts.ages(key.index());
+                OpenConnection {
+                    id: Some(id),
+                    client: connection.client().peer,
+                    front: connection.client().front(),
+                    service: Arc::clone(service),
+                    server: server.cloned(),
+                    age,
+                    idle,
+                    from_client: connection.client().bytes_in,
+                    to_client: connection.client().bytes_out,
+                    by_kernel: false,
+                    process: None,
+                }
+            },
+        )
+    }
+
+    /// The matching flows of a worker.
+    pub(super) fn flows(&self, udp: &Udp, now: Time) -> impl Iterator<Item = OpenConnection> {
+        udp.open_flows(now).filter_map(move |flow| {
+            let OpenFlow { client, service, server, begun, seen, from_client, to_client } = flow;
+            let is_match = self.has(None, client, service, Some(server));
+            is_match.then(|| OpenConnection {
+                id: None,
+                client,
+                front: None,
+                service: Arc::clone(service),
+                server: Some(Arc::clone(server)),
+                age: now.since(begun),
+                idle: now.since(seen),
+                from_client,
+                to_client,
+                by_kernel: false,
+                process: None,
+            })
+        })
+    }
+
+    /// The keys of the matching connections.
+    pub(super) fn keys(&self, connections: &Connections, plan: &Plan, worker: usize) -> Vec<Key> {
+        self.matching(connections, plan, worker).map(|(key, ..)| key).collect()
     }
 }
 
@@ -101,89 +177,5 @@ impl<'a> Names<'a> {
             self.services.get(&Arc::as_ptr(&service.state)).copied().unwrap_or(&service.name),
             server.map(server_name),
         )
-    }
-}
-
-impl EventLoop {
-    /// The matching connections, each with its id and its target. A client whose requests are balanced has a server
-    /// only while a request is in flight, and matches by any of its requests.
-    fn matching<'a>(
-        &'a self,
-        plan: &'a Plan,
-        filter: &ConnectionFilter,
-    ) -> impl Iterator<Item = (Key, u64, &'a Connection, Target<'a>)> {
-        let (worker, requests) = (self.local.worker.index, &self.local.requests);
-        let names = Names::new(plan);
-        let mut in_flight: HashMap<Key, Vec<Target<'a>>> = HashMap::new();
-        for request in requests.in_flight() {
-            in_flight.entry(request.connection).or_default().push(names.of(request.service, request.server));
-        }
-        self.connections.iter().filter_map(move |(key, connection)| {
-            let (id, client) = (key.name(worker), connection.client());
-            let own = names.of(requests.site_of(key).unwrap_or(&client.service), connection.server());
-            let mut targets = in_flight.get(&key).into_iter().flatten().copied().chain([own]);
-            let target = targets.find(|(service, server)| {
-                filter.has(Some(id), client.peer, service, server.map(|name| &**name))
-            })?;
-            Some((key, id, connection, target))
-        })
-    }
-
-    /// At most `limit` of the matching connections and flows.
-    pub(super) fn open(&self, filter: &ConnectionFilter, limit: usize) -> Vec<OpenConnection> {
-        let plan = self.plans.current();
-        let open = self.matching(&plan, filter).map(|(key, id, connection, (service, server))| {
-            let (age, idle) = self.local.timeouts.ages(key.index());
-            OpenConnection {
-                id: Some(id),
-                client: connection.client().peer,
-                front: connection.client().front(),
-                service: Arc::clone(service),
-                server: server.cloned(),
-                age,
-                idle,
-                from_client: connection.client().bytes_in,
-                to_client: connection.client().bytes_out,
-                by_kernel: false,
-                process: None,
-            }
-        });
-        let flows = self.udp.open_flows(self.local.now).filter_map(|flow| {
-            let OpenFlow { client, service, server, begun, seen, from_client, to_client } = flow;
-            let is_match = filter.has(None, client, service, Some(server));
-            let since = |time: Time| self.local.now.since(time);
-            is_match.then(|| OpenConnection {
-                id: None,
-                client,
-                front: None,
-                service: Arc::clone(service),
-                server: Some(Arc::clone(server)),
-                age: since(begun),
-                idle: since(seen),
-                from_client,
-                to_client,
-                by_kernel: false,
-                process: None,
-            })
-        });
-        open.chain(flows).take(limit).collect()
-    }
-
-    /// Closes the matching connections and flows, in this turn and the next ones. Returns their number.
-    pub(super) fn close_matching(&mut self, filter: &ConnectionFilter) -> usize {
-        let matching: Vec<Key> = self.matching(&self.plans.current(), filter).map(|(key, ..)| key).collect();
-        let flows = self.udp.end_flows(self.local.now, |client, service, server| {
-            filter.has(None, client, service, Some(server))
-        });
-        let count = matching.len() + flows;
-        self.to_end.extend(matching);
-        count
-    }
-
-    pub(super) fn end_some(&mut self) {
-        for _ in 0..ENDED_PER_TURN {
-            let Some(key) = self.to_end.pop() else { return };
-            self.end(key, Outcome::Killed);
-        }
     }
 }

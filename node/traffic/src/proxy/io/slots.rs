@@ -65,11 +65,18 @@ impl<T> Default for Slots<T> {
 impl<T> Slots<T> {
     /// Adds an entry.
     pub(crate) fn insert(&mut self, value: T) -> Key {
+        self.insert_with(|_| value)
+    }
+
+    /// Adds an entry that has to know its own key.
+    pub(crate) fn insert_with(&mut self, create: impl FnOnce(Key) -> T) -> Key {
         self.live += 1;
         let index = self.free.pop().unwrap_or_else(|| self.grow());
         let slot = &mut self.chunks[index as usize / CHUNK][index as usize % CHUNK];
-        slot.value = Some(value);
-        Key { index, generation: slot.generation }
+        debug_assert!(slot.value.is_none(), "a free slot is empty");
+        let key = Key { index, generation: slot.generation };
+        slot.value = Some(create(key));
+        key
     }
 
     fn grow(&mut self) -> u32 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
-use super::Owner;
+use super::handle::Owner;
 use super::route::Route;
 use super::transport::Transport;
 use super::transport::http1::Http1Server;
@@ -80,7 +80,7 @@ impl Request<'_> {
             timeout,
             is_suspect: false,
         };
-        let plan = local.requests.router.plan();
+        let plan = local.requests.plan();
         let is_reusable = timeout != Some(Duration::ZERO)
             && !self.facts.authenticates_connection
             && (self.route.generation == plan.generation || connection.follow(plan));

@@ -17,13 +17,13 @@ use super::buffering::{Buffering, SpooledBody};
 use super::compression::Compression;
 use super::files::Serving;
 use super::forwarding::Forwarding;
+use super::handle::{InFlight, Owner, Signal};
 use super::outgoing::Outgoing;
 use super::own_response::OwnResponse;
-use super::route::{Route, Routing, Verdict};
+use super::route::{Route, Router, Routing, Verdict};
 use super::sink::{ClientReuse, Progress, ResponseSink};
 use super::trace::Finished;
 use super::transaction::{Step, Transaction};
-use super::{InFlight, Owner, Signal};
 use crate::ending::{By, End, Phase};
 use crate::http::message::ParsedRequest;
 use crate::http::{Fault, NO_ROOM_FOR_HEAD};
@@ -171,22 +171,23 @@ impl Exchange {
         &mut self,
         sink: &mut impl ResponseSink,
         client: &mut Client,
+        router: &mut Router,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Progress {
         loop {
             if matches!(self.state, State::Routing) {
-                self.route(client, local);
+                self.route(client, router, local);
             }
             let max_body = self.tx.route.as_ref().and_then(|route| route.max_body);
             if max_body.is_some_and(|max| self.tx.outgoing.received() > max) {
                 self.fail(BODY_TOO_LARGE, End::new(By::Proxy, Phase::Request), local);
             }
             let step = match self.compression.take() {
-                None => self.step(sink, client, buffers, local),
+                None => self.step(sink, client, router, buffers, local),
                 Some(mut compression) => {
                     let step = compression
-                        .around(sink, local, |sink, local| self.step(sink, client, buffers, local));
+                        .around(sink, local, |sink, local| self.step(sink, client, router, buffers, local));
                     self.compression = Some(compression);
                     step
                 }
@@ -210,7 +211,7 @@ impl Exchange {
     }
 
     /// Enters the stage that the rules select, unless a password is still being verified.
-    fn route(&mut self, client: &mut Client, local: &mut WorkerLocal) {
+    fn route(&mut self, client: &mut Client, router: &mut Router, local: &mut WorkerLocal) {
         let tx = &mut self.tx;
         if tx.owner.is_http2 && tx.facts.authenticates_connection {
             tx.trace.end = Some(End::new(By::Proxy, Phase::Request));
@@ -225,7 +226,7 @@ impl Exchange {
             head: &mut tx.outgoing.head,
             responder: &mut tx.responder,
         };
-        let (route, verdict) = local.requests.router.route(routing, client, &local.worker, local.now);
+        let (route, verdict) = router.route(routing, client, local.requests.plan(), &local.worker, local.now);
         self.compression = route.compress().map(|types| Compression::begin(types, tx));
         (tx.route, tx.history.is_resumed) = (Some(route), true);
         self.state = match verdict {
@@ -255,6 +256,7 @@ impl Exchange {
         &mut self,
         sink: &mut impl ResponseSink,
         client: &Client,
+        router: &Router,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Step {
@@ -266,7 +268,7 @@ impl Exchange {
             State::Forwarding => self.forward(sink, client, buffers, local),
             State::Serving(stage) => stage.advance(tx, sink, buffers, local),
             &mut State::Failing(fault) => {
-                let mut response = self.error_response(fault, client, local);
+                let mut response = self.error_response(fault, client, router, local);
                 let step = response.advance(&mut self.tx, sink, local);
                 self.state = State::Responding(response);
                 step
@@ -322,10 +324,16 @@ impl Exchange {
         }
     }
 
-    fn error_response(&mut self, fault: Fault, client: &Client, local: &WorkerLocal) -> OwnResponse {
+    fn error_response(
+        &mut self,
+        fault: Fault,
+        client: &Client,
+        router: &Router,
+        local: &WorkerLocal,
+    ) -> OwnResponse {
         let tx = &mut self.tx;
         let route = tx.route.get_or_insert_with(|| {
-            let site = local.requests.site_of(tx.owner.connection).unwrap_or(&client.service);
+            let site = router.site_of(tx.owner.connection).unwrap_or(&client.service);
             events::client_refused(site, &local.worker, local.now, client.peer, fault.reason);
             Route::unknown(site, client)
         });

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use super::attempt::{Attempt, Request};
 use super::awaited::{Awaited, BODY_TIMED_OUT};
+use super::handle::{InFlight, Signal};
 use super::responder::Context;
 use super::route::Route;
 use super::selection::Selection;
 use super::sink::{Progress, ResponseSink};
 use super::transaction::{Signals, Step, Transaction};
 use super::transport::{Broken, Transport};
-use super::{InFlight, Signal};
 use crate::ending::{By, End, Phase};
 use crate::http::message::ParsedRequest;
 use crate::http::{Fault, NO_SERVER};
@@ -197,7 +197,7 @@ impl Forwarding {
     fn follow_plan(&mut self, tx: &mut Transaction, local: &mut WorkerLocal) {
         local.requests.follow_plan();
         if let Some(route) = &mut tx.route {
-            self.selection.follow(local.requests.router.plan(), route, &mut tx.trace.server);
+            self.selection.follow(local.requests.plan(), route, &mut tx.trace.server);
         }
     }
 

@@ -8,7 +8,7 @@ use cygnet_config::model::{Auth, Compress, Forwarded, Http};
 use cygnet_ha::time::Time;
 use rustix::net::getsockname;
 
-use super::ExchangeId;
+use super::handle::ExchangeId;
 use super::responder::Responder;
 use super::sink::ClientReuse;
 use crate::access::is_unix;
@@ -24,15 +24,13 @@ use crate::proxy::pool::host::{Host, HostId};
 use crate::proxy::reporting::events;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::worker_shared::WorkerShared;
-use crate::proxy::worker_shared::plans::Plans;
 use crate::tls::Session;
 
 pub(super) const TOO_MANY_CONNECTIONS: Fault =
     Fault { status: 429, reason: "too many connections; try again later" };
 
+#[derive(Default)]
 pub(super) struct Router {
-    plans: Arc<Plans>,
-    plan: Arc<Plan>,
     scratch: Scratch,
     /// Indexed by the slots of the clients' connections.
     clients: Vec<ClientEntry>,
@@ -152,35 +150,19 @@ impl Route {
 }
 
 impl Router {
-    pub(super) fn new(plans: Arc<Plans>) -> Self {
-        Self { plan: plans.current(), plans, scratch: Scratch::default(), clients: Vec::new() }
-    }
-
-    /// Loads the current plan, and returns it if it is a new one.
-    pub(super) fn refresh(&mut self) -> Option<&Arc<Plan>> {
-        if self.plans.generation() == self.plan.generation {
-            return None;
-        }
-        self.plan = self.plans.current();
-        Some(&self.plan)
-    }
-
-    pub(super) fn plan(&self) -> &Plan {
-        &self.plan
-    }
-
     pub(super) fn route(
         &mut self,
         routing: Routing<'_>,
         client: &mut Client,
+        plan: &Plan,
         worker: &WorkerShared,
         now: Time,
     ) -> (Route, Verdict) {
         let Routing { request, connection, history, head, responder } = routing;
         head.clear();
         let entry = entry(&mut self.clients, connection);
-        if entry.generation != self.plan.generation {
-            entry.follow(&self.plan, client, responder);
+        if entry.generation != plan.generation {
+            entry.follow(plan, client, responder);
         }
         let view = rules::Request {
             method: request.method(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cygnet_ha::time::Time;
 
-use super::Owner;
+use super::handle::Owner;
 use crate::ending::End;
 use crate::http::message::fields;
 use crate::http::{LOGGED_VALUE_MAX, logged_values};

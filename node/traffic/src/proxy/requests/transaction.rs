@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
-use super::Owner;
+use super::handle::Owner;
 use super::outgoing::{Outgoing, recycle};
 use super::responder::{Addressee, Responder};
 use super::route::Route;

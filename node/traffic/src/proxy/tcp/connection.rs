@@ -36,7 +36,8 @@ use crate::proxy::io::socket::set_keepalive_time;
 use crate::proxy::limits::capacity::Permit;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status, Step};
-use crate::proxy::requests::{self, Owner};
+use crate::proxy::requests::handle::Owner;
+use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::upstream::Progress;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::{balance, http2};
@@ -97,7 +98,12 @@ impl Connection {
     }
 
     /// Enters the first stage, and registers the client's socket unless the connection is over already.
-    pub(crate) fn start(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    pub(crate) fn start(
+        &mut self,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         let client = &mut self.client;
         if let Some(observer) = &client.service.observer {
             observer.opened(local.worker.index, client.peer);
@@ -115,9 +121,9 @@ impl Connection {
         let outcome = if Handshake::is_needed(client) {
             let Some(handshake) = Handshake::start(client, key, local) else { return Some(Outcome::Refused) };
             self.state = State::Handshake(handshake);
-            self.advance(key, local)
+            self.advance(key, exchanges, local)
         } else {
-            self.serve(Vec::new(), key, local)
+            self.serve(Vec::new(), key, exchanges, local)
         };
         outcome.or_else(|| {
             let added = local.reactor.add_connection(self.client.stream.socket.fd(), Token::Client(key));
@@ -129,12 +135,13 @@ impl Connection {
         &mut self,
         ready: Ready,
         key: Key,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Option<Outcome> {
         self.client.stream.socket.mark_ready(ready);
         match &self.state {
             State::Connecting(connecting) => connecting.on_client_event(ready, &mut self.client, key),
-            _ => self.advance(key, local),
+            _ => self.advance(key, exchanges, local),
         }
     }
 
@@ -142,16 +149,17 @@ impl Connection {
         &mut self,
         ready: Ready,
         key: Key,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Option<Outcome> {
         match &mut self.state {
             State::Connecting(connecting) => {
                 let progress = connecting.on_server_event(ready, &mut self.client, key, local);
-                self.after_connecting(progress, key, local)
+                self.after_connecting(progress, key, exchanges, local)
             }
             State::Relay(relay) => {
                 relay.mark_server_ready(ready);
-                self.advance(key, local)
+                self.advance(key, exchanges, local)
             }
             // The server's socket was closed earlier in this turn.
             State::Accepted
@@ -164,10 +172,17 @@ impl Connection {
     }
 
     /// Continues after an event of one of the client's requests.
-    pub(crate) fn on_exchange(&mut self, owner: Owner, local: &mut WorkerLocal) -> Option<Outcome> {
-        let State::Http2(http) = &mut self.state else { return self.advance(owner.connection, local) };
-        let step = http.on_exchange(owner, &mut self.client, local);
-        self.take_step(step, owner.connection, local)
+    pub(crate) fn on_exchange(
+        &mut self,
+        owner: Owner,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
+        let State::Http2(http) = &mut self.state else {
+            return self.advance(owner.connection, exchanges, local);
+        };
+        let step = http.on_exchange(owner, &mut self.client, exchanges, local);
+        self.take_step(step, owner.connection, exchanges, local)
     }
 
     /// Makes a client whose requests are balanced leave with its next response, or after it was idle for `grace`.
@@ -180,35 +195,46 @@ impl Connection {
     }
 
     /// Closes an HTTP/1 connection that has no request in progress.
-    pub(crate) fn close_if_idle(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    pub(crate) fn close_if_idle(
+        &mut self,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         let State::Http1(http) = &mut self.state else { return None };
         let step = http.close_if_idle(&self.client, key, local);
-        self.take_step(step, key, local)
+        self.take_step(step, key, exchanges, local)
     }
 
     /// Handles the expiry of the connection's timeout. A retry selects among the servers of `plan`.
-    pub(crate) fn on_timeout(&mut self, plan: &Plan, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    pub(crate) fn on_timeout(
+        &mut self,
+        plan: &Plan,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         match &mut self.state {
             State::Handshake(_) => Some(Outcome::Aborted),
             State::Connecting(connecting) => {
                 let progress = connecting.on_timeout(plan, &mut self.client, key, local);
-                self.after_connecting(progress, key, local)
+                self.after_connecting(progress, key, exchanges, local)
             }
             State::Relay(relay) => {
                 let step = relay.on_timeout(&mut self.client, key, local);
-                self.take_step(step, key, local)
+                self.take_step(step, key, exchanges, local)
             }
             State::Http1(http) => {
-                let next = http.on_timeout(&mut self.client, key, local);
-                self.after_http1(next, key, local)
+                let next = http.on_timeout(&mut self.client, key, exchanges, local);
+                self.after_http1(next, key, exchanges, local)
             }
             State::Http2(http) => {
-                let step = http.on_timeout(&mut self.client, key, local);
-                self.take_step(step, key, local)
+                let step = http.on_timeout(&mut self.client, key, exchanges, local);
+                self.take_step(step, key, exchanges, local)
             }
             State::LocalResponse(response) => {
                 let step = response.on_timeout(&mut self.client, key, local);
-                self.take_step(step, key, local)
+                self.take_step(step, key, exchanges, local)
             }
             State::Closing(closing) => closing.on_timeout(&self.client, key, local),
             State::Accepted => Some(Outcome::TimedOut),
@@ -216,16 +242,26 @@ impl Connection {
     }
 
     /// Continues the work that did not fit into the last turn.
-    pub(crate) fn on_rescheduled(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    pub(crate) fn on_rescheduled(
+        &mut self,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         self.client.stream.socket.is_rescheduled = false;
-        self.advance(key, local)
+        self.advance(key, exchanges, local)
     }
 
     /// Offers a free server to a client in the queue. Returns `None` if the client stays in the queue.
-    pub(crate) fn try_dequeue(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Option<Outcome>> {
+    pub(crate) fn try_dequeue(
+        &mut self,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Option<Outcome>> {
         let State::Connecting(connecting) = &mut self.state else { return None };
         let progress = connecting.try_dequeue(&mut self.client, key, local)?;
-        Some(self.after_connecting(progress, key, local))
+        Some(self.after_connecting(progress, key, exchanges, local))
     }
 
     /// Lets a client in the queue select among the servers of a newer plan.
@@ -236,20 +272,25 @@ impl Connection {
     }
 
     /// Ends the relay to a server that is down, so that the client reconnects and gets another one.
-    pub(crate) fn abandon_server(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    pub(crate) fn abandon_server(
+        &mut self,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         let State::Relay(relay) = &mut self.state else { return None };
         relay.abandon_server(&mut self.client);
-        self.advance(key, local)
+        self.advance(key, exchanges, local)
     }
 
     /// Keeps the client's sticky entry from expiring while the connection is idle. Under Pen's rules it does expire.
-    pub(crate) fn keep_sticky(&mut self, key: Key, local: &WorkerLocal) {
+    pub(crate) fn keep_sticky(&mut self, key: Key, exchanges: &ExchangeTable, local: &WorkerLocal) {
         let client = &self.client;
         match &mut self.state {
             _ if client.service.settings.quirks.remembers_attempts => {}
             State::Relay(relay) => relay.keep_sticky(client, local),
             State::Http1(_) | State::Http2(_) => {
-                let site = local.requests.site_of(key).unwrap_or(&client.service);
+                let site = exchanges.site_of(key).unwrap_or(&client.service);
                 balance::prolong(site, &local.worker.clients, client.sticky_key(), local.unix(site));
             }
             _ => {}
@@ -269,43 +310,55 @@ impl Connection {
     }
 
     /// Does all the work that the known readiness of the sockets allows.
-    fn advance(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    fn advance(
+        &mut self,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         let client = &mut self.client;
         let step = match &mut self.state {
             State::Accepted | State::Connecting(_) => return None,
             State::Handshake(handshake) => {
                 let progress = handshake.advance(client, key, local);
-                return self.after_handshake(progress, key, local);
+                return self.after_handshake(progress, key, exchanges, local);
             }
             State::Relay(relay) => relay.advance(client, key, local),
             State::Http1(http) => {
-                let next = http.advance(client, key, local);
-                return self.after_http1(next, key, local);
+                let next = http.advance(client, key, exchanges, local);
+                return self.after_http1(next, key, exchanges, local);
             }
-            State::Http2(http) => http.advance(client, key, local),
+            State::Http2(http) => http.advance(client, key, exchanges, local),
             State::LocalResponse(response) => response.advance(client, key, local),
             State::Closing(closing) => return closing.advance(client, key, local),
         };
-        self.take_step(step, key, local)
+        self.take_step(step, key, exchanges, local)
     }
 
     fn after_handshake(
         &mut self,
         progress: handshake::Progress,
         key: Key,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Option<Outcome> {
         match progress {
-            handshake::Progress::Incomplete(step) => self.take_step(step, key, local),
+            handshake::Progress::Incomplete(step) => self.take_step(step, key, exchanges, local),
             handshake::Progress::Done { early_data } => {
-                self.leave_stage(local);
-                self.serve(early_data, key, local)
+                self.leave_stage(exchanges, local);
+                self.serve(early_data, key, exchanges, local)
             }
         }
     }
 
     /// Starts to serve the client. `early_data` was read during the handshake.
-    fn serve(&mut self, early_data: Vec<u8>, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    fn serve(
+        &mut self,
+        early_data: Vec<u8>,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         if self.client.service.responds_locally() {
             if let Some(why) = self.client.denial(local.now) {
                 let Client { service, peer, lifecycle, .. } = &mut self.client;
@@ -314,15 +367,15 @@ impl Connection {
                 return Some(Outcome::Refused);
             }
             self.state = State::LocalResponse(LocalResponse::start(early_data, &self.client, key, local));
-            return self.advance(key, local);
+            return self.advance(key, exchanges, local);
         }
         if self.client.service.balances_requests() {
             let is_http2 = self.client.stream.tls().is_some_and(|tls| tls.alpn() == Some(http2::ALPN));
-            return self.serve_requests(early_data, is_http2, key, local);
+            return self.serve_requests(early_data, is_http2, key, exchanges, local);
         }
         let (connecting, progress) = Connecting::start(early_data, &mut self.client, key, local);
         self.state = State::Connecting(connecting);
-        self.after_connecting(progress, key, local)
+        self.after_connecting(progress, key, exchanges, local)
     }
 
     /// Starts the stage of a client whose requests are balanced. `input` was read before.
@@ -331,6 +384,7 @@ impl Connection {
         input: Vec<u8>,
         is_http2: bool,
         key: Key,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Option<Outcome> {
         local.timeouts.set(key.index(), None);
@@ -342,26 +396,38 @@ impl Connection {
         if let Some(grace) = local.reconnects.grace_for_new(|| self.client.stream.socket.local_ip()) {
             self.reconnect(grace, key, local);
         }
-        self.advance(key, local)
+        self.advance(key, exchanges, local)
     }
 
-    fn after_http1(&mut self, next: http1::Next, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    fn after_http1(
+        &mut self,
+        next: http1::Next,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         match next {
-            http1::Next::Step(step) => self.take_step(step, key, local),
+            http1::Next::Step(step) => self.take_step(step, key, exchanges, local),
             http1::Next::Http2(input) => {
-                self.leave_stage(local);
-                self.serve_requests(input, true, key, local)
+                self.leave_stage(exchanges, local);
+                self.serve_requests(input, true, key, exchanges, local)
             }
             http1::Next::Tunnel(server, early_data) => {
-                self.leave_stage(local);
+                self.leave_stage(exchanges, local);
                 self.state =
                     State::Relay(Relay::with_filter(None, server, early_data, &mut self.client, key, local));
-                self.advance(key, local)
+                self.advance(key, exchanges, local)
             }
         }
     }
 
-    fn after_connecting(&mut self, progress: Progress, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    fn after_connecting(
+        &mut self,
+        progress: Progress,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         let State::Connecting(connecting) = &mut self.state else { return None };
         match progress {
             Progress::Pending => None,
@@ -369,17 +435,23 @@ impl Connection {
             Progress::ClientGone | Progress::Pooled { .. } => Some(Outcome::Aborted),
             Progress::Unavailable(unavailable) => {
                 let step = connecting.refuse(&unavailable, &mut self.client, key, local);
-                self.take_step(step, key, local)
+                self.take_step(step, key, exchanges, local)
             }
             Progress::Connected(server) => {
                 let early_data = connecting.take_early_data();
                 self.state = State::Relay(Relay::start(server, early_data, &mut self.client, key, local));
-                self.advance(key, local)
+                self.advance(key, exchanges, local)
             }
         }
     }
 
-    fn take_step(&mut self, step: Step, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    fn take_step(
+        &mut self,
+        step: Step,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Outcome> {
         let close = match step {
             Step::Continue => return None,
             Step::End(outcome) => return Some(outcome),
@@ -389,14 +461,14 @@ impl Connection {
             // The server may have half a request, and must not take it for a whole one.
             relay.reset_server_on_close();
         }
-        let leftover = self.leave_stage(local);
+        let leftover = self.leave_stage(exchanges, local);
         let (closing, outcome) = Closing::start(close, leftover, &mut self.client, key, local);
         self.state = State::Closing(closing);
         outcome
     }
 
     /// Drops the current stage with its server's socket, and returns what [`Closing`] needs of it.
-    fn leave_stage(&mut self, local: &mut WorkerLocal) -> Leftover {
+    fn leave_stage(&mut self, exchanges: &mut ExchangeTable, local: &mut WorkerLocal) -> Leftover {
         match std::mem::take(&mut self.state) {
             State::Relay(relay) => relay.into_leftover(&self.client, local),
             mut state => {
@@ -407,7 +479,7 @@ impl Connection {
                     State::LocalResponse(response) => response.client_eof(),
                     _ => false,
                 };
-                state.release(By::Client, &self.client, local);
+                state.release(By::Client, &self.client, exchanges, local);
                 local.log.recycle(state.take_exchanges());
                 Leftover { client_eof, ..Leftover::default() }
             }
@@ -415,7 +487,13 @@ impl Connection {
     }
 
     /// Logs and counts the connection, and closes its sockets so that both peers can tell how it ended.
-    pub(crate) fn end(mut self, key: Key, outcome: Outcome, local: &mut WorkerLocal) {
+    pub(crate) fn end(
+        mut self,
+        key: Key,
+        outcome: Outcome,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
         local.timeouts.set(key.index(), None);
         let status = self.state.status(&self.client);
         let end = self.client.lifecycle.end(outcome, &status, &self.client.service);
@@ -440,9 +518,9 @@ impl Connection {
             relay.reset_server_on_close();
         }
         // The lease is released before the end shows in any counter or log.
-        self.state.release(end.by, &self.client, local);
+        self.state.release(end.by, &self.client, exchanges, local);
         if self.client.service.balances_requests() {
-            requests::close_client(key, end, &mut self.client, local);
+            exchanges.close_client(key, end, &mut self.client, local);
         }
         let (client, worker) = (&self.client, local.worker.index);
         if client.service.is_logged {
@@ -523,14 +601,20 @@ impl State {
 
     /// Returns everything that the stage holds of the worker's and the server's limits. Called once for a stage.
     /// `cause` is to blame for the requests that are still in progress.
-    fn release(&mut self, cause: By, client: &Client, local: &mut WorkerLocal) {
+    fn release(
+        &mut self,
+        cause: By,
+        client: &Client,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
         match self {
             Self::Accepted => {}
             Self::Handshake(_) => local.handshakes.finish(),
             Self::Connecting(connecting) => connecting.cancel(client, local),
             Self::Relay(relay) => relay.release(client, local),
-            Self::Http1(http) => http.release(cause, client, local),
-            Self::Http2(http) => http.release(cause, client, local),
+            Self::Http1(http) => http.release(cause, client, exchanges, local),
+            Self::Http2(http) => http.release(cause, client, exchanges, local),
             Self::LocalResponse(response) => response.release(local),
             Self::Closing(closing) => closing.release(local),
         }

@@ -3,6 +3,7 @@
 pub(crate) mod queues;
 pub(crate) mod reconnect;
 pub(crate) mod requester;
+mod requests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use cygnet_ha::time::Time;
 use self::queues::LocalQueues;
 use self::reconnect::Reconnects;
 use self::requester::Requester;
+use self::requests::RequestResources;
 use crate::http2::Wakeups;
 use crate::log::Queue;
 use crate::plan::ServicePlan;
@@ -24,7 +26,6 @@ use crate::proxy::io::timeouts::Timeouts;
 use crate::proxy::limits::handshakes::HandshakeLimit;
 use crate::proxy::limits::head_budget::HeadBudget;
 use crate::proxy::reporting::access_log::AccessLog;
-use crate::proxy::requests::Requests;
 use crate::proxy::worker_shared::WorkerShared;
 use crate::proxy::worker_shared::plans::Plans;
 
@@ -52,7 +53,7 @@ pub(crate) struct WorkerLocal {
     pub(crate) head_budget: HeadBudget,
     pub(crate) handshakes: HandshakeLimit,
     pub(crate) queues: LocalQueues,
-    pub(crate) requests: Requests,
+    pub(crate) requests: RequestResources,
     pub(crate) disk: Disk,
     pub(crate) reconnects: Reconnects,
     pub(crate) log: AccessLog,
@@ -89,7 +90,7 @@ impl WorkerLocal {
             pending_resets: Vec::new(),
             buffers: None,
             handshakes: HandshakeLimit::default(),
-            requests: Requests::new(plans, wakeups.clone()),
+            requests: RequestResources::new(plans, wakeups.clone()),
             wakeups,
             reconnects: Reconnects::default(),
             connecting: 0,

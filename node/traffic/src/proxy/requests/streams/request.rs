@@ -13,8 +13,9 @@ use crate::http2::{Reset, ServerStream};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Token;
 use crate::proxy::limits::DISCARD_TIMEOUT;
+use crate::proxy::requests::handle::{ExchangeId, Owner};
 use crate::proxy::requests::sink::Progress;
-use crate::proxy::requests::{ExchangeId, Owner};
+use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -46,12 +47,13 @@ impl Request {
         head: &[u8],
         charge: usize,
         owner: Owner,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Self {
         let parsed = fault.map_or_else(|| ParsedRequest::parse(head), Err);
         let facts = parsed.map(|request| request.facts).unwrap_or_default();
         Self {
-            exchange: Some(ExchangeId::start(parsed, owner, local)),
+            exchange: Some(exchanges.start(parsed, owner, local)),
             response: Response::new(head.starts_with(b"HEAD "), facts.is_grpc),
             upload: (facts.body != BodyLength::None).then(Upload::default),
             held: 0,
@@ -68,18 +70,19 @@ impl Request {
         stream: &mut ServerStream<'_>,
         client: &mut Client,
         buffers: &mut Buffers,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) {
         if stream.pending() == 0 {
             // The next piece may have the length of the last one, and would then look like a stall.
             self.stall = None;
         }
-        self.transfer(stream, client, buffers, local);
+        self.transfer(stream, client, buffers, exchanges, local);
         if self.upload.is_none() {
             stream.discard_body();
         }
         self.held = match (&mut self.upload, self.exchange) {
-            (Some(upload), Some(exchange)) => upload.measure(stream, exchange, local),
+            (Some(upload), Some(exchange)) => upload.measure(stream, exchange, exchanges, local),
             _ => 0,
         };
     }
@@ -89,28 +92,29 @@ impl Request {
         stream: &mut ServerStream<'_>,
         client: &mut Client,
         buffers: &mut Buffers,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) {
         let Some(exchange) = self.exchange else { return };
         if stream.is_cancelled() {
-            return self.finish(By::Client, client, local);
+            return self.finish(By::Client, client, exchanges, local);
         }
         for _ in 0..ROUNDS_PER_TURN {
             let mut needs_feeding = false;
             if let Some(upload) = self.upload.as_mut().filter(|upload| !upload.has_ended) {
-                let awaits_client = upload.feed(stream, exchange, &mut buffers.edited, local);
+                let awaits_client = upload.feed(stream, exchange, &mut buffers.edited, exchanges, local);
                 needs_feeding = !awaits_client && !upload.has_ended;
             }
             let mut writer = Writer { stream, response: &mut self.response };
-            match exchange.advance(&mut writer, client, buffers, local) {
-                Progress::Pending if !needs_feeding || exchange.unsent(local) > 0 => return,
+            match exchanges.advance(exchange, &mut writer, client, buffers, local) {
+                Progress::Pending if !needs_feeding || exchanges.unsent(exchange) > 0 => return,
                 Progress::Pending | Progress::Again => continue,
                 Progress::Complete => self.linger(local.now),
                 Progress::Truncated | Progress::Upgraded => self.reset = writer.truncate(),
                 Progress::NeedsHttp1 => self.reset = Some(Reset::Http11Required),
                 Progress::Unprocessed => self.reset = Some(Reset::Refused),
             }
-            return self.finish(By::Client, client, local);
+            return self.finish(By::Client, client, exchanges, local);
         }
         local.wakeups.wake(Token::Exchange(exchange.0).to_bits());
     }
@@ -122,10 +126,15 @@ impl Request {
     }
 
     /// Frees the memory of the body that serves only a retry or later data.
-    pub(crate) fn shrink(&mut self, stream: &ServerStream<'_>, local: &mut WorkerLocal) {
+    pub(crate) fn shrink(
+        &mut self,
+        stream: &ServerStream<'_>,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
         if let (Some(upload), Some(exchange)) = (&mut self.upload, self.exchange) {
-            exchange.shrink(local);
-            self.held = upload.measure(stream, exchange, local);
+            exchanges.shrink(exchange);
+            self.held = upload.measure(stream, exchange, exchanges, local);
         }
     }
 
@@ -135,17 +144,28 @@ impl Request {
     }
 
     /// Gives the body up. The next advance responds with `fault`.
-    pub(crate) fn refuse_body(&mut self, fault: Fault, local: &mut WorkerLocal) {
+    pub(crate) fn refuse_body(
+        &mut self,
+        fault: Fault,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
         if let Some(exchange) = self.exchange {
-            exchange.fail_request(fault, local);
+            exchanges.fail_request(exchange, fault, local);
         }
         self.upload = None;
     }
 
     /// Ends the exchange, and frees its server. `cause` counts if it has not ended by itself.
-    pub(crate) fn finish(&mut self, cause: By, client: &Client, local: &mut WorkerLocal) {
+    pub(crate) fn finish(
+        &mut self,
+        cause: By,
+        client: &Client,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
         if let Some(exchange) = self.exchange.take() {
-            exchange.finish(cause, client, local);
+            exchanges.finish(exchange, cause, client, local);
         }
         self.upload = None;
     }
@@ -182,11 +202,12 @@ impl Request {
         limit: Duration,
         since: Time,
         client: &Client,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) {
         if self.stall.is_some_and(|(_, stalled)| local.now.since(stalled.max(since)) >= limit) {
             stream.reset(Reset::Cancel);
-            self.finish(By::ClientTimeout, client, local);
+            self.finish(By::ClientTimeout, client, exchanges, local);
         }
     }
 }

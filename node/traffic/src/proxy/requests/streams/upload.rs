@@ -5,8 +5,11 @@ use cygnet_ha::time::Time;
 use crate::http::Fault;
 use crate::http::message::check_trailers;
 use crate::http2::{Body, ServerStream};
-use crate::proxy::requests::ExchangeId;
+use crate::proxy::requests::handle::ExchangeId;
+use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::worker_local::WorkerLocal;
+
+const STREAM_RESET: Fault = Fault { status: 400, reason: "the request's stream was reset" };
 
 #[derive(Default)]
 pub(super) struct Upload {
@@ -25,26 +28,25 @@ impl Upload {
         stream: &mut ServerStream<'_>,
         exchange: ExchangeId,
         data: &mut Vec<u8>,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> bool {
-        if exchange.unsent(local) > 0 {
+        if exchanges.unsent(exchange) > 0 {
             return false;
         }
         data.clear();
         stream.release();
         let next = stream.read_body(data);
-        exchange.send_body(data, local);
+        exchanges.send_body(exchange, data);
         *self = Self { has_ended: next != Ok(Body::More), piece: data.len(), backlog: None };
         match next {
             Ok(Body::More) => return data.is_empty(),
-            Ok(Body::End) => exchange.end_body(b"", local),
+            Ok(Body::End) => exchanges.end_body(exchange, b""),
             Ok(Body::Trailers(lines)) => match check_trailers(&lines) {
-                Ok(()) => exchange.end_body(&lines, local),
-                Err(fault) => exchange.fail_request(fault, local),
+                Ok(()) => exchanges.end_body(exchange, &lines),
+                Err(fault) => exchanges.fail_request(exchange, fault, local),
             },
-            Err(_) => {
-                exchange.fail_request(Fault { status: 400, reason: "the request's stream was reset" }, local);
-            }
+            Err(_) => exchanges.fail_request(exchange, STREAM_RESET, local),
         }
         false
     }
@@ -54,13 +56,14 @@ impl Upload {
         &mut self,
         stream: &ServerStream<'_>,
         exchange: ExchangeId,
-        local: &mut WorkerLocal,
+        exchanges: &mut ExchangeTable,
+        local: &WorkerLocal,
     ) -> usize {
-        let unsent = exchange.unsent(local);
+        let unsent = exchanges.unsent(exchange);
         let unchanged = self.backlog.filter(|(before, _)| *before == unsent);
         self.backlog = (unsent > 0).then(|| unchanged.unwrap_or((unsent, local.now)));
         let waiting = if unsent > 0 { unsent.max(self.piece) + stream.unread_memory() } else { 0 };
-        waiting + exchange.spare(local)
+        waiting + exchanges.spare(exchange)
     }
 
     /// Since when no server has taken any of the data that waits.

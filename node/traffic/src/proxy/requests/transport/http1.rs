@@ -13,7 +13,7 @@ use crate::proxy::io::splice::{FilledPipe, PipePool};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::idle::{Idle, Scope};
 use crate::proxy::pool::{Pool, is_quiet};
-use crate::proxy::requests::Owner;
+use crate::proxy::requests::handle::Owner;
 use crate::proxy::requests::outgoing::Outgoing;
 use crate::proxy::requests::route::Route;
 use crate::proxy::worker_local::WorkerLocal;
@@ -134,7 +134,7 @@ impl Http1Server {
             is_suspect,
         };
         let requests = &mut local.requests;
-        let plan = requests.router.plan();
+        let plan = requests.plan();
         if is_fit && (route.generation == plan.generation || idle.follow(plan)) {
             requests.pool.checkin(key, idle);
         } else {

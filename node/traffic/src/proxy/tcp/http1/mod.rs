@@ -22,8 +22,9 @@ use crate::proxy::io::splice::FilledPipe;
 use crate::proxy::io::stream::StreamError;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
+use crate::proxy::requests::handle::{ExchangeId, Owner};
 use crate::proxy::requests::sink::Progress;
-use crate::proxy::requests::{ExchangeId, Owner};
+use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_local::reconnect::IdleTime;
@@ -102,8 +103,14 @@ impl Http1Client {
         Self { stored: early_data, ..Self::default() }
     }
 
-    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Next {
-        let result = local.with_buffers(|buffers, local| self.run(client, buffers, key, local));
+    pub(super) fn advance(
+        &mut self,
+        client: &mut Client,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Next {
+        let result = local.with_buffers(|buffers, local| self.run(client, buffers, key, exchanges, local));
         self.update_timer(client, key, local);
         result.unwrap_or_else(|error| {
             if let StreamError::Tls(error) = error {
@@ -123,18 +130,24 @@ impl Http1Client {
         })
     }
 
-    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Next {
+    pub(super) fn on_timeout(
+        &mut self,
+        client: &mut Client,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Next {
         match std::mem::take(&mut self.timer) {
             Timer::Write => return Next::Step(Step::End(Outcome::TimedOut)),
             Timer::Head => {
                 client.lifecycle.blame(By::ClientTimeout, Phase::Request);
-                self.refuse(HEAD_TIMEOUT, key, local);
+                self.refuse(HEAD_TIMEOUT, key, exchanges, local);
             }
             // Browsers open connections in advance, and would take a 408 for the response to a later request.
             Timer::Idle => return Next::Step(close_idle(client, key, local)),
             Timer::Off => {}
         }
-        self.advance(client, key, local)
+        self.advance(client, key, exchanges, local)
     }
 
     /// Ends the connection with the next response, or after it was idle for `grace`.
@@ -157,13 +170,19 @@ impl Http1Client {
     }
 
     /// Ends the request in progress, for which `cause` is to blame.
-    pub(super) fn release(&mut self, cause: By, client: &Client, local: &mut WorkerLocal) {
+    pub(super) fn release(
+        &mut self,
+        cause: By,
+        client: &Client,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
         local.head_budget.charge(&mut self.charged, 0);
         if let Some(current) = self.current.take() {
-            current.exchange.finish(cause, client, local);
+            exchanges.finish(current.exchange, cause, client, local);
         }
         if let Some(Ending::Tunnel(exchange)) = self.ending.take() {
-            exchange.finish(cause, client, local);
+            exchanges.finish(exchange, cause, client, local);
         }
     }
 
@@ -176,6 +195,7 @@ impl Http1Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Result<Next, StreamError> {
         for _ in 0..ROUNDS_PER_TURN {
@@ -187,17 +207,17 @@ impl Http1Client {
             if let Some(ending) = self.ending {
                 let is_flushed = client.stream.pending() == 0;
                 return Ok(if is_flushed {
-                    self.leave(ending, client, local)
+                    self.leave(ending, client, exchanges, local)
                 } else {
                     Next::Step(Step::Continue)
                 });
             }
-            self.read(client, buffers, key, local)?;
+            self.read(client, buffers, key, exchanges, local)?;
             if self.has_input_ended() && self.current.is_none() && client.stream.pending() == 0 {
                 return Ok(Next::Step(close(client, key, local)));
             }
-            let has_more_output = self.respond(client, buffers, key, local)?;
-            if !has_more_output && !self.can_read(client, local) {
+            let has_more_output = self.respond(client, buffers, key, exchanges, local)?;
+            if !has_more_output && !self.can_read(client, exchanges) {
                 return Ok(Next::Step(Step::Continue));
             }
         }
@@ -210,23 +230,23 @@ impl Http1Client {
     }
 
     /// Whether the next bytes of the client would be used now.
-    fn wants_input(&self, client: &Client, local: &mut WorkerLocal) -> bool {
+    fn wants_input(&self, client: &Client, exchanges: &mut ExchangeTable) -> bool {
         match &self.current {
             None => client.stream.pending() == 0,
-            Some(current) => current.body.is_some() && current.exchange.unsent(local) == 0,
+            Some(current) => current.body.is_some() && exchanges.unsent(current.exchange) == 0,
         }
     }
 
     /// A client that waits for its response is read once more, to notice when it leaves.
-    fn can_read(&self, client: &Client, local: &mut WorkerLocal) -> bool {
+    fn can_read(&self, client: &Client, exchanges: &mut ExchangeTable) -> bool {
         if !self.stored.is_empty() {
-            return self.wants_input(client, local);
+            return self.wants_input(client, exchanges);
         }
         let is_waiting = self.current.as_ref().is_some_and(|current| current.body.is_none());
         !self.client_eof
             && client.stream.may_have_input()
             && !client.stream.is_congested()
-            && (is_waiting || self.wants_input(client, local))
+            && (is_waiting || self.wants_input(client, exchanges))
     }
 
     fn read(
@@ -234,9 +254,10 @@ impl Http1Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Result<(), StreamError> {
-        if !self.can_read(client, local) {
+        if !self.can_read(client, exchanges) {
             // No read would find the error.
             return if client.stream.socket.ready().any(Ready::ERROR) {
                 Err(StreamError::Socket)
@@ -249,12 +270,12 @@ impl Http1Client {
             let read =
                 client.stream.read_at_most(if is_in_body { INPUT_LEN } else { HEAD_READ }, buffers, false)?;
             let input = &buffers.plain[..read.count];
-            let used = self.consume(input, client, key, local);
+            let used = self.consume(input, client, key, exchanges, local);
             self.stored.extend_from_slice(&input[used..]);
             self.client_eof = read.eof;
         } else {
             let stored = std::mem::take(&mut self.stored);
-            self.consumed += self.consume(&stored[self.consumed..], client, key, local);
+            self.consumed += self.consume(&stored[self.consumed..], client, key, exchanges, local);
             if self.consumed < stored.len() {
                 self.stored = stored;
             } else {
@@ -264,11 +285,12 @@ impl Http1Client {
         if self.has_input_ended() {
             match &self.current {
                 Some(Current { body: Some(_), .. }) => return Err(StreamError::Socket),
-                Some(current) => current.exchange.half_close(local),
+                Some(current) => exchanges.half_close(current.exchange, local),
                 None if self.reader.has_begun() => {
                     self.refuse(
                         Fault { status: 400, reason: "the request ends within its headers" },
                         key,
+                        exchanges,
                         local,
                     );
                 }
@@ -280,7 +302,14 @@ impl Http1Client {
 
     /// Uses the bytes of `input` that belong to the current request, or to the next one if there is none. Returns
     /// their number.
-    fn consume(&mut self, input: &[u8], client: &mut Client, key: Key, local: &mut WorkerLocal) -> usize {
+    fn consume(
+        &mut self,
+        input: &[u8],
+        client: &mut Client,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> usize {
         let mut at = 0;
         if self.current.is_none() && !input.is_empty() {
             // With TLS, only ALPN selects HTTP/2 (RFC 9113 section 3.3).
@@ -289,14 +318,14 @@ impl Http1Client {
                 self.ending = Some(Ending::Http2);
                 return 0;
             }
-            self.read_head(input, &mut at, key, local);
+            self.read_head(input, &mut at, key, exchanges, local);
         }
         if let Some(Current { exchange, body, .. }) = &mut self.current
             && let Some(decoder) = body
         {
             let decoded = decoder.decode(input, &mut at, &mut |part| match part {
-                Part::Data(data) => exchange.send_body(data, local),
-                Part::End(trailers) => exchange.end_body(trailers, local),
+                Part::Data(data) => exchanges.send_body(*exchange, data),
+                Part::End(trailers) => exchanges.end_body(*exchange, trailers),
                 Part::Head(_) => {}
             });
             match decoded {
@@ -310,7 +339,7 @@ impl Http1Client {
                         client.peer,
                         fault.reason,
                     );
-                    exchange.fail_request(fault, local);
+                    exchanges.fail_request(*exchange, fault, local);
                     self.close_after_response();
                     at = input.len();
                 }
@@ -323,11 +352,19 @@ impl Http1Client {
         at
     }
 
-    fn read_head(&mut self, input: &[u8], at: &mut usize, key: Key, local: &mut WorkerLocal) {
-        let start =
-            |request: ParsedRequest<'_>| (ExchangeId::start(Ok(request), owner(key), local), request.facts);
-        let fault = match self.reader.read(input, at, start) {
-            Ok(Some((exchange, facts))) => return self.begin(exchange, &facts, key, local),
+    fn read_head(
+        &mut self,
+        input: &[u8],
+        at: &mut usize,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
+        let started = self.reader.read(input, at, |request: ParsedRequest<'_>| {
+            (exchanges.start(Ok(request), owner(key), local), request.facts)
+        });
+        let fault = match started {
+            Ok(Some((exchange, facts))) => return self.begin(exchange, &facts, key, exchanges, local),
             Ok(None) if local.head_budget.charge(&mut self.charged, self.reader.held()) => {
                 if self.reader.has_begun() {
                     self.head_begun.get_or_insert(local.now);
@@ -338,12 +375,19 @@ impl Http1Client {
             Err(fault) => fault,
         };
         *at = input.len();
-        self.refuse(fault, key, local);
+        self.refuse(fault, key, exchanges, local);
     }
 
-    fn begin(&mut self, exchange: ExchangeId, facts: &RequestFacts, key: Key, local: &mut WorkerLocal) {
+    fn begin(
+        &mut self,
+        exchange: ExchangeId,
+        facts: &RequestFacts,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
         if let Some(begun) = self.head_begun.take() {
-            exchange.set_begun(begun, local);
+            exchanges.set_begun(exchange, begun);
         }
         local.head_budget.charge(&mut self.charged, 0);
         local.timeouts.set(key.index(), None);
@@ -356,10 +400,10 @@ impl Http1Client {
     }
 
     /// Responds to an invalid head with an error, and then closes the connection.
-    fn refuse(&mut self, fault: Fault, key: Key, local: &mut WorkerLocal) {
+    fn refuse(&mut self, fault: Fault, key: Key, exchanges: &mut ExchangeTable, local: &mut WorkerLocal) {
         self.reader = RequestReader::default();
-        let exchange = ExchangeId::start(Err(fault), owner(key), local);
-        self.begin(exchange, &RequestFacts::default(), key, local);
+        let exchange = exchanges.start(Err(fault), owner(key), local);
+        self.begin(exchange, &RequestFacts::default(), key, exchanges, local);
     }
 
     fn close_after_response(&mut self) {
@@ -374,6 +418,7 @@ impl Http1Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Result<bool, StreamError> {
         let Some(Current { exchange, body, framing }) = &mut self.current else { return Ok(false) };
@@ -388,7 +433,7 @@ impl Http1Client {
             is_early: body.is_some(),
             is_leaving: self.idle.is_leaving(),
         };
-        let progress = exchange.advance(&mut writer, client, buffers, local);
+        let progress = exchanges.advance(exchange, &mut writer, client, buffers, local);
         let spliced = writer.spliced;
         let is_last = progress == Progress::Complete && framing.is_last;
         let mut written = Ok(());
@@ -412,12 +457,18 @@ impl Http1Client {
         };
         (self.current, self.has_served) = (None, true);
         if progress != Progress::Upgraded {
-            exchange.finish(By::Client, client, local);
+            exchanges.finish(exchange, By::Client, client, local);
         }
         Ok(self.ending.is_some() || self.has_input_ended())
     }
 
-    fn leave(&mut self, ending: Ending, client: &mut Client, local: &mut WorkerLocal) -> Next {
+    fn leave(
+        &mut self,
+        ending: Ending,
+        client: &mut Client,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Next {
         let exchange = match ending {
             Ending::Close => return Next::Step(Step::Close(Close::Linger)),
             Ending::Reset => return Next::Step(Step::Close(Close::Reset)),
@@ -430,7 +481,7 @@ impl Http1Client {
             Ending::Tunnel(exchange) => exchange,
         };
         self.ending = None;
-        let Some(server) = exchange.into_tunnel(client, local) else {
+        let Some(server) = exchanges.take_tunnel(exchange, client, local) else {
             return Next::Step(Step::End(Outcome::Aborted));
         };
         // The relay has to read an end of stream that was seen here.

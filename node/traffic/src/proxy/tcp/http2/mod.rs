@@ -20,8 +20,9 @@ use crate::proxy::limits::body_budget::BodyShare;
 use crate::proxy::limits::head_budget::ORDINARY;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
+use crate::proxy::requests::handle::Owner;
 use crate::proxy::requests::streams::request::Request;
-use crate::proxy::requests::{Owner, log_refusal};
+use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_local::reconnect::IdleTime;
 
@@ -106,8 +107,14 @@ impl Http2Client {
     }
 
     /// Writes the session's output, and reads once.
-    pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
-        let result = local.with_buffers(|buffers, local| self.run(client, buffers, key, local));
+    pub(super) fn advance(
+        &mut self,
+        client: &mut Client,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Step {
+        let result = local.with_buffers(|buffers, local| self.run(client, buffers, key, exchanges, local));
         result.unwrap_or_else(|error| {
             if let StreamError::Tls(error) = error {
                 events::client_tls_failed(
@@ -127,26 +134,38 @@ impl Http2Client {
     }
 
     /// Continues one request, after an event of its exchange or its stream.
-    pub(super) fn on_exchange(&mut self, owner: Owner, client: &mut Client, local: &mut WorkerLocal) -> Step {
-        local.with_buffers(|buffers, local| self.serve(owner, client, buffers, local));
+    pub(super) fn on_exchange(
+        &mut self,
+        owner: Owner,
+        client: &mut Client,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Step {
+        local.with_buffers(|buffers, local| self.serve(owner, client, buffers, exchanges, local));
         if self.session.output().len() < EARLY_WRITE {
             return Step::Continue;
         }
-        self.advance(client, owner.connection, local)
+        self.advance(client, owner.connection, exchanges, local)
     }
 
-    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
+    pub(super) fn on_timeout(
+        &mut self,
+        client: &mut Client,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Step {
         match self.timer {
             Timer::Idle if self.requests.is_empty() => self.session.close(),
             Timer::Idle | Timer::Off => {}
             Timer::Check => {
                 local.timeouts.set(key.index(), Some(CHECK_INTERVAL));
-                if let Some(step) = self.check(client, key, local) {
+                if let Some(step) = self.check(client, key, exchanges, local) {
                     return step;
                 }
             }
         }
-        self.advance(client, key, local)
+        self.advance(client, key, exchanges, local)
     }
 
     /// Sends GOAWAY, and ends the connection after it was idle for `grace` at the latest.
@@ -164,10 +183,19 @@ impl Http2Client {
     }
 
     /// Ends the requests in progress, for which `cause` is to blame.
-    pub(super) fn release(&mut self, cause: By, client: &Client, local: &mut WorkerLocal) {
+    pub(super) fn release(
+        &mut self,
+        cause: By,
+        client: &Client,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
         local.head_budget.charge(&mut self.charged, 0);
         self.bodies.release(&local.worker.body_budget);
-        self.requests.drain(..).flatten().for_each(|mut request| request.finish(cause, client, local));
+        self.requests
+            .drain(..)
+            .flatten()
+            .for_each(|mut request| request.finish(cause, client, exchanges, local));
     }
 
     fn run(
@@ -175,10 +203,12 @@ impl Http2Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Result<Step, StreamError> {
         self.is_woken = false;
-        self.is_paused = self.lacks_memory(local) && !self.free_memory(client, buffers, key, local);
+        self.is_paused =
+            self.lacks_memory(local) && !self.free_memory(client, buffers, key, exchanges, local);
         let pending = client.stream.pending();
         client.stream.flush()?;
         if client.stream.pending() < pending || self.timer != Timer::Check {
@@ -202,7 +232,7 @@ impl Http2Client {
         let progress = self.write(client, buffers, key, local)?;
         self.settle(local);
         match progress {
-            Progress::Failed(error) => return Ok(self.fail(error, client, key, local)),
+            Progress::Failed(error) => return Ok(self.fail(error, client, key, exchanges, local)),
             Progress::Closed => return Ok(self.close(client, key, local)),
             // The last frames may be those that cancel the open streams.
             _ if self.client_eof && self.session.wants_input() => return Ok(self.close(client, key, local)),
@@ -210,14 +240,14 @@ impl Http2Client {
         }
         // Cancelled requests free their servers before the new ones select theirs.
         while let Some(slot) = self.session.next_woken() {
-            self.serve(owner(key, slot), client, buffers, local);
+            self.serve(owner(key, slot), client, buffers, exchanges, local);
         }
-        self.accept(client, buffers, key, local);
+        self.accept(client, buffers, key, exchanges, local);
         let incomplete = self.session.incomplete_head().map_or(0, |(_, length)| length);
         let has_room = local.head_budget.charge(&mut self.charged, self.long_heads + incomplete);
         // A head cannot be skipped, so only a long one costs the connection. Others are refused when they are complete.
         if !has_room && incomplete > ORDINARY {
-            refuse(NO_ROOM_FOR_HEAD.reason, By::Proxy, client, key, local);
+            refuse(NO_ROOM_FOR_HEAD.reason, By::Proxy, client, key, exchanges, local);
             self.session.close();
         }
         // A client that has just connected would reconnect in a loop if it could send no request first.
@@ -257,7 +287,14 @@ impl Http2Client {
     }
 
     /// Starts the requests of the last read. The session has seen the whole read, so it knows which are cancelled.
-    fn accept(&mut self, client: &mut Client, buffers: &mut Buffers, key: Key, local: &mut WorkerLocal) {
+    fn accept(
+        &mut self,
+        client: &mut Client,
+        buffers: &mut Buffers,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
         while let Some(mut request) = self.session.accept(&mut buffers.edited) {
             if self.requests.len() <= request.slot {
                 self.requests.resize_with(request.slot + 1, || None);
@@ -269,16 +306,23 @@ impl Http2Client {
             }
             self.long_heads += charge;
             self.requests[request.slot] =
-                Some(Request::start(request.fault, &buffers.edited, charge, owner, local));
+                Some(Request::start(request.fault, &buffers.edited, charge, owner, exchanges, local));
             self.has_served = true;
-            self.serve(owner, client, buffers, local);
+            self.serve(owner, client, buffers, exchanges, local);
         }
         while let Some(reason) = self.session.next_refusal() {
-            log_refusal(key, reason, By::Proxy, client, local);
+            exchanges.log_refusal(key, reason, By::Proxy, client, local);
         }
     }
 
-    fn serve(&mut self, owner: Owner, client: &mut Client, buffers: &mut Buffers, local: &mut WorkerLocal) {
+    fn serve(
+        &mut self,
+        owner: Owner,
+        client: &mut Client,
+        buffers: &mut Buffers,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) {
         let slot = owner.stream as usize;
         let (Some(Some(request)), Some(mut stream)) =
             (self.requests.get_mut(slot), self.session.stream(slot))
@@ -286,7 +330,7 @@ impl Http2Client {
             return;
         };
         let held = request.held;
-        request.advance(&mut stream, client, buffers, local);
+        request.advance(&mut stream, client, buffers, exchanges, local);
         let has_pending = stream.pending() > 0;
         self.bodies.update(held, request.held, &local.worker.body_budget);
         // The session has to be read again, or to start its checks.
@@ -320,11 +364,12 @@ impl Http2Client {
         client: &mut Client,
         buffers: &mut Buffers,
         key: Key,
+        exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> bool {
         for_each(&mut self.requests, &mut self.session, |request, stream| {
             let held = request.held;
-            request.shrink(stream, local);
+            request.shrink(stream, exchanges, local);
             self.bodies.update(held, request.held, &local.worker.body_budget);
         });
         if !self.lacks_memory(local) {
@@ -342,7 +387,7 @@ impl Http2Client {
             else {
                 break;
             };
-            request.refuse_body(NO_ROOM_FOR_BODY, local);
+            request.refuse_body(NO_ROOM_FOR_BODY, exchanges, local);
             events::client_refused(
                 &client.service,
                 &local.worker,
@@ -350,7 +395,7 @@ impl Http2Client {
                 client.peer,
                 NO_ROOM_FOR_BODY.reason,
             );
-            self.serve(owner(key, stream), client, buffers, local);
+            self.serve(owner(key, stream), client, buffers, exchanges, local);
         }
         !self.lacks_memory(local)
     }
@@ -374,7 +419,13 @@ impl Http2Client {
     }
 
     /// Applies the timeouts of stalled output and of an incomplete head.
-    fn check(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Option<Step> {
+    fn check(
+        &mut self,
+        client: &mut Client,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Option<Step> {
         let settings = &client.service.settings;
         let limit = STALL_TIMEOUT.min(settings.idle_timeout.unwrap_or(Duration::MAX));
         let head_timeout = settings.http.as_ref().and_then(|http| http.head_timeout).unwrap_or(limit);
@@ -386,12 +437,12 @@ impl Http2Client {
             return (local.now.since(self.received_at) >= limit).then_some(Step::End(Outcome::TimedOut));
         }
         for_each(&mut self.requests, &mut self.session, |request, stream| {
-            request.expire(stream, limit, self.received_at, client, local);
+            request.expire(stream, limit, self.received_at, client, exchanges, local);
         });
         let is_late = |(began, _): (Time, usize)| local.now.since(began) >= head_timeout;
         // The rest of the head may be in the socket, which was not read while output waited.
         if self.session.incomplete_head().is_some_and(is_late) && !client.stream.may_have_input() {
-            refuse(HEAD_TIMEOUT.reason, By::ClientTimeout, client, key, local);
+            refuse(HEAD_TIMEOUT.reason, By::ClientTimeout, client, key, exchanges, local);
             self.session.close();
         }
         None
@@ -425,9 +476,16 @@ impl Http2Client {
         }
     }
 
-    fn fail(&self, error: Error, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
+    fn fail(
+        &self,
+        error: Error,
+        client: &mut Client,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> Step {
         if let Error::Protocol(_) = error {
-            refuse(&error.to_string(), By::Proxy, client, key, local);
+            refuse(&error.to_string(), By::Proxy, client, key, exchanges, local);
         }
         self.close(client, key, local)
     }
@@ -458,7 +516,14 @@ fn for_each(
 }
 
 /// Reports why the proxy ends a connection.
-fn refuse(reason: &str, by: By, client: &mut Client, key: Key, local: &mut WorkerLocal) {
-    log_refusal(key, reason, by, client, local);
+fn refuse(
+    reason: &str,
+    by: By,
+    client: &mut Client,
+    key: Key,
+    exchanges: &mut ExchangeTable,
+    local: &mut WorkerLocal,
+) {
+    exchanges.log_refusal(key, reason, by, client, local);
     client.lifecycle.blame(by, Phase::Request);
 }

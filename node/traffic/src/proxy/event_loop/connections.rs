@@ -1,0 +1,122 @@
+//! A worker's connections with their requests, and the delivery of events to them.
+
+use std::sync::atomic::Ordering;
+
+use crate::plan::ServicePlan;
+use crate::proxy::io::reactor::Ready;
+use crate::proxy::io::slots::{Key, Slots};
+use crate::proxy::limits::capacity::Permit;
+use crate::proxy::reporting::stage::Outcome;
+use crate::proxy::requests::handle::Signal;
+use crate::proxy::requests::table::ExchangeTable;
+use crate::proxy::tcp::client::Client;
+use crate::proxy::tcp::connection::Connection;
+use crate::proxy::worker_local::WorkerLocal;
+use crate::proxy::worker_local::requester::Requester;
+
+#[derive(Default)]
+pub(super) struct Connections {
+    pub(super) table: Slots<Connection>,
+    pub(super) exchanges: ExchangeTable,
+}
+
+impl Connections {
+    /// Starts to serve a client that was just accepted.
+    pub(super) fn admit(&mut self, client: Client, permit: Permit, local: &mut WorkerLocal) {
+        let worker = &local.worker;
+        client.service.state.shard(worker.index).accepted.add(1);
+        worker.counters.accepted.fetch_add(1, Ordering::Relaxed);
+        worker.counters.connections.fetch_add(1, Ordering::Relaxed);
+        let key = self.table.insert(Connection::new(client, permit));
+        self.drive(key, local, Connection::start);
+        self.limit_handshakes(local);
+    }
+
+    /// Calls a handler of a connection, and closes the connection if that returns an outcome.
+    pub(super) fn drive(
+        &mut self,
+        key: Key,
+        local: &mut WorkerLocal,
+        handler: impl FnOnce(&mut Connection, Key, &mut ExchangeTable, &mut WorkerLocal) -> Option<Outcome>,
+    ) {
+        // An event may be older than the end of its connection; then the key matches nothing.
+        let Some(connection) = self.table.get(key) else { return };
+        if let Some(outcome) = handler(connection, key, &mut self.exchanges, local) {
+            self.end(key, outcome, local);
+        }
+    }
+
+    pub(super) fn on_client_event(&mut self, key: Key, ready: Ready, local: &mut WorkerLocal) {
+        self.drive(key, local, |connection, key, exchanges, local| {
+            connection.on_client_event(ready, key, exchanges, local)
+        });
+    }
+
+    pub(super) fn on_server_event(&mut self, key: Key, ready: Ready, local: &mut WorkerLocal) {
+        self.drive(key, local, |connection, key, exchanges, local| {
+            connection.on_server_event(ready, key, exchanges, local)
+        });
+    }
+
+    /// Records an event of a request, and lets its client's connection continue.
+    pub(super) fn signal(&mut self, exchange: Key, signal: Signal, local: &mut WorkerLocal) {
+        let Some(owner) = self.exchanges.signal(exchange, signal) else { return };
+        self.drive(owner.connection, local, |connection, _, exchanges, local| {
+            connection.on_exchange(owner, exchanges, local)
+        });
+    }
+
+    /// Closes a connection.
+    pub(super) fn end(&mut self, key: Key, outcome: Outcome, local: &mut WorkerLocal) {
+        let Some(connection) = self.table.remove(key) else { return };
+        connection.end(key, outcome, &mut self.exchanges, local);
+        let before = local.worker.counters.connections.fetch_sub(1, Ordering::Relaxed);
+        debug_assert!(before > 0, "each connection is counted when it is admitted");
+    }
+
+    /// The service in whose queue a client waits.
+    pub(super) fn service_of(&mut self, requester: Requester) -> Option<&ServicePlan> {
+        match requester {
+            Requester::Connection(key) => Some(&self.table.get(key)?.client().service),
+            Requester::Exchange(key) => self.exchanges.service_of(key),
+        }
+    }
+
+    /// Offers a free server to a client in a queue. Returns whether it has left that queue.
+    pub(super) fn offer_server(&mut self, requester: Requester, local: &mut WorkerLocal) -> bool {
+        match requester {
+            Requester::Connection(key) => {
+                let Some(connection) = self.table.get(key) else { return false };
+                let left = connection.try_dequeue(key, &mut self.exchanges, local);
+                if let Some(Some(outcome)) = left {
+                    self.end(key, outcome, local);
+                }
+                left.is_some()
+            }
+            Requester::Exchange(key) => {
+                let Some(owner) = self.exchanges.owner_of(key) else { return false };
+                let Some(connection) = self.table.get(owner.connection) else { return false };
+                let has_left = self.exchanges.try_dequeue(key, connection.client(), local);
+                if has_left {
+                    self.signal(key, Signal::Wake, local);
+                }
+                has_left
+            }
+        }
+    }
+
+    /// The clients whose requests are balanced.
+    pub(super) fn http_clients(&self) -> impl Iterator<Item = (Key, &Client)> {
+        let clients = self.table.iter().map(|(key, connection)| (key, connection.client()));
+        clients.filter(|(_, client)| client.service.balances_requests())
+    }
+
+    /// Closes the oldest handshakes when there are too many.
+    fn limit_handshakes(&mut self, local: &mut WorkerLocal) {
+        while let Some(key) = local.handshakes.pop_excess() {
+            if self.table.get(key).is_some_and(|connection| connection.is_in_handshake()) {
+                self.end(key, Outcome::Aborted, local);
+            }
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! The types by which drivers and the event loop refer to an exchange.
+
+use crate::plan::{ServerPlan, ServicePlan};
+use crate::proxy::io::reactor::Ready;
+use crate::proxy::io::slots::Key;
+
+/// A driver's handle of an exchange. The driver finishes each exactly once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ExchangeId(pub(crate) Key);
+
+/// The client's side of an exchange.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Owner {
+    pub(crate) connection: Key,
+    /// The driver's own number for the exchange.
+    pub(crate) stream: u32,
+    pub(crate) is_http2: bool,
+}
+
+/// An event of an exchange.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Signal {
+    /// An event of the socket to its server.
+    Ready(Ready),
+    Timeout,
+    /// Its server is down, and `on_down` or an operator ends the requests to it.
+    ServerDown,
+    Wake,
+}
+
+/// A request in flight, for `cygnet connections`.
+pub(crate) struct InFlight<'a> {
+    pub(crate) connection: Key,
+    pub(crate) service: &'a ServicePlan,
+    pub(crate) server: Option<&'a ServerPlan>,
+}

@@ -1,0 +1,54 @@
+//! What the requests of one worker share.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use crate::http::compression::Encoders;
+use crate::http2::{BufferPool, Wakeups};
+use crate::plan::Plan;
+use crate::proxy::io::slots::Key;
+use crate::proxy::io::timeouts::Timeouts;
+use crate::proxy::pool::Pool;
+use crate::proxy::worker_shared::plans::Plans;
+
+pub(crate) struct RequestResources {
+    plans: Arc<Plans>,
+    /// The plan that routes requests, and that the pooled connections fit.
+    plan: Arc<Plan>,
+    pub(crate) pool: Pool,
+    /// Indexed by the slots of the exchanges.
+    pub(crate) timeouts: Timeouts,
+    /// Exchanges that are to be woken at the next tick.
+    pub(crate) sleeping: HashSet<Key>,
+    pub(crate) encoders: Encoders,
+    pub(crate) http2_buffers: BufferPool,
+    /// The memory of the bodies that are being buffered, bytes.
+    pub(crate) buffered: usize,
+}
+
+impl RequestResources {
+    pub(super) fn new(plans: Arc<Plans>, wakeups: Wakeups) -> Self {
+        Self {
+            plan: plans.current(),
+            plans,
+            pool: Pool::new(wakeups),
+            timeouts: Timeouts::default(),
+            sleeping: HashSet::new(),
+            encoders: Encoders::default(),
+            http2_buffers: BufferPool::default(),
+            buffered: 0,
+        }
+    }
+
+    pub(crate) fn plan(&self) -> &Plan {
+        &self.plan
+    }
+
+    /// Adopts the plan in force, and closes the idle connections that do not fit it.
+    pub(crate) fn follow_plan(&mut self) {
+        if self.plans.generation() != self.plan.generation {
+            self.plan = self.plans.current();
+            self.pool.follow(&self.plan);
+        }
+    }
+}
