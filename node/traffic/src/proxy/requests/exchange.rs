@@ -14,6 +14,7 @@ use cygnet_ha::time::Time;
 
 use super::authentication::Authentication;
 use super::buffering::{Buffering, SpooledBody};
+use super::client::{ClientFacts, ClientState, Transferred};
 use super::compression::Compression;
 use super::files::Serving;
 use super::forwarding::Forwarding;
@@ -31,7 +32,6 @@ use crate::plan::{ServerState, ServicePlan};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::events;
-use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -47,7 +47,7 @@ pub(super) struct Exchange {
     spooled: Option<Box<SpooledBody>>,
     compression: Option<Box<Compression>>,
     /// The bytes of a tunnel from and to the client; while it is open, the connection's bytes before it.
-    tunnel_bytes: (u64, u64),
+    tunnel_bytes: Transferred,
 }
 
 enum State {
@@ -73,7 +73,7 @@ impl Exchange {
             forwarding: Forwarding::default(),
             spooled: None,
             compression: None,
-            tunnel_bytes: (0, 0),
+            tunnel_bytes: Transferred::default(),
         };
         let Some(mut spare) = spare else { return Box::new(exchange) };
         *spare = exchange;
@@ -142,7 +142,7 @@ impl Exchange {
         forwarding.record(tx, signal);
     }
 
-    pub(super) fn try_dequeue(&mut self, client: &Client, local: &mut WorkerLocal) -> bool {
+    pub(super) fn try_dequeue(&mut self, client: &impl ClientFacts, local: &mut WorkerLocal) -> bool {
         let (forwarding, tx) = self.upstream_mut();
         forwarding.try_dequeue(tx, client, local)
     }
@@ -170,7 +170,7 @@ impl Exchange {
     pub(super) fn advance(
         &mut self,
         sink: &mut impl ResponseSink,
-        client: &mut Client,
+        client: &mut impl ClientState,
         router: &mut Router,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
@@ -199,10 +199,11 @@ impl Exchange {
                 Step::End(progress) => {
                     self.enter(State::Ended(progress), local);
                     // In HTTP/1 a truncated response ends the connection.
-                    if let (Progress::Truncated, false, Some(end)) =
-                        (progress, self.tx.owner.is_http2, self.tx.trace.end)
+                    if progress == Progress::Truncated
+                        && !self.tx.owner.version.is_multiplexed()
+                        && let Some(end) = self.tx.trace.end
                     {
-                        client.lifecycle.blame(end.by, end.phase);
+                        client.blame(end);
                     }
                     return progress;
                 }
@@ -211,9 +212,9 @@ impl Exchange {
     }
 
     /// Enters the stage that the rules select, unless a password is still being verified.
-    fn route(&mut self, client: &mut Client, router: &mut Router, local: &mut WorkerLocal) {
+    fn route(&mut self, client: &mut impl ClientState, router: &mut Router, local: &mut WorkerLocal) {
         let tx = &mut self.tx;
-        if tx.owner.is_http2 && tx.facts.authenticates_connection {
+        if tx.owner.version.is_multiplexed() && tx.facts.authenticates_connection {
             tx.trace.end = Some(End::new(By::Proxy, Phase::Request));
             self.state = State::Ended(Progress::NeedsHttp1);
             return;
@@ -228,10 +229,11 @@ impl Exchange {
         };
         let (route, verdict) = router.route(routing, client, local.requests.plan(), &local.worker, local.now);
         self.compression = route.compress().map(|types| Compression::begin(types, tx));
-        (tx.route, tx.history.is_resumed) = (Some(route), true);
+        tx.route = Some(route);
+        tx.history.is_resumed = true;
         self.state = match verdict {
-            Verdict::Forward { hash, is_rate_limited } => {
-                self.forwarding.begin(tx, (hash, is_rate_limited), client, local);
+            Verdict::Forward(criteria) => {
+                self.forwarding.begin(tx, criteria, client, local);
                 State::Forwarding
             }
             Verdict::Authenticate(route, settings) => {
@@ -255,7 +257,7 @@ impl Exchange {
     fn step(
         &mut self,
         sink: &mut impl ResponseSink,
-        client: &Client,
+        client: &impl ClientFacts,
         router: &Router,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
@@ -282,7 +284,7 @@ impl Exchange {
     fn forward(
         &mut self,
         sink: &mut impl ResponseSink,
-        client: &Client,
+        client: &impl ClientFacts,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Step {
@@ -327,20 +329,18 @@ impl Exchange {
     fn error_response(
         &mut self,
         fault: Fault,
-        client: &Client,
+        client: &impl ClientFacts,
         router: &Router,
         local: &WorkerLocal,
     ) -> OwnResponse {
         let tx = &mut self.tx;
         let route = tx.route.get_or_insert_with(|| {
-            let site = router.site_of(tx.owner.connection).unwrap_or(&client.service);
-            events::client_refused(site, &local.worker, local.now, client.peer, fault.reason);
+            let site = router.site_of(tx.owner.connection).unwrap_or(client.service());
+            events::client_refused(site, &local.worker, local.now, client.peer(), fault.reason);
             Route::unknown(site, client)
         });
         // The address may have moved because this node has lost its servers, so the client must not wait for its turn.
-        if (502..=504).contains(&fault.status)
-            && local.reconnects.applies_to(|| client.stream.socket.local_ip())
-        {
+        if (502..=504).contains(&fault.status) && local.reconnects.applies_to(|| client.local_ip()) {
             tx.responder.reuse = ClientReuse::Forbidden;
         }
         OwnResponse::error(fault, route, &mut tx.responder, local)
@@ -349,23 +349,23 @@ impl Exchange {
     /// Hands the server's connection over to the client's relay.
     pub(super) fn take_tunnel(
         &mut self,
-        client: &mut Client,
+        client: &mut impl ClientState,
         local: &mut WorkerLocal,
     ) -> Option<ServerConnection> {
-        self.tunnel_bytes = (client.bytes_in, client.bytes_out);
+        self.tunnel_bytes = client.transferred();
         let service = &self.tx.route.as_ref()?.service;
         let server = self.forwarding.take_attempt()?.into_tunnel(self.tx.owner.connection, service, local)?;
-        client.service = Arc::clone(service);
+        client.set_service(Arc::clone(service));
         Some(server)
     }
 
     /// Records the bytes of the tunnel, at its end.
-    pub(super) fn count_tunnel(&mut self, client: &Client) {
-        self.tunnel_bytes = (client.bytes_in - self.tunnel_bytes.0, client.bytes_out - self.tunnel_bytes.1);
+    pub(super) fn count_tunnel(&mut self, client: &impl ClientFacts) {
+        self.tunnel_bytes = client.transferred().since(self.tunnel_bytes);
     }
 
     /// Releases everything but the buffers, and logs the request. `end` counts if it has not ended by itself.
-    pub(super) fn finish(&mut self, end: End, client: &Client, local: &mut WorkerLocal) {
+    pub(super) fn finish(&mut self, end: End, client: &impl ClientFacts, local: &mut WorkerLocal) {
         if self.tx.trace.end.get_or_insert(end).by == By::Client {
             self.forwarding.observe_departure(&self.tx, local);
         }
@@ -382,11 +382,13 @@ impl Exchange {
         self.tx.recycle();
     }
 
-    fn log(&mut self, client: &Client, local: &mut WorkerLocal) {
+    fn log(&mut self, client: &impl ClientFacts, local: &mut WorkerLocal) {
         let tx = &mut self.tx;
         let (logged_by, service, peer) = match &tx.route {
             Some(route) => (route.logger(), &*route.service, route.origin.client),
-            None => (Some(&client.service).filter(|service| service.is_logged), &client.service, client.peer),
+            None => {
+                (Some(client.service()).filter(|service| service.is_logged), client.service(), client.peer())
+            }
         };
         let Some(logged_by) = logged_by else { return };
         let body = tx.history.buffered.unwrap_or(tx.outgoing.received());
@@ -399,8 +401,8 @@ impl Exchange {
             head: &tx.head,
             response_headers: &tx.responder.logged,
             status: tx.responder.status,
-            from_client: tx.head.len() as u64 + body + self.tunnel_bytes.0,
-            to_client: tx.responder.bytes + self.tunnel_bytes.1,
+            from_client: tx.head.len() as u64 + body + self.tunnel_bytes.from_client,
+            to_client: tx.responder.bytes + self.tunnel_bytes.to_client,
         };
         tx.trace.log(&finished, client, &mut tx.outgoing.head, local);
     }

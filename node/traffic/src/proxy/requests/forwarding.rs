@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use super::attempt::{Attempt, Request};
 use super::awaited::{Awaited, BODY_TIMED_OUT};
+use super::client::ClientFacts;
 use super::handle::{InFlight, Signal};
 use super::responder::Context;
-use super::route::Route;
+use super::route::{Criteria, Route};
 use super::selection::Selection;
 use super::sink::{Progress, ResponseSink};
 use super::transaction::{Signals, Step, Transaction};
@@ -24,12 +25,11 @@ use crate::http::message::ParsedRequest;
 use crate::http::{Fault, NO_SERVER};
 use crate::plan::{RequestFailure, Role, ServerState};
 use crate::proxy::io::buffers::Buffers;
-use crate::proxy::io::reactor::Ready;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::Stage;
-use crate::proxy::tcp::client::Client;
+use crate::proxy::upstream::downstream::Downstream;
 use crate::proxy::upstream::results::{self, Observation};
-use crate::proxy::upstream::{self, Downstream, Upstream};
+use crate::proxy::upstream::{self, Upstream};
 use crate::proxy::worker_local::WorkerLocal;
 
 const RESPONSE_TIMEOUT: Fault = Fault { status: 504, reason: "the server did not respond in time" };
@@ -56,16 +56,16 @@ enum State {
 }
 
 impl Forwarding {
-    /// Selects a server for a routed request, by its hash and by whether its connection is beyond `client_rate`.
+    /// Selects a server for a routed request.
     pub(super) fn begin(
         &mut self,
         tx: &mut Transaction,
-        choice: (Option<u64>, bool),
-        client: &Client,
+        criteria: Criteria,
+        client: &impl ClientFacts,
         local: &mut WorkerLocal,
     ) {
         if let Some(route) = &tx.route {
-            self.selection.begin(route, tx.request().lines(), choice, (tx.owner.connection, client), local);
+            self.selection.begin(route, tx.request().lines(), criteria, tx.owner.connection, client, local);
             self.connect(tx, client, local);
         }
     }
@@ -74,7 +74,7 @@ impl Forwarding {
         &mut self,
         tx: &mut Transaction,
         sink: &mut impl ResponseSink,
-        client: &Client,
+        client: &impl ClientFacts,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Step {
@@ -157,13 +157,18 @@ impl Forwarding {
         }
     }
 
-    fn connect(&mut self, tx: &mut Transaction, client: &Client, local: &mut WorkerLocal) {
+    fn connect(&mut self, tx: &mut Transaction, client: &impl ClientFacts, local: &mut WorkerLocal) {
         self.drive_upstream(tx, client, local, |upstream, downstream, local| {
             Some(upstream.connect(downstream, local))
         });
     }
 
-    fn select(&mut self, tx: &mut Transaction, client: &Client, local: &mut WorkerLocal) -> Option<Progress> {
+    fn select(
+        &mut self,
+        tx: &mut Transaction,
+        client: &impl ClientFacts,
+        local: &mut WorkerLocal,
+    ) -> Option<Progress> {
         if let Some(ready) = tx.signals.ready.take() {
             self.drive_upstream(tx, client, local, |upstream, downstream, local| {
                 Some(upstream.on_event(ready, downstream, local))
@@ -175,7 +180,7 @@ impl Forwarding {
             self.drive_upstream(tx, client, local, |upstream, downstream, local| {
                 Some(upstream.on_timeout(downstream, local))
             });
-        } else if self.selection.is_waiting() && client.stream.socket.ready().any(Ready::READ_CLOSED) {
+        } else if self.selection.is_waiting() && client.has_closed() {
             self.truncate(tx, End::new(By::Client, self.phase(tx)), local);
         } else {
             return Some(Progress::Pending);
@@ -186,7 +191,7 @@ impl Forwarding {
     pub(super) fn try_dequeue(
         &mut self,
         tx: &mut Transaction,
-        client: &Client,
+        client: &impl ClientFacts,
         local: &mut WorkerLocal,
     ) -> bool {
         self.follow_plan(tx, local);
@@ -205,7 +210,7 @@ impl Forwarding {
     fn drive_upstream(
         &mut self,
         tx: &mut Transaction,
-        client: &Client,
+        client: &impl ClientFacts,
         local: &mut WorkerLocal,
         call: impl FnOnce(&mut Upstream, &mut Downstream<'_>, &mut WorkerLocal) -> Option<upstream::Progress>,
     ) -> bool {
@@ -273,7 +278,7 @@ impl Forwarding {
         &mut self,
         tx: &mut Transaction,
         sink: &mut impl ResponseSink,
-        client: &Client,
+        client: &impl ClientFacts,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Option<Progress> {
@@ -454,7 +459,7 @@ impl Forwarding {
         local.requests.timeouts.set(tx.key.index(), timeout);
     }
 
-    fn on_timeout(&mut self, tx: &mut Transaction, client: &Client, local: &mut WorkerLocal) {
+    fn on_timeout(&mut self, tx: &mut Transaction, client: &impl ClientFacts, local: &mut WorkerLocal) {
         if let Some(attempt) = &mut self.attempt
             && let Some(since) = attempt.unconfirmed_since.take()
         {
@@ -478,7 +483,12 @@ impl Forwarding {
     }
 
     /// Only a timeout that ejects its server is retried: a request that is slow everywhere must not double the load.
-    fn on_response_timeout(&mut self, tx: &mut Transaction, client: &Client, local: &mut WorkerLocal) {
+    fn on_response_timeout(
+        &mut self,
+        tx: &mut Transaction,
+        client: &impl ClientFacts,
+        local: &mut WorkerLocal,
+    ) {
         self.observe(tx, Observation::Failure(RequestFailure::Timeout), local);
         let may_retry = self.may_retry(tx) && !tx.responder.has_interim && !tx.signals.is_half_closed;
         if let (Some(route), Some(attempt)) = (&tx.route, &mut self.attempt)
@@ -512,7 +522,7 @@ impl Forwarding {
         tx: &mut Transaction,
         broken: Broken,
         by: By,
-        client: &Client,
+        client: &impl ClientFacts,
         local: &mut WorkerLocal,
     ) {
         let phase = self.phase(tx);
@@ -552,7 +562,13 @@ impl Forwarding {
         self.fail(tx, Fault { status: 502, reason }, End::new(by, phase), local);
     }
 
-    fn retry(&mut self, tx: &mut Transaction, broken: Broken, client: &Client, local: &mut WorkerLocal) {
+    fn retry(
+        &mut self,
+        tx: &mut Transaction,
+        broken: Broken,
+        client: &impl ClientFacts,
+        local: &mut WorkerLocal,
+    ) {
         let was_reused = self.attempt.as_ref().is_some_and(|attempt| attempt.is_reused);
         self.abort_attempt(local);
         self.follow_plan(tx, local);

@@ -14,7 +14,21 @@ pub(crate) struct Owner {
     pub(crate) connection: Key,
     /// The driver's own number for the exchange.
     pub(crate) stream: u32,
-    pub(crate) is_http2: bool,
+    pub(crate) version: Version,
+}
+
+/// The version of HTTP that a client speaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Version {
+    Http1,
+    Http2,
+}
+
+impl Version {
+    /// Whether a connection carries several requests at once, so that none may authenticate it or end it.
+    pub(super) fn is_multiplexed(self) -> bool {
+        self != Self::Http1
+    }
 }
 
 /// An event of an exchange.

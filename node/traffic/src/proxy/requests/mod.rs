@@ -34,6 +34,7 @@ mod attempt;
 mod authentication;
 mod awaited;
 mod buffering;
+pub(crate) mod client;
 mod compression;
 mod exchange;
 mod files;

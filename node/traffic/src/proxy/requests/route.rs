@@ -1,13 +1,13 @@
 //! Decides where a request goes, by the newest plan, and writes its head for the server.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use cygnet_config::model::{Auth, Compress, Forwarded, Http};
 use cygnet_ha::time::Time;
-use rustix::net::getsockname;
 
+use super::client::{ClientFacts, ClientState};
 use super::handle::ExchangeId;
 use super::responder::Responder;
 use super::sink::ClientReuse;
@@ -22,9 +22,7 @@ use crate::plan::{Action, Forward, Plan, ServicePlan, ServiceState, dispatch, di
 use crate::proxy::io::slots::Key;
 use crate::proxy::pool::host::{Host, HostId};
 use crate::proxy::reporting::events;
-use crate::proxy::tcp::client::Client;
 use crate::proxy::worker_shared::WorkerShared;
-use crate::tls::Session;
 
 pub(super) const TOO_MANY_CONNECTIONS: Fault =
     Fault { status: 429, reason: "too many connections; try again later" };
@@ -70,10 +68,7 @@ pub(super) struct Route {
 }
 
 pub(super) enum Verdict {
-    Forward {
-        hash: Option<u64>,
-        is_rate_limited: bool,
-    },
+    Forward(Criteria),
     /// The proxy responds by itself, and the responder has the head. `reason` is empty unless that is an error.
     Respond {
         body: Bytes,
@@ -89,6 +84,14 @@ pub(super) enum Verdict {
     Wait,
 }
 
+/// What the rules contribute to the choice of a server.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Criteria {
+    pub(super) hash: Option<u64>,
+    /// Whether the connection is beyond `client_rate`.
+    pub(super) is_rate_limited: bool,
+}
+
 /// A request to be routed, with the buffers for the result.
 pub(super) struct Routing<'a> {
     pub(super) request: ParsedRequest<'a>,
@@ -100,7 +103,7 @@ pub(super) struct Routing<'a> {
 
 impl Route {
     /// The route of a request that is refused before its host is known.
-    pub(super) fn unknown(site: &Arc<ServicePlan>, client: &Client) -> Self {
+    pub(super) fn unknown(site: &Arc<ServicePlan>, client: &impl ClientFacts) -> Self {
         Self {
             origin: direct(client),
             site: LocalArc::new(site),
@@ -125,7 +128,7 @@ impl Route {
         self.site.rules.as_ref()?.compress(self.rule)
     }
 
-    pub(super) fn sticky_key(&self, client: &Client) -> IpAddr {
+    pub(super) fn sticky_key(&self, client: &impl ClientFacts) -> IpAddr {
         if self.origin.is_proxied { self.origin.client.ip() } else { client.sticky_key() }
     }
 
@@ -153,7 +156,7 @@ impl Router {
     pub(super) fn route(
         &mut self,
         routing: Routing<'_>,
-        client: &mut Client,
+        client: &mut impl ClientState,
         plan: &Plan,
         worker: &WorkerShared,
         now: Time,
@@ -175,12 +178,12 @@ impl Router {
                 None
             },
             origin: direct(client),
-            tls: client.stream.tls().map(Session::client_facts),
+            tls: client.tls(),
             history,
         };
         let decision = match client.routed_by() {
-            Some(front) => dispatch_routed(front, &client.service, &view, &mut self.scratch, now),
-            None => dispatch(&client.service, &view, &mut self.scratch, now),
+            Some(front) => dispatch_routed(front, client.service(), &view, &mut self.scratch, now),
+            None => dispatch(client.service(), &view, &mut self.scratch, now),
         };
         let site = decision.site;
         entry.visit(site, client, worker);
@@ -206,8 +209,8 @@ impl Router {
         let has_abuse_server = matches!(decision.action, Action::Forward(_)) && service.abuse.is_some();
         let verdict = match decision.action {
             _ if is_rate_limited && !has_abuse_server => {
-                let why = NoServer { rate_limited: Some(client.peer.ip()), ..NoServer::default() };
-                events::no_server(site, worker, now, client.peer, &why, None);
+                let why = NoServer { rate_limited: Some(client.peer().ip()), ..NoServer::default() };
+                events::no_server(site, worker, now, client.peer(), &why, None);
                 responder.reuse = ClientReuse::Forbidden;
                 Verdict::Refuse(TOO_MANY_CONNECTIONS)
             }
@@ -224,7 +227,7 @@ impl Router {
                 write_head(&request, &forward, (route.origin, history), client, head);
                 route.host = entry.host_for(service, head);
                 responder.edits.prepare(forward.response);
-                Verdict::Forward { hash: forward.hash, is_rate_limited }
+                Verdict::Forward(Criteria { hash: forward.hash, is_rate_limited })
             }
             Action::Authenticate(subrequest) => {
                 entry.count_for_target(subrequest.service, worker);
@@ -276,18 +279,21 @@ fn entry(clients: &mut Vec<ClientEntry>, connection: Key) -> &mut ClientEntry {
 
 impl ClientEntry {
     /// Gives the client its service of a newer plan.
-    fn follow(&mut self, plan: &Plan, client: &mut Client, responder: &mut Responder) {
+    fn follow(&mut self, plan: &Plan, client: &mut impl ClientState, responder: &mut Responder) {
         if let Some(front) = client.routed_by().and_then(|front| plan.version_of(front)) {
             // A route that has changed must not fail the request: the client reconnects after it.
-            let name = client.stream.tls().map_or("", |tls| tls.version_and_name().1);
-            if leads_elsewhere(front, &client.service, name.as_bytes()) {
+            let (_, name) = client.tls_version_and_name();
+            if leads_elsewhere(front, client.service(), name.as_bytes()) {
                 responder.reuse = ClientReuse::Forbidden;
             } else {
                 client.set_routed_by(Arc::clone(front));
             }
         }
-        match plan.successor(&client.service) {
-            Some(newer) => (client.service, self.generation) = (Arc::clone(newer), plan.generation),
+        match plan.successor(client.service()) {
+            Some(newer) => {
+                client.set_service(Arc::clone(newer));
+                self.generation = plan.generation;
+            }
             // The service is gone. The client gets this response from its former servers, and has to reconnect.
             None => responder.reuse = ClientReuse::Forbidden,
         }
@@ -299,11 +305,11 @@ impl ClientEntry {
     }
 
     /// Records the site of a request. The first one counts the connection: a shared port cannot know the site earlier.
-    fn visit(&mut self, site: &Arc<ServicePlan>, client: &Client, worker: &WorkerShared) {
+    fn visit(&mut self, site: &Arc<ServicePlan>, client: &impl ClientFacts, worker: &WorkerShared) {
         if site.sites.is_some() || self.site.as_ref().is_some_and(|last| Arc::ptr_eq(last, site)) {
             return;
         }
-        if self.site.replace(Arc::clone(site)).is_none() && client.service.sites.is_some() {
+        if self.site.replace(Arc::clone(site)).is_none() && client.service().sites.is_some() {
             site.state.shard(worker.index).accepted.add(1);
         }
     }
@@ -317,19 +323,22 @@ impl ClientEntry {
     }
 
     /// Whether the connection is beyond the `client_rate` of a site. Each site counts it once.
-    fn is_rate_limited(&mut self, site: &ServicePlan, client: &Client, now: Time) -> bool {
-        let Some(rate) = site.settings.client_rate.filter(|_| !is_unix(client.peer)) else { return false };
+    fn is_rate_limited(&mut self, site: &ServicePlan, client: &impl ClientFacts, now: Time) -> bool {
+        let Some(rate) = site.settings.client_rate else { return false };
+        if is_unix(client.peer()) {
+            return false;
+        }
         if let Some((_, is_limited)) = self.rated.iter().find(|(state, _)| Arc::ptr_eq(state, &site.state)) {
             return *is_limited;
         }
-        let is_limited = !site.state.rates().admit(client.peer.ip(), rate, now);
+        let is_limited = !site.state.rates().admit(client.peer().ip(), rate, now);
         self.rated.push((Arc::clone(&site.state), is_limited));
         is_limited
     }
 }
 
-fn direct(client: &Client) -> Origin {
-    Origin::direct(client.peer, client.stream.tls().is_some())
+fn direct(client: &impl ClientFacts) -> Origin {
+    Origin::direct(client.peer(), client.tls().is_some())
 }
 
 /// Whether a request has a body that ends without the server's response.
@@ -341,7 +350,7 @@ fn write_head(
     request: &ParsedRequest<'_>,
     forward: &Forward<'_>,
     (origin, history): (Origin, &History),
-    client: &Client,
+    client: &impl ClientFacts,
     out: &mut Vec<u8>,
 ) {
     let edits = forward.request_edits;
@@ -354,12 +363,9 @@ fn write_head(
         buffered: history.buffered,
         forwarded: forward.forwarded,
         // The list of a proxy has the client already.
-        client: if forward.forwarded == Forwarded::Append { client.peer.ip() } else { origin.client.ip() },
+        client: if forward.forwarded == Forwarded::Append { client.peer().ip() } else { origin.client.ip() },
         is_https: origin.is_https,
-        destination: &|| {
-            let own = || SocketAddr::try_from(getsockname(client.stream.socket.fd()).ok()?).ok();
-            client.original_destination().or_else(own)
-        },
+        destination: &|| client.destination().address().ok().flatten(),
     };
     request.write(&changes, out);
 }

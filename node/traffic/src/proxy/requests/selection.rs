@@ -3,8 +3,9 @@
 use cygnet_ha::time::Time;
 
 use super::attempt::Request;
+use super::client::ClientFacts;
 use super::retries::Retries;
-use super::route::{Route, TOO_MANY_CONNECTIONS};
+use super::route::{Criteria, Route, TOO_MANY_CONNECTIONS};
 use crate::balance::Choice;
 use crate::ending::{By, End, Phase};
 use crate::http::message::cookie;
@@ -17,8 +18,8 @@ use crate::proxy::pool::idle::Reuse;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::Stage;
-use crate::proxy::tcp::client::Client;
-use crate::proxy::upstream::{Downstream, Progress, Unavailable, Upstream};
+use crate::proxy::upstream::downstream::{Downstream, Presence};
+use crate::proxy::upstream::{Progress, Unavailable, Upstream};
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_local::requester::Requester;
 
@@ -42,8 +43,9 @@ impl Selection {
         &mut self,
         route: &Route,
         lines: &[u8],
-        (hash, is_rate_limited): (Option<u64>, bool),
-        (connection, client): (Key, &Client),
+        Criteria { hash, is_rate_limited }: Criteria,
+        connection: Key,
+        client: &impl ClientFacts,
         local: &WorkerLocal,
     ) {
         let service = &*route.service;
@@ -53,7 +55,8 @@ impl Selection {
         });
         self.cookie = by_cookie.map(|position| service.servers[position].cookie);
         let bound = local.requests.pool.pinned_server(connection, service).or(by_cookie);
-        let (clients, addresses) = (&local.worker.clients, (route.origin.client, route.sticky_key(client)));
+        let clients = &local.worker.clients;
+        let addresses = (route.origin.client, route.sticky_key(client));
         let mut choice =
             Choice::for_request(service, clients, addresses, bound, is_rate_limited, local.unix(service));
         choice.set_hash(hash);
@@ -104,17 +107,18 @@ impl Selection {
     pub(super) fn drive(
         &mut self,
         request: &Request<'_>,
-        client: &Client,
+        client: &impl ClientFacts,
         local: &mut WorkerLocal,
         call: impl FnOnce(&mut Upstream, &mut Downstream<'_>, &mut WorkerLocal) -> Option<Progress>,
     ) -> Option<Progress> {
         let mut downstream = Downstream {
             requester: Requester::Exchange(request.exchange),
             service: &request.route.service,
-            peer: client.peer,
+            peer: client.peer(),
             sticky_key: request.route.sticky_key(client),
-            original_destination: client.original_destination(),
-            stream: &client.stream,
+            destination: client.destination(),
+            presence: if client.has_closed() { Presence::Closed } else { Presence::Open },
+            alpn: None,
             host: request.route.host.as_ref().map(Host::name),
             has_data: true,
             lifecycle: &mut self.lifecycle,

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use cygnet_ha::time::Time;
 
+use super::client::{ClientFacts, ClientState};
 use super::exchange::Exchange;
-use super::handle::{ExchangeId, InFlight, Owner, Signal};
+use super::handle::{ExchangeId, InFlight, Owner, Signal, Version};
 use super::route::Router;
 use super::sink::{Progress, ResponseSink};
 use super::trace::{Finished, Trace};
@@ -16,7 +17,6 @@ use crate::plan::{ServerState, ServicePlan};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::reporting::events;
-use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -106,7 +106,7 @@ impl ExchangeTable {
         &mut self,
         id: ExchangeId,
         sink: &mut impl ResponseSink,
-        client: &mut Client,
+        client: &mut impl ClientState,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Progress {
@@ -119,7 +119,7 @@ impl ExchangeTable {
     pub(crate) fn take_tunnel(
         &mut self,
         id: ExchangeId,
-        client: &mut Client,
+        client: &mut impl ClientState,
         local: &mut WorkerLocal,
     ) -> Option<ServerConnection> {
         let exchange = self.entries.get(id.0)?;
@@ -128,7 +128,13 @@ impl ExchangeTable {
     }
 
     /// Logs and frees the exchange. `cause` counts if it has not ended by itself.
-    pub(crate) fn finish(&mut self, id: ExchangeId, cause: By, client: &Client, local: &mut WorkerLocal) {
+    pub(crate) fn finish(
+        &mut self,
+        id: ExchangeId,
+        cause: By,
+        client: &impl ClientFacts,
+        local: &mut WorkerLocal,
+    ) {
         if let Some(exchange) = self.unfinished(id) {
             let end = End::new(cause, exchange.phase());
             self.remove(id, end, client, local);
@@ -136,7 +142,13 @@ impl ExchangeTable {
     }
 
     /// Releases all that a client's connection has left, at its end. The end is counted for the client's last site.
-    pub(crate) fn close_client(&mut self, key: Key, end: End, client: &mut Client, local: &mut WorkerLocal) {
+    pub(crate) fn close_client(
+        &mut self,
+        key: Key,
+        end: End,
+        client: &mut impl ClientState,
+        local: &mut WorkerLocal,
+    ) {
         local.requests.pool.close_private(key);
         let (site, tunnel) = self.router.forget(key);
         if let Some(id) = tunnel
@@ -146,27 +158,28 @@ impl ExchangeTable {
             self.remove(id, end, client, local);
         }
         if let Some(site) = site {
-            client.service = site;
+            client.set_service(site);
         }
     }
 
-    /// Reports and logs a request that was refused on the level of HTTP/2, so that neither its head nor a status is known.
+    /// Reports and logs a request that its framing layer has refused, so that neither its head nor a status is known.
     pub(crate) fn log_refusal(
         &self,
         connection: Key,
+        version: Version,
         reason: &str,
         by: By,
-        client: &Client,
+        client: &impl ClientFacts,
         local: &mut WorkerLocal,
     ) {
-        let site = Arc::clone(self.site_of(connection).unwrap_or(&client.service));
-        events::client_refused(&site, &local.worker, local.now, client.peer, reason);
+        let site = Arc::clone(self.site_of(connection).unwrap_or(client.service()));
+        events::client_refused(&site, &local.worker, local.now, client.peer(), reason);
         local.log.on_request(connection);
         if site.is_logged {
             let end = Some(End::new(by, Phase::Request));
             let finished = Finished {
-                owner: Owner { connection, stream: 0, is_http2: true },
-                peer: client.peer,
+                owner: Owner { connection, stream: 0, version },
+                peer: client.peer(),
                 request_id: None,
                 logged_by: &site,
                 service: &site,
@@ -187,7 +200,7 @@ impl ExchangeTable {
         exchange.map(Box::as_mut)
     }
 
-    fn remove(&mut self, id: ExchangeId, end: End, client: &Client, local: &mut WorkerLocal) {
+    fn remove(&mut self, id: ExchangeId, end: End, client: &impl ClientFacts, local: &mut WorkerLocal) {
         let Some(mut exchange) = self.entries.remove(id.0) else { return };
         exchange.finish(end, client, local);
         if self.spare.len() < SPARE_MAX {
@@ -244,7 +257,12 @@ impl ExchangeTable {
     }
 
     /// Offers a free server to a queued exchange. Returns whether it has left the queue, and has to be advanced.
-    pub(crate) fn try_dequeue(&mut self, key: Key, client: &Client, local: &mut WorkerLocal) -> bool {
+    pub(crate) fn try_dequeue(
+        &mut self,
+        key: Key,
+        client: &impl ClientFacts,
+        local: &mut WorkerLocal,
+    ) -> bool {
         self.entries.get(key).is_some_and(|exchange| exchange.try_dequeue(client, local))
     }
 }

@@ -6,15 +6,14 @@ use std::sync::Arc;
 
 use cygnet_ha::time::Time;
 
-use super::handle::Owner;
+use super::client::ClientFacts;
+use super::handle::{Owner, Version};
 use crate::ending::End;
 use crate::http::message::fields;
 use crate::http::{LOGGED_VALUE_MAX, logged_values};
 use crate::log::{ClientText, Kind, Record, Spans};
 use crate::plan::ServicePlan;
-use crate::proxy::tcp::client::Client;
 use crate::proxy::worker_local::WorkerLocal;
-use crate::tls::Session;
 
 #[derive(Default)]
 pub(super) struct Trace {
@@ -55,11 +54,11 @@ impl Trace {
     pub(super) fn log(
         &self,
         finished: &Finished<'_>,
-        client: &Client,
+        client: &impl ClientFacts,
         text: &mut Vec<u8>,
         local: &mut WorkerLocal,
     ) {
-        let (tls, tls_name) = client.stream.tls().map_or(("", ""), Session::version_and_name);
+        let (tls, tls_name) = client.tls_version_and_name();
         let between = |earlier: Option<Time>, later: Option<Time>| Some(later?.since(earlier?));
         let record = Record {
             kind: Kind::Request,
@@ -83,9 +82,13 @@ impl Trace {
         };
         let [line, host, referer, agent] = logged_values(finished.head);
         text.clear();
-        match line.strip_suffix(b"1.1").filter(|_| finished.owner.is_http2) {
-            Some(start) => [start, b"2.0"].iter().for_each(|part| text.extend_from_slice(part)),
-            None => text.extend_from_slice(line),
+        // The heads of all versions have the form of HTTP/1.1.
+        match (finished.owner.version, line.strip_suffix(b"1.1")) {
+            (Version::Http2, Some(start)) => {
+                text.extend_from_slice(start);
+                text.extend_from_slice(b"2.0");
+            }
+            (Version::Http1, _) | (_, None) => text.extend_from_slice(line),
         }
         let line_length = text.len();
         if let Some(http) = &finished.logged_by.settings.http {

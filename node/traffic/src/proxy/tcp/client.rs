@@ -8,6 +8,7 @@ use rustix::io::Errno;
 
 use crate::access::{is_unix, may_pass};
 use crate::balance::NoServer;
+use crate::ending::End;
 use crate::plan::ServicePlan;
 use crate::proxy::io::proxy_protocol;
 use crate::proxy::io::reactor::{Ready, Token};
@@ -18,7 +19,11 @@ use crate::proxy::reporting::access_log::Subject;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::{Outcome, Step};
+use crate::proxy::requests::client::{ClientFacts, ClientState, Transferred};
+use crate::proxy::upstream::downstream::{Destination, Downstream, Presence};
 use crate::proxy::worker_local::WorkerLocal;
+use crate::proxy::worker_local::requester::Requester;
+use crate::tls::{self, Session};
 
 /// Reads whose bytes are discarded before the other connections of the worker get their turn.
 const DISCARDS_PER_TURN: usize = 4;
@@ -81,9 +86,32 @@ impl Client {
         Step::End(Outcome::Refused)
     }
 
-    /// The destination address from the PROXY protocol header.
-    pub(crate) fn original_destination(&self) -> Option<SocketAddr> {
-        self.details.as_ref()?.destination
+    /// Describes the whole connection as the owner of an upstream. `early_data` was read during the handshake.
+    pub(super) fn as_downstream(&mut self, key: Key, early_data: &[u8]) -> Downstream<'_> {
+        let has_data = !early_data.is_empty();
+        let socket = &self.stream.socket;
+        let tls = self.stream.tls();
+        // Clients of HTTP and TLS do not shut their direction down while they expect a response.
+        let presence = if !self.has_closed() {
+            Presence::Open
+        } else if self.service.http.is_some() || tls.is_some() || has_data {
+            Presence::Closed
+        } else {
+            Presence::HalfClosed(socket.fd())
+        };
+        Downstream {
+            requester: Requester::Connection(key),
+            service: &self.service,
+            peer: self.peer,
+            sticky_key: self.sticky_key(),
+            destination: destination(self.details.as_deref(), socket),
+            presence,
+            host: tls.map(|tls| tls.version_and_name().1),
+            alpn: tls.and_then(Session::alpn),
+            has_data,
+            lifecycle: &mut self.lifecycle,
+            reuse: None,
+        }
     }
 
     /// Applies the access list and `client_rate` to a connection for which no server of the service is selected.
@@ -97,22 +125,8 @@ impl Client {
         (!is_admitted).then(|| NoServer { rate_limited: Some(peer.ip()), ..NoServer::default() })
     }
 
-    pub(crate) fn set_routed_by(&mut self, front: Arc<ServicePlan>) {
-        self.details.get_or_insert_default().routed_by = Some(front);
-    }
-
-    /// The service whose TLS routes the client has passed, if its requests are read.
-    pub(crate) fn routed_by(&self) -> Option<&Arc<ServicePlan>> {
-        self.details.as_ref()?.routed_by.as_ref()
-    }
-
     pub(crate) fn set_sticky_key(&mut self, key: IpAddr) {
         self.details.get_or_insert_default().sticky_key = Some(key);
-    }
-
-    /// The client's key in the table of sticky clients: its address, or a hash of the name that `sticky_by` selects.
-    pub(crate) fn sticky_key(&self) -> IpAddr {
-        self.details.as_ref().and_then(|details| details.sticky_key).unwrap_or(self.peer.ip())
     }
 
     /// Has the worker continue this connection in its next turn, without waiting for an event.
@@ -163,5 +177,69 @@ impl Client {
             bytes_out: self.bytes_out,
             known_end: self.lifecycle.known_end(),
         }
+    }
+}
+
+impl ClientFacts for Client {
+    fn service(&self) -> &Arc<ServicePlan> {
+        &self.service
+    }
+
+    fn routed_by(&self) -> Option<&Arc<ServicePlan>> {
+        self.details.as_ref()?.routed_by.as_ref()
+    }
+
+    fn peer(&self) -> SocketAddr {
+        self.peer
+    }
+
+    /// The client's address, or a hash of the name that `sticky_by` selects.
+    fn sticky_key(&self) -> IpAddr {
+        self.details.as_ref().and_then(|details| details.sticky_key).unwrap_or(self.peer.ip())
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        destination(self.details.as_deref(), &self.stream.socket)
+    }
+
+    fn local_ip(&self) -> Option<IpAddr> {
+        self.stream.socket.local_ip()
+    }
+
+    fn tls(&self) -> Option<tls::ClientFacts<'_>> {
+        self.stream.tls().map(Session::client_facts)
+    }
+
+    fn tls_version_and_name(&self) -> (&'static str, &str) {
+        self.stream.tls().map_or(("", ""), Session::version_and_name)
+    }
+
+    fn has_closed(&self) -> bool {
+        self.stream.socket.ready().any(Ready::READ_CLOSED)
+    }
+
+    fn transferred(&self) -> Transferred {
+        Transferred { from_client: self.bytes_in, to_client: self.bytes_out }
+    }
+}
+
+impl ClientState for Client {
+    fn set_service(&mut self, service: Arc<ServicePlan>) {
+        self.service = service;
+    }
+
+    fn set_routed_by(&mut self, front: Arc<ServicePlan>) {
+        self.details.get_or_insert_default().routed_by = Some(front);
+    }
+
+    fn blame(&mut self, end: End) {
+        self.lifecycle.blame(end.by, end.phase);
+    }
+}
+
+fn destination<'a>(details: Option<&Details>, socket: &'a Socket) -> Destination<'a> {
+    match details.and_then(|details| details.destination) {
+        Some(address) => Destination::Known(address),
+        None => Destination::OfSocket(socket.fd()),
     }
 }

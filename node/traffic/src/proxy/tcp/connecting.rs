@@ -9,9 +9,8 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status, Step};
-use crate::proxy::upstream::{Downstream, Progress, Unavailable, Upstream};
+use crate::proxy::upstream::{Progress, Unavailable, Upstream};
 use crate::proxy::worker_local::WorkerLocal;
-use crate::proxy::worker_local::requester::Requester;
 
 pub(super) struct Connecting {
     /// Boxed, because it is larger than all the state of an established connection.
@@ -29,7 +28,7 @@ impl Connecting {
         key: Key,
         local: &mut WorkerLocal,
     ) -> (Self, Progress) {
-        let downstream = &mut downstream(client, &early_data, key);
+        let downstream = &mut client.as_downstream(key, &early_data);
         let mut upstream = Box::new(Upstream::new(downstream, local));
         let progress = upstream.connect(downstream, local);
         (Self { upstream, early_data, client_eof: false }, progress)
@@ -38,8 +37,8 @@ impl Connecting {
     /// Ends the connection if the client has gone. Its input stays in the socket until the relay starts.
     pub(super) fn on_client_event(&self, ready: Ready, client: &mut Client, key: Key) -> Option<Outcome> {
         let is_waiting = matches!(self.upstream.stage(), Stage::Queued | Stage::Retrying);
-        let is_gone =
-            ready.any(Ready::ERROR) || is_waiting && downstream(client, &self.early_data, key).has_closed();
+        let is_gone = ready.any(Ready::ERROR)
+            || is_waiting && client.as_downstream(key, &self.early_data).presence.has_left();
         is_gone.then_some(Outcome::Aborted)
     }
 
@@ -50,7 +49,7 @@ impl Connecting {
         key: Key,
         local: &mut WorkerLocal,
     ) -> Progress {
-        self.upstream.on_event(ready, &mut downstream(client, &self.early_data, key), local)
+        self.upstream.on_event(ready, &mut client.as_downstream(key, &self.early_data), local)
     }
 
     pub(super) fn on_timeout(
@@ -63,7 +62,7 @@ impl Connecting {
         if self.upstream.stage() == Stage::Retrying {
             self.adopt_plan(plan, client);
         }
-        self.upstream.on_timeout(&mut downstream(client, &self.early_data, key), local)
+        self.upstream.on_timeout(&mut client.as_downstream(key, &self.early_data), local)
     }
 
     /// See [`Upstream::try_dequeue`].
@@ -73,7 +72,7 @@ impl Connecting {
         key: Key,
         local: &mut WorkerLocal,
     ) -> Option<Progress> {
-        self.upstream.try_dequeue(&mut downstream(client, &self.early_data, key), local)
+        self.upstream.try_dequeue(&mut client.as_downstream(key, &self.early_data), local)
     }
 
     /// Moves a waiting client to the version of its service in `plan`.
@@ -144,20 +143,5 @@ impl Connecting {
         let mut status = self.upstream.status();
         status.pending_up += self.early_data.len();
         status
-    }
-}
-
-fn downstream<'a>(client: &'a mut Client, early_data: &[u8], key: Key) -> Downstream<'a> {
-    Downstream {
-        requester: Requester::Connection(key),
-        peer: client.peer,
-        sticky_key: client.sticky_key(),
-        original_destination: client.original_destination(),
-        has_data: !early_data.is_empty(),
-        service: &client.service,
-        stream: &client.stream,
-        host: client.stream.tls().map(|tls| tls.version_and_name().1),
-        lifecycle: &mut client.lifecycle,
-        reuse: None,
     }
 }

@@ -36,7 +36,8 @@ use crate::proxy::io::socket::set_keepalive_time;
 use crate::proxy::limits::capacity::Permit;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status, Step};
-use crate::proxy::requests::handle::Owner;
+use crate::proxy::requests::client::ClientFacts;
+use crate::proxy::requests::handle::{Owner, Version};
 use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::upstream::Progress;
 use crate::proxy::worker_local::WorkerLocal;
@@ -371,7 +372,8 @@ impl Connection {
         }
         if self.client.service.balances_requests() {
             let is_http2 = self.client.stream.tls().is_some_and(|tls| tls.alpn() == Some(http2::ALPN));
-            return self.serve_requests(early_data, is_http2, key, exchanges, local);
+            let version = if is_http2 { Version::Http2 } else { Version::Http1 };
+            return self.serve_requests(early_data, version, key, exchanges, local);
         }
         let (connecting, progress) = Connecting::start(early_data, &mut self.client, key, local);
         self.state = State::Connecting(connecting);
@@ -382,16 +384,15 @@ impl Connection {
     fn serve_requests(
         &mut self,
         input: Vec<u8>,
-        is_http2: bool,
+        version: Version,
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Option<Outcome> {
         local.timeouts.set(key.index(), None);
-        self.state = if is_http2 {
-            State::Http2(Box::new(Http2Client::new(&input, &mut self.client, local)))
-        } else {
-            State::Http1(Box::new(Http1Client::new(input, &mut self.client)))
+        self.state = match version {
+            Version::Http2 => State::Http2(Box::new(Http2Client::new(&input, &mut self.client, local))),
+            Version::Http1 => State::Http1(Box::new(Http1Client::new(input, &mut self.client))),
         };
         if let Some(grace) = local.reconnects.grace_for_new(|| self.client.stream.socket.local_ip()) {
             self.reconnect(grace, key, local);
@@ -410,7 +411,7 @@ impl Connection {
             http1::Next::Step(step) => self.take_step(step, key, exchanges, local),
             http1::Next::Http2(input) => {
                 self.leave_stage(exchanges, local);
-                self.serve_requests(input, true, key, exchanges, local)
+                self.serve_requests(input, Version::Http2, key, exchanges, local)
             }
             http1::Next::Tunnel(server, early_data) => {
                 self.leave_stage(exchanges, local);

@@ -25,6 +25,7 @@ use crate::proxy::io::socket::Socket;
 use crate::proxy::io::stream::HANDSHAKE_TIMEOUT;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
+use crate::proxy::requests::client::ClientState;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::tls::client_hello::{self, Hello};
 use crate::tls::{self, HandshakeFailure, Session};

@@ -14,6 +14,7 @@
 //! An [`Upstream`] knows its owner only as a [`Downstream`], and reads no data from the client. So the owner may be a
 //! whole connection or a single request. The owner passes events and timeouts on, and gets a [`Progress`] back.
 
+pub(crate) mod downstream;
 pub(crate) mod failure;
 pub(crate) mod idlers;
 pub(crate) mod results;
@@ -21,14 +22,15 @@ mod server;
 pub(crate) mod source;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
 use cygnet_config::model::Endpoint;
 use cygnet_netlink::sockets::stream::{self, Origin};
-use rustix::net::{RecvFlags, getsockname, recv, sockopt};
+use rustix::net::sockopt;
 
+use self::downstream::Downstream;
 use self::failure::{Failure, is_exhaustion, is_refusal};
 pub(crate) use self::server::ServerConnection;
 use self::source::{connect_from, connect_from_any};
@@ -39,9 +41,7 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::{Socket, set_keepalive_time};
 use crate::proxy::io::stream::{HANDSHAKE_TIMEOUT, Stream};
-use crate::proxy::pool::idle::Reuse;
 use crate::proxy::reporting::events;
-use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::{Stage, Status};
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_local::requester::Requester;
@@ -49,47 +49,6 @@ use crate::tls::{self, Scratch, Session};
 
 /// The pause before a retry. Timeouts are late by up to two ticks, so the pause lasts 200 to 300 ms.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// The client on whose behalf an [`Upstream`] connects. Each call must pass the same service, unless
-/// [`Upstream::change_service`] has replaced it.
-pub(crate) struct Downstream<'a> {
-    pub(crate) requester: Requester,
-    pub(crate) service: &'a ServicePlan,
-    pub(crate) peer: SocketAddr,
-    pub(crate) sticky_key: IpAddr,
-    /// The destination address from the client's PROXY protocol header.
-    pub(crate) original_destination: Option<SocketAddr>,
-    pub(crate) stream: &'a Stream,
-    /// The host that the client has requested, for servers with `name_from_host`.
-    pub(crate) host: Option<&'a str>,
-    /// Whether the owner has bytes that it will send as soon as the server is connected.
-    pub(crate) has_data: bool,
-    pub(crate) lifecycle: &'a mut Lifecycle,
-    /// The pooled connections that the owner accepts in place of a new one.
-    pub(crate) reuse: Option<Reuse>,
-}
-
-impl Downstream<'_> {
-    /// The connection whose times the access log collects. An exchange collects its own.
-    fn logged(&self) -> Option<Key> {
-        match self.requester {
-            Requester::Connection(key) if self.service.is_logged => Some(key),
-            Requester::Connection(_) | Requester::Exchange(_) => None,
-        }
-    }
-
-    /// Whether the client has given up. A plain TCP client that has sent data and shut down its direction may still
-    /// expect a response; HTTP and TLS clients do not do that.
-    pub(crate) fn has_closed(&self) -> bool {
-        let socket = &self.stream.socket;
-        if !socket.ready().any(Ready::READ_CLOSED) {
-            return false;
-        }
-        let never_half_closes = self.service.http.is_some() || self.stream.tls().is_some() || self.has_data;
-        let peek = || recv(socket.fd(), &mut [0u8; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT);
-        never_half_closes || peek().is_ok_and(|(count, _)| count == 0)
-    }
-}
 
 /// The result of a call of [`Upstream`]. After any result but `Pending`, the `Upstream` holds nothing any more.
 pub(crate) enum Progress {
@@ -334,7 +293,7 @@ impl Upstream {
         downstream: &mut Downstream<'_>,
         local: &mut WorkerLocal,
     ) -> Progress {
-        if downstream.has_closed() {
+        if downstream.presence.has_left() {
             return Progress::ClientGone;
         }
         let (settings, queue) = (&downstream.service.settings, downstream.service.state.queue());
@@ -496,12 +455,12 @@ impl Attempt {
         if let Some(context) = &server.tls {
             let context = &context.as_ref().map_err(Failure::tls)?.for_host(downstream.host);
             let alpn = match downstream.requester {
-                Requester::Connection(_) => downstream.stream.tls().and_then(|session| session.info().alpn),
-                Requester::Exchange(_) if server.settings.http2 => Some(b"h2".to_vec()),
-                Requester::Exchange(_) => Some(b"http/1.1".to_vec()),
+                Requester::Connection(_) => downstream.alpn,
+                Requester::Exchange(_) if server.settings.http2 => Some(b"h2".as_slice()),
+                Requester::Exchange(_) => Some(b"http/1.1".as_slice()),
             };
             let name = server.address.inet().map(|address| address.ip().to_string());
-            let session = Session::connect_offering(context, name.as_deref(), alpn.as_deref());
+            let session = Session::connect_offering(context, name.as_deref(), alpn);
             self.stream.start_tls(session.map_err(Failure::tls)?);
         }
         Ok(())
@@ -509,13 +468,7 @@ impl Attempt {
 
     /// A new socket can take the whole header, so a short write counts as a failure.
     fn send_proxy_header(&mut self, server: &ServerPlan, downstream: &Downstream<'_>) -> Result<(), Failure> {
-        let destination = match downstream.original_destination {
-            Some(destination) => Some(destination),
-            None => {
-                let own = getsockname(downstream.stream.socket.fd());
-                SocketAddr::try_from(own.map_err(|error| Failure::Local(error.into()))?).ok()
-            }
-        };
+        let destination = downstream.destination.address().map_err(Failure::Local)?;
         let header = proxy_protocol::client_header(server.settings.proxy_v1, downstream.peer, destination);
         match self.stream.socket.send(&header, false) {
             Ok(count) if count == header.len() => Ok(()),

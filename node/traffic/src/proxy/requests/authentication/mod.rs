@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use cygnet_config::model::Auth;
 
+use super::client::ClientFacts;
 use super::forwarding::Forwarding;
-use super::route::Route;
+use super::route::{Criteria, Route};
 use super::sink::{Progress, ResponseHead, ResponseSink};
 use super::transaction::{Memory, Step, Transaction};
 use crate::ending::{By, End, Phase};
 use crate::http::message::ParsedRequest;
 use crate::http::rules::AuthResponse;
 use crate::proxy::io::buffers::Buffers;
-use crate::proxy::tcp::client::Client;
 use crate::proxy::worker_local::WorkerLocal;
 
 /// How long a server may be silent.
@@ -44,7 +44,7 @@ impl Authentication {
         route: Route,
         settings: Arc<Auth>,
         protected: &Transaction,
-        client: &Client,
+        client: &impl ClientFacts,
         local: &mut WorkerLocal,
     ) -> Box<Self> {
         let tx = Transaction::new(protected.key, protected.owner, Memory::default(), local.now);
@@ -60,7 +60,7 @@ impl Authentication {
             Ok(ParsedRequest { head, facts }) => {
                 (tx.head, tx.outgoing.head, tx.facts) = (head.to_vec(), head.to_vec(), facts);
                 tx.outgoing.begin(facts.body);
-                forwarding.begin(tx, (None, false), client, local);
+                forwarding.begin(tx, Criteria::default(), client, local);
             }
             // The added lines have made the head too long.
             Err(fault) => forwarding.fail(tx, fault, End::new(By::Proxy, Phase::Request), local),
@@ -71,7 +71,7 @@ impl Authentication {
     pub(super) fn advance(
         &mut self,
         protected: &mut Transaction,
-        client: &Client,
+        client: &impl ClientFacts,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Step {

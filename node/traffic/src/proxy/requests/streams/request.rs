@@ -13,10 +13,10 @@ use crate::http2::{Reset, ServerStream};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Token;
 use crate::proxy::limits::DISCARD_TIMEOUT;
+use crate::proxy::requests::client::{ClientFacts, ClientState};
 use crate::proxy::requests::handle::{ExchangeId, Owner};
 use crate::proxy::requests::sink::Progress;
 use crate::proxy::requests::table::ExchangeTable;
-use crate::proxy::tcp::client::Client;
 use crate::proxy::worker_local::WorkerLocal;
 
 /// Rounds of reading and writing before the other streams get their turn.
@@ -68,7 +68,7 @@ impl Request {
     pub(crate) fn advance(
         &mut self,
         stream: &mut ServerStream<'_>,
-        client: &mut Client,
+        client: &mut impl ClientState,
         buffers: &mut Buffers,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
@@ -90,7 +90,7 @@ impl Request {
     fn transfer(
         &mut self,
         stream: &mut ServerStream<'_>,
-        client: &mut Client,
+        client: &mut impl ClientState,
         buffers: &mut Buffers,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
@@ -160,7 +160,7 @@ impl Request {
     pub(crate) fn finish(
         &mut self,
         cause: By,
-        client: &Client,
+        client: &impl ClientFacts,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) {
@@ -201,7 +201,7 @@ impl Request {
         stream: &mut ServerStream<'_>,
         limit: Duration,
         since: Time,
-        client: &Client,
+        client: &impl ClientFacts,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) {

@@ -104,9 +104,9 @@ impl Http1Server {
     ) {
         let response = self.reader.facts().copied().unwrap_or_default();
         if response.authenticates_connection {
-            // An HTTP/2 client cannot continue the handshake, and no other client may.
-            self.is_reusable &= !owner.is_http2;
-            if !owner.is_http2 && response.keep_alive {
+            // A client that multiplexes cannot continue the handshake, and no other client may.
+            self.is_reusable &= !owner.version.is_multiplexed();
+            if !owner.version.is_multiplexed() && response.keep_alive {
                 self.scope = Scope::Pinned(owner.connection);
             }
         }

@@ -22,7 +22,7 @@ use crate::proxy::io::splice::FilledPipe;
 use crate::proxy::io::stream::StreamError;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
-use crate::proxy::requests::handle::{ExchangeId, Owner};
+use crate::proxy::requests::handle::{ExchangeId, Owner, Version};
 use crate::proxy::requests::sink::Progress;
 use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::upstream::ServerConnection;
@@ -538,5 +538,5 @@ fn close_idle(client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
 }
 
 fn owner(connection: Key) -> Owner {
-    Owner { connection, stream: 0, is_http2: false }
+    Owner { connection, stream: 0, version: Version::Http1 }
 }

@@ -20,7 +20,7 @@ use crate::proxy::limits::body_budget::BodyShare;
 use crate::proxy::limits::head_budget::ORDINARY;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
-use crate::proxy::requests::handle::Owner;
+use crate::proxy::requests::handle::{Owner, Version};
 use crate::proxy::requests::streams::request::Request;
 use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::worker_local::WorkerLocal;
@@ -311,7 +311,7 @@ impl Http2Client {
             self.serve(owner, client, buffers, exchanges, local);
         }
         while let Some(reason) = self.session.next_refusal() {
-            exchanges.log_refusal(key, reason, By::Proxy, client, local);
+            exchanges.log_refusal(key, Version::Http2, reason, By::Proxy, client, local);
         }
     }
 
@@ -500,7 +500,7 @@ impl Http2Client {
 }
 
 fn owner(connection: Key, slot: usize) -> Owner {
-    Owner { connection, stream: slot as u32, is_http2: true }
+    Owner { connection, stream: slot as u32, version: Version::Http2 }
 }
 
 fn for_each(
@@ -524,6 +524,6 @@ fn refuse(
     exchanges: &mut ExchangeTable,
     local: &mut WorkerLocal,
 ) {
-    exchanges.log_refusal(key, reason, by, client, local);
+    exchanges.log_refusal(key, Version::Http2, reason, by, client, local);
     client.lifecycle.blame(by, Phase::Request);
 }

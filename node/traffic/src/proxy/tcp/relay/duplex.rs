@@ -11,6 +11,7 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::AckProgress;
 use crate::proxy::reporting::stage::{Close, Outcome, Step};
+use crate::proxy::requests::client::ClientFacts;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;

@@ -29,6 +29,7 @@ use crate::plan::admission::CoveredHosts;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::stage::{Outcome, Stage, Status, Step};
+use crate::proxy::requests::client::ClientFacts;
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 
