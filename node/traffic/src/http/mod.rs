@@ -18,6 +18,7 @@ mod edit;
 mod exchange;
 pub mod files;
 mod filter;
+pub mod grpc;
 mod lines;
 pub mod message;
 mod output;
@@ -29,6 +30,7 @@ mod response;
 mod response_parser;
 pub mod rules;
 mod section;
+pub mod stream;
 mod wildcard;
 
 use cygnet_config::model::{Forwarded, Http};

@@ -3,17 +3,6 @@
 /// The size of the blocks for data that waits. A buffer that grew would take up to twice its content, and leave holes.
 const BLOCK: usize = 16 * 1024;
 
-/// The part of a message that follows the data read so far.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Body {
-    /// More data, or the end. The stream is woken when it arrives.
-    #[default]
-    More,
-    End,
-    /// The end, with these field lines, each with its CR LF.
-    Trailers(Vec<u8>),
-}
-
 /// Data that the owner of its stream has not read yet; at most the stream's window.
 #[derive(Debug, Default)]
 pub(super) struct Unread(Vec<Vec<u8>>);

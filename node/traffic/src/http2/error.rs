@@ -2,6 +2,8 @@
 
 use h2::Reason;
 
+use crate::http::stream::Reset;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// REFUSED_STREAM, or a stream above the last one of a GOAWAY. Any request may be retried (RFC 9113 section 8.7).
@@ -42,19 +44,6 @@ impl Error {
             None => Self::Closed,
         }
     }
-}
-
-/// Why the proxy resets a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reset {
-    /// The stream makes no progress, or is no longer needed.
-    Cancel,
-    /// The message is truncated.
-    Internal,
-    /// The client is to retry the request over HTTP/1.1.
-    Http11Required,
-    /// No server has seen the request, so the client may retry it.
-    Refused,
 }
 
 impl Reset {

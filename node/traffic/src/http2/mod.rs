@@ -13,17 +13,16 @@ mod body;
 mod client;
 mod error;
 mod frame;
-mod grpc;
 mod hpack;
 mod server;
 mod wakeups;
 
-pub use body::Body;
 pub use client::{ClientSession, Stream};
-pub use error::{Error, Reset};
-pub use grpc::{GRPC_TRUNCATED, write_grpc_error};
+pub use error::Error;
 pub use server::{BufferPool, KEPT_WHEN_IDLE, Request, ServerSession, ServerStream};
 pub use wakeups::Wakeups;
+
+pub use crate::http::stream::{Body, Reset};
 
 /// The state of a session after it has advanced. In each of them, the output has to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

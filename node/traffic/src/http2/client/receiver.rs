@@ -6,8 +6,9 @@ use std::task::{Context, Poll, Waker, ready};
 use h2::RecvStream;
 
 use super::heads;
+use crate::http::stream::Body;
 use crate::http2::Error;
-use crate::http2::body::{Body, Unread};
+use crate::http2::body::Unread;
 
 #[derive(Debug)]
 pub(super) struct Receiver {

@@ -6,7 +6,8 @@ use h2::Reason;
 
 use super::StreamError;
 use super::head::Malformed;
-use crate::http2::body::{Body, Unread};
+use crate::http::stream::Body;
+use crate::http2::body::Unread;
 
 /// The request data of a stream that may wait for its server, bytes. With the protocol's 64 KiB, an upload over 50 ms
 /// would reach only 10 Mbit/s.

@@ -2,6 +2,7 @@
 
 use super::wire::{END_STREAM, RST_STREAM, codes, headers};
 use super::*;
+use crate::http::grpc::write_grpc_error;
 
 /// The text and the fault of a request with these fields, or `None` if its stream is reset.
 fn translate(start: &[(&str, &str)], fields: &[(&str, &str)], flags: u8) -> Option<(String, Option<u16>)> {

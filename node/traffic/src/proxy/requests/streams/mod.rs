@@ -1,5 +1,59 @@
-//! The requests of a client that multiplexes them over one connection.
+//! The requests of a client that multiplexes them over one connection: their uploads, stalls and resets.
+//!
+//! The driver of a protocol implements [`ClientStream`], and keeps a [`request::Request`] for each stream.
 
 pub(crate) mod request;
 mod upload;
 mod writer;
+
+use crate::http::stream::{Body, Reset};
+
+/// A stream with one request and its response. Sending has no effect after the end of the response, or after a reset.
+pub(crate) trait ClientStream {
+    /// Whether either side has reset the stream, or its connection has ended.
+    fn is_cancelled(&self) -> bool;
+
+    /// Whether more of the request is to come.
+    fn is_receiving(&self) -> bool;
+
+    /// Appends the data that has arrived: at most one window, until [`Self::release`] is called.
+    fn read_body(&mut self, data: &mut Vec<u8>) -> Result<Body, Truncated>;
+
+    /// The memory of the data that waits for [`Self::read_body`], bytes.
+    fn unread_memory(&self) -> usize;
+
+    /// Lets the client send as many more bytes as were read.
+    fn release(&mut self);
+
+    /// Drops the unread data of the request, and all that follows it. The client can go on sending.
+    fn discard_body(&mut self);
+
+    /// Sends an interim or final head, which is given as the text of HTTP/1.1.
+    fn send_head(&mut self, text: &[u8], is_last: bool) -> Result<(), Untranslatable>;
+
+    /// Sends as much as flow control allows, and queues the rest.
+    fn send_data(&mut self, data: &[u8]);
+
+    /// Ends the response after its data, with these trailer lines if there are any.
+    fn send_end(&mut self, trailers: &[u8]);
+
+    /// The bytes that [`Self::send_data`] would send at once.
+    fn room(&self) -> usize;
+
+    /// The queued bytes. The driver advances the request when none is left.
+    fn pending(&self) -> usize;
+
+    /// The queued bytes of all streams of the connection.
+    fn session_pending(&self) -> usize;
+
+    /// Aborts both directions, and discards the queued data.
+    fn reset(&mut self, reset: Reset);
+}
+
+/// The stream was reset before the end of its request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Truncated;
+
+/// A head has no form in the client's version of HTTP.
+#[derive(Debug)]
+pub(crate) struct Untranslatable;

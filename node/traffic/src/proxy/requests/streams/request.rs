@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
+use super::ClientStream;
 use super::upload::Upload;
 use super::writer::{Response, Writer};
 use crate::ending::By;
 use crate::http::Fault;
 use crate::http::message::{BodyLength, ParsedRequest};
-use crate::http2::{Reset, ServerStream};
+use crate::http::stream::Reset;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Token;
 use crate::proxy::limits::DISCARD_TIMEOUT;
@@ -41,7 +42,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// `head` passes the parser of HTTP/1.1, which refuses the same requests for both versions.
+    /// `head` passes the parser of HTTP/1.1, which refuses the same requests for all versions.
     pub(crate) fn start(
         fault: Option<Fault>,
         head: &[u8],
@@ -67,7 +68,7 @@ impl Request {
     /// Moves the request and the response as far as both sides allow.
     pub(crate) fn advance(
         &mut self,
-        stream: &mut ServerStream<'_>,
+        stream: &mut impl ClientStream,
         client: &mut impl ClientState,
         buffers: &mut Buffers,
         exchanges: &mut ExchangeTable,
@@ -89,7 +90,7 @@ impl Request {
 
     fn transfer(
         &mut self,
-        stream: &mut ServerStream<'_>,
+        stream: &mut impl ClientStream,
         client: &mut impl ClientState,
         buffers: &mut Buffers,
         exchanges: &mut ExchangeTable,
@@ -128,7 +129,7 @@ impl Request {
     /// Frees the memory of the body that serves only a retry or later data.
     pub(crate) fn shrink(
         &mut self,
-        stream: &ServerStream<'_>,
+        stream: &impl ClientStream,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) {
@@ -179,10 +180,10 @@ impl Request {
     }
 
     /// Whether nothing is left to do. Sends the reset of a truncated response when that is due.
-    pub(crate) fn settle(&mut self, stream: &mut ServerStream<'_>, now: Time) -> bool {
+    pub(crate) fn settle(&mut self, stream: &mut impl ClientStream, now: Time) -> bool {
         self.lingers_until.take_if(|until| now >= *until || !stream.is_receiving());
         let is_done = self.exchange.is_none() && self.lingers_until.is_none() && stream.pending() == 0;
-        if let Some(reset) = self.reset.take_if(|_| is_done) {
+        if is_done && let Some(reset) = self.reset.take() {
             stream.reset(reset);
         }
         is_done
@@ -198,7 +199,7 @@ impl Request {
     /// Resets the stream if the client has taken none of its pending data for `limit`. Time before `since` does not count.
     pub(crate) fn expire(
         &mut self,
-        stream: &mut ServerStream<'_>,
+        stream: &mut impl ClientStream,
         limit: Duration,
         since: Time,
         client: &impl ClientFacts,

@@ -2,9 +2,10 @@
 
 use cygnet_ha::time::Time;
 
+use super::{ClientStream, Truncated};
 use crate::http::Fault;
 use crate::http::message::check_trailers;
-use crate::http2::{Body, ServerStream};
+use crate::http::stream::Body;
 use crate::proxy::requests::handle::ExchangeId;
 use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::worker_local::WorkerLocal;
@@ -25,12 +26,13 @@ impl Upload {
     /// Passes the body on, once the server has taken its earlier part. Returns whether the client is awaited.
     pub(super) fn feed(
         &mut self,
-        stream: &mut ServerStream<'_>,
+        stream: &mut impl ClientStream,
         exchange: ExchangeId,
         data: &mut Vec<u8>,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> bool {
+        debug_assert!(!self.has_ended, "nothing follows the end of a body");
         if exchanges.unsent(exchange) > 0 {
             return false;
         }
@@ -46,7 +48,7 @@ impl Upload {
                 Ok(()) => exchanges.end_body(exchange, &lines),
                 Err(fault) => exchanges.fail_request(exchange, fault, local),
             },
-            Err(_) => exchanges.fail_request(exchange, STREAM_RESET, local),
+            Err(Truncated) => exchanges.fail_request(exchange, STREAM_RESET, local),
         }
         false
     }
@@ -54,7 +56,7 @@ impl Upload {
     /// Notes the server's progress after an advance. Returns the bytes of memory that the body holds.
     pub(super) fn measure(
         &mut self,
-        stream: &ServerStream<'_>,
+        stream: &impl ClientStream,
         exchange: ExchangeId,
         exchanges: &mut ExchangeTable,
         local: &WorkerLocal,

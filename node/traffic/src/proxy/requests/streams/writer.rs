@@ -1,7 +1,9 @@
 //! Sends a response on a client's stream.
 
+use super::ClientStream;
+use crate::http::grpc::{GRPC_TRUNCATED, write_grpc_error};
 use crate::http::message::BodyLength;
-use crate::http2::{GRPC_TRUNCATED, Reset, ServerStream, write_grpc_error};
+use crate::http::stream::Reset;
 use crate::proxy::requests::sink::{ClientReuse, ResponseHead, ResponseSink};
 
 /// The most response data of one stream that waits for the client's window, bytes.
@@ -10,8 +12,8 @@ const PENDING_MAX: usize = 64 * 1024;
 const SESSION_PENDING_MAX: usize = 1024 * 1024;
 const SMALL_PIECE: usize = 8 * 1024;
 
-pub(super) struct Writer<'a, 'b> {
-    pub(super) stream: &'a mut ServerStream<'b>,
+pub(super) struct Writer<'a, S> {
+    pub(super) stream: &'a mut S,
     pub(super) response: &'a mut Response,
 }
 
@@ -39,7 +41,7 @@ impl Response {
     }
 }
 
-impl Writer<'_, '_> {
+impl<S: ClientStream> Writer<'_, S> {
     /// Ends a response that cannot be completed. Returns the reset that has to follow the pending data, if any.
     pub(super) fn truncate(&mut self) -> Option<Reset> {
         if self.response.state == State::Messages {
@@ -56,7 +58,7 @@ impl Writer<'_, '_> {
     }
 }
 
-impl ResponseSink for Writer<'_, '_> {
+impl<S: ClientStream> ResponseSink for Writer<'_, S> {
     fn capacity(&self) -> usize {
         let piece = match (self.stream.pending(), self.stream.session_pending()) {
             (1.., _) => 0,
@@ -72,7 +74,9 @@ impl ResponseSink for Writer<'_, '_> {
 
     fn head(&mut self, head: &ResponseHead<'_>) {
         self.response.ends_connection = head.reuse == ClientReuse::Forbidden;
-        if let Some(reason) = head.own_error.filter(|_| self.response.is_grpc) {
+        if self.response.is_grpc
+            && let Some(reason) = head.own_error
+        {
             let mut lines = Vec::new();
             write_grpc_error(head.status, reason, &mut lines);
             return self.send_head(&lines, State::Ended);

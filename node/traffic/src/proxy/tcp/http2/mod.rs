@@ -3,6 +3,8 @@
 //! Streams only queue frames and wake their session. The worker handles the wake-ups at the end of its turn, so the
 //! frames of many streams share one TLS record and one `send`. Only output of 64 KiB or more is sent earlier.
 
+mod stream;
+
 use std::time::Duration;
 
 use cygnet_ha::time::Time;

@@ -1,0 +1,59 @@
+//! A stream of HTTP/2 as the client's side of a request. Each method calls the inherent one of the same name.
+
+use crate::http::stream::{Body, Reset};
+use crate::http2::ServerStream;
+use crate::proxy::requests::streams::{ClientStream, Truncated, Untranslatable};
+
+impl ClientStream for ServerStream<'_> {
+    fn is_cancelled(&self) -> bool {
+        Self::is_cancelled(self)
+    }
+
+    fn is_receiving(&self) -> bool {
+        Self::is_receiving(self)
+    }
+
+    fn read_body(&mut self, data: &mut Vec<u8>) -> Result<Body, Truncated> {
+        Self::read_body(self, data).map_err(|_| Truncated)
+    }
+
+    fn unread_memory(&self) -> usize {
+        Self::unread_memory(self)
+    }
+
+    fn release(&mut self) {
+        Self::release(self);
+    }
+
+    fn discard_body(&mut self) {
+        Self::discard_body(self);
+    }
+
+    fn send_head(&mut self, text: &[u8], is_last: bool) -> Result<(), Untranslatable> {
+        Self::send_head(self, text, is_last).map_err(|_| Untranslatable)
+    }
+
+    fn send_data(&mut self, data: &[u8]) {
+        Self::send_data(self, data);
+    }
+
+    fn send_end(&mut self, trailers: &[u8]) {
+        Self::send_end(self, trailers);
+    }
+
+    fn room(&self) -> usize {
+        Self::room(self)
+    }
+
+    fn pending(&self) -> usize {
+        Self::pending(self)
+    }
+
+    fn session_pending(&self) -> usize {
+        Self::session_pending(self)
+    }
+
+    fn reset(&mut self, reset: Reset) {
+        Self::reset(self, reset);
+    }
+}
