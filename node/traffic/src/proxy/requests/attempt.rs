@@ -8,6 +8,7 @@ use cygnet_ha::time::Time;
 use super::handle::Owner;
 use super::route::Route;
 use super::transport::Transport;
+use super::transport::any::AnyTransport;
 use super::transport::http1::Http1Server;
 use super::transport::http2::Http2Server;
 use crate::http::message::RequestFacts;
@@ -22,18 +23,13 @@ use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 
 pub(super) struct Attempt {
-    server: Server,
+    server: AnyTransport,
     pub(super) lease: Lease,
     pub(super) position: usize,
     /// Whether the connection has carried an earlier request.
     pub(super) is_reused: bool,
     /// When bytes last moved on a reused connection whose server has not shown yet that it is still there.
     pub(super) unconfirmed_since: Option<Time>,
-}
-
-enum Server {
-    Http1(Http1Server),
-    Http2(Http2Server),
 }
 
 /// The request that an attempt is made for.
@@ -58,13 +54,13 @@ impl Request<'_> {
     }
 
     /// Sends the request over a connection with the scope `before`, which it pins if it authenticates it.
-    fn over_http1(&self, key: Key, stream: Stream, before: Scope) -> Server {
+    fn over_http1(&self, key: Key, stream: Stream, before: Scope) -> AnyTransport {
         let scope = if self.facts.authenticates_connection { Scope::Pinned(self.client) } else { before };
-        Server::Http1(Http1Server::new(key, stream, scope, self.facts))
+        AnyTransport::Http1(Http1Server::new(key, stream, scope, self.facts))
     }
 
-    fn over_http2(&self, session: Key) -> Server {
-        Server::Http2(Http2Server::new(session, self.exchange, self.facts, self.is_upload))
+    fn over_http2(&self, session: Key) -> AnyTransport {
+        AnyTransport::Http2(Http2Server::new(session, self.exchange, self.facts, self.is_upload))
     }
 
     fn add_session(&self, stream: Stream, position: usize, local: &mut WorkerLocal) -> Option<Key> {
@@ -124,32 +120,17 @@ impl Attempt {
         Some(Self { server, lease, position, is_reused: true, unconfirmed_since: Some(local.now) })
     }
 
-    pub(super) fn transport(&mut self) -> &mut dyn Transport {
-        match &mut self.server {
-            Server::Http1(server) => server,
-            Server::Http2(server) => server,
-        }
-    }
-
-    /// The connection, if the attempt has one to itself. That of HTTP/2 belongs to its session.
-    pub(super) fn http1(&mut self) -> Option<&mut Http1Server> {
-        match &mut self.server {
-            Server::Http1(server) => Some(server),
-            Server::Http2(_) => None,
-        }
+    pub(super) fn transport(&mut self) -> &mut impl Transport {
+        &mut self.server
     }
 
     /// Ends the attempt after a complete response.
     pub(super) fn release(self, owner: Owner, route: &Route, buffers: &mut Buffers, local: &mut WorkerLocal) {
-        if let Server::Http1(server) = self.server {
-            server.release(owner, route, self.position, buffers, local);
-        }
+        self.server.release(owner, route, self.position, buffers, local);
     }
 
     pub(super) fn abort(self, pool: &mut Pool) {
-        if let Server::Http1(server) = self.server {
-            server.abort(pool);
-        }
+        self.server.abort(pool);
     }
 
     /// Takes the connection out of the pool, for the relay of `client`.
@@ -159,8 +140,7 @@ impl Attempt {
         service: &Arc<ServicePlan>,
         local: &mut WorkerLocal,
     ) -> Option<ServerConnection> {
-        let Server::Http1(server) = self.server else { return None };
-        let mut stream = server.into_stream(&mut local.requests.pool);
+        let mut stream = self.server.into_stream(&mut local.requests.pool)?;
         local.reactor.change_connection(stream.socket.fd(), Token::Server(client), false).ok()?;
         // The relay has to read an end of stream that was seen here.
         stream.socket.mark_ready(Ready::READ);

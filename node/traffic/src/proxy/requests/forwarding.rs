@@ -112,11 +112,7 @@ impl Forwarding {
 
     pub(super) fn record(&mut self, tx: &mut Transaction, signal: Signal) {
         match (signal, &mut self.attempt) {
-            (Signal::Ready(ready), Some(attempt)) => {
-                if let Some(server) = attempt.http1() {
-                    server.mark_ready(ready);
-                }
-            }
+            (Signal::Ready(ready), Some(attempt)) => attempt.transport().on_ready(ready),
             (Signal::Ready(ready), None) => {
                 tx.signals.ready = Some(ready.with(tx.signals.ready.unwrap_or_default()));
             }
@@ -257,6 +253,7 @@ impl Forwarding {
         if self.selection.is_bound_to(attempt.position) {
             attempt.lease.server().bound_request.set_coarsely(local.now);
         }
+        debug_assert!(self.attempt.is_none(), "an attempt ends before the next begins");
         self.attempt = Some(attempt);
         self.state = State::Transferring;
         self.restart_timeout(tx, local);
@@ -340,32 +337,35 @@ impl Forwarding {
             return Err(Broken::Closed);
         };
         tx.outgoing.filter_trailers(|name| route.removes_trailer(name), &mut buffers.edited);
-        attempt.transport().send(&mut tx.outgoing, buffers, local)?;
-        if tx.outgoing.has_discarded() && attempt.transport().pending() > 0 {
+        let position = attempt.position;
+        let transport = attempt.transport();
+        transport.send(&mut tx.outgoing, buffers, local)?;
+        if tx.outgoing.has_discarded() && transport.pending() > 0 {
             // The transport has its own copy, and the server may take long.
             tx.outgoing.shrink();
         }
-        if let Some(server) = attempt.http1().filter(|_| tx.signals.is_half_closed) {
-            server.half_close(buffers);
+        if tx.signals.is_half_closed {
+            transport.half_close(buffers);
         }
-        let is_pinned = attempt.http1().is_some_and(|server| server.is_pinned());
-        let token = &route.service.servers[attempt.position].cookie;
-        let binds = self.selection.cookie.as_ref() != Some(token)
-            && route.service.role(attempt.position) == Role::Regular;
+        let token = &route.service.servers[position].cookie;
+        let binds =
+            self.selection.cookie.as_ref() != Some(token) && route.service.role(position) == Role::Regular;
+        let cookie_name = if binds { route.http().and_then(|http| http.cookie.as_deref()) } else { None };
         let context = Context {
             logged_by: route.logged_http(),
-            cookie: route.http().and_then(|http| http.cookie.as_deref()).filter(|_| binds).zip(Some(token)),
+            cookie: cookie_name.zip(Some(token)),
             request: ParsedRequest { head: &tx.head, facts: tx.facts }.lines(),
             is_https: route.origin.is_https,
-            is_pinned,
+            is_pinned: transport.is_pinned(),
         };
-        let (limit, responder) = (sink.capacity(), &mut tx.responder);
+        let limit = sink.capacity();
         if limit == 0 {
             return Ok(false);
         }
-        if let Some(server) = attempt.http1().filter(|server| server.is_plain() && sink.pipe().is_some()) {
+        let responder = &mut tx.responder;
+        if transport.can_splice() && sink.pipe().is_some() {
             if !responder.has_begun() {
-                let has_more = server.receive(FIRST_READ, buffers, local, &mut |part| {
+                let has_more = transport.receive(FIRST_READ, buffers, local, &mut |part| {
                     responder.forward(part, &context, sink);
                 })?;
                 if !has_more || responder.is_complete {
@@ -373,7 +373,7 @@ impl Forwarding {
                 }
             }
             if let Some(pipe) = sink.pipe()
-                && let Some((filled, is_last)) = server.splice(limit, &mut local.pipes)
+                && let Some((filled, is_last)) = transport.splice(limit, &mut local.pipes)
             {
                 responder.bytes += pipe.insert(filled).length() as u64;
                 if is_last {
@@ -382,9 +382,7 @@ impl Forwarding {
                 return Ok(true);
             }
         }
-        attempt
-            .transport()
-            .receive(limit, buffers, local, &mut |part| responder.forward(part, &context, sink))
+        transport.receive(limit, buffers, local, &mut |part| responder.forward(part, &context, sink))
     }
 
     fn on_response_head(&mut self, tx: &mut Transaction, local: &WorkerLocal) {
@@ -424,7 +422,7 @@ impl Forwarding {
     fn awaited(&mut self, tx: &Transaction) -> Awaited {
         let is_sent = self.unsent(tx) == 0;
         let hides_half_close = tx.signals.is_half_closed
-            && self.attempt.as_mut().is_some_and(|attempt| attempt.http1().is_none());
+            && self.attempt.as_mut().is_some_and(|attempt| !attempt.transport().can_half_close());
         let awaits_continue =
             tx.facts.expects_continue && !tx.responder.has_interim && tx.outgoing.received() == 0;
         if hides_half_close && is_sent {

@@ -61,97 +61,9 @@ impl Http1Server {
         }
     }
 
-    pub(crate) fn mark_ready(&mut self, ready: Ready) {
-        self.stream.socket.mark_ready(ready);
-    }
-
-    pub(crate) fn is_pinned(&self) -> bool {
-        matches!(self.scope, Scope::Pinned(_))
-    }
-
-    pub(crate) fn is_plain(&self) -> bool {
-        self.stream.tls().is_none()
-    }
-
-    /// Moves at most `limit` bytes of a plain body of known length into a pipe, and returns whether they are its last.
-    /// After `None`, [`Transport::receive`] finds the data, the end of stream or the error, if there is any.
-    pub(crate) fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(FilledPipe, bool)> {
-        let rest =
-            self.reader.known_rest().filter(|rest| *rest >= SPLICE_MIN && self.stream.may_have_input())?;
-        let filled = pipes.fill(&mut self.stream.socket, rest.min(limit as u64) as usize)?;
-        self.reader.skip(filled.length() as u64);
-        Some((filled, self.reader.is_complete()))
-    }
-
-    /// Shuts the sending direction down, once the server has the whole request.
-    pub(crate) fn half_close(&mut self, buffers: &mut Buffers) {
-        if self.has_sent_all() {
-            // If the socket fails here, the next read finds out.
-            let _ = self.stream.write(b"", true, &mut buffers.scratch);
-            let _ = self.stream.socket.shutdown_write();
-            (self.sending, self.is_reusable) = (Sending::Closed, false);
-        }
-    }
-
-    /// After a complete response: returns the connection to the pool if it is fit for another request, or closes it.
-    pub(crate) fn release(
-        mut self,
-        owner: Owner,
-        route: &Route,
-        position: usize,
-        buffers: &mut Buffers,
-        local: &mut WorkerLocal,
-    ) {
-        let response = self.reader.facts().copied().unwrap_or_default();
-        if response.authenticates_connection {
-            // A client that multiplexes cannot continue the handshake, and no other client may.
-            self.is_reusable &= !owner.version.is_multiplexed();
-            if !owner.version.is_multiplexed() && response.keep_alive {
-                self.scope = Scope::Pinned(owner.connection);
-            }
-        }
-        let pool_timeout = route.http().map_or(Duration::ZERO, |http| http.pool_timeout);
-        let by_server =
-            response.idle_timeout.map_or(Duration::MAX, |time| time.saturating_sub(TIMEOUT_MARGIN));
-        let timeout = (!self.is_pinned()).then_some(pool_timeout.min(by_server));
-        if !self.has_sent_all() && self.sending != Sending::Closed {
-            return self.abort(&mut local.requests.pool);
-        }
-        let is_fit = self.is_reusable
-            && response.keep_alive
-            && timeout != Some(Duration::ZERO)
-            && is_quiet(&mut self.stream, buffers);
-        let (key, scope, service) = (self.key, self.scope, route.service.clone());
-        let (stream, is_suspect) = (self.stream, response.status >= 500);
-        let mut idle = Idle {
-            stream,
-            scope,
-            host: route.host_id(),
-            service,
-            position,
-            since: local.now,
-            timeout,
-            is_suspect,
-        };
-        let requests = &mut local.requests;
-        let plan = requests.plan();
-        if is_fit && (route.generation == plan.generation || idle.follow(plan)) {
-            requests.pool.checkin(key, idle);
-        } else {
-            requests.pool.discard(key, scope);
-        }
-    }
-
-    /// Resets the connection, so that the server does not take half a request for a whole one.
-    pub(crate) fn abort(self, pool: &mut Pool) {
-        self.stream.socket.reset_on_close();
-        pool.discard(self.key, self.scope);
-    }
-
-    /// Takes the connection out of the pool for good.
-    pub(crate) fn into_stream(self, pool: &mut Pool) -> Stream {
-        pool.discard(self.key, Scope::Shared);
-        self.stream
+    fn stop_sending(&mut self) {
+        self.sending = Sending::Closed;
+        self.is_reusable = false;
     }
 
     fn has_sent_all(&self) -> bool {
@@ -171,7 +83,7 @@ impl Transport for Http1Server {
         _: &mut WorkerLocal,
     ) -> Result<(), Broken> {
         if self.sending != Sending::Closed && self.stream.flush().is_err() {
-            (self.sending, self.is_reusable) = (Sending::Closed, false);
+            self.stop_sending();
         }
         if matches!(self.sending, Sending::Complete | Sending::Closed) || self.stream.pending() > 0 {
             return Ok(());
@@ -196,7 +108,7 @@ impl Transport for Http1Server {
         match self.stream.write(bytes, false, scratch) {
             Ok(()) => self.sending = if end.is_some() { Sending::Complete } else { Sending::Partial },
             Err(_) if self.sending == Sending::Unsent => return Err(Broken::Unprocessed),
-            Err(_) => (self.sending, self.is_reusable) = (Sending::Closed, false),
+            Err(_) => self.stop_sending(),
         }
         request.mark_sent();
         Ok(())
@@ -242,5 +154,98 @@ impl Transport for Http1Server {
             }
         }
         Ok(self.stream.may_have_input())
+    }
+
+    fn on_ready(&mut self, ready: Ready) {
+        self.stream.socket.mark_ready(ready);
+    }
+
+    fn can_half_close(&self) -> bool {
+        true
+    }
+
+    fn half_close(&mut self, buffers: &mut Buffers) {
+        if self.has_sent_all() {
+            // If the socket fails here, the next read finds out.
+            let _ = self.stream.write(b"", true, &mut buffers.scratch);
+            let _ = self.stream.socket.shutdown_write();
+            self.stop_sending();
+        }
+    }
+
+    fn is_pinned(&self) -> bool {
+        matches!(self.scope, Scope::Pinned(_))
+    }
+
+    fn can_splice(&self) -> bool {
+        self.stream.tls().is_none()
+    }
+
+    fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(FilledPipe, bool)> {
+        debug_assert!(self.can_splice(), "the client would get TLS records");
+        let rest = self.reader.known_rest()?;
+        if rest < SPLICE_MIN || !self.stream.may_have_input() {
+            return None;
+        }
+        let filled = pipes.fill(&mut self.stream.socket, rest.min(limit as u64) as usize)?;
+        self.reader.skip(filled.length() as u64);
+        Some((filled, self.reader.is_complete()))
+    }
+
+    /// Returns the connection to the pool if it is fit for another request, or closes it.
+    fn release(
+        mut self,
+        owner: Owner,
+        route: &Route,
+        position: usize,
+        buffers: &mut Buffers,
+        local: &mut WorkerLocal,
+    ) {
+        let response = self.reader.facts().copied().unwrap_or_default();
+        if response.authenticates_connection {
+            // A client that multiplexes cannot continue the handshake, and no other client may.
+            self.is_reusable &= !owner.version.is_multiplexed();
+            if !owner.version.is_multiplexed() && response.keep_alive {
+                self.scope = Scope::Pinned(owner.connection);
+            }
+        }
+        let pool_timeout = route.http().map_or(Duration::ZERO, |http| http.pool_timeout);
+        let by_server =
+            response.idle_timeout.map_or(Duration::MAX, |time| time.saturating_sub(TIMEOUT_MARGIN));
+        let timeout = (!self.is_pinned()).then_some(pool_timeout.min(by_server));
+        if !self.has_sent_all() && self.sending != Sending::Closed {
+            return self.abort(&mut local.requests.pool);
+        }
+        let is_fit = self.is_reusable
+            && response.keep_alive
+            && timeout != Some(Duration::ZERO)
+            && is_quiet(&mut self.stream, buffers);
+        let mut idle = Idle {
+            stream: self.stream,
+            scope: self.scope,
+            host: route.host_id(),
+            service: route.service.clone(),
+            position,
+            since: local.now,
+            timeout,
+            is_suspect: response.status >= 500,
+        };
+        let requests = &mut local.requests;
+        let plan = requests.plan();
+        if is_fit && (route.generation == plan.generation || idle.follow(plan)) {
+            requests.pool.checkin(self.key, idle);
+        } else {
+            requests.pool.discard(self.key, self.scope);
+        }
+    }
+
+    fn abort(self, pool: &mut Pool) {
+        self.stream.socket.reset_on_close();
+        pool.discard(self.key, self.scope);
+    }
+
+    fn into_stream(self, pool: &mut Pool) -> Option<Stream> {
+        pool.discard(self.key, Scope::Shared);
+        Some(self.stream)
     }
 }

@@ -4,10 +4,15 @@ use super::{Broken, Transport};
 use crate::http::message::{BodyLength, ParsedResponse, Part, RequestFacts};
 use crate::http2::{Body, Error, Stream};
 use crate::proxy::io::buffers::Buffers;
-use crate::proxy::io::reactor::Token;
+use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
+use crate::proxy::io::splice::{FilledPipe, PipePool};
+use crate::proxy::io::stream;
+use crate::proxy::pool::Pool;
 use crate::proxy::pool::sessions::Traffic;
+use crate::proxy::requests::handle::Owner;
 use crate::proxy::requests::outgoing::Outgoing;
+use crate::proxy::requests::route::Route;
 use crate::proxy::worker_local::WorkerLocal;
 
 /// Dropping it cancels the stream, and leaves the connection to the other requests.
@@ -113,6 +118,35 @@ impl Transport for Http2Server {
             Body::Trailers(lines) => deliver(Part::End(&lines)),
         }
         Ok(false)
+    }
+
+    /// The session has the socket, and wakes its streams.
+    fn on_ready(&mut self, _: Ready) {}
+
+    fn can_half_close(&self) -> bool {
+        false
+    }
+
+    fn half_close(&mut self, _: &mut Buffers) {}
+
+    fn is_pinned(&self) -> bool {
+        false
+    }
+
+    fn can_splice(&self) -> bool {
+        false
+    }
+
+    fn splice(&mut self, _: usize, _: &mut PipePool) -> Option<(FilledPipe, bool)> {
+        None
+    }
+
+    fn release(self, _: Owner, _: &Route, _: usize, _: &mut Buffers, _: &mut WorkerLocal) {}
+
+    fn abort(self, _: &mut Pool) {}
+
+    fn into_stream(self, _: &mut Pool) -> Option<stream::Stream> {
+        None
     }
 }
 

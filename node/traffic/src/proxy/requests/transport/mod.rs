@@ -1,14 +1,21 @@
 //! The server's side of an exchange, with one implementation for each protocol.
 
+pub(super) mod any;
 pub(super) mod http1;
 pub(super) mod http2;
 
+use super::handle::Owner;
 use super::outgoing::Outgoing;
+use super::route::Route;
 use crate::http::message::Part;
 use crate::proxy::io::buffers::Buffers;
+use crate::proxy::io::reactor::Ready;
+use crate::proxy::io::splice::{FilledPipe, PipePool};
+use crate::proxy::io::stream::Stream;
+use crate::proxy::pool::Pool;
 use crate::proxy::worker_local::WorkerLocal;
 
-/// The server's side: carries one attempt of an exchange.
+/// Carries one attempt of an exchange.
 pub(super) trait Transport {
     /// Passes on the unsent parts of `request`, if the server has room.
     fn send(
@@ -32,6 +39,41 @@ pub(super) trait Transport {
         local: &mut WorkerLocal,
         deliver: &mut dyn FnMut(Part<'_>),
     ) -> Result<bool, Broken>;
+
+    /// Records an event of the socket, which the pool has directed to the exchange.
+    fn on_ready(&mut self, ready: Ready);
+
+    /// Whether the protocol can tell the server that the client has shut its direction down.
+    fn can_half_close(&self) -> bool;
+
+    /// Shuts the sending direction down, if the protocol can and the server has the whole request.
+    fn half_close(&mut self, buffers: &mut Buffers);
+
+    /// Whether the connection is authenticated for this client (NTLM, Negotiate).
+    fn is_pinned(&self) -> bool;
+
+    /// Whether the socket may carry a body as it is, without encryption or frames.
+    fn can_splice(&self) -> bool;
+
+    /// Moves at most `limit` bytes of a body of known length into a pipe, and returns whether they are its last.
+    /// After `None`, [`Transport::receive`] finds the data, the end of stream or the error, if there is any.
+    fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(FilledPipe, bool)>;
+
+    /// Ends the attempt after a complete response from the server at `position`.
+    fn release(
+        self,
+        owner: Owner,
+        route: &Route,
+        position: usize,
+        buffers: &mut Buffers,
+        local: &mut WorkerLocal,
+    );
+
+    /// Ends the attempt so that the server does not take half a request for a whole one.
+    fn abort(self, pool: &mut Pool);
+
+    /// Takes the connection out of the pool for a tunnel; `None` if other requests share it.
+    fn into_stream(self, pool: &mut Pool) -> Option<Stream>;
 }
 
 /// Why an attempt has failed.
