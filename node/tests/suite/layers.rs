@@ -33,6 +33,24 @@ const DAEMON_LAYERS: &[&str] = &["base", "types", "shared", "features", "operati
 const NETLINK_LAYERS: &[&str] =
     &["wire", "base", "tls", "process", "sockets", "network", "netfilter", "guard"];
 
+/// The layers of the proxy, the lowest first.
+const PROXY_LAYERS: &[&str] = &[
+    "io",
+    "limits",
+    "disk",
+    "worker_shared",
+    "reporting",
+    "pool",
+    "worker_local",
+    "upstream",
+    "requests",
+    "tcp",
+    "udp",
+    "dsr",
+    "event_loop",
+    "control",
+];
+
 /// Modules, such as `features::hooks`, each with those that its code names.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
@@ -68,6 +86,25 @@ fn netlink_imports_only_lower_layers_and_has_no_circle() {
     let imports = imports("netlink/src/", &["wire", "guard"]);
     assert!(imports["netfilter::steer"].contains("sockets::flows"), "imports are written in another way now");
     assert_layered(&imports, NETLINK_LAYERS);
+}
+
+#[test]
+fn the_proxy_imports_only_lower_layers_and_has_no_circle() {
+    let imports = proxy_imports();
+    assert!(imports["tcp::connection"].contains("requests::table"), "imports are written in another way now");
+    assert_layered(&imports, PROXY_LAYERS);
+}
+
+#[test]
+fn only_the_transports_of_a_request_name_http2() {
+    let mut stages = files(".rs");
+    stages.retain(|(path, _)| {
+        path.starts_with("node/traffic/src/proxy/requests/") && !path.contains("/transport/")
+    });
+    assert!(!stages.is_empty(), "the stages have moved");
+    stages.retain(|(_, text)| product_code(text).contains("crate::http2"));
+    let broken: Vec<String> = stages.into_iter().map(|(path, _)| path).collect();
+    report("the stages and streams serve every version of HTTP", &broken);
 }
 
 #[test]
@@ -150,4 +187,68 @@ fn imports(source: &str, undivided: &[&str]) -> Imports {
         imports.entry(own).or_default().extend(used);
     }
     imports
+}
+
+/// The imports within the proxy, where each file is a module.
+fn proxy_imports() -> Imports {
+    let mut sources = BTreeMap::new();
+    for (path, text) in files(".rs") {
+        let Some(file) = path.strip_prefix("node/traffic/src/proxy/") else { continue };
+        if file != "mod.rs" && !is_test_file(&path) {
+            let module = file.trim_end_matches(".rs").trim_end_matches("/mod").replace('/', "::");
+            sources.insert(module, product_code(&text));
+        }
+    }
+    let mut imports = Imports::new();
+    for (own, product) in &sources {
+        let used = imports.entry(own.clone()).or_default();
+        for path in paths(product) {
+            let Some(path) = within_proxy(&path, own) else { continue };
+            // A module sorts after its parents, so the last match is the innermost.
+            let module =
+                sources.keys().rfind(|module| format!("{path}::").starts_with(&format!("{module}::")));
+            assert!(module.is_some(), "{own}: import {path} from its layer");
+            used.extend(module.cloned());
+        }
+        used.remove(own);
+    }
+    imports
+}
+
+/// The paths in some code, with one for each name in a list such as `a::{b, c}`.
+fn paths(product: &str) -> Vec<String> {
+    let mut paths = Vec::new();
+    let mut prefixes: Vec<String> = Vec::new();
+    for piece in product.split_inclusive(ends_path) {
+        let name = piece.trim_end_matches(ends_path);
+        if piece.ends_with("::{") {
+            prefixes.push(name.to_owned());
+        } else if !name.is_empty() {
+            paths.push(prefixes.concat() + name);
+        }
+        if piece.ends_with('}') {
+            prefixes.pop();
+        }
+    }
+    paths
+}
+
+fn ends_path(c: char) -> bool {
+    !c.is_alphanumeric() && c != '_' && c != ':'
+}
+
+/// Makes a path in the module `own` relative to the proxy; `None` if it leads elsewhere.
+fn within_proxy(path: &str, own: &str) -> Option<String> {
+    if !path.starts_with("self::") && !path.starts_with("super::") {
+        return path.strip_prefix("crate::proxy::").map(str::to_owned);
+    }
+    let mut resolved: Vec<&str> = own.split("::").collect();
+    for segment in path.split("::") {
+        match segment {
+            "self" => {}
+            "super" => _ = resolved.pop()?,
+            name => resolved.push(name),
+        }
+    }
+    Some(resolved.join("::"))
 }

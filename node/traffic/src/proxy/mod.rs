@@ -1,26 +1,22 @@
 //! Moving bytes: listeners, connections to servers, and the relay between them.
 //!
-//! Each worker is a thread with its own epoll loop (engine.rs, reactor.rs) and its own listening sockets
+//! Each worker is a thread with its own epoll loop and its own listening sockets
 //! (`SO_REUSEPORT`); the kernel spreads the clients over them. Workers share the current plan, the counters and the
 //! table of sticky clients, and never wait for each other.
 //!
-//! accept.rs puts each new client into the worker's table (slots.rs) as a `Connection` (connection.rs), which passes
-//! through these stages. Each stage is a type that owns its data:
+//! Each folder is a layer, and ARCHITECTURE.md lists them. A client takes one of these ways:
 //!
-//! | stage | job |
-//! |---|---|
-//! | handshake/ | PROXY protocol header, routing by server name, TLS with the client |
-//! | connecting.rs | waits for an `Upstream` (upstream/): selection, queue, connect, retries, TLS with the server |
-//! | relay/ | moves bytes both ways: copied, spliced, or through TLS and the HTTP filter |
-//! | requests/ | balances each HTTP request by itself, over shared connections to the servers |
-//! | local_response.rs | responds without a server |
-//! | closing.rs | lets the client receive the last bytes before its socket is closed |
+//! ```text
+//! event_loop --+--> tcp --+-----------------+--> upstream --> a server
+//!              |          +--> requests ----+
+//!              +--> udp ------------------------------------> a server
+//! ```
 //!
 //! There is no async runtime here, though the rest of the node has one. A runtime removes each socket from epoll before
 //! closing it, which costs two needless system calls per connection. It also needs about 3 KiB per connection where 300
 //! bytes are enough, and a task wake-up for each step. Here a socket is registered once, edge-triggered, and its
-//! readiness is tracked (socket.rs): a short read means that no input is left, and the end of stream is known from the
-//! kernel's event. Timeouts use one coarse clock per worker (timeouts.rs), so moving bytes touches no timer.
+//! readiness is tracked (io/socket.rs): a short read means that no input is left, and the end of stream is known from the
+//! kernel's event. Timeouts use one coarse clock per worker (io/timeouts.rs), so moving bytes touches no timer.
 
 mod control;
 mod disk;

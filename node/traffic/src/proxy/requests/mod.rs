@@ -1,13 +1,15 @@
 //! Balancing by request: each request gets a server, and connections to servers are shared.
 //!
 //! ```text
-//! client's driver --ExchangeId--> Exchange --Transport--> a server's connection <--> Pool
-//!        ^                           |
-//!        +-------ResponseSink--------+
+//! client's driver --ExchangeTable--> Exchange --Transport--> a server's connection <--> Pool
+//!        ^                              |
+//!        +--ResponseSink, ClientFacts---+
 //! ```
 //!
 //! | file | job |
 //! |---|---|
+//! | streams/ | the part of a driver that all multiplexed protocols share |
+//! | table.rs, handle.rs | a worker's exchanges, and the calls of their drivers |
 //! | exchange.rs | one request with its response, whatever the protocols: the order of its stages |
 //! | transaction.rs | the data that the stages share |
 //! | authentication/, buffering/, files/, compression/ | the optional stages |
@@ -19,9 +21,8 @@
 //! | outgoing.rs, responder.rs | the request on its way to a server, and the response on its way to the client |
 //! | own_response.rs | a response without a server |
 //! | trace.rs | the line in the access log |
-//! | sides.rs, http1/, http2/ | the interfaces to the protocols, and each version on both sides |
-//! | pool.rs | the connections to servers |
-//! | reconnect.rs | spreads the reconnects of clients after a move, and before the process ends |
+//! | client.rs, sink.rs | the client's side: the facts about it, and the receiver of its response |
+//! | transport/ | the server's side, in each version of HTTP |
 //!
 //! A driver is a stage of its client's connection. It starts an exchange for each request, feeds it the body, and
 //! advances it. An exchange has its own key, timeout and entry in the queue. The worker only records their events in
