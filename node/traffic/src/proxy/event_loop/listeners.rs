@@ -80,7 +80,8 @@ impl Listener {
         service: Arc<ServicePlan>,
         generation: u64,
     ) -> Self {
-        let (limit_reports, error_reports) = (EventLimiter::default(), EventLimiter::default());
+        let limit_reports = EventLimiter::default();
+        let error_reports = EventLimiter::default();
         Self {
             is_spread: stream::is_transparent(&socket),
             address,

@@ -116,12 +116,14 @@ impl Idle {
     /// Moves the connection to `plan`. Returns false if its server is gone, was drained or made ready, or is now
     /// connected to in another way.
     pub(crate) fn follow(&mut self, plan: &Plan) -> bool {
-        let (old_service, old) = (&self.service, self.server());
+        let old_service = &self.service;
+        let old = self.server();
         let Some(service) = plan.version_of(old_service) else {
             return false;
         };
         let is_same = |new: &ServerPlan| {
-            let (before, now) = (&old.settings, &new.settings);
+            let before = &old.settings;
+            let now = &new.settings;
             new.is(old)
                 && (new.admin, &new.source) == (old.admin, &old.source)
                 && (now.proxy_protocol, now.proxy_v1, now.http2)
@@ -133,10 +135,14 @@ impl Idle {
         let is_alike = service.balances_requests()
             && service.settings.transparent == old_service.settings.transparent
             && pool_timeout(service) == pool_timeout(old_service);
-        let Some(position) = service.servers.iter().position(is_same).filter(|_| is_alike) else {
+        if !is_alike {
+            return false;
+        }
+        let Some(position) = service.servers.iter().position(is_same) else {
             return false;
         };
-        (self.service, self.position) = (LocalArc::new(service), position);
+        self.service = LocalArc::new(service);
+        self.position = position;
         true
     }
 }

@@ -116,7 +116,7 @@ impl Pool {
             return self.discard(key, idle.scope);
         }
         let keys = self.idle.entry(group).or_default();
-        let oldest = keys.front().copied().filter(|_| keys.len() >= IDLE_MAX);
+        let oldest = if keys.len() >= IDLE_MAX { keys.front().copied() } else { None };
         if let Some(entry) = self.entries.get(key) {
             if idle.is_suspect {
                 keys.push_front(key);

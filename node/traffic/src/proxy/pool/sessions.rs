@@ -113,7 +113,8 @@ impl Sessions {
         let entry = self.entries.get(key).ok_or(Error::Unprocessed)?;
         let stream =
             entry.session.send_request(head, entry.connection.stream.tls().is_some(), is_last, token)?;
-        (entry.is_idle, entry.is_exclusive) = (false, is_upload);
+        entry.is_idle = false;
+        entry.is_exclusive = is_upload;
         self.timeouts.set(key.index(), None);
         Ok((stream, entry.traffic))
     }

@@ -64,7 +64,8 @@ impl Request<'_> {
     }
 
     fn add_session(&self, stream: Stream, position: usize, local: &mut WorkerLocal) -> Option<Key> {
-        let (service, scope) = (self.route.service.clone(), self.scope_of_new(position));
+        let service = self.route.service.clone();
+        let scope = self.scope_of_new(position);
         let timeout = self.route.http().map(|http| http.pool_timeout);
         let mut connection = Idle {
             stream,

@@ -290,7 +290,10 @@ impl Exchange {
     ) -> Step {
         let Self { tx, forwarding, spooled, .. } = self;
         let step = forwarding.advance(tx, sink, client, buffers, local);
-        let Some(body) = spooled.as_mut().filter(|_| forwarding.wants_body(tx)) else { return step };
+        let Some(body) = spooled.as_mut() else { return step };
+        if !forwarding.wants_body(tx) {
+            return step;
+        }
         match body.feed(tx, buffers, local) {
             Ok(false) => return step,
             Ok(true) => {}

@@ -248,7 +248,8 @@ impl Forwarding {
         let Some(attempt) = attempt else {
             return self.fail(tx, NO_SERVER, End::new(By::Exhausted, Phase::Connect), local);
         };
-        (tx.trace.server, tx.trace.connected) = (Some(attempt.position as u32), Some(local.now));
+        tx.trace.server = Some(attempt.position as u32);
+        tx.trace.connected = Some(local.now);
         tx.signals = Signals { is_half_closed: tx.signals.is_half_closed, ..Signals::default() };
         if self.selection.is_bound_to(attempt.position) {
             attempt.lease.server().bound_request.set_coarsely(local.now);
@@ -388,7 +389,8 @@ impl Forwarding {
     fn on_response_head(&mut self, tx: &mut Transaction, local: &WorkerLocal) {
         tx.trace.responded = Some(local.now);
         if let (Some(service), Some(connected)) = (tx.service(), tx.trace.connected) {
-            let (waited, worker) = (local.now.since(connected), local.worker.index);
+            let waited = local.now.since(connected);
+            let worker = local.worker.index;
             service.state.shard(worker).first_byte.add(waited);
             if let Some(attempt) = &self.attempt {
                 attempt.lease.server().shard(worker).count_first_byte(waited);
@@ -414,7 +416,7 @@ impl Forwarding {
     /// Records that the client has left, if it was waiting for a response. A gRPC stream may rightly have none.
     pub(super) fn observe_departure(&mut self, tx: &Transaction, local: &WorkerLocal) {
         let is_waiting = tx.outgoing.has_ended() && !tx.responder.has_begun() && !tx.facts.is_grpc;
-        if let Some(since) = tx.trace.connected.filter(|_| is_waiting) {
+        if is_waiting && let Some(since) = tx.trace.connected {
             self.observe(tx, Observation::ClientLeft(local.now.since(since)), local);
         }
     }

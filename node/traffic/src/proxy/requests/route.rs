@@ -232,8 +232,9 @@ impl Router {
             Action::Authenticate(subrequest) => {
                 entry.count_for_target(subrequest.service, worker);
                 head.extend_from_slice(subrequest.head);
-                let (generation, origin, host) =
-                    (route.generation, route.origin, entry.host_for(subrequest.service, head));
+                let generation = route.generation;
+                let origin = route.origin;
+                let host = entry.host_for(subrequest.service, head);
                 let route = Route { generation, origin, host, ..Route::unknown(subrequest.service, client) };
                 Verdict::Authenticate(Box::new(route), Arc::clone(subrequest.settings))
             }

@@ -99,7 +99,8 @@ impl Selection {
             upstream.change_service(&route.service, newer);
             let server = last.and_then(|position| route.service.servers.get(position as usize));
             *last = server.and_then(|server| newer.position(server.id)).map(|position| position as u32);
-            (route.service, route.generation) = (LocalArc::new(newer), plan.generation);
+            route.service = LocalArc::new(newer);
+            route.generation = plan.generation;
         }
     }
 

@@ -53,7 +53,8 @@ struct Details {
 
 impl Client {
     pub(crate) fn new(socket: Socket, peer: SocketAddr, service: Arc<ServicePlan>) -> Self {
-        let (stream, lifecycle) = (Stream::new(socket), Lifecycle::default());
+        let stream = Stream::new(socket);
+        let lifecycle = Lifecycle::default();
         Self { stream, service, peer, details: None, bytes_in: 0, bytes_out: 0, lifecycle }
     }
 
@@ -62,7 +63,8 @@ impl Client {
         let details = self.details.get_or_insert_default();
         details.front = Some(self.peer);
         if let Some((source, destination)) = addresses {
-            (self.peer, details.destination) = (source, Some(destination));
+            self.peer = source;
+            details.destination = Some(destination);
         }
     }
 
@@ -116,11 +118,15 @@ impl Client {
 
     /// Applies the access list and `client_rate` to a connection for which no server of the service is selected.
     pub(crate) fn denial(&self, now: Time) -> Option<NoServer> {
-        let (service, peer) = (&self.service, self.peer);
+        let service = &self.service;
+        let peer = self.peer;
         if !may_pass(service.clients.as_ref(), peer) {
             return Some(NoServer { denied: true, ..NoServer::default() });
         }
-        let rate = service.settings.client_rate.filter(|_| !is_unix(peer))?;
+        let rate = service.settings.client_rate?;
+        if is_unix(peer) {
+            return None;
+        }
         let is_admitted = service.state.rates().admit(peer.ip(), rate, now);
         (!is_admitted).then(|| NoServer { rate_limited: Some(peer.ip()), ..NoServer::default() })
     }

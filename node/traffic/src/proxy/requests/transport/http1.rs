@@ -89,7 +89,9 @@ impl Transport for Http1Server {
             return Ok(());
         }
         let Buffers { edited, scratch, .. } = buffers;
-        let (head, data, end) = (request.unsent_head(), request.unsent_data(), request.unsent_end());
+        let head = request.unsent_head();
+        let data = request.unsent_data();
+        let end = request.unsent_end();
         edited.clear();
         let bytes = match (head, self.request.body) {
             (Some(head), BodyLength::None) => head,

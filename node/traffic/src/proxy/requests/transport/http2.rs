@@ -57,7 +57,8 @@ impl Transport for Http2Server {
             let opened =
                 local.requests.pool.sessions.open(self.session, head, !has_body, self.is_upload, token);
             let (stream, traffic) = opened.map_err(|error| broken(error, false))?;
-            (self.stream, self.opened_at) = (Some(stream), traffic);
+            self.stream = Some(stream);
+            self.opened_at = traffic;
         }
         let Some(stream) = self.stream.as_mut().filter(|stream| stream.pending() == 0) else { return Ok(()) };
         if has_body {
