@@ -19,21 +19,36 @@ impl HeadBudget {
         Self { bytes: 0, max: LONG_MAX / workers.max(1) }
     }
 
-    /// Updates a connection's share, `charged`, now that it holds `held` bytes. Returns false if the limit is exceeded.
+    /// Updates a connection's share, `charged`, now that it holds `held` bytes. Returns false, and charges nothing
+    /// more, if that would exceed the limit.
     pub(crate) fn charge(&mut self, charged: &mut u32, held: usize) -> bool {
         let long = u32::try_from(held.saturating_sub(ORDINARY)).unwrap_or(u32::MAX);
         if long == *charged {
             return true;
         }
-        self.bytes = self.bytes.saturating_sub(*charged as usize) + long as usize;
+        let total = self.bytes.saturating_sub(*charged as usize) + long as usize;
+        if total > self.max {
+            debug_assert!(long > *charged, "the budget is never overdrawn, so a share can always shrink");
+            return false;
+        }
+        self.bytes = total;
         *charged = long;
-        long == 0 || self.bytes <= self.max
+        true
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refused_head_is_refused_again_and_takes_no_room_from_others() {
+        let mut budget = HeadBudget { bytes: 0, max: 100 };
+        let mut refused = 0;
+        assert!(!budget.charge(&mut refused, ORDINARY + 101));
+        assert!(!budget.charge(&mut refused, ORDINARY + 101));
+        assert!(budget.charge(&mut 0, ORDINARY + 100));
+    }
 
     #[test]
     fn only_long_heads_use_the_shared_budget() {

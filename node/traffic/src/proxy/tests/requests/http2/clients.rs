@@ -221,7 +221,10 @@ fn long_heads_of_many_streams_count_against_the_budget_and_short_ones_still_pass
     let long =
         format!("GET / HTTP/1.1\r\nHost: h\r\n{}\r\n", format!("A: {}\r\n", "a".repeat(1000)).repeat(30));
     let mut streams: Vec<_> = (0..50).map(|_| client.request(&long)).collect();
-    assert_eq!(client.head(&mut streams[49]).unwrap().status(), 503);
+    // The share has room for 41 of them, however many arrive in one read.
+    for stream in &mut streams[41..] {
+        assert_eq!(client.head(stream).unwrap().status(), 503);
+    }
     let mut short = client.request(GET);
     let mut servers = Vec::new();
     while servers.last_mut().is_none_or(|server: &mut Peer| server.head().head.len() > 1000) {
