@@ -351,7 +351,6 @@ async fn replicate_a_hundred_thousand_clients() -> Duration {
     let count = 100_000u32;
     for (offset, from) in [(0, leader), (count, 3 - leader)] {
         let to = 3 - from;
-        let known = cluster.seen(to).clients();
         let begin = Instant::now();
         let mut longest = Duration::ZERO;
         for first in (0..count).step_by(500) {
@@ -361,7 +360,8 @@ async fn replicate_a_hundred_thousand_clients() -> Duration {
             longest = longest.max(before.elapsed());
         }
         let other = cluster.seen(to).clone();
-        wait("the clients on the other node", || other.clients() == known + count as usize).await;
+        // A total, because a leader may deliver its own last batch later than its follower does.
+        wait("the clients on the other node", || other.clients() == (offset + count) as usize).await;
         let took = begin.elapsed();
         let role = if from == leader { "the leader" } else { "a follower" };
         println!(
@@ -375,6 +375,32 @@ async fn replicate_a_hundred_thousand_clients() -> Duration {
     wait("nothing is left", || cluster.handle(leader).status().soft.replicated == u64::from(count)).await;
     cluster.stop_all().await;
     slowest
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_client_of_either_node_is_lost_while_the_leader_changes() {
+    let mut cluster = Cluster::new(2, None);
+    cluster.settled().await;
+    let mut offered = 0;
+    for _ in 0..4 {
+        let leader = cluster.leader().await;
+        let term = cluster.handle(leader).status().term;
+        for node in [1, 2] {
+            cluster.handle(node).offer_clients((offered..offered + 4000).map(client_record).collect());
+            offered += 4000;
+        }
+        // Raft abandons a transfer whose target does not catch up within an election timeout.
+        let transfer = async {
+            while cluster.handle(leader).status().term == term {
+                cluster.handle(leader).transfer_leader(3 - leader).await;
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, transfer).await.expect("a new term");
+    }
+    wait("all clients on both nodes", || cluster.up().all(|(_, seen)| seen.clients() == offered as usize))
+        .await;
+    cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
