@@ -67,14 +67,31 @@ fn no_lost_link_and_no_pause_resets_a_spread_connection() {
     assert!(failures.is_empty(), "{} failed: {}", failures.len(), failures.join("\n"));
 }
 
+/// Whether a run has failed with a violation that has all these words.
+fn fails_with(outcome: Result<(), Violation>, symptom: &[&str]) -> bool {
+    let Err(Violation(report)) = outcome else { return false };
+    let (violation, _history) = report.split_once("; after ").unwrap();
+    println!("{violation}");
+    symptom.iter().all(|words| violation.contains(words))
+}
+
+/// A packet of an open connection reaches a node that has no socket for it.
+const RESET: &[&str] = &["a connection of node", ": Reaches("];
+
 #[test]
 fn each_sign_of_life_of_a_silent_node_is_needed() {
     use spread::{Flaw, Outage};
-    let fails = |outage, flaw| spread::run_outage(3, true, outage, Some(flaw)).is_err();
-    assert!(fails(Outage::AllLinks(1), Flaw::NoHeartbeats));
-    assert!(fails(Outage::Process(2), Flaw::NoEcho));
-    assert!(fails(Outage::Machine(2), Flaw::ResetsUnknown));
-    assert!(!fails(Outage::Link(2, 3), Flaw::NoHeartbeats), "the holder hears both");
+    let run = |outage, flaw| spread::run_outage(3, true, outage, flaw);
+    let planted = [
+        (Outage::AllLinks(1), Flaw::NoHeartbeats, RESET),
+        (Outage::Process(2), Flaw::NoEcho, RESET),
+        (Outage::Machine(2), Flaw::ResetsUnknown, RESET),
+    ];
+    for (outage, flaw, symptom) in planted {
+        assert_eq!(run(outage, None), Ok(()), "{outage:?} without a flaw");
+        assert!(fails_with(run(outage, Some(flaw)), symptom), "{flaw:?}");
+    }
+    assert_eq!(run(Outage::Link(2, 3), Some(Flaw::NoHeartbeats)), Ok(()), "the holder hears both");
     for (count, routed, node) in [(3, false, 2), (3, true, 3), (4, false, 4)] {
         let outcome = spread::run_outage(count, routed, Outage::Link(1, node), Some(Flaw::NoHeartbeats));
         assert_eq!(outcome.err(), None, "a third node hears the holder and node {node}");
@@ -83,8 +100,15 @@ fn each_sign_of_life_of_a_silent_node_is_needed() {
 
 #[test]
 fn flaws_of_the_walk_are_found() {
-    for flaw in [spread::Flaw::ShortWalk, spread::Flaw::NoSynWalk, spread::Flaw::NoHandicap] {
-        assert!((1..=20).any(|seed| spread::run(seed, Some(flaw)).is_err()), "{flaw:?}");
+    let planted = [
+        (spread::Flaw::ShortWalk, RESET),
+        (spread::Flaw::NoSynWalk, &["a handshake of node", ": Reaches("]),
+        (spread::Flaw::NoHandicap, &["gets a client, and must have yielded"]),
+    ];
+    for (flaw, symptom) in planted {
+        let seed = (1..=20).find(|seed| fails_with(spread::run(*seed, Some(flaw)), symptom));
+        let seed = seed.unwrap_or_else(|| panic!("{flaw:?} is not found"));
+        assert_eq!(spread::run(seed, None), Ok(()), "seed {seed} without {flaw:?}");
     }
 }
 
