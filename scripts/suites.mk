@@ -216,7 +216,7 @@ screenshot: ## docs/page.png, from a pair in the lab (5 minutes)
 
 campaigns: ## cygnet-campaigns and cygnet-lab, in the dev profile
 	@scripts/deps.sh lab
-	cargo build --locked -p cygnet-cluster-tests -p cygnet-campaigns --bin cygnet-lab --bin cygnet-campaigns
+	cargo build --locked --workspace --bin cygnet-lab --bin cygnet-campaigns
 
 release-lab: ## the program, lab, campaigns and benchmarks, optimised
 	@scripts/deps.sh lab

@@ -15,3 +15,10 @@ pub mod spread;
 pub mod state;
 pub mod time;
 pub mod vip;
+
+/// The root of the repository, whichever of the two packages builds the unit tests.
+#[cfg(test)]
+fn repository() -> &'static std::path::Path {
+    let mut folders = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    folders.find(|folder| folder.join("Cargo.lock").exists()).unwrap()
+}

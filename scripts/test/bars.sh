@@ -21,7 +21,7 @@ bar() { # bar NAME COMMAND...
     fi
 }
 
-bar "scenarios, 20 times" env CYGNET_RUNS="${CYGNET_RUNS:-20}" PROFILE=release TARGETS="--test lab" scripts/test/run.sh
+bar "scenarios, 20 times" env CYGNET_RUNS="${CYGNET_RUNS:-20}" PROFILE=release TARGETS="--test lab --test campaigns" scripts/test/run.sh
 # These need a machine that its host never stops for 20 ms.
 bar "overload" env CYGNET_RUNS="${CYGNET_RUNS:-20}" PROFILE=release TEST_ARGS="--run-ignored only pressure:: elections_at_twenty a_hundred_thousand_clients" scripts/test/run.sh
 bar "system calls" "$TARGET/release/cygnet-bench" calls

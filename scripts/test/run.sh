@@ -3,6 +3,8 @@
 #
 #   scripts/test/run.sh          all tests
 #   scripts/test/run.sh TIER     those of a tier of .config/tiers.txt: quick, lab or full
+#   scripts/test/run.sh TIER --names      only builds them, and prints their names
+#   scripts/test/run.sh TIER --programs   only builds them, and prints cargo's JSON messages
 #
 #   PROFILE=dev      cargo profile (dev or release)
 #   TEST_ARGS=...    handed to the runner, for instance a name
@@ -28,8 +30,10 @@ CYGNET_FIGURES=$TARGET/figures.txt
 CYGNET_RUN_FOLDER=$TARGET/test-runs/$(date +%Y%m%d-%H%M%S)-$tier
 export CYGNET_FIGURES CYGNET_RUN_FOLDER
 mkdir -p "$TARGET"
-: >"$LOG"
-rm -f "$TOTALS" "$CYGNET_FIGURES"
+if [ $# -le 1 ]; then
+    : >"$LOG"
+    rm -f "$TOTALS" "$CYGNET_FIGURES"
+fi
 
 # The same random cases each time, so that a failure comes from a change and not from luck. Repeated runs look for new cases.
 if [ -z "${CYGNET_RUNS:-}" ]; then
@@ -43,8 +47,9 @@ if [ -n "${CYGNET_TIMES:-}" ]; then
     export RUSTC_WRAPPER="$ROOT/scripts/test/timed.sh" "CARGO_TARGET_${host}_RUNNER=$ROOT/scripts/test/timed.sh"
 fi
 
-# With fewer packages the dependencies would have other features, and be compiled again. The benchmarks add none.
+# With fewer packages the dependencies would have other features, and be compiled again. These two add none.
 packages=--workspace
+if [ "$tier" = quick ]; then packages="$packages --exclude cygnet-campaigns"; fi
 if [ "$tier" != full ]; then packages="$packages --exclude cygnet-bench"; fi
 # shellcheck disable=SC2086 # words
 cargo_test() { cargo test $packages --profile "$PROFILE" --locked "$@"; }
@@ -55,28 +60,50 @@ cargo_test --no-run ${TARGETS:+$TARGETS --test suite}
 CYGNET_BIN=${CYGNET_BIN:-$TARGET/$folder/cygnet}
 export CYGNET_BIN
 
-# Prints the tier and the name of each test. A line of the tiers that matches no test is an error.
+# Prints the tier and the name of each test. A line of the tiers that matches no test is an error, unless its
+# test may be in a package that this tier does not build.
 list_tests() {
     cargo_test --quiet --test lab -- --list >"$LOG.full"
+    if [ "$tier" != quick ]; then cargo_test --quiet --test campaigns -- --list >>"$LOG.full"; fi
     if [ "$tier" = full ]; then cargo_test --quiet --bin cygnet-bench -- --list >>"$LOG.full"; fi
+    cargo test --workspace --exclude cygnet-bench --exclude cygnet-campaigns --profile "$PROFILE" --locked --quiet \
+        -- --list >"$LOG.quick"
     cargo_test --quiet -- --list >"$LOG.all"
-    awk '
+    awk -v tier="$tier" '
         FNR == 1 { file++ }
         file == 1 {
-            if (/^(quick|lab|full) /) { tiers[$2] = $1; unused[$2] } else if (/^[^#]/) unused[$0]
+            if (/^(quick|lab|full) /) {
+                tiers[$2] = $1
+                if (tier != "quick" || $1 == "quick") unused[$2]
+            } else if (/^[^#]/) unused[$0]
             next
         }
         !sub(/: test$/, "") { next }
         file == 2 { full[$0]; next }
+        file == 3 { quick[$0]; next }
         {
             best = ""
             for (start in tiers) if (index($0, start) == 1 && length(start) > length(best)) best = start
             delete unused[best]
-            print (best != "" ? tiers[best] : ($0 in full) ? "full" : "quick"), $0
+            print (best != "" ? tiers[best] : ($0 in full) ? "full" : ($0 in quick) ? "quick" : "lab"), $0
         }
         END { for (start in unused) { print ARGV[1] ": no test begins with " start >"/dev/stderr"; status = 1 }; exit status }
-    ' "$TIERS" "$LOG.full" "$LOG.all"
+    ' "$TIERS" "$LOG.full" "$LOG.quick" "$LOG.all"
 }
+
+case ${2:-} in
+    "") ;;
+    --names)
+        tests=$(list_tests)
+        say "$tests" | sed -n "s/^$tier //p"
+        exit
+        ;;
+    --programs)
+        cargo_test --quiet --no-run --message-format json
+        exit
+        ;;
+    *) die "unknown option '$2': see the head of this script" ;;
+esac
 
 any_of() { say "test(/^($(say "$1" | paste -s -d '|'))\$/)"; }
 

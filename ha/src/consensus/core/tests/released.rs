@@ -13,7 +13,7 @@ use crate::state::{Admin, MACHINES_LEVEL, State};
 const RELEASES: [&str; 5] = ["3b59fad", "c129c41", "9434252", "754d506", "816c27a"];
 
 fn folder(release: &str, node: u64) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/released/{release}/lb{node}"))
+    crate::repository().join(format!("ha/fixtures/released/{release}/lb{node}"))
 }
 
 /// The log of a node, opened in a copy.

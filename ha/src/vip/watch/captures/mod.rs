@@ -5,7 +5,6 @@ mod table;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
 
 use cygnet_netlink::wire::{Mac, filter, pcap};
 
@@ -154,7 +153,7 @@ impl Replay {
 }
 
 fn replay(capture: &Capture) -> Outcome {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../netlink/fixtures/captures").join(capture.file);
+    let path = crate::repository().join("netlink/fixtures/captures").join(capture.file);
     let file = std::fs::read(path.with_extension("pcap")).unwrap();
     let mut replay = Replay::new(capture);
     let watched = capture.routers.iter().map(table::settings);
@@ -185,7 +184,7 @@ fn every_capture_yields_its_expected_events() {
 
 #[test]
 fn no_capture_is_missing_in_the_table() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../netlink/fixtures/captures");
+    let folder = crate::repository().join("netlink/fixtures/captures");
     let mut files: Vec<String> = std::fs::read_dir(folder)
         .unwrap()
         .map(|entry| entry.unwrap().path())
