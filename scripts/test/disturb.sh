@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs a command as on a bad machine, to show that its tests do not depend on speed. Exits with the command's status.
 #
-#   scripts/test/disturb.sh busy COMMAND...     beside two busy loops
+#   scripts/test/disturb.sh busy COMMAND...     beside LOOPS=12 busy loops
 #   scripts/test/disturb.sh pause COMMAND...    all its processes are frozen for 200 ms every 3 s (root, cgroup version 2)
 set -eu
 . "$(dirname -- "$0")/../common.sh"
@@ -24,7 +24,7 @@ trap 'exit 130' INT TERM HUP
 
 case $mode in
     busy)
-        for _ in 1 2; do
+        for _ in $(seq "${LOOPS:-12}"); do
             while :; do :; done &
             loops="$loops $!"
         done
