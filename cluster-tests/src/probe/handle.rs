@@ -71,7 +71,7 @@ impl Probe {
         Ok(Self { child, heard, reader: Some(reader) })
     }
 
-    /// Starts a prober, and waits until the service responds without failures.
+    /// Starts a prober, and waits until the service responds without failures, and all sessions are open.
     ///
     /// # Errors
     /// If the service does not respond.
@@ -79,7 +79,8 @@ impl Probe {
         let probe = Self::start(node, settings)?;
         wait::until(LIMIT, "the service to answer the prober", || {
             let tick = probe.tick();
-            Ok((tick.succeeded >= WARM && tick.last_success_ms > tick.last_failure_ms).then_some(()))
+            let responds = tick.succeeded >= WARM && tick.last_success_ms > tick.last_failure_ms;
+            Ok((responds && !tick.is_opening).then_some(()))
         })?;
         Ok(probe)
     }

@@ -101,6 +101,8 @@ pub struct Tick {
     pub last_success_ms: u64,
     /// Start of the newest request that failed, ms since 1970; 0 if none has.
     pub last_failure_ms: u64,
+    /// Whether a session still waits for its first response.
+    pub is_opening: bool,
     /// The server of the last response.
     pub server: String,
 }

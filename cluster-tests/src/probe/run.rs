@@ -36,13 +36,13 @@ pub async fn run(settings: Settings, duration: Option<Duration>) -> Result<()> {
     let origin = Instant::now();
     let seen = Arc::new(Mutex::new(Seen::default()));
     let mut sessions = JoinSet::new();
-    let places = Arc::new(Semaphore::new(OPENED_AT_ONCE));
+    let permits = Arc::new(Semaphore::new(OPENED_AT_ONCE));
     for number in 0..settings.sessions {
         let name = format!("{started_ms}-{number}");
         let secure = settings.secure.filter(|_| number % 2 == 1);
-        sessions.spawn(session::run(name, settings.clone(), secure, Arc::clone(&places), stopped.clone()));
+        sessions.spawn(session::run(name, settings.clone(), secure, Arc::clone(&permits), stopped.clone()));
     }
-    let printer = tokio::spawn(print_ticks(Arc::clone(&seen)));
+    let printer = tokio::spawn(print_ticks(Arc::clone(&seen), permits));
     tokio::select! {
         () = send(&settings, origin, started_ms, &seen) => {}
         () = end(duration) => {}
@@ -101,12 +101,13 @@ impl Seen {
     }
 }
 
-async fn print_ticks(seen: Arc<Mutex<Seen>>) {
+async fn print_ticks(seen: Arc<Mutex<Seen>>, permits: Arc<Semaphore>) {
     let mut every = interval(TICK);
     loop {
         every.tick().await;
         let mut tick = seen.lock().unwrap_or_else(PoisonError::into_inner).tick.clone();
         tick.unix_ms = unix_ms();
+        tick.is_opening = permits.available_permits() < OPENED_AT_ONCE;
         println!("{}", serde_json::json!({ "tick": tick }));
     }
 }

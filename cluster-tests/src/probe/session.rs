@@ -18,7 +18,8 @@ use super::{SessionFate, Settings, unix_ms};
 /// A session whose line has not come back after this time is dead as far as its user is concerned. Longer than the
 /// slowest take-over that the lab measures (ucarp, 5 s), so that what ends a session is what really happened to it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A session that has waited this long for its echo when the run ends does not count as up.
+/// A session that has waited this long for its echo when the run ends does not count as up, unless requests have a longer
+/// deadline. The run waits that deadline out before it ends, so no session that hangs escapes.
 const SILENT: Duration = Duration::from_secs(1);
 
 /// A connection, plain or TLS.
@@ -38,12 +39,12 @@ async fn open(settings: &Settings, secure: Option<SocketAddr>) -> io::Result<Box
     Ok(Box::new(stream))
 }
 
-/// Runs until the session ends or `stop` changes. It is opened when a permit is free.
+/// Runs until the session ends or `stop` changes. It holds a permit from its connect to its first response.
 pub(super) async fn run(
     name: String,
     settings: Settings,
     secure: Option<SocketAddr>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     mut stop: watch::Receiver<bool>,
 ) -> SessionFate {
     let mut fate =
@@ -51,12 +52,12 @@ pub(super) async fn run(
     let mut heard = Instant::now();
     let mut wire = None;
     let ended = tokio::select! {
-        ended = live(&settings, secure, &places, &mut wire, &mut fate, &mut heard) => Some(ended),
+        ended = live(&settings, secure, &permits, &mut wire, &mut fate, &mut heard) => Some(ended),
         _ = stop.wait_for(|stop| *stop) => None,
     };
     if let Some(failure) = ended {
         fate.fate = failure;
-    } else if heard.elapsed() > SILENT {
+    } else if heard.elapsed() > SILENT.max(settings.deadline) {
         "silent".clone_into(&mut fate.fate);
     }
     fate.unix_ms = unix_ms();
@@ -78,14 +79,13 @@ async fn close(mut wire: BufReader<Box<dyn Wire>>) -> io::Result<u64> {
 async fn live(
     settings: &Settings,
     secure: Option<SocketAddr>,
-    places: &Semaphore,
+    permits: &Semaphore,
     wire: &mut Option<BufReader<Box<dyn Wire>>>,
     fate: &mut SessionFate,
     heard: &mut Instant,
 ) -> String {
-    let place = places.acquire().await;
+    let mut permit = Some(permits.acquire().await);
     let opened = timeout(RESPONSE_TIMEOUT, open(settings, secure)).await;
-    drop(place);
     let stream = match opened {
         Err(_) => return "connect timeout".to_owned(),
         Ok(Err(error)) => return format!("connect: {}", Failure::of(&error).name()),
@@ -108,6 +108,7 @@ async fn live(
             _ if fate.exchanges > 0 && line == request => {}
             _ => return format!("wrong answer {line:?}"),
         }
+        drop(permit.take());
         fate.exchanges += 1;
         *heard = Instant::now();
         request = format!("line {}\n", fate.exchanges);
