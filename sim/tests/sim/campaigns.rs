@@ -77,14 +77,16 @@ fn fails_with(outcome: Result<(), Violation>, symptom: &[&str]) -> bool {
 
 /// A packet of an open connection reaches a node that has no socket for it.
 const RESET: &[&str] = &["a connection of node", ": Reaches("];
+/// A living node has been taken off the walk, so a packet of its connection finds no socket.
+const DROPPED: &[&str] = &["a connection of node", ": Dropped"];
 
 #[test]
 fn each_sign_of_life_of_a_silent_node_is_needed() {
     use spread::{Flaw, Outage};
     let run = |outage, flaw| spread::run_outage(3, true, outage, flaw);
     let planted = [
-        (Outage::AllLinks(1), Flaw::NoHeartbeats, RESET),
-        (Outage::Process(2), Flaw::NoEcho, RESET),
+        (Outage::AllLinks(1), Flaw::NoHeartbeats, DROPPED),
+        (Outage::Process(2), Flaw::NoEcho, DROPPED),
         (Outage::Machine(2), Flaw::ResetsUnknown, RESET),
     ];
     for (outage, flaw, symptom) in planted {
@@ -103,7 +105,8 @@ fn flaws_of_the_walk_are_found() {
     let planted = [
         (spread::Flaw::ShortWalk, RESET),
         (spread::Flaw::NoSynWalk, &["a handshake of node", ": Reaches("]),
-        (spread::Flaw::NoHandicap, &["gets a client, and must have yielded"]),
+        // The node whose log has stopped still owns buckets in the end.
+        (spread::Flaw::NoHandicap, &["has the table Some("]),
     ];
     for (flaw, symptom) in planted {
         let seed = (1..=20).find(|seed| fails_with(spread::run(*seed, Some(flaw)), symptom));
