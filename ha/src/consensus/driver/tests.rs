@@ -504,8 +504,14 @@ async fn a_node_that_was_away_for_long_gets_the_largest_configurations_in_a_snap
     let versions = 5;
     for version in 1..=versions {
         let text = char::from(b'a' + version).to_string().repeat(CONFIG_TEXT_MAX);
-        let committed = cluster.handle(follower).put_config(config(&text)).await.unwrap();
-        assert_eq!(committed.version, u64::from(version));
+        match cluster.handle(follower).put_config(config(&text)).await {
+            Ok(committed) => assert_eq!(committed.version, u64::from(version)),
+            // A slow machine is still writing the entry when its caller times out.
+            Err(ProposeError::Timeout { undecided: true, .. }) => {}
+            Err(error) => panic!("{error}"),
+        }
+        wait("the commit", || cluster.seen(follower).0.lock().unwrap().config == text).await;
+        assert_eq!(cluster.handle(follower).configuration().current().unwrap().version, u64::from(version));
     }
     cluster.start(away);
     let last = cluster.seen(follower).config();

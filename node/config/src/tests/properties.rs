@@ -570,12 +570,18 @@ fn deeply_nested_text_is_refused_without_a_crash() {
         (0..20_000).map(|n| format!("k{n}={n}\n")).collect(),
     ];
     for text in texts {
-        let start = std::time::Instant::now();
+        let before = cpu_time();
         let shown: String = text.chars().take(20).collect();
         for problems in [parse_node(&text, "n").unwrap_err(), parse_cluster(&text, "c").unwrap_err()] {
             assert!(!problems.is_empty() && problems.len() <= PROBLEMS_MAX, "{shown}");
         }
         let _ = file_kind(&text);
-        assert!(start.elapsed() < Duration::from_secs(30), "{shown} took {:?}", start.elapsed());
+        let took = cpu_time() - before;
+        assert!(took < Duration::from_secs(30), "{shown} took {took:?}");
     }
+}
+
+/// The time for which this thread has run. Other processes do not add to it.
+fn cpu_time() -> Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap()
 }
