@@ -38,7 +38,7 @@ firewalls: ## the guide's commands for ufw and firewalld, in the lab
 	@scripts/deps.sh firewalls
 	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all firewalls::" scripts/test/run.sh
 
-crashes: release-lab ## power failures of the holder, and long silence after them
+crashes: release-lab ## busy and idle connections survive power failures
 ## (35 minutes; RUNS=20 CONNECTIONS=1000)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet CYGNET_RUNS=$(or $(RUNS),20) CYGNET_CONNECTIONS=$(or $(CONNECTIONS),1000) \
 		cargo nextest run --release --locked -p cygnet-cluster-tests --test lab --test-threads 1 -E 'test(/^crashes::/)'
@@ -63,7 +63,7 @@ kernels: ## forwarding and spread on Debian's kernels, emulated
 	@scripts/deps.sh kernels
 	@PROFILE=$(PROFILE) scripts/test/kernels.sh $(FILTER)
 
-examples-check: ## all examples before real servers (installs Postfix,
+examples-check: ## all examples with real servers (installs Postfix,
 ## Patroni, RabbitMQ, FreeRADIUS, rsyslog and xrdp)
 	@scripts/deps.sh examples
 	@PROFILE=$(PROFILE) CYGNET_SWITCHES=20 TEST_ARGS="--run-ignored all deployments::" scripts/test/run.sh
@@ -164,7 +164,7 @@ bench: bench-deps release-lab $(AWS_LC_PROGRAM) ## CPU and memory per operation,
 	$(if $(ARGS),,CYGNET_FAST_BIN=$(AWS_LC) $(BENCH) sites)
 	$(if $(ARGS),,$(BENCH) forward)
 
-bench-quick: bench-deps release-lab ## system calls per operation, with limits; instructions
+bench-quick: bench-deps release-lab ## system calls and instructions per operation
 	$(BENCH) calls $(ARGS)
 	$(if $(ARGS),,$(BENCH) instructions)
 
@@ -214,7 +214,7 @@ screenshot: ## docs/page.png, from a pair in the lab (5 minutes)
 		cargo nextest run --locked -p cygnet-cluster-tests --test lab --run-ignored all -E 'test(/^page::screenshot/)'
 	pngquant --force --strip --nofs --speed 1 --output docs/page.png $(TARGET)/screenshot/page.png
 
-campaigns: ## cygnet-campaigns and cygnet-lab, in the dev profile
+campaigns: ## the programs that run chaos, matrix, compare and settings
 	@scripts/deps.sh lab
 	cargo build --locked --workspace --bin cygnet-lab --bin cygnet-campaigns
 
