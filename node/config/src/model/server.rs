@@ -66,7 +66,7 @@ pub struct Server {
     pub name: String,
     /// The address that Cygnet connects to.
     pub address: Endpoint,
-    /// The host name from which the address was resolved ([`resolved`](crate::edit::resolved)).
+    /// The host name from which the address was resolved ([`resolved`](crate::resolved)).
     pub host: Option<HostName>,
     /// The target host of the server's SRV record.
     pub target: Option<String>,

@@ -24,7 +24,7 @@ pub const NODE_FILE: &str = "node";
 pub const CLUSTER_FILE: &str = "cluster";
 
 /// Validates a node file and a cluster file against each other. The problems have no line numbers, because the models have none;
-/// [`crate::text::locate()`] adds them. Their `file` is [`NODE_FILE`] or [`CLUSTER_FILE`].
+/// [`crate::locate()`] adds them. Their `file` is [`NODE_FILE`] or [`CLUSTER_FILE`].
 #[must_use]
 pub fn check_against_node(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let mut problems = blocking_problems(node, cluster);
