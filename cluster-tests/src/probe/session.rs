@@ -19,7 +19,7 @@ use super::{SessionFate, Settings, unix_ms};
 /// slowest take-over that the lab measures (ucarp, 5 s), so that what ends a session is what really happened to it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A session that has waited this long for its echo when the run ends does not count as up, unless requests have a longer
-/// deadline. The run waits that deadline out before it ends, so no session that hangs escapes.
+/// deadline. The run waits that deadline out before it ends, so it detects a session that hung before that wait.
 const SILENT: Duration = Duration::from_secs(1);
 
 /// A connection, plain or TLS.

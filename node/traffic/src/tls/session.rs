@@ -349,7 +349,7 @@ impl Session {
         }
     }
 
-    /// What the handshake has established about the client.
+    /// The facts about the client from its handshake.
     #[must_use]
     pub fn client_facts(&self) -> ClientFacts<'_> {
         ClientFacts { verification: self.verification, certificate: self.client_certificate.as_deref() }

@@ -1,4 +1,4 @@
-//! What operators learn about clients: their stage, the cause of their end, events and the access log.
+//! Reports clients to operators: their stage, the cause of their end, events and the access log.
 
 pub(crate) mod access_log;
 pub(crate) mod events;

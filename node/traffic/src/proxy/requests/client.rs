@@ -1,4 +1,4 @@
-//! What a request knows of its client's connection, whatever transport carries it.
+//! The facts about a request's client connection, independent of its transport.
 //!
 //! These are traits, so that a fact is looked up only when a stage needs it: some cost a system call.
 
@@ -29,7 +29,7 @@ pub(crate) trait ClientFacts {
     /// The address of this node at which the client's packets arrive; `None` for a Unix socket.
     fn local_ip(&self) -> Option<IpAddr>;
 
-    /// What the handshake has established; `None` without TLS.
+    /// The results of the TLS handshake; `None` without TLS.
     fn tls(&self) -> Option<tls::ClientFacts<'_>>;
 
     /// The TLS version and the server name (SNI); each is empty if unknown.

@@ -84,7 +84,7 @@ pub(super) enum Verdict {
     Wait,
 }
 
-/// What the rules contribute to the choice of a server.
+/// The inputs from the rules for selecting a server.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Criteria {
     pub(super) hash: Option<u64>,

@@ -1,4 +1,4 @@
-//! What an `Upstream` knows of its client.
+//! The facts about a client that an `Upstream` needs.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
