@@ -13,7 +13,7 @@ use serde::Deserialize;
 use super::{Report, Settings, Tick};
 use crate::{command, process, wait};
 
-/// How long the prober may take to get its first responses, or to write its report.
+/// How long the prober may take to get its first responses, to open one more session, or to write its report.
 const LIMIT: Duration = Duration::from_secs(20);
 /// After this many responses without a failure the service counts as working.
 const WARM: u64 = 100;
@@ -77,12 +77,19 @@ impl Probe {
     /// If the service does not respond.
     pub fn start_warm(node: &str, settings: &Settings) -> Result<Self> {
         let probe = Self::start(node, settings)?;
-        wait::until(LIMIT, "the service to answer the prober", || {
-            let tick = probe.tick();
-            let responds = tick.succeeded >= WARM && tick.last_success_ms > tick.last_failure_ms;
-            Ok((responds && !tick.is_opening).then_some(()))
+        let mut tick = probe.wait_for("the service to answer the prober", |tick| tick.succeeded > 0)?;
+        while tick.opening > 0 {
+            tick = probe.wait_for("one more session to open", |next| next.opening < tick.opening)?;
+        }
+        probe.wait_for("the service to answer without failures", |tick| {
+            tick.succeeded >= WARM && tick.last_success_ms > tick.last_failure_ms
         })?;
         Ok(probe)
+    }
+
+    fn wait_for(&self, what: &str, condition: impl Fn(&Tick) -> bool) -> Result<Tick> {
+        let outcome = wait::until(LIMIT, what, || Ok(Some(self.tick()).filter(&condition)));
+        outcome.with_context(|| format!("{:?}", self.tick()))
     }
 
     /// The prober's newest state.

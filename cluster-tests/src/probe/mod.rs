@@ -101,8 +101,8 @@ pub struct Tick {
     pub last_success_ms: u64,
     /// Start of the newest request that failed, ms since 1970; 0 if none has.
     pub last_failure_ms: u64,
-    /// Whether a session still waits for its first response.
-    pub is_opening: bool,
+    /// Sessions that still wait for their first response.
+    pub opening: usize,
     /// The server of the last response.
     pub server: String,
 }
@@ -125,7 +125,7 @@ pub struct SessionFate {
     pub session: String,
     /// The session's server.
     pub server: String,
-    /// `up`, `silent` (no response for over a second at the end of the run), `reset`, `eof`, `timeout` or another error.
+    /// `up`, `silent` (no echo in time at the end of the run), `reset`, `eof`, `timeout` or another error.
     pub fate: String,
     /// Lines that came back.
     pub exchanges: u64,

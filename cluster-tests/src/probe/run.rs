@@ -5,20 +5,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 
 use super::record::{self, Record};
-use super::{Failure, Response, Settings, Tick, request, session, unix_ms};
+use super::session::Sessions;
+use super::{Failure, Response, Settings, Tick, request, unix_ms};
 
 /// How often the state is printed.
 const TICK: Duration = Duration::from_millis(100);
 /// Requests that are kept: one every 2 ms for over an hour, 200 MB at most. The prober stops there.
 const MAX_RECORDS: usize = 2_000_000;
-/// Sessions that are opened at once. Opening all would block this one thread beyond a request's deadline: a hundred
-/// TLS handshakes take 200 ms.
-const OPENED_AT_ONCE: usize = 8;
 
 #[derive(Default)]
 struct Seen {
@@ -31,18 +29,16 @@ struct Seen {
 /// # Errors
 /// If the report cannot be written.
 pub async fn run(settings: Settings, duration: Option<Duration>) -> Result<()> {
-    let (stop, stopped) = watch::channel(false);
     let started_ms = unix_ms();
     let origin = Instant::now();
     let seen = Arc::new(Mutex::new(Seen::default()));
-    let mut sessions = JoinSet::new();
-    let permits = Arc::new(Semaphore::new(OPENED_AT_ONCE));
+    let sessions = Arc::new(Sessions::new(settings.clone()));
+    let mut running = JoinSet::new();
     for number in 0..settings.sessions {
-        let name = format!("{started_ms}-{number}");
-        let secure = settings.secure.filter(|_| number % 2 == 1);
-        sessions.spawn(session::run(name, settings.clone(), secure, Arc::clone(&permits), stopped.clone()));
+        let sessions = Arc::clone(&sessions);
+        running.spawn(async move { sessions.run(format!("{started_ms}-{number}"), number).await });
     }
-    let printer = tokio::spawn(print_ticks(Arc::clone(&seen), permits));
+    let printer = tokio::spawn(print_ticks(Arc::clone(&seen), Arc::clone(&sessions)));
     tokio::select! {
         () = send(&settings, origin, started_ms, &seen) => {}
         () = end(duration) => {}
@@ -50,8 +46,8 @@ pub async fn run(settings: Settings, duration: Option<Duration>) -> Result<()> {
     let end = origin.elapsed();
     // Requests in flight may still succeed; they count by their start.
     tokio::time::sleep(settings.deadline + Duration::from_millis(20)).await;
-    stop.send_replace(true);
-    let mut fates = sessions.join_all().await;
+    sessions.stop();
+    let mut fates = running.join_all().await;
     fates.sort_by(|one, other| one.session.cmp(&other.session));
     printer.abort();
     let records = std::mem::take(&mut seen.lock().unwrap_or_else(PoisonError::into_inner).records);
@@ -101,13 +97,13 @@ impl Seen {
     }
 }
 
-async fn print_ticks(seen: Arc<Mutex<Seen>>, permits: Arc<Semaphore>) {
+async fn print_ticks(seen: Arc<Mutex<Seen>>, sessions: Arc<Sessions>) {
     let mut every = interval(TICK);
     loop {
         every.tick().await;
         let mut tick = seen.lock().unwrap_or_else(PoisonError::into_inner).tick.clone();
         tick.unix_ms = unix_ms();
-        tick.is_opening = permits.available_permits() < OPENED_AT_ONCE;
+        tick.opening = sessions.opening();
         println!("{}", serde_json::json!({ "tick": tick }));
     }
 }
