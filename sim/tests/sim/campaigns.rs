@@ -102,17 +102,35 @@ fn each_sign_of_life_of_a_silent_node_is_needed() {
 
 #[test]
 fn flaws_of_the_walk_are_found() {
-    let planted = [
-        (spread::Flaw::ShortWalk, RESET),
-        (spread::Flaw::NoSynWalk, &["a handshake of node", ": Reaches("]),
-        // The node whose log has stopped still owns buckets in the end.
-        (spread::Flaw::NoHandicap, &["has the table Some("]),
-    ];
+    let planted =
+        [(spread::Flaw::ShortWalk, RESET), (spread::Flaw::NoSynWalk, &["a handshake of node", ": Reaches("])];
     for (flaw, symptom) in planted {
         let seed = (1..=20).find(|seed| fails_with(spread::run(*seed, Some(flaw)), symptom));
         let seed = seed.unwrap_or_else(|| panic!("{flaw:?} is not found"));
         assert_eq!(spread::run(seed, None), Ok(()), "seed {seed} without {flaw:?}");
     }
+}
+
+/// Whether a run has ended with a table whose only fault is that nodes with a stopped log own buckets.
+fn keeps_a_stopped_owner(outcome: Result<(), Violation>) -> bool {
+    let Err(Violation(report)) = outcome else { return false };
+    let (violation, history) = report.split_once("; after ").unwrap();
+    let Some((_, tables)) = violation.split_once("has the table Some(({") else { return false };
+    let Some((found, wanted)) = tables.split_once(", not Some(({") else { return false };
+    let (owners, walk) = found.split_once('}').unwrap();
+    let has_stopped = |owner: &str| {
+        owner.split_once(':').is_some_and(|(node, _weight)| history.contains(&format!("StopLog {node}")))
+    };
+    let others: Vec<&str> = owners.split(", ").filter(|owner| !has_stopped(owner)).collect();
+    wanted.split_once('}') == Some((&others.join(", "), walk))
+}
+
+#[test]
+fn a_node_that_keeps_its_buckets_with_a_stopped_log_is_found() {
+    let seed =
+        (1..=20).find(|seed| keeps_a_stopped_owner(spread::run(*seed, Some(spread::Flaw::NoHandicap))));
+    let seed = seed.expect("NoHandicap is not found");
+    assert_eq!(spread::run(seed, None), Ok(()), "seed {seed} without the flaw");
 }
 
 /// A run without faults in which, from 18 s to 50 s, each write takes 500 ms on the disks of these nodes. Until then a better node may
