@@ -449,12 +449,9 @@ fn checksum(bytes: &[u8]) -> u64 {
         sum = (sum ^ word).wrapping_mul(0xff51_afd7_ed55_8ccd);
         sum ^= sum >> 32;
     };
-    let chunks = bytes.chunks_exact(8);
-    let rest = chunks.remainder();
+    let (chunks, rest) = bytes.as_chunks::<8>();
     for chunk in chunks {
-        step(u64::from_le_bytes([
-            chunk[0], chunk[1], chunk[2], chunk[3], chunk[4], chunk[5], chunk[6], chunk[7],
-        ]));
+        step(u64::from_le_bytes(*chunk));
     }
     step(number(rest));
     sum
