@@ -56,6 +56,9 @@ pub struct Settings {
 const INTERVAL: Duration = Duration::from_millis(2);
 /// ... and where only limits are checked, which are far longer. Most of the CPU time of a scenario goes to requests.
 const TEST_INTERVAL: Duration = Duration::from_millis(10);
+/// Between two requests beside hundreds of sessions. Sessions wait for their echoes, but requests keep their schedule, so
+/// at the usual rate they would queue up in a prober that has a tenth of a processor.
+const CROWDED_TEST_INTERVAL: Duration = Duration::from_millis(20);
 /// The deadline of a request where figures are published.
 const DEADLINE: Duration = Duration::from_millis(250);
 /// Elsewhere a pause of the machine fails no request, but a lost SYN does: it is retransmitted after a second.
@@ -79,6 +82,13 @@ impl Settings {
             session_interval: Duration::from_millis(50),
             secure: None,
         }
+    }
+
+    /// The settings for hundreds of sessions: fewer requests, unless this is a benchmark.
+    #[must_use]
+    pub fn crowded(target: SocketAddr, sessions: usize) -> Self {
+        let interval = if is_benchmark() { INTERVAL } else { CROWDED_TEST_INTERVAL };
+        Self { interval, sessions, ..Self::new(target) }
     }
 
     /// The default settings, with this deadline in a benchmark.

@@ -111,10 +111,9 @@ fn planned_moves_there_and_back_lose_no_connection_and_fail_no_new_one() -> Resu
         let all = pair()?;
         let moves = if is_benchmark() { 50 } else { 2 * runs() };
         let settings = probe::Settings {
-            sessions: SESSIONS,
             secure: Some(SECURE),
             deadline: Duration::from_secs(5),
-            ..probe::Settings::new(SERVICE)
+            ..probe::Settings::crowded(SERVICE, SESSIONS)
         };
         let probe = Probe::start_warm(CLIENT, &settings)?;
         for run in 0..moves {

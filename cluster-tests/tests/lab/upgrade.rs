@@ -46,10 +46,9 @@ fn runs_as(node: &str, program: u32) -> Result<()> {
 /// Settings for `sessions` sessions; with thousands, each sends only two lines a second.
 fn crowded(sessions: usize) -> probe::Settings {
     probe::Settings {
-        sessions,
         deadline: Duration::from_secs(5),
         session_interval: Duration::from_millis(if sessions > 1000 { 500 } else { 50 }),
-        ..probe::Settings::new(SERVICE)
+        ..probe::Settings::crowded(SERVICE, sessions)
     }
 }
 
