@@ -226,6 +226,16 @@ async fn wait(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
+/// Waits until `count` is `wanted`, for as long as it keeps growing.
+async fn wait_for_count(what: &str, wanted: u32, count: impl Fn() -> u64) {
+    let mut reached = count();
+    while reached < u64::from(wanted) {
+        wait(&format!("more than {reached} of {wanted} {what}"), || count() > reached).await;
+        reached = count();
+    }
+    assert_eq!(reached, u64::from(wanted), "{what}");
+}
+
 fn config(text: &str) -> PutConfig {
     PutConfig { text: text.to_owned(), author: "anna".to_owned(), ..PutConfig::default() }
 }
@@ -361,7 +371,7 @@ async fn replicate_a_hundred_thousand_clients() -> Duration {
         }
         let other = cluster.seen(to).clone();
         // A total, because a leader may deliver its own last batch later than its follower does.
-        wait("the clients on the other node", || other.clients() == (offset + count) as usize).await;
+        wait_for_count("clients on the other node", offset + count, || other.clients() as u64).await;
         let took = begin.elapsed();
         let role = if from == leader { "the leader" } else { "a follower" };
         println!(
@@ -372,7 +382,7 @@ async fn replicate_a_hundred_thousand_clients() -> Duration {
     let status = || cluster.handle(leader).status();
     wait("the status says so", || status().clients == 2 * count as usize).await;
     assert_eq!(status().soft.dropped, 0);
-    wait("nothing is left", || cluster.handle(leader).status().soft.replicated == u64::from(count)).await;
+    wait_for_count("replicated clients", count, || status().soft.replicated).await;
     cluster.stop_all().await;
     slowest
 }
@@ -398,8 +408,10 @@ async fn no_client_of_either_node_is_lost_while_the_leader_changes() {
         };
         tokio::time::timeout(TIMEOUT, transfer).await.expect("a new term");
     }
-    wait("all clients on both nodes", || cluster.up().all(|(_, seen)| seen.clients() == offered as usize))
-        .await;
+    for node in [1, 2] {
+        let seen = cluster.seen(node);
+        wait_for_count(&format!("clients on lb{node}"), offered, || seen.clients() as u64).await;
+    }
     cluster.stop_all().await;
 }
 
