@@ -86,7 +86,7 @@ impl Driver {
         loop {
             self.shared.mark_turn_finished();
             let wait = self.node.due().since(self.shared.now());
-            let mut next = match orders.recv_timeout(wait) {
+            let mut next = match orders.recv_timeout(self.shared.clock.real(wait)) {
                 Ok(order) => Some(order),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,

@@ -27,6 +27,7 @@ mod acme;
 pub mod authority;
 mod certificates;
 mod check;
+mod clock;
 pub mod core;
 pub(crate) mod countdown;
 pub mod credentials;

@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 
+use super::clock::Clock;
 use super::core::{Begin, Core};
 use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
@@ -191,7 +192,7 @@ pub(super) struct Shared {
     pub(super) changed: Notify,
     epoch: Mutex<Epoch>,
     epoch_number: AtomicU64,
-    pub(super) started: Instant,
+    pub(super) clock: Clock,
     /// The feature level that this node announces.
     level: AtomicU32,
     /// Each order with its size.
@@ -199,7 +200,7 @@ pub(super) struct Shared {
     inbox_bytes: AtomicUsize,
     /// The raft thread is gone.
     pub(super) ended: AtomicBool,
-    /// When the raft thread finished its last turn, ms since `started`.
+    /// When the raft thread finished its last turn, in ms of `clock`.
     turned: AtomicU64,
     /// The last entry on our disk, for greetings.
     pub(super) last: AtomicU64,
@@ -244,7 +245,7 @@ impl Shared {
             changed: Notify::new(),
             epoch: Mutex::new(Epoch::default()),
             epoch_number: AtomicU64::new(0),
-            started: Instant::now(),
+            clock: Clock::start(),
             inbox,
             inbox_bytes: AtomicUsize::new(0),
             ended: AtomicBool::new(false),
@@ -351,7 +352,7 @@ impl Shared {
         if !self.input(input) {
             return Err(ProposeError::Busy);
         }
-        match tokio::time::timeout(REPLY_TIMEOUT, result).await {
+        match tokio::time::timeout(self.clock.real(REPLY_TIMEOUT), result).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ProposeError::Stopped("it is stopping".to_owned())),
             // The thread may have taken it before it got stuck.
@@ -427,7 +428,7 @@ impl Shared {
 
     /// The monotonic time.
     pub(super) fn now(&self) -> Time {
-        Time::ZERO + self.started.elapsed()
+        self.clock.now()
     }
 
     pub(super) fn now_ms(&self) -> u64 {

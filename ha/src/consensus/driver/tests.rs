@@ -512,22 +512,21 @@ async fn a_node_that_was_away_for_long_gets_the_largest_configurations_in_a_snap
     let away = leader % 3 + 1;
     let follower = away % 3 + 1;
     cluster.stop(away).await;
+    // A busy machine takes longer to write such entries and snapshots than an election or a change may take.
+    for (handle, _) in cluster.up() {
+        handle.shared.clock.slow_down();
+    }
     // More than SNAPSHOT_BYTES and TAIL_BYTES of log; forwarded, so that every kind of frame carries its most.
     let versions = 5;
     for version in 1..=versions {
         let text = char::from(b'a' + version).to_string().repeat(CONFIG_TEXT_MAX);
-        match cluster.handle(follower).put_config(config(&text)).await {
-            Ok(committed) => assert_eq!(committed.version, u64::from(version)),
-            // A slow machine is still writing the entry when its caller times out.
-            Err(ProposeError::Timeout { undecided: true, .. }) => {}
-            Err(error) => panic!("{error}"),
-        }
-        wait("the commit", || cluster.seen(follower).0.lock().unwrap().config == text).await;
-        assert_eq!(cluster.handle(follower).configuration().current().unwrap().version, u64::from(version));
+        let committed = cluster.handle(follower).put_config(config(&text)).await.unwrap();
+        assert_eq!(committed.version, u64::from(version));
     }
     cluster.start(away);
+    cluster.handle(away).shared.clock.slow_down();
     let last = cluster.seen(follower).config();
-    wait("the snapshot", || cluster.seen(away).config() == last).await;
+    wait("the snapshot", || cluster.seen(away).0.lock().unwrap().config == last).await;
     // Counted last of all.
     let restored = || cluster.seen(away).0.lock().unwrap().restored;
     wait("one at the start, one by the leader's snapshot", || restored() >= 2).await;
