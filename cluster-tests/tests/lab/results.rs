@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::solo::Solo;
-use cygnet_lab::{enter, wait};
+use cygnet_lab::{command, enter, wait};
 use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(40);
@@ -129,6 +129,42 @@ fn a_server_that_fails_real_requests_leaves_the_rotation_and_returns_but_the_las
         let status = solo.json(&["status"])?;
         ensure!(status["verdict"] == "OK", "{status}");
         Ok(())
+    })
+}
+
+#[test]
+fn a_cookie_client_stays_with_a_drained_server_until_that_only_fails() -> Result<()> {
+    enter::lab(|| {
+        let own = Server::start(9000, 204)?;
+        let _other = Server::start(9001, 200)?;
+        let keys = "http = { balance = 'request', cookie = 'server' }";
+        let solo = Solo::start(&service("shop", 8001, keys, &[(9000, ""), (9001, "")]))?;
+        let jar = format!("{}/cookies", enter::FILES);
+        let status = || {
+            command::run(
+                "curl",
+                &[
+                    "-s",
+                    "--noproxy",
+                    "*",
+                    "-b",
+                    &jar,
+                    "-c",
+                    &jar,
+                    "-w",
+                    "%{http_code}",
+                    "http://127.0.0.1:8001/",
+                ],
+            )
+        };
+        ensure!(status()? == "204");
+        solo.json(&["server", "drain", "shop", "s9000"])?;
+        for expected in [204, 500, 500, 204] {
+            own.set(expected);
+            ensure!(status()? == expected.to_string());
+        }
+        own.set(500);
+        wait::until(LIMIT, "the client to leave", || Ok((status()? == "200").then_some(())))
     })
 }
 

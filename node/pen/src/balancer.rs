@@ -353,7 +353,7 @@ impl Balancer {
         let Some(service) = stats::service(&self.workers) else { return };
         if let Some(server) = stats::find(&service, id) {
             let time = Duration::from_secs(u64::from(seconds));
-            server.state.blacklist_for(self.workers.now(), time, service.settings.blacklist);
+            server.state.fixed_blacklist.set(self.workers.now(), time, service.settings.blacklist);
         }
     }
 

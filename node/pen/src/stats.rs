@@ -130,7 +130,7 @@ impl Statistics for LiveStatistics<'_> {
             connections: state.connections(),
             sent: state.sum(|shard| &shard.to_server),
             received: state.sum(|shard| &shard.to_client),
-            blacklisted_at: state.blacklisted_at().map_or(0, |at| self.unix_of(at)),
+            blacklisted_at: state.fixed_blacklist.began().map_or(0, |at| self.unix_of(at)),
         }
     }
 

@@ -317,6 +317,7 @@ pub(super) fn describe_problem(server: &ServerView) -> Option<(String, String)> 
             Some((check.reason.clone().unwrap_or_default(), description))
         }
         (_, Some(silence), _) => Some((silence.why.clone(), silence.describe())),
+        (.., Some(0)) => Some((String::new(), "failed: on trial until it serves a client".to_owned())),
         (.., Some(left)) => {
             Some((String::new(), format!("failed: a client could not be sent there; again in {}", age(left))))
         }

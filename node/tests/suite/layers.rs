@@ -18,6 +18,7 @@ const ORDER: &[(&str, &[&str])] = &[(
         "http",
         "http2",
         "ending",
+        "availability",
         "plan",
         "balance",
         "log",

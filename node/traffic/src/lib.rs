@@ -9,6 +9,7 @@
 //! | [`http`] | HTTP/1 as a state machine, and the rules for requests |
 //! | [`http2`] | HTTP/2 as a state machine, with heads in the form of HTTP/1.1 |
 //! | [`observer`] | the trait by which Pen's front end observes connections |
+//! | [`availability`] | the state machine of a server's failures |
 //! | [`plan`] | the configuration, compiled for this node and swapped as a whole |
 //! | [`balance`] | choosing a server |
 //! | [`log`] | a line for each connection or request |
@@ -21,6 +22,7 @@
 )]
 
 pub mod access;
+pub mod availability;
 pub mod balance;
 pub mod challenges;
 pub mod clients;

@@ -43,6 +43,7 @@ use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Http, Server, Serv
 use cygnet_ha::time::Time;
 
 use crate::access::Permits;
+use crate::availability::{self, Change, Evidence, Trial};
 use crate::challenges::HttpChallenges;
 use crate::clients::NameId;
 use crate::http::HttpPlan;
@@ -277,8 +278,8 @@ impl ServerPlan {
 
     /// Whether the server gets no new clients now, because it is drained, down or blacklisted.
     #[must_use]
-    pub fn is_away(&self, now: Time, blacklist_time: Duration) -> bool {
-        self.admin != Admin::Ready || self.state.standing(now, blacklist_time).is_excluded()
+    pub fn is_away(&self, now: Time, service: &Service) -> bool {
+        self.admin != Admin::Ready || self.state.standing(now, service).is_excluded()
     }
 
     /// Maximum number of connections at once, 0: no limit. `own`: for a client that is remembered with this server.
@@ -496,17 +497,50 @@ impl ServicePlan {
     #[must_use]
     pub fn standing(&self, position: usize, now: Time) -> Standing {
         let server = self.servers.get(position);
-        server.map_or(Standing::Good, |server| server.state.standing(now, self.settings.blacklist))
+        server.map_or(Standing::Good, |server| server.state.standing(now, &self.settings))
     }
 
-    /// The end of the blacklisting of the server at this position, while it lasts.
+    /// Reports an observation about the server at this position.
+    pub fn report(&self, position: usize, evidence: Evidence, now: Time) -> Change {
+        let server = self.servers.get(position);
+        server.map_or(Change::None, |server| server.state.report(evidence, &self.settings, now))
+    }
+
+    /// Whether the latest evidence about the server at this position is a failure. Time alone ends that only for a backup,
+    /// an emergency or an abuse server, which no client may ever try.
+    #[must_use]
+    pub fn counts_as_failed(&self, position: usize, now: Time) -> bool {
+        let server = &self.servers[position];
+        let Some(outage) = server.state.outage(&self.settings) else { return false };
+        let is_spare = position >= self.regular || server.settings.tier > 0;
+        outage.trial != Trial::Due && (!is_spare || now < outage.last + self.settings.blacklist)
+    }
+
+    /// The end of the blacklisting of the server at this position, while it lasts. It is `now` for a server that waits
+    /// for the result of a trial.
     #[must_use]
     pub fn blacklisted_until(&self, position: usize, now: Time) -> Option<Time> {
-        self.servers
-            .get(position)?
-            .state
-            .blacklisted_until(self.settings.blacklist)
-            .filter(|until| *until > now)
+        let server = self.servers.get(position)?;
+        let Some(outage) = server.state.outage(&self.settings) else {
+            return server.state.fixed_blacklist.until(now, self.settings.blacklist);
+        };
+        let trial_at = outage.trial_at(&availability::Rules::of(&self.settings));
+        if trial_at > now {
+            return Some(trial_at);
+        }
+        let gets_trials = server.admin == Admin::Ready && server.state.admission() == Admission::Open;
+        (gets_trials && self.counts_as_failed(position, now)).then_some(now)
+    }
+
+    /// The failed requests in a row that eject a server; 0: none do. A drained server keeps its clients only for the sake of
+    /// their sessions, so it has a limit even if its service has none.
+    #[must_use]
+    pub fn max_fails(&self, server: &ServerPlan) -> u32 {
+        const DRAINED_MAX_FAILS: u32 = 3;
+        if server.admin == Admin::Drain && self.settings.max_fails == 0 && self.settings.http.is_some() {
+            return DRAINED_MAX_FAILS;
+        }
+        self.settings.max_fails
     }
 
     /// Whether a drained server has had a request of one of its own clients within `keep_alive`. Such clients will
@@ -520,7 +554,7 @@ impl ServicePlan {
     /// Records which servers are available, so that those that return get a slow start.
     pub fn update_slow_start(&self, now: Time) {
         for server in self.regular() {
-            server.state.slow_start.observe(now, server.is_away(now, self.settings.blacklist));
+            server.state.slow_start.observe(now, server.is_away(now, &self.settings));
         }
     }
 

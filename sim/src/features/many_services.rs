@@ -6,19 +6,19 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
-use std::time::Duration;
 
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::parse_cluster;
 use cygnet_config::size::SMALL_SERVICES_MAX;
-use cygnet_daemon::features::health::connect_test::{self, Results, TestTarget};
+use cygnet_daemon::features::health::connect_test::{self, Results, TestResult, TestTarget};
 use cygnet_daemon::features::health::core::{Core, OBSERVE_INTERVAL};
 use cygnet_daemon::features::health::peers::Duty;
 use cygnet_daemon::features::health::saved::{Claims, HandOver, Saved};
 use cygnet_daemon::types::health::HealthReport;
 use cygnet_ha::time::Time;
+use cygnet_traffic::availability::{Evidence, Failure};
 use cygnet_traffic::clients::ClientTable;
-use cygnet_traffic::health::{Now, Outcome};
+use cygnet_traffic::health::Now;
 use cygnet_traffic::plan::{self, Admin, Registry, RequestFailure, SourceAddress};
 
 use crate::feature::{Feature, Processes};
@@ -156,11 +156,11 @@ impl Feature for ManyServices {
 }
 
 impl ManyServices {
-    fn connect(&self, node: u64, port: u16) -> Outcome {
+    fn connect(&self, node: u64, port: u16) -> TestResult {
         match self.faults.get(&port) {
-            Some(Fault::Refuses) => Outcome::Failed(connect_test::REFUSED.to_owned()),
-            Some(Fault::Unreachable(from)) if *from == node => Outcome::Failed("timeout".to_owned()),
-            _ => Outcome::Passed(Duration::ZERO),
+            Some(Fault::Refuses) => TestResult::Refused,
+            Some(Fault::Unreachable(from)) if *from == node => TestResult::Failed("timeout".to_owned()),
+            _ => TestResult::Passed,
         }
     }
 
@@ -169,14 +169,14 @@ impl ManyServices {
         let number = self.random.below(2 * SETTINGS.len() as u64) as usize;
         let service = &process.plan.services[number / 2];
         let (settings, server) = (&service.settings, &service.servers[number % 2].state);
-        if server.standing(host.now, settings.blacklist).is_excluded() {
+        if server.standing(host.now, settings).is_excluded() {
             return;
         }
         let port = FIRST_PORT + number as u16;
-        if matches!(self.connect(host.id.node, port), Outcome::Failed(_)) {
-            server.blacklist(host.now, settings.blacklist);
+        if self.connect(host.id.node, port).has_failed() {
+            server.report(Evidence::Failed(Failure::Refused), settings, host.now);
         } else {
-            server.clear_blacklisting();
+            server.report(Evidence::Works, settings, host.now);
             match self.faults.get(&port) {
                 Some(Fault::FailsRequests) => {
                     server.count_failure(RequestFailure::Timeout, settings.max_fails, host.now);
@@ -198,7 +198,7 @@ impl ManyServices {
             if let Some(address) =
                 servers.find(|it| it.name == ticket.server).and_then(|it| it.address.inet())
             {
-                process.core.record(host.now, ticket, self.connect(host.id.node, address.port()));
+                process.core.record(host.now, ticket, self.connect(host.id.node, address.port()).into());
             }
         }
         if host.now >= process.next_tests {

@@ -8,6 +8,7 @@ pub mod fitness;
 pub mod many_services;
 pub mod primary;
 pub mod probes;
+pub mod server_failures;
 pub mod view;
 
 use crate::feature::Registration;
@@ -24,4 +25,5 @@ pub const ALL: &[Registration] = &[
     Registration::of::<probes::Probes>(),
     Registration::of::<fitness::Fitness>(),
     Registration::of::<many_services::ManyServices>(),
+    Registration::of::<server_failures::ServerFailures>(),
 ];

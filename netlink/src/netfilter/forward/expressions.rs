@@ -168,12 +168,7 @@ impl Rule<'_, '_> {
 
     /// Copies at most [`SAMPLE_RATE`] packets a second to an NFLOG group.
     pub(super) fn sample(&mut self, group: u16) -> &mut Self {
-        self.expression("limit", |it| {
-            // NFTA_LIMIT_RATE, _UNIT, _BURST.
-            it.bytes(1, &u64::from(SAMPLE_RATE).to_be_bytes());
-            it.bytes(2, &1_u64.to_be_bytes());
-            it.number(3, SAMPLE_RATE);
-        });
+        self.within_rate(SAMPLE_RATE);
         self.expression("log", |it| it.bytes(1, &group.to_be_bytes()))
     }
 

@@ -13,8 +13,9 @@ use super::rate::new_clients;
 use super::router::{Guarded, Router};
 use super::rules::{write_all, write_rules};
 use super::stale::StaleFlows;
+use super::unreplied::Unreplied;
 use super::untracked::{Proxied, has_firewall};
-use super::{Change, Counters, OURS, Sampling, Service, Settings, TableCounters, trial, unknown, unreplied};
+use super::{Change, Counters, OURS, Sampling, Service, Settings, TableCounters, trial, unknown};
 use crate::netfilter::conntrack::{Table, Transport};
 use crate::netfilter::nft::audit::{Audit, Finding};
 use crate::netfilter::nft::counter::new_counter;
@@ -60,6 +61,7 @@ pub struct Forward {
     /// The addresses at which the kernel may have translated connections.
     translated: BTreeSet<Endpoint>,
     stale: StaleFlows,
+    unreplied: Unreplied,
 }
 
 impl Forward {
@@ -95,6 +97,7 @@ impl Forward {
             exempts: false,
             translated: left.iter().map(|connection| (connection.transport, connection.service)).collect(),
             stale: StaleFlows::default(),
+            unreplied: Unreplied::default(),
         })
     }
 
@@ -172,7 +175,7 @@ impl Forward {
         if self.services.is_none() {
             // The transaction has failed, and the previous rules remain.
             self.services = before;
-        } else if let Err(error) = unreplied::release(before.as_deref(), services) {
+        } else if let Err(error) = self.unreplied.release(before.as_deref(), services) {
             tracing::debug!(%error, "clients that wait for a server that is gone go on waiting");
         }
         applied.map(drop)

@@ -35,6 +35,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::time::Duration;
 
 pub use cleanup::{Removed, has_traces, remove, remove_all, stop_forwarding};
 pub use firewall::Firewall;
@@ -81,6 +82,8 @@ pub struct Service {
     pub with_port: bool,
     /// The server of each bucket.
     pub buckets: Buckets,
+    /// The failed servers that get a few clients, to show whether they are back. Not with `direct`.
+    pub trials: Vec<ServerTrial>,
     /// A server is expected in a moment. Without buckets, TCP segments are dropped instead of refused, so that clients
     /// retransmit them.
     pub is_pending: bool,
@@ -114,6 +117,17 @@ pub struct Buckets {
     pub v4: Vec<SocketAddrV4>,
     /// For clients with an IPv6 address.
     pub v6: Vec<SocketAddrV6>,
+}
+
+/// A server that takes one new client in each `interval` from the servers of its buckets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerTrial {
+    /// The server on trial.
+    pub server: SocketAddr,
+    /// The numbers of the buckets.
+    pub buckets: Vec<u32>,
+    /// At least a millisecond.
+    pub interval: Duration,
 }
 
 /// An access list. The first entry that matches a client decides.

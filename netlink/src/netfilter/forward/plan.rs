@@ -32,7 +32,7 @@ use super::access::{Range, permitted};
 use super::counters::PASSED;
 use super::local::{self, Translated};
 use super::router::Guarded;
-use super::{BUCKETS, Rate, Service};
+use super::{BUCKETS, Rate, ServerTrial, Service};
 use crate::netfilter::conntrack::Transport;
 use crate::netfilter::nft::Family;
 use crate::netfilter::nft::objects::{FORWARD, Hook, INPUT, OUTPUT, POSTROUTING, PREROUTING};
@@ -100,6 +100,8 @@ pub(super) enum RuleSpec {
     Report(Transport),
     /// Chooses the server by a hash of the client's address, and of its port if `with_port`.
     Dnat { transport: Transport, with_port: bool, buckets: Vec<SocketAddr> },
+    /// Like `Dnat`, for some buckets and at a limited rate.
+    DnatTrial { transport: Transport, with_port: bool, trial: ServerTrial },
     /// Accepts packets to any other destination.
     AcceptOthers(BTreeSet<Endpoint>),
     /// Replaces the client's address by the source that `sources` has for the service's address. With `udp_ports`, it
@@ -327,15 +329,21 @@ impl Plan {
         let servers = match buckets.is_empty() {
             true if service.is_pending => vec![RuleSpec::DropTcp, RuleSpec::Count(refused.clone())],
             true => vec![RuleSpec::Count(refused.clone())],
-            false => vec![
-                match transport {
+            false => {
+                let count = match transport {
                     // Only a SYN counts: a segment after a reset also creates an entry.
                     Transport::Tcp => RuleSpec::CountSyn(begun.clone()),
                     Transport::Udp => RuleSpec::Count(begun.clone()),
-                },
-                RuleSpec::Report(transport),
-                RuleSpec::Dnat { transport, with_port, buckets },
-            ],
+                };
+                let mut rules = vec![count, RuleSpec::Report(transport)];
+                for trial in &service.trials {
+                    if family == trial.server.ip().into() && !trial.buckets.is_empty() {
+                        rules.push(RuleSpec::DnatTrial { transport, with_port, trial: trial.clone() });
+                    }
+                }
+                rules.push(RuleSpec::Dnat { transport, with_port, buckets });
+                rules
+            }
         };
         let name_of_servers = format!("servers_{name}");
         self.chain(&name_of_servers, servers);

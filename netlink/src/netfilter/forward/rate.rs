@@ -39,6 +39,17 @@ pub(super) fn new_clients(batch: &mut Batch, family: Family, name: &str, rate: R
 }
 
 impl Rule<'_, '_> {
+    /// Matches packets up to a rate, over all clients.
+    pub(super) fn within_rate(&mut self, rate: Rate) -> &mut Self {
+        let (packets, unit) = rate.in_unit();
+        self.expression("limit", |it| {
+            // NFTA_LIMIT_RATE, _UNIT, _BURST.
+            it.bytes(1, &packets.to_be_bytes());
+            it.bytes(2, &unit.to_be_bytes());
+            it.number(3, rate.connections.into());
+        })
+    }
+
     /// Matches packets of clients that have no tokens left.
     pub(super) fn exceeds_rate(&mut self, clients: &str, rate: Rate) -> &mut Self {
         const UPDATE: u32 = 1;

@@ -15,7 +15,7 @@ use super::local::PEER_ZONE;
 use super::plan::{Chain, Endpoint, Plan, RuleSpec};
 use super::rate::new_clients;
 use super::tap::TAP_PRIORITY;
-use super::unknown;
+use super::{Rate, ServerTrial, unknown};
 use crate::netfilter::conntrack::{FIN_LABELS, Transport};
 use crate::netfilter::nft::counter::new_counter;
 use crate::netfilter::nft::objects::{new_chain, new_rule};
@@ -90,6 +90,9 @@ impl Writer<'_, '_> {
             }
             RuleSpec::Report(transport) => self.rule(|it| _ = it.report(*transport)),
             RuleSpec::Dnat { transport, with_port, buckets } => self.dnat(*transport, *with_port, buckets),
+            RuleSpec::DnatTrial { transport, with_port, trial } => {
+                self.dnat_trial(*transport, *with_port, trial);
+            }
             // An empty set cannot be written in nft's syntax, and a saved ruleset must load.
             RuleSpec::AcceptOthers(servers) if servers.is_empty() => {
                 self.rule(|it| _ = it.verdict(Verdict::Accept));
@@ -355,6 +358,20 @@ impl Writer<'_, '_> {
         self.rule(|it| {
             let port = WORDS + it.address_at(End::Source).1 / 4;
             it.bucket(transport, with_port).map(map, FIRST, FIRST).translate(true, Some((port, None)));
+        });
+    }
+
+    /// A bucket that the map lacks ends the rule before it takes a token.
+    fn dnat_trial(&mut self, transport: Transport, with_port: bool, trial: &ServerTrial) {
+        let server = socket(trial.server.ip(), trial.server.port());
+        let buckets: Vec<_> =
+            trial.buckets.iter().map(|number| (number.to_ne_bytes().to_vec(), server.clone())).collect();
+        let map = new_map(self.batch, self.family, (Type::Number, Type::Socket), &buckets);
+        self.rule(|it| {
+            let port = WORDS + it.address_at(End::Source).1 / 4;
+            it.bucket(transport, with_port).map(map, FIRST, FIRST);
+            it.within_rate(Rate { connections: 1, within: trial.interval });
+            it.translate(true, Some((port, None)));
         });
     }
 

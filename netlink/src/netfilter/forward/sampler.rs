@@ -7,9 +7,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
 
 use tokio::io::unix::AsyncFd;
 
+use super::Rate;
 use super::plan::{AFTER_TRACKING, Endpoint, Plan, RuleSpec};
 use crate::base::sys;
 use crate::netfilter::conntrack::{Connection, Entry, Table, Transport};
@@ -19,8 +21,8 @@ use crate::netfilter::nft::objects::{OUTPUT, PREROUTING};
 use crate::wire::icmp::RefusedDatagram;
 use crate::wire::transit::UDP;
 
-/// The packets a second that each rule copies at most.
-pub(super) const SAMPLE_RATE: u32 = 1000;
+/// The packets that each rule copies at most.
+pub(super) const SAMPLE_RATE: Rate = Rate { connections: 1000, within: Duration::from_secs(1) };
 /// Enough for an ICMP error up to the ports that it quotes, bytes.
 const SNAP_LENGTH: u32 = 136;
 /// Maximum packets that are read at once.
@@ -30,12 +32,7 @@ const BURST_MAX: usize = 8192;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sample {
     /// The server's host has sent ICMP port unreachable.
-    Refusal {
-        /// The flow of the refused datagram.
-        flow: Connection,
-        /// Whether the server has responded to this flow before.
-        had_response: bool,
-    },
+    Refusal(Connection),
     /// A datagram to a watched server, in a flow that has had a response.
     Request(Connection),
     /// A datagram from a watched server.
@@ -131,6 +128,6 @@ impl Sampler {
             return Ok(None);
         };
         let entry = self.table.flow(quoted.destination, quoted.source)?;
-        Ok(entry.map(|entry| Sample::Refusal { flow: entry.connection, had_response: entry.replied }))
+        Ok(entry.map(|entry| Sample::Refusal(entry.connection)))
     }
 }

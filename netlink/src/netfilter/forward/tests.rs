@@ -28,7 +28,7 @@ fn nft_lists_the_rules_as_they_were_meant_and_can_save_them() {
         services[0].name = "a; } \"".to_owned();
         services[1].local_servers = addresses(&SERVERS);
         services[0].transparent = Some(["lo".to_owned()].into());
-        forward.set_copy_timeout(std::time::Duration::from_secs(10));
+        forward.set_copy_timeout(Duration::from_secs(10));
         forward.install(&services).expect("installed");
         forward.enable_forwarding(&["lo".to_owned()]).expect("forwards");
         let shown = listed();
@@ -140,7 +140,7 @@ fn a_rebooted_holder_does_not_send_connections_to_another_server() {
         });
         // The neighbour caches still lead to `a`.
         streams.iter_mut().for_each(|stream| stream.write_all(&[2]).expect("written"));
-        std::thread::sleep(std::time::Duration::from_millis(100));
+        std::thread::sleep(Duration::from_millis(100));
         add_address("b", "100");
         ip("neigh flush all");
         inside("s", || ip("neigh flush all"));
@@ -268,7 +268,7 @@ fn a_change_of_buckets_moves_new_clients_and_no_old_ones() {
         // The kernel destroys the previous rules a moment later.
         for _ in 0..10 {
             assert_eq!(old.each_mut().map(|stream| request(stream, 3)), [b'1'; 2]);
-            std::thread::sleep(std::time::Duration::from_millis(10));
+            std::thread::sleep(Duration::from_millis(10));
         }
         assert_eq!(request_udp(&old_flow, 3), b'1');
         forward.install(&services(&[SERVERS[0], SERVERS[2]])).expect("installed");
@@ -328,8 +328,7 @@ fn a_client_of_a_pending_service_gets_its_server_by_a_retransmission() {
         let mut forward = open("a", &pending.collect::<Vec<_>>());
         let socket =
             socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
-        let early =
-            socket.connect_timeout(&addresses(&[VIP])[0].into(), std::time::Duration::from_millis(300));
+        let early = socket.connect_timeout(&addresses(&[VIP])[0].into(), Duration::from_millis(300));
         assert_eq!(early.map_err(|error| error.kind()), Err(std::io::ErrorKind::TimedOut));
         forward.install(&services(&SERVERS)).expect("installed");
         request(&mut socket.into(), 1);
@@ -606,7 +605,7 @@ fn start_and_end_of_a_connection_are_reported_once() {
         assert_eq!(of(second), (Transport::Udp, asker, addresses(&[VIP6])[0]));
         assert!(addresses(&SERVERS).contains(&first.server), "{first:?}");
         assert_eq!(first.source, SocketAddr::new(first.service.ip(), client.port()));
-        socket2::SockRef::from(&stream).set_linger(Some(std::time::Duration::ZERO)).expect("set");
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("set");
         drop(stream);
         until(|| connections("a").len() == 1);
         let ended = heard(2);

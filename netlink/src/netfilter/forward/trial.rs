@@ -43,6 +43,7 @@ fn services() -> [Service; 2] {
         rate: Some(Rate { connections: 1, within: Duration::from_secs(1) }),
         transparent: (transport == Transport::Tcp).then(|| [String::from("lo")].into()),
         direct: None,
+        trials: Vec::new(),
         is_pending: false,
         logged: false,
     })

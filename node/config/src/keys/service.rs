@@ -178,10 +178,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// How long a server is avoided after a connection to it has failed.
     /// Values: 0 s to 24 h.
     ///
-    /// The server returns earlier if it passes `rise` health checks or its connect check. Its sticky clients still try it. UDP servers have
-    /// their own rules (docs/reference/udp.md).
-    ///
-    /// Each node keeps its own blacklist. A standby tests TCP servers itself, so it avoids dead ones when it takes the address over.
+    /// The server returns earlier if it passes `rise` health checks or its connect check. Its sticky clients still try it.
+    /// The rules are the same for UDP and for kernel forwarding (docs/reference/failed-servers.md).
     ///
     ///     blacklist = "10s"
     blacklist = |v| duration(v, Duration::ZERO..=24 * HOUR), in_diff: InDiff::Always, inheritable: true;

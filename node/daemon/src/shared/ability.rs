@@ -8,19 +8,16 @@ use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::Admission;
 
 use crate::types::findings::VIP;
+use crate::types::obstacle::Obstacle;
 use crate::types::report::{UNABLE_REPORTED, Unable};
 
 /// Maximum length of a reason in a report, characters. The node itself shows the whole text.
 const REASON_CHARS_MAX: usize = 120;
 
-/// The reason if a service listens, but has no server that can get clients.
-pub(crate) const NO_SERVER: &str = "no usable server";
-
 /// Why a node cannot serve a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Inability {
-    /// The reason, as text after the service's name and a colon.
-    pub(crate) why: String,
+    pub(crate) why: Obstacle,
     /// Whether another node may be able to serve it. False if the operator drained the servers or a client's
     /// connection has just failed, because then there is no reason to move an address.
     pub(crate) is_here: bool,
@@ -52,15 +49,16 @@ pub(crate) fn inabilities_of(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> In
         .filter_map(|service| inability(service, inputs).map(|inability| (service.name.clone(), inability)));
     let programs = cluster.vips.iter().filter_map(|vip| {
         let why = (inputs.program_problem)(vip)?;
-        Some((format!("{VIP}{}", vip.name), Inability { why, is_here: true }))
+        Some((format!("{VIP}{}", vip.name), Inability { why: Obstacle::Other(why), is_here: true }))
     });
     let mut all: Inabilities = services.chain(programs).collect();
     for service in &cluster.services {
-        let lacks_servers = |name: &&str| all.get(*name).is_some_and(|it| it.why == NO_SERVER);
+        let lacks_servers = |name: &&str| all.get(*name).is_some_and(|it| it.why == Obstacle::NoServer);
         if let Some(name) = service.auth_services().find(lacks_servers) {
             // The auth service itself counts in the ranking, once for all its sites.
-            let why = format!("the auth service {name} has {NO_SERVER}");
-            all.entry(service.name.clone()).or_insert(Inability { why, is_here: false });
+            let why = format!("the auth service {name} has {}", Obstacle::NoServer);
+            all.entry(service.name.clone())
+                .or_insert(Inability { why: Obstacle::Other(why), is_here: false });
         }
     }
     all
@@ -86,7 +84,7 @@ fn local_fault(service: &Service, inputs: &Inputs<'_>) -> Option<String> {
 
 fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
     if let Some(why) = local_fault(service, inputs) {
-        return Some(Inability { why, is_here: true });
+        return Some(Inability { why: Obstacle::Other(why), is_here: true });
     }
     if service.dummy || service.servers.is_empty() {
         return None;
@@ -104,7 +102,7 @@ fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
         _ => true,
     };
     (!states().any(serves)).then(|| Inability {
-        why: NO_SERVER.to_owned(),
+        why: Obstacle::NoServer,
         is_here: service.servers.iter().zip(states()).any(may_serve_elsewhere)
             && !states().any(|state| state.cause == Cause::Blacklist),
     })
@@ -122,7 +120,7 @@ pub(crate) fn lost(inabilities: &Inabilities) -> Vec<String> {
 /// The form for the report, which limits the number of services and the length of the reasons.
 pub(crate) fn reported(inabilities: &Inabilities) -> Unable {
     let shortened = |(service, inability): (&String, &Inability)| {
-        (service.clone(), inability.why.chars().take(REASON_CHARS_MAX).collect())
+        (service.clone(), inability.why.truncated(REASON_CHARS_MAX))
     };
     let services = inabilities.iter().take(UNABLE_REPORTED).map(shortened).collect();
     Unable { services, more: inabilities.len().saturating_sub(UNABLE_REPORTED) }
@@ -208,7 +206,7 @@ mod tests {
         let certificate_problem =
             |service: &Service| (service.name == "shop").then(|| "shop.key: denied".to_owned());
         let found = services(&Inputs { certificate_problem: &certificate_problem, ..well() });
-        assert_eq!(found["shop"].why, "no certificate: shop.key: denied");
+        assert_eq!(found["shop"].why.as_str(), "no certificate: shop.key: denied");
         assert_eq!(lost(&found), ["shop"]);
     }
 
@@ -249,7 +247,7 @@ mod tests {
         let all = |state| services(&Inputs { state: &move |_, _| state, ..well() });
         for (state, moves) in [(DOWN, 2), (DRAINED, 0), (BLACKLISTED, 0), (REPLICA, 0)] {
             let found = all(state);
-            assert_eq!((found.len(), found["shop"].why.as_str()), (2, NO_SERVER), "{state:?}");
+            assert_eq!((found.len(), &found["shop"].why), (2, &Obstacle::NoServer), "{state:?}");
             assert_eq!(lost(&found).len(), moves, "{state:?}");
         }
         let rest = |first: Decision| {
@@ -276,7 +274,7 @@ mod tests {
 
     #[test]
     fn a_report_of_many_services_is_bounded_and_says_how_many_there_are() {
-        let inability = Inability { why: "x".repeat(5000), is_here: true };
+        let inability = Inability { why: "x".repeat(5000).into(), is_here: true };
         let many = (0..100).map(|n| (format!("{n:0>63}"), inability.clone())).collect();
         let reported = reported(&many);
         assert_eq!((reported.services.len(), reported.count()), (UNABLE_REPORTED, 100));

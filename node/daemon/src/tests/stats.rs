@@ -20,7 +20,7 @@ pub(crate) fn service_stats(name: &str) -> ServiceStats {
         responses: [0; 5],
         drained: false,
         starting: None,
-        has_failed: false,
+        failure: None,
         blacklisted_ms: None,
     };
     ServiceStats {

@@ -20,6 +20,7 @@ use crate::types::forward::ForwardFacts;
 use crate::types::health::ServerCheck;
 use crate::types::hooks::FailingHook;
 use crate::types::machines::MachineFacts;
+use crate::types::obstacle::Obstacle;
 use crate::types::report::{NodeReport, Unable, Unfit, is_zero};
 use crate::types::responses::{ErringServer, Outage};
 use crate::types::upgrade::OldProcessView;
@@ -309,7 +310,7 @@ pub struct ServiceFacts {
     pub checks: Vec<ServerCheck>,
     /// Why this node cannot serve any client, as text after the service's name and a colon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unable: Option<String>,
+    pub unable: Option<Obstacle>,
     /// Number of usable servers that are sufficient.
     #[serde(default)]
     pub servers_enough: usize,

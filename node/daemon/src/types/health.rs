@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use cygnet_traffic::availability::Failure;
 use cygnet_traffic::hash::hash_of_name;
 use cygnet_traffic::health::{ActiveReport, Claim};
+use cygnet_traffic::plan::RequestFailure;
 use serde::{Deserialize, Serialize};
 
 use crate::base::age::age;
@@ -13,6 +15,8 @@ use crate::base::age::age;
 pub const SERVERS_REPORTED: usize = 64;
 /// Maximum number of reported servers that are about to go up or down.
 pub const WAVERING_REPORTED: usize = 8;
+/// Maximum number of reported servers that have failed clients. With usual names they take some 4 KiB.
+pub const FAILED_REPORTED: usize = 32;
 
 /// Maximum number of services whose primary is reported. With the longest names they take some 7 KiB.
 pub const CLAIMS_REPORTED: usize = 32;
@@ -74,6 +78,29 @@ pub struct HealthReport {
     /// The server that has the clients, for services that may have one primary; at most [`CLAIMS_REPORTED`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub primaries: BTreeMap<String, Claim>,
+    /// The failures that only clients find; at most [`FAILED_REPORTED`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed: Vec<FailedServer>,
+}
+
+/// A server that has failed clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedServer {
+    pub service: String,
+    pub address: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<ReportedOutage>,
+    /// Why the passive check has ejected the server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ejection: Option<RequestFailure>,
+}
+
+/// An outage without its times, which mean nothing to another process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedOutage {
+    pub failure: Failure,
+    pub is_out: bool,
+    pub may_be_back: bool,
 }
 
 impl HealthReport {

@@ -19,6 +19,7 @@ pub mod health;
 pub mod hooks;
 pub mod load;
 pub mod machines;
+pub mod obstacle;
 pub mod probes;
 pub mod report;
 pub mod responses;

@@ -12,6 +12,7 @@ use crate::types::findings::Condition;
 use crate::types::forward::FormerService;
 use crate::types::health::HealthReport;
 use crate::types::hooks::{FailingHook, HooksReport};
+use crate::types::obstacle::Obstacle;
 use crate::types::probes::ProbeReport;
 use crate::types::traffic_report::TrafficReport;
 
@@ -168,8 +169,9 @@ impl Unfit {
 }
 
 impl NodeReport {
-    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its events and digests first, then its conditions, then
-    /// its servers, clients and roles, with a note in `ready_reason`: an incomplete report is better than none.
+    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its events, digests and failed servers first, then its
+    /// conditions, then its servers, clients and roles, with a note in `ready_reason`:
+    /// an incomplete report is better than none.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let fitting =
@@ -177,7 +179,10 @@ impl NodeReport {
         if let Some(whole) = fitting(self) {
             return whole;
         }
-        let without_moves = Self { moves: Vec::new(), index_digests: BTreeMap::new(), ..self.clone() };
+        let mut without_moves = Self { moves: Vec::new(), index_digests: BTreeMap::new(), ..self.clone() };
+        if let Some(health) = &mut without_moves.health {
+            health.failed.clear();
+        }
         let short = Self { conditions: None, ..without_moves.clone() };
         if let Some(bytes) = fitting(&without_moves).or_else(|| fitting(&short)) {
             return bytes;
@@ -235,7 +240,7 @@ pub const UNABLE_REPORTED: usize = 16;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unable {
     /// The reasons, by service; at most [`UNABLE_REPORTED`].
-    pub services: BTreeMap<String, String>,
+    pub services: BTreeMap<String, Obstacle>,
     /// The number of further services that the node cannot serve.
     #[serde(default)]
     pub more: usize,

@@ -389,7 +389,7 @@ fn a_switchover_on_the_node_that_holds_nothing_moves_the_address_of_the_one_that
 #[test]
 fn services_that_the_target_cannot_serve_are_named_before_a_move() {
     let served = Served::start();
-    let services = [("web".to_owned(), "no certificate: web.key: denied".to_owned())].into();
+    let services = [("web".to_owned(), "no certificate: web.key: denied".into())].into();
     let unable = Some(Unable { services, more: 0 });
     served.node.world().facts.members[1].report.as_mut().unwrap().unable = unable;
     let reported = "lb2 cannot serve web: no certificate: web.key: denied";

@@ -29,7 +29,7 @@ const HOSTILE: &str = "\x1b[2J\u{9b}31m\r\n\u{202e}日本語";
 fn overview(down: &[&str]) -> Overview {
     let service = |n: u8| {
         let name = format!("app-{n}");
-        let unable = down.contains(&name.as_str()).then(|| "no usable server".to_owned());
+        let unable = down.contains(&name.as_str()).then(|| "no usable server".into());
         ServiceFacts {
             name,
             servers_usable: if unable.is_some() { 0 } else { 2 },

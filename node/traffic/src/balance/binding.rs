@@ -1,23 +1,33 @@
-//! Decides when a client stays with its own server, although a connect to that server has failed.
+//! Defines a bound client, and decides when it stays with its own server although that has failed.
 //!
 //! A blacklisting keeps new clients away, which costs nothing. A client with a session there loses it by leaving, so it
 //! needs better evidence than one failure, which any restart causes.
 
-use cygnet_config::model::{Algorithm, HashOf, Transport};
+use cygnet_config::model::{Algorithm, HashOf, Role, Service, Transport};
 
 use super::attempt::Client;
+use crate::availability::{Failure, Rules, Trial};
 use crate::plan::{Admin, Admission, ServerPlan, ServicePlan};
 
 /// Why a client belongs to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Binding {
-    /// A sticky entry or a cookie. The client would leave for good.
+pub enum Binding {
+    /// A sticky entry, a cookie, or a UDP flow that has had a response. The client would leave for good.
     Stored,
-    /// A hash of the client, which selects the server anew for each connection.
-    Hashed,
+    /// The algorithm selects the same server for each connection of the client.
+    Computed,
 }
 
 impl Binding {
+    /// The binding that all clients of a service have.
+    #[must_use]
+    pub fn by_algorithm(service: &Service) -> Option<Self> {
+        let hashes_client = service.algorithm == Algorithm::SourceHash { with_port: false };
+        // A path that cannot retry fails over for all clients at once, which a restart must not cause.
+        let is_ordered = service.algorithm == Algorithm::Priority || service.role() == Role::Primary;
+        (hashes_client || (is_ordered && !Rules::of(service).can_retry)).then_some(Self::Computed)
+    }
+
     /// The binding to the server at `position`. `is_first_choice`: the algorithm has selected no other server before.
     pub(super) fn of(
         service: &ServicePlan,
@@ -25,32 +35,48 @@ impl Binding {
         position: usize,
         is_first_choice: bool,
     ) -> Option<Self> {
-        let hashes_client = match service.settings.algorithm {
-            Algorithm::Pen(_) => return None,
-            Algorithm::SourceHash { with_port } => !with_port,
-            Algorithm::RequestHash(HashOf::Header) => client.hash.is_some(),
-            _ => false,
-        };
-        match client.remembered {
-            _ if position >= service.regular => None,
-            Some(own) => (own == position).then_some(Self::Stored),
-            None => (hashes_client && is_first_choice).then_some(Self::Hashed),
+        let algorithm = service.settings.algorithm;
+        if matches!(algorithm, Algorithm::Pen(_)) || position >= service.regular {
+            return None;
         }
+        match client.remembered {
+            Some(own) => (own == position).then_some(Self::Stored),
+            None if !is_first_choice => None,
+            None if algorithm == Algorithm::RequestHash(HashOf::Header) => {
+                client.hash.and(Some(Self::Computed))
+            }
+            None => Self::by_algorithm(&service.settings),
+        }
+    }
+
+    /// The binding of an open UDP flow.
+    pub(super) fn of_flow(service: &ServicePlan, has_responses: bool) -> Option<Self> {
+        if has_responses || service.sticky.is_some() {
+            return Some(Self::Stored);
+        }
+        Self::by_algorithm(&service.settings)
     }
 
     /// Whether the client still tries `server`, whatever the blacklist says.
     pub(super) fn holds(self, service: &ServicePlan, server: &ServerPlan) -> bool {
         let state = &server.state;
-        let is_out = server.admin == Admin::Away
+        let is_excluded = server.admin == Admin::Away
             || state.admission() != Admission::Open
             || state.passive.next_trial().is_some();
-        if is_out {
+        if is_excluded {
             return false;
         }
-        // Only such a client can find out by itself, and keeps the result. The others share the server's failures.
-        let decides_itself = self == Self::Stored && service.settings.transport == Transport::Tcp;
-        // Datagrams cannot wait, and a drained server was stopped on purpose.
-        let is_stopped = server.admin == Admin::Drain && state.last_failure().is_some();
-        decides_itself || !(is_stopped || state.has_failed_for(service.settings.connect_retry))
+        let Some(outage) = state.outage(&service.settings) else { return true };
+        if self == Self::Stored {
+            // A connection waits for the restart by itself, and needs no other client's evidence.
+            let decides_itself = service.settings.transport == Transport::Tcp;
+            // A client that was idle during the outage keeps its server.
+            let may_be_back = outage.failure == Failure::Refused && outage.trial != Trial::Scheduled;
+            if decides_itself || may_be_back {
+                return true;
+            }
+        }
+        // A drained server was stopped on purpose.
+        server.admin == Admin::Ready && !outage.outlasts_restart(&Rules::of(&service.settings))
     }
 }

@@ -7,6 +7,7 @@
 use cygnet_config::model::Algorithm;
 use cygnet_ha::time::Time;
 
+use super::binding::Binding;
 use crate::hash::{hash_of_bucket, score};
 use crate::plan::{Admin, ServerPlan, ServicePlan, Standing};
 
@@ -14,24 +15,73 @@ use crate::plan::{Admin, ServerPlan, ServicePlan, Standing};
 /// refused. The order is that of the proxy.
 #[must_use]
 pub fn serving(service: &ServicePlan, is_ipv4: bool, now: Time) -> Vec<usize> {
-    let ready = |position: &usize| {
-        let server = &service.servers[*position];
-        let is_of_family = server.address.inet().is_some_and(|address| address.is_ipv4() == is_ipv4);
-        server.admin == Admin::Ready && is_of_family
-    };
-    let regular: Vec<usize> = (0..service.regular).filter(ready).collect();
-    let emergency: Vec<usize> = service.emergency.into_iter().filter(ready).collect();
-    let rounds: [fn(Standing) -> bool; 2] = [|standing| !standing.is_excluded(), Standing::is_last_resort];
+    let regular = ready(service, 0..service.regular, is_ipv4);
+    let emergency = ready(service, service.emergency, is_ipv4);
+    let rounds: [fn(Standing) -> bool; 3] =
+        [|it| it == Standing::Good, |it| it == Standing::OnTrial, Standing::is_last_resort];
     for fits in rounds {
         for group in [&regular, &emergency] {
-            let found: Vec<usize> =
-                group.iter().copied().filter(|position| fits(service.standing(*position, now))).collect();
+            let mut found = group.clone();
+            found.retain(|position| fits(standing(service, *position, now)));
             if !found.is_empty() {
-                return highest_priority(service, found);
+                return highest_priority(service, most_likely_back(service, found, now));
             }
         }
     }
     Vec::new()
+}
+
+/// The servers on trial that are not among [`serving`], and would be if they were good.
+#[must_use]
+pub fn on_trial(service: &ServicePlan, is_ipv4: bool, now: Time) -> Vec<usize> {
+    let mut found = ready(service, 0..service.regular, is_ipv4);
+    let serving = serving(service, is_ipv4, now);
+    found.retain(|position| {
+        standing(service, *position, now) == Standing::OnTrial && !serving.contains(position)
+    });
+    if service.settings.algorithm == Algorithm::Priority
+        && let Some(current) = serving.first().and_then(|position| service.regular().get(*position))
+    {
+        found.retain(|position| service.servers[*position].settings.priority <= current.settings.priority);
+    }
+    found
+}
+
+fn ready(service: &ServicePlan, positions: impl IntoIterator<Item = usize>, is_ipv4: bool) -> Vec<usize> {
+    let is_ready = |position: &usize| {
+        let server = &service.servers[*position];
+        let is_of_family = server.address.inet().is_some_and(|address| address.is_ipv4() == is_ipv4);
+        server.admin == Admin::Ready && is_of_family
+    };
+    positions.into_iter().filter(is_ready).collect()
+}
+
+/// The server's availability for the clients of its buckets.
+fn standing(service: &ServicePlan, position: usize, now: Time) -> Standing {
+    let standing = service.standing(position, now);
+    if matches!(standing, Standing::Blacklisted(_) | Standing::OnTrial)
+        && let Some(binding) = Binding::by_algorithm(&service.settings)
+        && binding.holds(service, &service.servers[position])
+    {
+        return Standing::Good;
+    }
+    standing
+}
+
+/// Among blacklisted servers, prefers those that have not failed since the newest outage began. The kernel cannot try one
+/// after another, and in a rolling restart these are back.
+fn most_likely_back(service: &ServicePlan, found: Vec<usize>, now: Time) -> Vec<usize> {
+    let mut outages = Vec::new();
+    for &position in &found {
+        if let Standing::Blacklisted(_) = standing(service, position, now)
+            && let Some(outage) = service.servers[position].state.outage(&service.settings)
+        {
+            outages.push((position, outage));
+        }
+    }
+    let Some(newest) = outages.iter().map(|(_, outage)| outage.age(now)).min() else { return found };
+    outages.retain(|(_, outage)| now.since(outage.last) > newest);
+    if outages.is_empty() { found } else { outages.into_iter().map(|(position, _)| position).collect() }
 }
 
 /// With `algorithm = "priority"`, keeps only the servers with the best priority.

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cygnet_config::model::{Algorithm, Transport};
+use cygnet_config::model::Algorithm;
 use cygnet_ha::time::Time;
 
 use super::attempt::{Client, NoServer, Pick, Tried};
@@ -41,15 +41,6 @@ pub struct Choice {
     ticket: Option<(u64, Time)>,
 }
 
-/// The consequences of a completed connect, for events and counters.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Connected {
-    /// The server was blacklisted before.
-    pub returned: bool,
-    /// The server is not the one that was tried first.
-    pub failed_over: bool,
-}
-
 impl Choice {
     /// Looks the client up, and counts the connection where `client_rate` limits them. `peer` is 0.0.0.0:0
     /// for a client of a Unix socket; `name` is the address by which the client is remembered, usually its own.
@@ -71,7 +62,7 @@ impl Choice {
         choice
     }
 
-    /// Like [`Choice::begin`], for a request whose connection is counted already. `bound` is the position of the
+    /// Like [`Choice::begin`], for a request or a moved flow, which is counted already. `bound` is the position of the
     /// server that the request belongs to.
     #[must_use]
     pub fn for_request(
@@ -183,7 +174,7 @@ impl Choice {
         let is_other = |(position, server): (usize, &ServerPlan)| {
             position != failed
                 && !self.tried.has(position)
-                && !server.is_away(now, service.settings.blacklist)
+                && !server.is_away(now, &service.settings)
                 && server.source.is_ok()
                 && self.client.may_pass(server.acl.as_ref())
         };
@@ -361,8 +352,8 @@ impl Choice {
         Ok(follow.unwrap_or(chosen))
     }
 
-    /// Records a completed connect to `server`: the connection counts, a blacklisting is lifted, and the
-    /// client is bound to the server.
+    /// Records a completed connect to `server`: the connection counts, and the client is bound to the server.
+    /// Returns whether another server was tried first.
     pub fn connected(
         &self,
         service: &ServicePlan,
@@ -370,12 +361,8 @@ impl Choice {
         server: usize,
         lease: &mut Lease,
         unix: u32,
-    ) -> Connected {
+    ) -> bool {
         lease.connected();
-        // The connect of a UDP socket sends nothing.
-        let is_proof =
-            service.settings.transport == Transport::Tcp && !service.settings.quirks.fixed_blacklist;
-        let returned = is_proof && lease.server().clear_blacklisting();
         // While this connect was slow, another connection of the client may have moved it to another server.
         let has_moved = self.client.remembered == Some(server)
             && sticky_server(service, clients, self.client.name, unix).is_some_and(|now| now != server);
@@ -384,17 +371,7 @@ impl Choice {
         if let Some((sticky, id)) = sticky_entry(service, server).filter(|_| binds) {
             clients.remember(service.id, self.client.name, id, unix, sticky.refresh);
         }
-        Connected { returned, failed_over: self.attempts > 1 && self.first != Some(server) }
-    }
-
-    /// Blacklists a server that refused the connection, timed out or is unreachable. Returns true if it was
-    /// not blacklisted before. Must not be called for an error on this node.
-    #[must_use]
-    pub fn failed(service: &ServicePlan, server: usize, now: Time) -> bool {
-        // If no success lifts a blacklisting, a new one starts when none was active.
-        let begins = service.settings.quirks.fixed_blacklist && !service.standing(server, now).is_excluded();
-        let state = service.servers.get(server).map(|server| &server.state);
-        state.is_some_and(|state| state.blacklist(now, service.settings.blacklist) || begins)
+        self.attempts > 1 && self.first != Some(server)
     }
 
     /// The client's address.

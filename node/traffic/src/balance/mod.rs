@@ -21,10 +21,16 @@ mod attempt;
 mod binding;
 mod buckets;
 mod choice;
+mod flow;
 mod pen;
 mod select;
+#[cfg(test)]
+mod tests;
 
 pub use attempt::{NoServer, Pick, QueueEnd, Tried};
-pub use buckets::{bucket_table, serving};
+pub use binding::Binding;
+pub use buckets::{bucket_table, on_trial, serving};
 pub(crate) use choice::DECISION_TIMEOUT;
-pub use choice::{Choice, Connected, prolong, refresh};
+pub use choice::{Choice, prolong, refresh};
+pub use flow::FlowFacts;
+pub(crate) use flow::may_retry_datagram;

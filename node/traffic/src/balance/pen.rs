@@ -110,7 +110,7 @@ impl Inputs<'_> {
     }
 
     fn is_blacklisted(&self, server: &ServerPlan) -> bool {
-        server.state.standing(self.now, self.service.settings.blacklist).is_excluded()
+        server.state.standing(self.now, &self.service.settings).is_excluded()
     }
 
     fn by_priority(&self) -> Option<usize> {

@@ -33,7 +33,7 @@ pub(super) fn pick(
     if let Some(pick) = inputs.pick_by_algorithm(tried, Round::Ordinary) {
         return Ok(pick);
     }
-    // A wait for a server that works is better than an ejected one.
+    // Queue for a full server rather than use an ejected one.
     let has_ejected = || service.regular().iter().any(|server| server.state.passive.next_trial().is_some());
     if service.settings.queue > 0 && has_ejected() && none(false).is_full() {
         return Err(none(false));
@@ -149,19 +149,8 @@ impl Inputs<'_> {
         }
         let own = self.client.remembered == Some(position);
         let lease = server.state.reserve(server.limit(own))?;
-        let may = !is_trial || self.begin_trial(server);
+        let may = !is_trial || server.state.claim_trial(&self.service.settings, self.now);
         may.then_some(Pick { server: position, lease, last_resort })
-    }
-
-    fn begin_trial(&self, server: &ServerPlan) -> bool {
-        if server.state.passive.next_trial().is_some() {
-            return server.state.passive.begin_trial(self.now, self.service.settings.fail_timeout);
-        }
-        server.state.begin_trial(
-            self.now,
-            self.service.settings.connect_timeout,
-            self.service.settings.blacklist,
-        )
     }
 
     /// The abuse or emergency server, if it can serve.

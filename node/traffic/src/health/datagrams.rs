@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
+use crate::availability::{Failure, RESPONSE_TIMEOUT};
+
 /// A server is silent if this many new flows have waited for the timeout, while another server has responded to one.
 const SILENT_FLOWS_MIN: u64 = 3;
-const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The timeout of a slow service, as a multiple of its mean response time.
 const RESPONSE_TIME_FACTOR: u32 = 4;
 /// Without another server to compare with, it takes this many flows, spread over this time.
@@ -22,7 +23,7 @@ const ERROR_TIMEOUT: Duration = Duration::from_secs(4);
 /// The number of flows beyond which the older ones count half.
 const HISTORY_FLOWS_MAX: u64 = 1000;
 
-/// The counters of a server.
+/// The counters of a server, and its state.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
     pub flows: u64,
@@ -34,6 +35,9 @@ pub struct Sample {
     pub received: u64,
     /// ICMP errors.
     pub errors: u64,
+    /// The cause of the current outage.
+    pub failure: Option<Failure>,
+    pub is_on_trial: bool,
 }
 
 /// News about a server.
@@ -80,7 +84,7 @@ pub fn judge(servers: &mut [(&mut Traffic, Sample)], now: Time) -> Vec<Option<Fi
     }
     let responding = || servers.iter().map(|(server, _)| server).filter(|server| server.usually_responds());
     let Some(responded_at) = responding().map(|server| server.responded_at).max() else { return findings };
-    let timeout = responding().map(|server| server.timeout()).fold(RESPONSE_TIMEOUT_MIN, Duration::max);
+    let timeout = responding().map(|server| server.timeout()).fold(RESPONSE_TIMEOUT, Duration::max);
     for ((server, _), finding) in servers.iter_mut().zip(&mut findings) {
         if server.take_timeout(responded_at, timeout, now) {
             *finding = Some(Finding::Silent);
@@ -101,7 +105,9 @@ impl Traffic {
         self.is_silent
     }
 
-    fn usually_responds(&self) -> bool {
+    /// Whether most flows get a response, so that the protocol is not one-way.
+    #[must_use]
+    pub fn usually_responds(&self) -> bool {
         self.usual_responses >= SILENT_FLOWS_MIN && self.usual_responses * 4 >= self.usual_flows * 3
     }
 
@@ -113,8 +119,10 @@ impl Traffic {
     fn record(&mut self, sample: Sample, has_responses: bool, now: Time) -> bool {
         let last = std::mem::replace(&mut self.last, sample);
         let flows = sample.flows.saturating_sub(last.flows);
-        if sample.errors != last.errors {
-            // The workers have dealt with these flows.
+        let has_silent_outage = sample.failure == Some(Failure::Silent);
+        // Linux sends one ICMP error a second, so further refused flows would pass for silence, or for one-way traffic.
+        let may_refuse = sample.failure.is_some() && !has_silent_outage && !sample.is_on_trial;
+        if sample.errors != last.errors || may_refuse {
             self.wait = None;
             self.accepts_since = None;
             self.is_silent = false;
@@ -132,12 +140,13 @@ impl Traffic {
             let wait = self.wait.get_or_insert(Wait { first_sent: now, ..Wait::default() });
             wait.flows += flows;
             wait.last_sent = now;
-            if wait.flows >= SILENT_FLOWS_MIN || self.is_silent {
+            if wait.flows >= SILENT_FLOWS_MIN || self.is_silent || (sample.is_on_trial && wait.flows > 0) {
                 wait.since.get_or_insert(now);
             }
         }
         let accepts = self.accepts_since.is_some_and(|since| now.since(since) >= ERROR_TIMEOUT);
-        if has_responses || !accepts || self.is_confirmed {
+        let is_known_to_work = self.is_confirmed && sample.failure.is_none();
+        if has_responses || has_silent_outage || !accepts || is_known_to_work {
             return false;
         }
         self.is_silent = false;

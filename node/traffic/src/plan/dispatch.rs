@@ -141,9 +141,7 @@ impl Target for Arc<ServicePlan> {
 
     fn usable_servers(&self, now: Time) -> usize {
         let servers = self.regular().iter();
-        servers
-            .filter(|server| server.source.is_ok() && !server.is_away(now, self.settings.blacklist))
-            .count()
+        servers.filter(|server| server.source.is_ok() && !server.is_away(now, &self.settings)).count()
     }
 }
 

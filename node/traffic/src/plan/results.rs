@@ -9,14 +9,16 @@ use std::time::Duration;
 
 use cygnet_config::model::Service;
 use cygnet_ha::time::Time;
+use serde::{Deserialize, Serialize};
 
 use super::LastTime;
 
 /// How long the failures of a server count after its trial was due, if no client comes to renew them.
 const FAILURES_KEPT: Duration = Duration::from_secs(30);
 
-/// Why a request or a connection has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why a request or a connection has failed. The names are part of the nodes' reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum RequestFailure {
     /// This node could not start a connect.
     Local,
@@ -153,6 +155,13 @@ impl PassiveCheck {
         self.last_failure.set(failure);
         self.last_attempt.set(now);
         self.failures.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Continues the series of failures for which another node or an earlier process has ejected the server.
+    pub fn inherit(&self, failure: RequestFailure, max_fails: u32, now: Time) {
+        self.last_failure.set(failure);
+        self.last_attempt.set(now);
+        self.failures.fetch_max(u64::from(max_fails), Ordering::Relaxed);
     }
 
     /// Forgets the failures. Returns whether the server was ejected.

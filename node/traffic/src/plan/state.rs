@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize,
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use cygnet_config::model::Service;
 use cygnet_ha::time::Time;
 use tokio::sync::Notify;
 
@@ -13,6 +14,7 @@ use super::unknown_hosts::UnknownHosts;
 use super::{
     Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, ServiceResults, SlowStart,
 };
+use crate::availability::{Availability, Change, Evidence, FixedBlacklist, Outage, Rules, State};
 use crate::clients::Rates;
 use crate::ending::{By, End};
 use crate::local_arc::LocalArc;
@@ -118,15 +120,10 @@ impl Standing {
 #[repr(align(128))]
 pub struct ServerState {
     connections: AtomicU32,
-    /// When the server was last blacklisted: nanoseconds of [`Time`] plus [`STAMP_ZERO`], or 0 if it is not
-    /// blacklisted.
-    stamp: AtomicU64,
-    /// The first and the latest failure of the blacklisting, in nanoseconds of [`Time`].
-    first_failure: AtomicU64,
-    last_failure: AtomicU64,
-    /// The latest failure came after the connect, so an open port does not disprove it.
-    has_failed_in_tls: AtomicBool,
-    /// The [`Admission`]. It is next to the stamp, so that reading both touches one cache line.
+    availability: Availability,
+    /// Takes the place of `availability` under Pen's rules.
+    pub fixed_blacklist: FixedBlacklist,
+    /// The [`Admission`]. It is next to `availability`, so that reading both touches one cache line.
     admission: AtomicU8,
     /// The server has refused a connect, and may restart in another role: a health check has to pass first.
     suspect: AtomicBool,
@@ -134,7 +131,7 @@ pub struct ServerState {
     removed: AtomicBool,
     /// The failures of real requests.
     pub passive: PassiveCheck,
-    /// Wakes the task of the health checks when a worker changes `stamp`, `suspect` or `passive`.
+    /// Wakes the task of the health checks when a worker changes `availability`, `suspect` or `passive`.
     changed: Arc<Notify>,
     /// When the server last became available.
     pub slow_start: SlowStart,
@@ -147,24 +144,14 @@ pub struct ServerState {
     shards: Shards<ServerShard>,
 }
 
-/// [`Time::ZERO`] as a stamp. The computed start of a blacklisting may lie before time zero.
-const STAMP_ZERO: u64 = 1 << 62;
-
-fn nanos(duration: Duration) -> u64 {
-    // Longer than any blacklisting, and short enough to be added to a stamp.
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX).min(STAMP_ZERO)
-}
-
 impl ServerState {
     /// `late`: whether the server was added to a running service.
     pub(super) fn new(queue: &Arc<Queue>, changed: &Arc<Notify>, shards: usize, late: bool) -> Arc<Self> {
         Arc::new(Self {
             queue: Arc::clone(queue),
             connections: AtomicU32::new(0),
-            stamp: AtomicU64::new(0),
-            first_failure: AtomicU64::new(0),
-            last_failure: AtomicU64::new(0),
-            has_failed_in_tls: AtomicBool::new(false),
+            availability: Availability::default(),
+            fixed_blacklist: FixedBlacklist::default(),
             admission: AtomicU8::new(Admission::Open as u8),
             suspect: AtomicBool::new(false),
             removed: AtomicBool::new(false),
@@ -253,110 +240,80 @@ impl ServerState {
         self.removed.load(Ordering::Relaxed)
     }
 
-    /// The server's availability at `now`, if a failed server is blacklisted for `blacklist_time` (zero: only when the
-    /// operator wants it).
+    /// Whether a client that is not bound to the server may get it at `now`.
     #[must_use]
-    pub fn standing(&self, now: Time, blacklist_time: Duration) -> Standing {
+    pub fn standing(&self, now: Time, service: &Service) -> Standing {
         match self.admission() {
             Admission::Closed => Standing::Closed,
             Admission::Pending => Standing::Pending,
             Admission::LastResort => Standing::LastResort,
             Admission::Open if self.is_suspect() => Standing::Pending,
-            Admission::Open => match (self.blacklisted_until(blacklist_time), self.passive.next_trial()) {
-                (Some(until), _) | (_, Some(until)) if until > now => Standing::Blacklisted(until),
-                (_, Some(_)) => Standing::OnTrial,
-                (Some(_), None) if !blacklist_time.is_zero() => Standing::OnTrial,
-                _ => Standing::Good,
+            Admission::Open if service.quirks.fixed_blacklist => self
+                .fixed_blacklist
+                .until(now, service.blacklist)
+                .map_or(Standing::Good, Standing::Blacklisted),
+            Admission::Open => match self.next_trial(service).max(self.passive.next_trial()) {
+                None => Standing::Good,
+                Some(until) if until > now => Standing::Blacklisted(until),
+                Some(_) => Standing::OnTrial,
             },
         }
     }
 
-    /// The end of the last blacklisting, which may have passed; `None`: there is none, or it was lifted.
-    #[must_use]
-    pub fn blacklisted_until(&self, blacklist_time: Duration) -> Option<Time> {
-        let stamp = self.stamp.load(Ordering::Relaxed);
-        (stamp != 0).then(|| Time(stamp.saturating_add(nanos(blacklist_time)).saturating_sub(STAMP_ZERO)))
+    #[inline]
+    fn next_trial(&self, service: &Service) -> Option<Time> {
+        let outage = self.outage(service)?;
+        Some(outage.trial_at(&Rules::of(service)).max(self.availability.next_claim()))
     }
 
-    /// When the last blacklisting began, in nanoseconds of [`Time`]; negative if an operator set its end so
-    /// that the computed start lies before time zero. `None`: there is none, or it was lifted.
+    /// The server's failures since it last worked.
+    #[inline]
     #[must_use]
-    pub fn blacklisted_at(&self) -> Option<i64> {
-        let stamp = self.stamp.load(Ordering::Relaxed);
-        // Both are below 2^63, except for stamps centuries from now.
-        (stamp != 0).then(|| i64::try_from(stamp).unwrap_or(i64::MAX) - STAMP_ZERO as i64)
+    pub fn outage(&self, service: &Service) -> Option<Outage> {
+        if self.availability.is_good() {
+            return None;
+        }
+        self.availability.outage(&Rules::of(service))
     }
 
-    /// Claims the trial of a server whose blacklisting has expired. The others skip it for `timeout`, so that a server
-    /// that is still dead delays one client, not all. False: another client was first, or the blacklisting is not over.
     #[must_use]
-    pub fn begin_trial(&self, now: Time, timeout: Duration, blacklist_time: Duration) -> bool {
-        let seen = self.stamp.load(Ordering::Relaxed);
-        seen != 0 && self.standing(now, blacklist_time) == Standing::OnTrial && {
-            let stamp = stamp_of(now, timeout, blacklist_time);
-            self.stamp.compare_exchange(seen, stamp, Ordering::Relaxed, Ordering::Relaxed).is_ok()
-        }
+    pub fn availability(&self, service: &Service, now: Time) -> State {
+        self.outage(service).map_or(State::Good, |outage| outage.state(&Rules::of(service), now))
     }
 
-    /// Blacklists the server for `blacklist_time` after a failed connect. Returns true if it was not blacklisted
-    /// before.
-    pub fn blacklist(&self, now: Time, blacklist_time: Duration) -> bool {
-        if blacklist_time.is_zero() {
-            return false;
+    /// Passes an observation to the state machine. An error on this node is no evidence.
+    #[inline]
+    pub fn report(&self, evidence: Evidence, service: &Service, now: Time) -> Change {
+        if evidence == Evidence::Works && self.availability.is_good() {
+            return Change::None;
         }
-        // A failed trial continues the series. A failure long after that begins another one.
-        if self.last_failure().is_none_or(|last| now.since(last) > blacklist_time.saturating_mul(2)) {
-            self.first_failure.store(now.0, Ordering::Relaxed);
+        self.report_change(evidence, service, now)
+    }
+
+    fn report_change(&self, evidence: Evidence, service: &Service, now: Time) -> Change {
+        if service.quirks.fixed_blacklist {
+            let is_new =
+                matches!(evidence, Evidence::Failed(_)) && self.fixed_blacklist.fail(now, service.blacklist);
+            return if is_new { Change::Failed } else { Change::None };
         }
-        self.last_failure.store(now.0, Ordering::Relaxed);
-        let is_new = self.stamp.swap(stamp_of(now, blacklist_time, blacklist_time), Ordering::Release) == 0;
-        if is_new {
+        let change = self.availability.report(evidence, &Rules::of(service), now);
+        if change != Change::None {
             self.changed.notify_one();
         }
-        is_new
+        change
     }
 
-    /// The latest failure of a blacklisting that has not been lifted.
-    #[must_use]
-    pub fn last_failure(&self) -> Option<Time> {
-        (self.stamp.load(Ordering::Acquire) != 0).then(|| Time(self.last_failure.load(Ordering::Relaxed)))
-    }
-
-    /// The time that the failures since the last success span.
-    #[must_use]
-    pub fn outage(&self) -> Option<Duration> {
-        self.last_failure().map(|last| last.since(Time(self.first_failure.load(Ordering::Relaxed))))
-    }
-
-    #[must_use]
-    pub fn has_failed_for(&self, time: Duration) -> bool {
-        self.outage().is_some_and(|outage| outage >= time)
-    }
-
-    pub(crate) fn set_failed_in_tls(&self, has_failed: bool) {
-        self.has_failed_in_tls.store(has_failed, Ordering::Relaxed);
-    }
-
-    #[must_use]
-    pub fn has_failed_in_tls(&self) -> bool {
-        self.has_failed_in_tls.load(Ordering::Relaxed)
-    }
-
-    /// Blacklists the server for `time` on the operator's behalf, where `blacklist_time` is the usual time; zero lifts
-    /// a blacklisting.
-    pub fn blacklist_for(&self, now: Time, time: Duration, blacklist_time: Duration) {
-        let stamp = if time.is_zero() { 0 } else { stamp_of(now, time, blacklist_time) };
-        self.stamp.store(stamp, Ordering::Relaxed);
-    }
-
-    /// Lifts the blacklisting after a successful connect. True if there was one.
-    pub fn clear_blacklisting(&self) -> bool {
-        // Nearly always zero. All workers read this cache line, so it is not written without need.
-        let lifted = self.stamp.load(Ordering::Relaxed) != 0 && self.stamp.swap(0, Ordering::Relaxed) != 0;
-        if lifted {
-            self.changed.notify_one();
+    /// Claims the trial that is due, so that a server that is still dead delays one client, not all. False if another
+    /// client was first.
+    pub(crate) fn claim_trial(&self, service: &Service, now: Time) -> bool {
+        if self.passive.next_trial().is_some() {
+            return self.passive.begin_trial(now, service.fail_timeout);
         }
-        lifted
+        let is_claimed = self.availability.claim_trial(&Rules::of(service), now);
+        if is_claimed {
+            self.report(Evidence::TrialBegan, service, now);
+        }
+        is_claimed
     }
 
     /// The counters of one worker.
@@ -382,11 +339,6 @@ impl ServerState {
     pub fn sum(&self, figure: impl Fn(&ServerShard) -> &Counter) -> u64 {
         self.shards.iter().map(|shard| figure(shard).get()).sum()
     }
-}
-
-/// The stamp of a blacklisting that ends in `time`, if the usual one takes `blacklist_time`.
-fn stamp_of(now: Time, time: Duration, blacklist_time: Duration) -> u64 {
-    now.0.saturating_add(STAMP_ZERO).saturating_add(nanos(time)).saturating_sub(nanos(blacklist_time)).max(1)
 }
 
 /// One connection of a server, counted against its limit until it is dropped.
@@ -668,79 +620,22 @@ impl EventLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::availability::Failure;
 
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_blacklisting_ends_with_one_trial_and_a_success_clears_it() {
-        let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
-        let start = Time(1_000);
-        assert_eq!(server.standing(start, SECOND), Standing::Good);
-        assert!(server.blacklist(start, SECOND));
-        assert!(!server.blacklist(start, SECOND), "it was blacklisted already");
-        assert_eq!(server.standing(start, SECOND), Standing::Blacklisted(start + SECOND));
-        assert!(!server.begin_trial(start, SECOND, SECOND), "too early");
-        let over = start + SECOND;
-        assert_eq!(server.standing(over, SECOND), Standing::OnTrial);
-        assert!(server.begin_trial(over, 3 * SECOND, SECOND));
-        assert!(!server.begin_trial(over, 3 * SECOND, SECOND), "one trial at a time");
-        assert_eq!(server.standing(over, SECOND), Standing::Blacklisted(over + 3 * SECOND));
-        let ended = server.standing(over + 3 * SECOND, SECOND);
-        assert_eq!(ended, Standing::OnTrial, "a trial nobody ended ends itself");
-        assert!(server.clear_blacklisting());
-        assert!(!server.clear_blacklisting());
-        assert_eq!(server.standing(over, SECOND), Standing::Good);
-    }
-
-    #[test]
     fn a_closed_server_stays_closed_even_if_a_connection_succeeds() {
         let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
+        let service = Service::new("web");
         server.set_admission(Admission::Closed);
-        assert_eq!(server.standing(Time(5), SECOND), Standing::Closed);
-        server.blacklist(Time(5), SECOND);
-        assert!(!server.begin_trial(Time(5) + SECOND, SECOND, SECOND), "no trial");
-        assert!(server.clear_blacklisting());
-        assert!(server.standing(Time(5), Duration::ZERO).is_excluded(), "one connect does not bring it back");
+        server.report(Evidence::Failed(Failure::Refused), &service, Time::ZERO);
+        let now = Time::ZERO + service.blacklist;
+        assert_eq!(server.standing(now, &service), Standing::Closed, "no trial");
+        assert_eq!(server.report(Evidence::Works, &service, now), Change::Recovered);
+        assert_eq!(server.standing(now, &service), Standing::Closed, "one connect does not bring it back");
         server.set_admission(Admission::Open);
-        assert_eq!(server.standing(Time(5), SECOND), Standing::Good);
-    }
-
-    #[test]
-    fn a_blacklist_time_of_zero_disables_blacklisting() {
-        let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
-        assert!(!server.blacklist(Time(5), Duration::ZERO));
-        assert!(server.blacklist(Time(5), SECOND));
-        assert_eq!(
-            server.standing(Time(5), Duration::ZERO),
-            Standing::Good,
-            "not even who was blacklisted before"
-        );
-    }
-
-    #[test]
-    fn the_operator_can_blacklist_without_a_blacklist_time() {
-        let (server, start) = (ServerState::new(&Queue::new(1), &Arc::default(), 1, false), Time(5));
-        server.blacklist_for(start, 60 * SECOND, Duration::ZERO);
-        let standing = |after| server.standing(start + after, Duration::ZERO);
-        assert_eq!(standing(59 * SECOND), Standing::Blacklisted(start + 60 * SECOND));
-        assert_eq!(standing(60 * SECOND), Standing::Good, "nobody needs to try it");
-    }
-
-    #[test]
-    fn a_new_blacklist_time_applies_to_a_current_blacklisting() {
-        let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
-        let start = Time(1_000);
-        server.blacklist(start, 30 * SECOND);
-        assert_eq!(server.standing(start, 10 * SECOND), Standing::Blacklisted(start + 10 * SECOND));
-        assert_eq!(server.standing(start, 60 * SECOND), Standing::Blacklisted(start + 60 * SECOND));
-        server.blacklist_for(start, 5 * SECOND, 30 * SECOND);
-        assert_eq!(server.standing(start, 30 * SECOND), Standing::Blacklisted(start + 5 * SECOND));
-        assert_eq!(server.standing(start, 25 * SECOND), Standing::OnTrial, "by its stamp it is over");
-        assert_eq!(server.blacklisted_at(), Some(1_000 - 25_000_000_000));
-        server.blacklist_for(start, Duration::ZERO, 30 * SECOND);
-        assert_eq!((server.standing(start, 30 * SECOND), server.blacklisted_at()), (Standing::Good, None));
-        server.blacklist_for(Time(u64::MAX), Duration::MAX, Duration::ZERO);
-        assert!(matches!(server.standing(start, Duration::MAX), Standing::Blacklisted(_)), "no overflow");
+        assert_eq!(server.standing(now, &service), Standing::Good);
     }
 
     #[test]

@@ -335,7 +335,8 @@ impl Primary {
         if duty.split_ends > process.duty.split_ends && process.writer().is_some() {
             self.promises.on_split_end(host);
         }
-        (process.duty, process.next_observation) = (duty, host.now + OBSERVE_INTERVAL);
+        process.duty = duty.clone();
+        process.next_observation = host.now + OBSERVE_INTERVAL;
         // The daemon's elections start only after the first plan, and clients arrive before that.
         duty.holds &= !(process.was_holder && host.view.phase == Phase::Starting);
         let mut view = Cow::Borrowed(host.view);

@@ -52,7 +52,7 @@ fn direct_return_works_through_either_holder() {
         );
         // Another program may delete the table. Clients acknowledge the last response up to 40 ms later, and would be
         // reset meanwhile.
-        std::thread::sleep(std::time::Duration::from_millis(100));
+        std::thread::sleep(Duration::from_millis(100));
         inside("b", || {
             run("nft", "flush ruleset");
             assert!(forwards[1].repair().expect("restored"));
@@ -81,7 +81,7 @@ fn direct_return_works_through_either_holder() {
         inside("b", || {
             forwards[1].install(&Vec::from_iter(services.iter().map(pending))).expect("installed");
         });
-        let early = TcpStream::connect_timeout(&addresses(&[VIP])[0], std::time::Duration::from_millis(300));
+        let early = TcpStream::connect_timeout(&addresses(&[VIP])[0], Duration::from_millis(300));
         assert_eq!(early.map(drop).map_err(|error| error.kind()), Err(std::io::ErrorKind::TimedOut));
         inside("b", || forwards[1].install(&[]).expect("installed"));
         assert!(!inside("b", listed).contains("netdev"));

@@ -52,6 +52,7 @@ pub(super) fn services(servers: &[&str]) -> Vec<Service> {
         rate: None,
         transparent: None,
         direct: None,
+        trials: Vec::new(),
         is_pending: false,
         logged: false,
     };

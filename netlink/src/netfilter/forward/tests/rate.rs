@@ -111,3 +111,30 @@ fn rate_limit_also_applies_to_direct_return() {
         inside("a", || load_again(&listed()));
     });
 }
+
+#[test]
+fn a_server_on_trial_gets_one_of_many_new_flows_and_nft_can_save_the_rules() {
+    in_namespace(|| {
+        lab();
+        let mut services = services(&[SERVERS[0], SERVERS[2]]);
+        let trial = |server| ServerTrial {
+            server,
+            buckets: (0..1000).collect(),
+            interval: Duration::from_secs(3600),
+        };
+        let on_trial = addresses(&[SERVERS[1], SERVERS[3]]);
+        for service in &mut services {
+            service.servers.extend(&on_trial);
+            service.trials = on_trial.iter().copied().map(trial).collect();
+        }
+        let _forward = open("a", &services);
+        for (vip, server) in [VIP, VIP6].into_iter().zip(on_trial) {
+            for _ in 0..50 {
+                request_udp(&flow(vip), b'x');
+            }
+            let tried: Vec<_> = connections("a").into_iter().filter(|it| it.server == server).collect();
+            assert!(tried.len() == 1 && bucket(tried[0].client, true) < 1000, "{tried:?}");
+        }
+        inside("a", || load_again(&listed()));
+    });
+}

@@ -24,7 +24,7 @@ fn a_closed_port_is_reported_on_another_host_and_on_the_node() {
             for (vip, server) in [VIP, VIP6].into_iter().zip(addresses(&servers)) {
                 assert!(refused(vip));
                 let samples = sampler.receive().expect("read");
-                let [Sample::Refusal { flow, had_response: false }] = samples[..] else {
+                let [Sample::Refusal(flow)] = samples[..] else {
                     panic!("{server}: {samples:?}");
                 };
                 assert_eq!((flow.service.to_string(), flow.server), (vip.to_owned(), server));

@@ -8,6 +8,7 @@ use cygnet_traffic::tls::{Flaw, FlawKind, Review};
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::certificates::CertificateFlaw;
 use crate::types::findings::{Reason, note, subject};
+use crate::types::obstacle::Obstacle;
 use crate::types::report::Unable;
 
 /// Maximum number of services in the report to the other nodes, and of characters for each. That is some 2 KiB.
@@ -72,7 +73,7 @@ impl FlawMonitor {
         let checked = self.checked();
         let mut refused = checked.refused();
         let first = refused.by_ref().take(SERVICES_REPORTED);
-        let shortened = |flaw: &Flaw| flaw.what.chars().take(REASON_CHARS_MAX).collect::<String>();
+        let shortened = |flaw: &Flaw| Obstacle::Other(flaw.what.chars().take(REASON_CHARS_MAX).collect());
         let services = first.map(|(service, flaw)| (service.clone(), shortened(flaw))).collect();
         let report = Unable { services, more: refused.count() };
         (checked.version == Some(version)).then_some(report)

@@ -6,7 +6,7 @@
 //! | module | job |
 //! |---|---|
 //! | `ruleset` | installs the rules that `rules.rs` derives from the plan, repairs them, and moves UDP flows off failed servers |
-//! | `failures::tcp` | blacklists the servers that refuse connections |
+//! | `failures::tcp` | reports the servers that refuse connections |
 //! | `sync` | exchanges conntrack entries with the other nodes, frees source ports, and writes the log |
 //! | `sessions` | resets the connections of servers that are down, and ends the flows to removed ones |
 //! | `keepalive` | keeps the entries of quiet connections from expiring, and ends those that are dead |

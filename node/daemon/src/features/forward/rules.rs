@@ -1,6 +1,6 @@
 //! Derives the kernel's services from the plan and from the servers' health. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
@@ -10,9 +10,10 @@ use cygnet_config::model::{
 use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack;
 use cygnet_netlink::netfilter::forward::{
-    Access, BUCKETS, Buckets, Network, Proxied, Rate, Rejected, Service,
+    Access, BUCKETS, Buckets, Network, Proxied, Rate, Rejected, ServerTrial, Service,
 };
-use cygnet_traffic::balance::{bucket_table, serving};
+use cygnet_traffic::availability::Rules;
+use cygnet_traffic::balance::{bucket_table, on_trial, serving};
 use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
 
 use super::state::Listen;
@@ -29,6 +30,8 @@ pub(super) struct Serving {
     generation: u64,
     /// For each service, by name, the positions of the servers for new IPv4 clients, and for new IPv6 clients.
     servers: Vec<(String, [Vec<usize>; 2])>,
+    /// The servers on trial in the same form, for the services that have any.
+    trials: BTreeMap<String, [Vec<usize>; 2]>,
     /// The names of the services whose clients wait for a decision.
     pending: BTreeSet<String>,
 }
@@ -101,7 +104,14 @@ pub(super) fn serving_now(plan: &Plan, now: Time) -> Serving {
     let of = |service: &ServicePlan| (service.name.to_string(), serving_by_family(service, now));
     let pending =
         forwarded(plan).filter(|service| service.is_pending()).map(|it| it.name.to_string()).collect();
-    Serving { generation: plan.generation, servers: forwarded(plan).map(of).collect(), pending }
+    let mut trials = BTreeMap::new();
+    for service in forwarded(plan) {
+        let servers = [true, false].map(|is_ipv4| on_trial(service, is_ipv4, now));
+        if servers.iter().any(|family| !family.is_empty()) {
+            trials.insert(service.name.to_string(), servers);
+        }
+    }
+    Serving { generation: plan.generation, servers: forwarded(plan).map(of).collect(), trials, pending }
 }
 
 fn serving_by_family(service: &ServicePlan, now: Time) -> [Vec<usize>; 2] {
@@ -147,6 +157,9 @@ pub(super) fn rules(
 ) -> Vec<Service> {
     let services = forwarded(plan).zip(&serving.servers);
     let rule = |(service, (name, [v4, v6])): (&ServicePlan, &(String, [Vec<usize>; 2]))| Service {
+        trials: serving.trials.get(name).map_or_else(Vec::new, |[on_trial_v4, on_trial_v6]| {
+            [trials(service, v4, on_trial_v4), trials(service, v6, on_trial_v6)].concat()
+        }),
         is_pending: serving.pending.contains(name),
         transparent: service.settings.transparent.then(|| interfaces.clone()),
         direct: service.settings.direct_return.then(|| interfaces.clone()),
@@ -158,6 +171,25 @@ pub(super) fn rules(
         ..rule(service, cluster, (v4, v6))
     };
     services.map(rule).collect()
+}
+
+/// A server on trial gets clients only from the buckets that it will have when it is back.
+fn trials(service: &ServicePlan, serving: &[usize], on_trial: &[usize]) -> Vec<ServerTrial> {
+    let servers: Vec<&ServerPlan> =
+        on_trial.iter().chain(serving).map(|position| &service.servers[*position]).collect();
+    let owners = bucket_table(&servers, BUCKETS);
+    let trial = |index: usize| {
+        Some(ServerTrial {
+            server: servers[index].address.inet()?,
+            buckets: (0..)
+                .zip(&owners)
+                .filter(|(_, owner)| **owner == index)
+                .map(|(bucket, _)| bucket)
+                .collect(),
+            interval: Rules::of(&service.settings).trial_interval,
+        })
+    };
+    (0..on_trial.len()).filter_map(trial).collect()
 }
 
 fn rule(service: &ServicePlan, cluster: &ClusterConfig, (v4, v6): (&[usize], &[usize])) -> Service {
@@ -184,6 +216,7 @@ fn rule(service: &ServicePlan, cluster: &ClusterConfig, (v4, v6): (&[usize], &[u
         sources: settings.source.into_iter().collect(),
         clients: list.map(access),
         rate: settings.client_rate.map(|rate| Rate { connections: rate.connections, within: rate.within }),
+        trials: Vec::new(),
         is_pending: false,
         local_servers: Vec::new(),
         transparent: None,

@@ -146,8 +146,8 @@ struct Driver<'h> {
     /// The new connections since the last count, by service and server.
     begun: BTreeMap<((Transport, SocketAddr), SocketAddr), u64>,
     last_begun: Instant,
-    /// The UDP flows since the last turn, by service and server.
-    flows: BTreeMap<(SocketAddr, SocketAddr), ForwardedFlows>,
+    /// The flows since the last turn, by service and server.
+    flows: BTreeMap<((Transport, SocketAddr), SocketAddr), ForwardedFlows>,
     /// The UDP flows without a response in the last list, by service and server. The other nodes get no copies of them.
     one_way: BTreeMap<(String, SocketAddr), u64>,
 }
@@ -210,13 +210,14 @@ impl<'h> Driver<'h> {
         match event {
             Event::New(_) if transport == Transport::Udp => {
                 *self.begun.entry(((transport, service), server)).or_default() += 1;
-                self.flows.entry((service, server)).or_default().begun += 1;
+                self.flows.entry(((transport, service), server)).or_default().begun += 1;
             }
             Event::Begun(_) | Event::Stream(_) if self.machine.begun(now, connection) => {
-                match transport {
-                    Transport::Tcp => *self.begun.entry(((transport, service), server)).or_default() += 1,
-                    Transport::Udp => self.flows.entry((service, server)).or_default().responded += 1,
+                let key = ((transport, service), server);
+                if transport == Transport::Tcp {
+                    *self.begun.entry(key).or_default() += 1;
                 }
+                self.flows.entry(key).or_default().responded += 1;
                 self.last_begun = Instant::now();
                 return true;
             }
@@ -248,8 +249,13 @@ impl<'h> Driver<'h> {
             log.forget_services();
         }
         for ((service, server), flows) in std::mem::take(&mut self.flows) {
-            if let Some(service) = self.services.at(&(Transport::Udp, service)) {
-                self.handles.health.count_forwarded(service, server, flows);
+            if let Some(service) = self.services.at(&service) {
+                self.handles.health.count_forwarded(
+                    service,
+                    server,
+                    flows,
+                    self.handles.traffic.workers.now(),
+                );
             }
         }
         log.turn(&self.table, &self.services)?;

@@ -1,7 +1,7 @@
 //! Tests the servers that have no health check, without their programs noticing.
 //!
 //! A TCP server gets a SYN from the same source address as real connections, and a Unix socket must be bound. A UDP port
-//! cannot be tested without a datagram, so only its host is.
+//! cannot be tested without a datagram, so only its host is, until it has refused a client ([`super::port_test`]).
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -37,10 +37,41 @@ const ROUND_TIME: Duration = INTERVAL.saturating_sub(TIMEOUT);
 /// Maximum number of services that are tested on request. Their tests all run at once.
 pub(crate) const REQUESTED_MAX: usize = 32;
 
-/// The reason if the server's host is alive, but nothing listens.
-pub const REFUSED: &str = "it refuses connections";
+const REFUSED: &str = "it refuses connections";
 const HOST_IS_SILENT: &str = "the host does not answer";
-const PASSED: Outcome = Outcome::Passed(Duration::ZERO);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TestResult {
+    Passed,
+    /// The server's host is alive, but nothing listens.
+    Refused,
+    Failed(String),
+    /// This node could not run the test, which says nothing about the server.
+    Skipped(String),
+}
+
+impl TestResult {
+    /// Reads the reason of a failure, as the old process of an upgrade passes it on.
+    pub(super) fn from_reason(reason: &str) -> Self {
+        if reason == REFUSED { Self::Refused } else { Self::Failed(reason.to_owned()) }
+    }
+
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        matches!(self, Self::Refused | Self::Failed(_))
+    }
+}
+
+impl From<TestResult> for Outcome {
+    fn from(result: TestResult) -> Self {
+        match result {
+            TestResult::Passed => Self::Passed(Duration::ZERO),
+            TestResult::Refused => Self::Failed(REFUSED.to_owned()),
+            TestResult::Failed(reason) => Self::Failed(reason),
+            TestResult::Skipped(reason) => Self::Skipped(reason),
+        }
+    }
+}
 
 /// The subject of a test. Servers with the same target share one test.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -87,10 +118,10 @@ impl TestTarget {
         }
     }
 
-    async fn test(&self) -> Outcome {
+    async fn test(&self) -> TestResult {
         match self {
             Self::Port { address, source: Some(source) } => test_port(*address, *source).await,
-            Self::Port { source: None, .. } => Outcome::Failed("there is no way to it".to_owned()),
+            Self::Port { source: None, .. } => TestResult::Failed("there is no way to it".to_owned()),
             Self::Socket(path) => test_socket(path),
             Self::Host(host) => test_host(*host).await,
         }
@@ -98,41 +129,41 @@ impl TestTarget {
 }
 
 /// The results of one round.
-pub type Results = HashMap<TestTarget, Outcome>;
+pub type Results = HashMap<TestTarget, TestResult>;
 
-async fn test_port(address: SocketAddr, source: IpAddr) -> Outcome {
+pub(super) async fn test_port(address: SocketAddr, source: IpAddr) -> TestResult {
     match timeout(TIMEOUT, syn_probe(address, Origin::Address(source))).await {
-        Ok(Ok(_)) => PASSED,
+        Ok(Ok(_)) => TestResult::Passed,
         Ok(Err(error)) => outcome_of(&error),
-        Err(_) => Outcome::Failed("it does not answer".to_owned()),
+        Err(_) => TestResult::Failed("it does not answer".to_owned()),
     }
 }
 
 /// Connects with the wrong type of socket. The kernel objects to that only after it has checked the path, the permissions
 /// and that a socket is bound there. So the program logs nothing, and systemd activates none.
-fn test_socket(path: &Path) -> Outcome {
+fn test_socket(path: &Path) -> TestResult {
     match UnixDatagram::unbound().and_then(|socket| socket.connect(path)) {
-        Err(error) if Errno::from_io_error(&error) == Some(Errno::PROTOTYPE) => PASSED,
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::PROTOTYPE) => TestResult::Passed,
         Err(error) => outcome_of(&error),
-        Ok(()) => Outcome::Failed("its socket is for datagrams, not for connections".to_owned()),
+        Ok(()) => TestResult::Failed("its socket is for datagrams, not for connections".to_owned()),
     }
 }
 
-async fn test_host(host: IpAddr) -> Outcome {
-    let unknown = || Outcome::Skipped("the neighbour table does not show its state".to_owned());
+pub(super) async fn test_host(host: IpAddr) -> TestResult {
+    let unknown = || TestResult::Skipped("the neighbour table does not show its state".to_owned());
     let Some(neighbour) = Neighbour::solicit(host) else { return unknown() };
     for delay in [NEIGHBOUR_DELAY, TIMEOUT] {
         sleep(delay).await;
         match neighbour.has_responded() {
-            Some(true) => return PASSED,
+            Some(true) => return TestResult::Passed,
             Some(false) => {}
             None => return unknown(),
         }
     }
-    Outcome::Failed(HOST_IS_SILENT.to_owned())
+    TestResult::Failed(HOST_IS_SILENT.to_owned())
 }
 
-fn outcome_of(error: &io::Error) -> Outcome {
+fn outcome_of(error: &io::Error) -> TestResult {
     let reason = match Errno::from_io_error(error) {
         // This node lacks ports, descriptors or memory, which says nothing about the server.
         Some(
@@ -143,14 +174,14 @@ fn outcome_of(error: &io::Error) -> Outcome {
             | Errno::NOMEM
             | Errno::NOBUFS,
         ) => {
-            return Outcome::Skipped(error.to_string());
+            return TestResult::Skipped(error.to_string());
         }
-        Some(Errno::CONNREFUSED) => REFUSED.to_owned(),
+        Some(Errno::CONNREFUSED) => return TestResult::Refused,
         Some(Errno::HOSTUNREACH) => HOST_IS_SILENT.to_owned(),
         Some(Errno::NOENT) => "its socket does not exist".to_owned(),
         _ => error.to_string(),
     };
-    Outcome::Failed(reason)
+    TestResult::Failed(reason)
 }
 
 async fn test_targets(targets: Vec<TestTarget>) -> Results {
@@ -196,9 +227,9 @@ pub(crate) async fn unreachable(monitor: &Monitor, services: Vec<String>) -> Vec
     let (began, targets) = (Instant::now(), Vec::from_iter(targets.into_iter().cloned()));
     let mut results = test_targets(targets).await;
     services
-        .retain(|(_, targets)| targets.iter().all(|it| matches!(results.get(it), Some(Outcome::Failed(_)))));
+        .retain(|(_, targets)| targets.iter().all(|it| results.get(it).is_some_and(TestResult::has_failed)));
     // Further failures would take a server down within a short restart.
-    results.retain(|_, outcome| *outcome == PASSED);
+    results.retain(|_, outcome| *outcome == TestResult::Passed);
     if !results.is_empty() {
         monitor.record_tests(began, &results);
     }
@@ -221,27 +252,27 @@ mod tests {
         let gone = TestTarget::Port { address: closed.local_addr().unwrap(), source: SOURCE };
         let unrouted = TestTarget::Port { address: listener.local_addr().unwrap(), source: None };
         let results = test_targets([there.clone(), gone.clone(), unrouted.clone()].into()).await;
-        assert_eq!(results[&there], PASSED);
-        assert!(matches!(results[&unrouted], Outcome::Failed(_)));
-        assert_eq!(results[&gone], Outcome::Failed(REFUSED.to_owned()));
+        assert_eq!(results[&there], TestResult::Passed);
+        assert!(matches!(results[&unrouted], TestResult::Failed(_)));
+        assert_eq!(results[&gone], TestResult::Refused);
     }
 
     #[tokio::test]
     async fn a_lack_on_this_node_is_no_failure_of_the_server() {
         // The kernel has one error for a missing source address and for one without a free port.
         let outcome = test_port(([127, 0, 0, 1], 9).into(), [192, 0, 2, 1].into()).await;
-        assert!(matches!(outcome, Outcome::Skipped(_)), "{outcome:?}");
+        assert!(matches!(outcome, TestResult::Skipped(_)), "{outcome:?}");
     }
 
     #[test]
     fn a_unix_socket_is_tested_without_a_connection() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("app.sock");
-        assert_eq!(test_socket(&path), Outcome::Failed("its socket does not exist".to_owned()));
+        assert_eq!(test_socket(&path), TestResult::Failed("its socket does not exist".to_owned()));
         let listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
-        assert_eq!(test_socket(&path), PASSED);
+        assert_eq!(test_socket(&path), TestResult::Passed);
         listener.set_nonblocking(true).unwrap();
         assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
-        assert_eq!(test_socket(directory.path()), Outcome::Failed(REFUSED.to_owned()));
+        assert_eq!(test_socket(directory.path()), TestResult::Refused);
     }
 }

@@ -4,12 +4,14 @@
 //! actions come out. Admissions are set in the plan, where the workers read them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{ClusterConfig, Endpoint, Role, Vip};
 use cygnet_config::size::Size;
 use cygnet_ha::time::{Time, milliseconds};
+use cygnet_traffic::availability::{self, Evidence};
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::health::{
     ActiveReport, Cause, CheckedServer, Checks, Decision, Flip, Health, Inherited, Now, Outcome, Pool, State,
@@ -17,17 +19,20 @@ use cygnet_traffic::health::{
 };
 use cygnet_traffic::plan::Plan;
 
-use super::connect_test::{Results, TestTarget};
+use super::connect_test::{Results, TestResult, TestTarget};
 use super::peers::{Contact, Duty};
+use super::port_test::schedule::{BusyHosts, PortResult, PortTest};
 use super::rotation::Rotation;
 use super::saved::{Claims, HandOver, Saved, follow_renames};
-use super::server::Server;
+use super::server::{ForwardedFlows, Server};
 use super::service::{EjectionChange, Service, Upstream, is_shared, key};
 use super::target::target;
-use super::{Key, local};
+use super::{Key, inherited, local};
 use crate::shared::ability::vips_of;
 use crate::shared::view::ClusterView;
-use crate::types::health::{CLAIMS_REPORTED, HealthReport, Passing, TERMS_REPORTED, WAVERING_REPORTED};
+use crate::types::health::{
+    CLAIMS_REPORTED, FAILED_REPORTED, FailedServer, HealthReport, Passing, TERMS_REPORTED, WAVERING_REPORTED,
+};
 
 /// How often the core needs a view of the cluster.
 pub const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,6 +44,8 @@ const SWEEP_SERVERS: usize = 256;
 const TEST_ROWS: (u32, u32) = (1, 2);
 /// Maximum number of failed connect tests that an upgrade passes on. Its message has a limit.
 const HANDED_TESTS_MAX: usize = 1024;
+/// The same for the servers that have failed clients.
+const HANDED_FAILURES_MAX: usize = 256;
 
 pub struct Core {
     pub(super) checks: Checks,
@@ -55,11 +62,14 @@ pub struct Core {
     inherited: Vec<Upstream>,
     /// The failed connect tests of an earlier process, likewise.
     inherited_tests: BTreeMap<String, String>,
+    /// The servers that have failed the clients of an earlier process, likewise.
+    inherited_failures: Vec<FailedServer>,
     contexts: local::Contexts,
     due: Due,
     /// The position of the service at which the next sweep begins.
     swept: usize,
     tests: Rotation,
+    busy_hosts: BusyHosts,
     decided: Time,
     round: Round,
 }
@@ -93,9 +103,11 @@ impl Core {
         let contact = Contact::new(now, hand_over.as_ref());
         let (mut checks, mut inherited) = (Checks::new(seed), Vec::new());
         let mut inherited_tests = BTreeMap::new();
+        let mut inherited_failures = Vec::new();
         if let Some(hand_over) = hand_over {
             checks = checks.inheriting(Inherited::new(hand_over.not_up(), hand_over.checked));
-            let HandOver { claims, primaries, former_primaries, failed_tests, .. } = hand_over;
+            let HandOver { claims, primaries, former_primaries, failed_tests, failed, .. } = hand_over;
+            inherited_failures = failed;
             inherited_tests = failed_tests;
             stored = claims.unwrap_or(stored);
             inherited.extend(primaries.into_iter().chain(former_primaries).map(
@@ -117,10 +129,12 @@ impl Core {
             stored,
             inherited,
             inherited_tests,
+            inherited_failures,
             contexts,
             due: Due::All,
             swept: 0,
             tests: Rotation::default(),
+            busy_hosts: BusyHosts::default(),
             decided: Time::ZERO,
             round,
         }
@@ -135,7 +149,12 @@ impl Core {
             not_up.map(|(service, server, state)| (service.to_string(), server.to_string(), state)),
         );
         let down = states.iter().filter(|(.., state)| !state.serves() && *state != State::Unknown);
+        let failed = self
+            .services
+            .iter()
+            .flat_map(|it| it.plan.servers.iter().filter_map(|server| inherited::describe(&it.plan, server)));
         HandOver {
+            failed: failed.take(HANDED_FAILURES_MAX).collect(),
             claims: Some(self.claims()),
             down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
             states: Some(states),
@@ -167,12 +186,23 @@ impl Core {
         let reasons = std::mem::take(&mut self.inherited_tests);
         let targets = self.services.iter().flat_map(|it| &it.servers).filter_map(|it| it.tested.as_ref());
         let failure = |target: &TestTarget| {
-            reasons.get(&target.label()).map(|reason| (target.clone(), Outcome::Failed(reason.clone())))
+            reasons.get(&target.label()).map(|reason| (target.clone(), TestResult::from_reason(reason)))
         };
         let round: Results = targets.filter_map(failure).collect();
         let (_, fall) = TEST_ROWS;
         for _ in 0..fall {
             self.record_tests((now, now), &round);
+        }
+    }
+
+    fn inherit_failures(&mut self, worker_time: Time) {
+        if self.services.is_empty() {
+            return;
+        }
+        for failed in std::mem::take(&mut self.inherited_failures) {
+            if let Some(service) = self.service(&failed.service) {
+                service.inherit_failure(&failed, worker_time);
+            }
         }
     }
 
@@ -240,10 +270,10 @@ impl Core {
         }
         let (mut offset, referrers) = (0, cluster.referrers());
         for plan in &plan.services {
-            let is_behind_vip = !vips_of(cluster, &referrers, &plan.settings).is_empty();
-            let mut service = Service::new(plan, is_behind_vip, offset);
+            let vips = vips_of(cluster, &referrers, &plan.settings);
+            let mut service = Service::new(plan, vips, offset);
             match before.remove(&plan.state.serial) {
-                Some(old) => service.succeed(old),
+                Some(old) => service.inherit_from(old, worker_time),
                 None => service.pool = Pool::resuming(self.stored.remove(&*plan.name)),
             }
             plan.servers.iter().for_each(|server| server.state.set_removed(false));
@@ -273,6 +303,7 @@ impl Core {
         }
         self.tests.configure(&tested, self.is_large());
         self.inherit_tests(now.time);
+        self.inherit_failures(worker_time);
         self.decide_all(now, worker_time);
     }
 
@@ -331,13 +362,18 @@ impl Core {
                 else {
                     continue;
                 };
-                if matches!((&server.tested, &outcome), (Some(TestTarget::Host(_)), Outcome::Skipped(_))) {
+                if matches!((&server.tested, &outcome), (Some(TestTarget::Host(_)), TestResult::Skipped(_))) {
                     // The host may never be testable again, so its last state must not stay.
                     has_news |= server.test.take().is_some();
                     continue;
                 }
+                if outcome.has_failed() {
+                    let refuses = outcome == TestResult::Refused;
+                    has_news |= server.refuses != refuses;
+                    server.refuses = refuses;
+                }
                 let test = server.test.get_or_insert_with(|| Verdict::assumed(times.0, State::Up));
-                has_news |= test.take(times, TEST_ROWS, outcome).is_some() || test.is_uncertain();
+                has_news |= test.take(times, TEST_ROWS, outcome.into()).is_some() || test.is_uncertain();
             }
             if let Due::Only(due) = &mut self.due
                 && has_news
@@ -346,6 +382,62 @@ impl Core {
             }
         }
         self.sweep(|_| false);
+    }
+
+    /// The tests of UDP ports to run now. Each result must be passed to [`Self::record_port_test`].
+    pub fn start_port_tests(&mut self, worker_time: Time) -> Vec<PortTest> {
+        let mut tests = Vec::new();
+        for service in self.services.iter().filter(|service| service.is_volatile) {
+            for (position, server) in service.servers.iter().enumerate() {
+                if server.gets_port_tests() {
+                    tests.extend(server.port_tests.next_test(&service.plan, position));
+                }
+            }
+        }
+        self.busy_hosts.start(tests, worker_time)
+    }
+
+    pub fn record_port_test(&mut self, test: &PortTest, result: PortResult, worker_time: Time) {
+        self.busy_hosts.finish(test, result, worker_time);
+        let Some(service) = self.service_mut(&test.service) else { return };
+        let Some(position) = service.position(&test.server) else { return };
+        let Service { plan, servers, .. } = service;
+        if plan.servers[position].state.outage(&plan.settings) != Some(test.outage) {
+            return;
+        }
+        let is_one_way = !servers.iter().any(|server| server.datagrams.usually_responds());
+        let rules = availability::Rules::of(&plan.settings);
+        if let Some(evidence) =
+            servers[position].port_tests.record(result, test.outage, is_one_way, &rules, worker_time)
+        {
+            plan.report(position, evidence, worker_time);
+        }
+    }
+
+    /// Adds flows that the kernel has forwarded to the server at `address`.
+    pub fn count_forwarded(
+        &mut self,
+        service: &str,
+        address: SocketAddr,
+        flows: ForwardedFlows,
+        worker_time: Time,
+    ) {
+        let Some(Service { plan, servers, .. }) = self.service_mut(service) else { return };
+        let Some(position) = plan.servers.iter().position(|it| it.address.inet() == Some(address)) else {
+            return;
+        };
+        servers[position].forwarded.add(flows);
+        // The counts arrive late, so outside a trial they may be older than the failure.
+        if plan.servers[position].state.availability(&plan.settings, worker_time)
+            != availability::State::OnTrial
+        {
+            return;
+        }
+        if flows.responded > 0 {
+            plan.report(position, Evidence::Works, worker_time);
+        } else if flows.begun > 0 {
+            plan.report(position, Evidence::TrialBegan, worker_time);
+        }
     }
 
     /// Makes the services due whose decisions may have changed without a check, and some of the others in turn.
@@ -403,7 +495,7 @@ impl Core {
             let heard = || {
                 let active = contact.active()?;
                 let service =
-                    services.get(*positions.get(&key.0)?).filter(|service| service.is_behind_vip)?;
+                    services.get(*positions.get(&key.0)?).filter(|service| !service.vips.is_empty())?;
                 let server = service.plan.servers.get(service.position(&key.1)?)?;
                 let is_unused = server.state.connections() == 0 && !has_old_sessions(key, &server.address);
                 (is_shared(server) && is_unused).then(|| active.heard(&key.0, &key.1))
@@ -412,6 +504,8 @@ impl Core {
         });
         if let Due::Only(due) = &mut self.due {
             due.extend(flips.iter().filter_map(|((service, _), _)| self.positions.get(service)));
+            let failed = self.contact.all().flat_map(|report| &report.failed);
+            due.extend(failed.filter_map(|server| self.positions.get(server.service.as_str())));
         }
         self.round.flips.extend(flips);
         self.sweep(|_| false);
@@ -476,8 +570,9 @@ impl Core {
         let writers = if has_readers { self.writers() } else { HashMap::new() };
         for position in due {
             let service = &mut self.services[position];
+            service.follow_holder(&self.contact, worker_time);
             service.judge_datagrams(worker_time, &mut self.round.ejections);
-            service.clear_doubts(now.time, worker_time, &mut self.checks);
+            service.report_checks(now.time, worker_time, &mut self.checks);
             let before = (service.pool.claim(), service.pool.refused().count());
             let decisions =
                 service.decide((now, worker_time), &self.checks, &self.contact, self.digest, &writers);
@@ -510,7 +605,9 @@ impl Core {
     pub fn report(&self) -> Option<HealthReport> {
         let is_tested =
             self.services.iter().flat_map(|service| &service.servers).any(|server| server.test.is_some());
-        if self.checks.is_empty() && !is_tested {
+        let volatile = self.services.iter().filter(|service| service.is_volatile && !service.vips.is_empty());
+        let failed: Vec<_> = volatile.flat_map(Service::failed_for_peers).take(FAILED_REPORTED).collect();
+        if self.checks.is_empty() && !is_tested && failed.is_empty() {
             return None;
         }
         let wavering =
@@ -540,6 +637,7 @@ impl Core {
             wavering: (wavering.len() <= WAVERING_REPORTED).then_some(wavering),
             passing: Some(Passing::new(self.digest, passes)),
             primaries: claims.collect(),
+            failed,
             ..HealthReport::of(
                 not_up.map(|(service, server, state)| (&**service, &**server, *state != State::Unknown)),
             )

@@ -17,7 +17,7 @@ use super::history::History;
 use super::peers::Duty;
 use super::saved::{Claims, FILE};
 use super::service::Upstream;
-use super::{Key, Monitor, events};
+use super::{Key, Monitor, events, port_test};
 use crate::base::secrets::passwords::Passwords;
 use crate::features::sessions::Sessions;
 use crate::shared::context::{NodeContext, Traffic};
@@ -66,6 +66,7 @@ pub(crate) async fn watch(
     let mut tick = interval(OBSERVE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut views, mut known_split_ends) = (node.vips.as_ref().map(VipHandle::views), 0);
+    let mut port_tests = JoinSet::new();
     loop {
         driver.decide(&traffic);
         driver.start();
@@ -86,7 +87,15 @@ pub(crate) async fn watch(
             }
             () = monitor.wake.notified() => driver.forget_passwords(),
             () = traffic.registry.standing_changed() => monitor.core().invalidate(),
-            _ = tick.tick() => driver.observe(),
+            _ = tick.tick() => {
+                driver.observe();
+                for test in monitor.core().start_port_tests(traffic.workers.now()) {
+                    port_tests.spawn(async move { (port_test::test(test.address, test.source).await, test) });
+                }
+            }
+            Some(Ok((result, test))) = port_tests.join_next(), if !port_tests.is_empty() => {
+                monitor.core().record_port_test(&test, result, traffic.workers.now());
+            }
             Some(ended) = driver.in_progress.join_next_with_id(), if !driver.in_progress.is_empty() => driver.record_result(ended),
             Some(_) = driver.storing.join_next(), if !driver.storing.is_empty() => driver.store(),
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {

@@ -64,7 +64,7 @@ impl History {
             return;
         }
         for service in
-            core.services.iter().filter(|service| core.contact.duty.holds || !service.is_behind_vip)
+            core.services.iter().filter(|service| core.contact.duty.holds || service.vips.is_empty())
         {
             let plan = &service.plan;
             let Some(role) = role(&plan.settings) else { continue };

@@ -4,7 +4,8 @@
 //!    real connections. Servers without a check get a `connect_test`.
 //! 2. `core` combines the results with the blacklist, the passive checks, the routes, drains and the other nodes' reports (`peers`).
 //!    The outcome says whether a server gets new clients, and whether its sessions stay. Workers read it from one
-//!    atomic. They set only the blacklist themselves, because the next client must not wait for a decision.
+//!    atomic. They report failures straight to `cygnet_traffic::availability`, because
+//!    the next client must not wait for a decision.
 //! 3. `Monitor` holds that state for the other features, and for this node's report.
 //!
 //! A new kind of check changes nothing here: its protocol goes into `cygnet_traffic::health::protocol`.
@@ -13,11 +14,12 @@ pub mod connect_test;
 pub mod core;
 mod driver;
 mod events;
-mod forwarded;
 pub(crate) mod history;
+mod inherited;
 mod lifecycle;
 pub(crate) mod local;
 pub mod peers;
+pub mod port_test;
 mod rotation;
 pub mod saved;
 mod server;
@@ -45,7 +47,7 @@ use saved::Saved;
 use service::Service;
 
 pub(crate) use driver::watch;
-pub(crate) use forwarded::ForwardedFlows;
+pub use server::ForwardedFlows;
 
 /// The names of a service and of one of its servers.
 pub type Key = (Arc<str>, Arc<str>);
@@ -166,19 +168,15 @@ impl Monitor {
         decision.health.is_usable() && (decision.cause == Cause::Blacklist || last == Some(State::Down))
     }
 
-    /// Whether a UDP server has stopped responding.
-    pub(crate) fn is_silent(&self, service: &str, server: &str) -> bool {
-        self.core().server(service, server).is_some_and(|server| server.datagrams.is_silent())
-    }
-
-    /// Adds UDP flows that the kernel has forwarded to the server at `address`.
-    pub(crate) fn count_forwarded(&self, service: &str, address: SocketAddr, flows: ForwardedFlows) {
-        let mut core = self.core();
-        let Some(service) = core.service_mut(service) else { return };
-        if let Some(position) = service.plan.servers.iter().position(|it| it.address.inet() == Some(address))
-        {
-            service.servers[position].forwarded.count(self.now(), flows);
-        }
+    /// Adds flows that the kernel has forwarded to the server at `address`.
+    pub(crate) fn count_forwarded(
+        &self,
+        service: &str,
+        address: SocketAddr,
+        flows: ForwardedFlows,
+        worker_time: Time,
+    ) {
+        self.core().count_forwarded(service, address, flows, worker_time);
     }
 
     /// The servers that report to be the primary of a service that may have only one. The first has the clients.

@@ -11,16 +11,18 @@ use cygnet_traffic::health::{Link, RETURN_TIME};
 
 use super::saved::HandOver;
 use crate::shared::view::{ClusterView, Peer, Presence};
-use crate::types::health::HealthReport;
+use crate::types::health::{FailedServer, HealthReport};
 use crate::types::report::{NodeReport, Phase};
 
 /// This node's own part in the cluster.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Duty {
     /// The version of the configuration that runs.
     pub version: u64,
     /// This node holds a virtual address.
     pub holds: bool,
+    /// The names of the virtual addresses that it holds.
+    pub held: Vec<String>,
     /// This node gets clients, perhaps as one of several. It runs all checks itself, but the holder chooses the primary.
     pub has_share: bool,
     /// Grows at the end of each split during which this node has doubted a primary.
@@ -33,6 +35,7 @@ impl Duty {
         Self {
             version,
             holds: vips.iter().any(|vip| vip.role == Role::Active),
+            held: vips.iter().filter(|vip| vip.role == Role::Active).map(|vip| vip.name.clone()).collect(),
             has_share: vips.iter().any(VipView::gets_clients),
             split_ends: vips.iter().map(|vip| vip.split_ends).fold(0, u32::saturating_add),
         }
@@ -146,6 +149,16 @@ impl Contact {
     pub(super) fn comparable(&self) -> impl Iterator<Item = &HealthReport> {
         let same = self.reports.iter().filter(|(report, _)| report.config_version == self.duty.version);
         same.filter_map(|(report, _)| report.health.as_ref())
+    }
+
+    /// The failed servers of the node that holds all of these virtual addresses; `None` if no other node does.
+    pub(super) fn failed_at_holder(&self, vips: &[String]) -> Option<&[FailedServer]> {
+        let (report, _) = self.reports.iter().find(|(report, is_overdue)| {
+            !is_overdue
+                && !vips.is_empty()
+                && vips.iter().all(|vip| report.roles.get(vip) == Some(&Role::Active))
+        })?;
+        Some(report.health.as_ref().map_or(&[], |health| &health.failed))
     }
 
     /// The report of the active node, while this one stands by.

@@ -2,9 +2,7 @@
 
 use std::collections::HashSet;
 
-use cygnet_traffic::health::Outcome;
-
-use super::connect_test::{Results, TestTarget};
+use super::connect_test::{Results, TestResult, TestTarget};
 
 /// Maximum number of targets in a round.
 const ROUND_MAX: usize = 1024;
@@ -119,9 +117,10 @@ impl Rotation {
         let is_tested = self.mask(round.keys());
         let tested: Vec<usize> = self.queue.extract_if(.., |index| is_tested[*index]).collect();
         for index in tested {
-            self.failures[index] = match (round.get(&self.targets[index]), self.failures[index]) {
-                (Some(Outcome::Failed(_)), Failures::None) => Failures::One,
-                (Some(Outcome::Failed(_)), _) => Failures::Several,
+            let has_failed = round.get(&self.targets[index]).is_some_and(TestResult::has_failed);
+            self.failures[index] = match (has_failed, self.failures[index]) {
+                (true, Failures::None) => Failures::One,
+                (true, _) => Failures::Several,
                 _ => Failures::None,
             };
             self.queue.push(index);
@@ -131,8 +130,6 @@ impl Rotation {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn targets(count: u16) -> Vec<TestTarget> {
@@ -143,8 +140,7 @@ mod tests {
     }
 
     fn record(rotation: &mut Rotation, round: &[TestTarget], dead: &TestTarget) {
-        let outcome =
-            |it| if it == dead { Outcome::Failed(String::new()) } else { Outcome::Passed(Duration::ZERO) };
+        let outcome = |it| if it == dead { TestResult::Refused } else { TestResult::Passed };
         rotation.record(&round.iter().map(|it| (it.clone(), outcome(it))).collect());
     }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 use cygnet_traffic::health::{Claim, RETURN_TIME, State};
 use serde::{Deserialize, Serialize};
 
+use crate::types::health::FailedServer;
+
 /// The name of the file with the [`Claims`], in the state directory.
 pub const FILE: &str = "primaries.json";
 
@@ -56,6 +58,8 @@ pub struct HandOver {
     pub checked: Option<Vec<u32>>,
     /// The targets that are down by their connect tests, each with the reason. Released versions do not send them.
     pub(super) failed_tests: BTreeMap<String, String>,
+    /// The servers that have failed clients. Versions before 0.4.0 do not send them.
+    pub failed: Vec<FailedServer>,
     /// Primaries that have left the configuration, and may still have sessions: service, name and address.
     pub(super) former_primaries: Vec<(String, String, SocketAddr)>,
     /// The current primaries, in the same form. Their names may move before the new process has its first plan.

@@ -2,32 +2,57 @@
 
 use std::time::Duration;
 
-use cygnet_config::model::Transport;
+use cygnet_config::model::{Service, Transport};
 use cygnet_ha::time::Time;
+use cygnet_traffic::availability::{self, Evidence, Failure, Outage};
 use cygnet_traffic::health::datagrams::{Sample, Traffic};
 use cygnet_traffic::health::{Decision, State, Verdict};
 use cygnet_traffic::plan::{ServerState, ServicePlan};
 
 use super::connect_test::TestTarget;
-use super::forwarded::{ForwardedFlows, ForwardedTraffic};
+use super::inherited::Reported;
+use super::port_test::schedule::PortHistory;
+
+/// The flows that the kernel has forwarded to a server.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ForwardedFlows {
+    pub begun: u64,
+    pub responded: u64,
+    /// Samples of the server's ICMP errors, and of its datagrams while it is blacklisted.
+    pub refusals: u64,
+    pub datagrams: u64,
+}
+
+impl ForwardedFlows {
+    pub(super) fn add(&mut self, more: Self) {
+        self.begun += more.begun;
+        self.responded += more.responded;
+        self.refusals += more.refusals;
+        self.datagrams += more.datagrams;
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Server {
     /// The verdict of the connect test, for a server without a health check.
     pub(super) test: Option<Verdict>,
+    /// Whether its last failure was a refusal.
+    pub(super) refuses: bool,
     /// The target of the connect test; `None` if the server gets no test.
     pub(super) tested: Option<TestTarget>,
     pub(super) decision: Decision,
     /// Why the passive check has taken the server out of the rotation, while it is out.
     pub(super) ejection: Option<String>,
     pub(super) datagrams: Traffic,
-    pub(super) forwarded: ForwardedTraffic,
+    pub(super) forwarded: ForwardedFlows,
+    pub(super) port_tests: PortHistory,
+    pub(super) reported: Reported,
 }
 
 impl Server {
     /// The counters of the proxy and of the kernel.
-    pub(super) fn sample(&self, state: &ServerState) -> Sample {
-        let ForwardedFlows { begun, responded, refusals, datagrams } = self.forwarded.total;
+    pub(super) fn sample(&self, state: &ServerState, service: &Service, worker_time: Time) -> Sample {
+        let ForwardedFlows { begun, responded, refusals, datagrams } = self.forwarded;
         Sample {
             flows: state.sum(|shard| &shard.connected) + begun,
             responded: state.sum(|shard| &shard.first_bytes) + responded,
@@ -35,6 +60,8 @@ impl Server {
             sent: state.sum(|shard| &shard.to_server) + begun,
             received: state.sum(|shard| &shard.to_client) + responded + datagrams,
             errors: state.sum(|shard| &shard.failed) + refusals,
+            failure: state.outage(service).map(|outage| outage.failure),
+            is_on_trial: state.availability(service, worker_time) == availability::State::OnTrial,
         }
     }
 
@@ -53,8 +80,33 @@ impl Server {
         matches!(self.tested, Some(TestTarget::Host(_) | TestTarget::Socket(_)))
     }
 
+    /// Whether this is a UDP server without a health check, whose host is dead.
+    fn has_dead_host(&self) -> bool {
+        matches!(self.tested, Some(TestTarget::Host(_)))
+            && self.test.as_ref().is_some_and(|test| test.state() == State::Down)
+    }
+
+    /// Whether this node tests the UDP port after a refusal. A standby leaves that to the active node.
+    pub(super) fn gets_port_tests(&self) -> bool {
+        matches!(self.tested, Some(TestTarget::Host(_)))
+            && !self.has_dead_host()
+            && !self.reported.has_failure()
+    }
+
+    /// The connect test's evidence about an outage.
+    pub(super) fn test_evidence(&self, outage: Outage, now: Time, worker_time: Time) -> Option<Evidence> {
+        match outage.failure {
+            Failure::Tls => None,
+            // The port test then finds the server soon after its host has booted.
+            Failure::Silent => self.has_dead_host().then_some(Evidence::Failed(Failure::Unreachable)),
+            Failure::Refused | Failure::Unreachable => {
+                self.has_listened_within(worker_time.since(outage.last), now).then_some(Evidence::Works)
+            }
+        }
+    }
+
     /// Whether a test that began less than `age` ago has found the server listening.
-    pub(super) fn has_listened_within(&self, age: Duration, now: Time) -> bool {
+    fn has_listened_within(&self, age: Duration, now: Time) -> bool {
         let Some(row) = self.test.as_ref().map(Verdict::row) else { return false };
         let has_passed = row.found == State::Up && row.count > 0;
         has_passed && now.since(row.last) < age && !matches!(self.tested, Some(TestTarget::Host(_)))

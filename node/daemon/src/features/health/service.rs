@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use cygnet_config::model::{DataPath, Endpoint, Role, Transport};
 use cygnet_ha::time::Time;
+use cygnet_traffic::availability::{self, Change, Evidence, Failure};
+use cygnet_traffic::balance::Binding;
 use cygnet_traffic::health::datagrams::{self, Finding};
 use cygnet_traffic::health::{
     ActiveReport, Cause, Checks, Decision, Health, Member, Now, Peers, Pool, Rules, State, Suspicion,
@@ -17,19 +19,16 @@ use cygnet_traffic::plan::{Admin, Admission, ServerPlan, ServerState, ServicePla
 use super::connect_test::TestTarget;
 use super::peers::Contact;
 use super::server::Server;
-use super::{Key, connect_test};
-use crate::types::health::HealthReport;
+use super::{Key, inherited};
+use crate::types::health::{FailedServer, HealthReport};
 
 /// How long a former primary stays known after it has got a successor, so that `forward/sessions.rs` finds it.
 const FORMER_KEPT: Duration = Duration::from_secs(10);
 
-/// The reason for the blacklisting of a silent UDP server.
-pub(crate) const SILENT: &str = "it does not respond to new flows";
-
 pub(super) struct Service {
     pub(super) plan: Arc<ServicePlan>,
-    /// True if clients reach the service through a virtual address.
-    pub(super) is_behind_vip: bool,
+    /// The virtual addresses through which clients reach the service.
+    pub(super) vips: Vec<String>,
     /// The servers, in the order of the plan.
     pub(super) servers: Vec<Server>,
     pub(super) pool: Pool,
@@ -79,10 +78,10 @@ pub(super) struct EjectionChange {
 }
 
 impl Service {
-    pub(super) fn new(plan: &Arc<ServicePlan>, is_behind_vip: bool, offset: usize) -> Self {
+    pub(super) fn new(plan: &Arc<ServicePlan>, vips: Vec<String>, offset: usize) -> Self {
         Self {
             plan: Arc::clone(plan),
-            is_behind_vip,
+            vips,
             servers: (0..plan.servers.len())
                 .map(|at| Server { tested: TestTarget::of(plan, at), ..Server::default() })
                 .collect(),
@@ -99,12 +98,15 @@ impl Service {
     }
 
     /// Takes over the state that this service had in the previous plan.
-    pub(super) fn succeed(&mut self, mut old: Self) {
+    pub(super) fn inherit_from(&mut self, mut old: Self, worker_time: Time) {
         old.mark_removed(&self.plan);
         self.former = old.former_in(&self.plan);
         for (plan, server) in self.plan.servers.iter().zip(&mut self.servers) {
             let tested = server.tested.take();
             *server = old.take(plan).unwrap_or_default();
+            if server.decision.health == Health::Drained && plan.admin == Admin::Ready {
+                end_drain(&self.plan, plan, worker_time);
+            }
             if tested.is_none() {
                 server.test = None;
             }
@@ -204,10 +206,10 @@ impl Service {
 
     /// Whether a worker has noted failures of a server.
     pub(super) fn has_failures(&self) -> bool {
-        self.plan.servers.iter().any(|ServerPlan { state, .. }| {
-            state.blacklisted_at().is_some()
-                || state.is_suspect()
-                || state.passive.streak(self.plan.settings.max_fails) != Streak::Clean
+        self.plan.servers.iter().any(|server| {
+            server.state.outage(&self.plan.settings).is_some()
+                || server.state.is_suspect()
+                || server.state.passive.streak(self.plan.max_fails(server)) != Streak::Clean
         })
     }
 
@@ -231,7 +233,7 @@ impl Service {
             .count()
     }
 
-    /// Blacklists the UDP servers that have fallen silent, and readmits those that work.
+    /// Reports the UDP servers that have fallen silent, and those that work.
     pub(super) fn judge_datagrams(&mut self, worker_time: Time, changes: &mut Vec<EjectionChange>) {
         let settings = &self.plan.settings;
         if settings.transport != Transport::Udp {
@@ -239,39 +241,73 @@ impl Service {
         }
         let mut samples = Vec::new();
         for (plan, server) in self.plan.regular().iter().zip(&mut self.servers) {
-            let sample = server.sample(&plan.state);
+            let sample = server.sample(&plan.state, settings, worker_time);
             samples.push((&mut server.datagrams, sample));
         }
         let were_silent: Vec<bool> = samples.iter().map(|(traffic, _)| traffic.is_silent()).collect();
         let findings = datagrams::judge(&mut samples, worker_time);
         for ((server, finding), was_silent) in self.plan.servers.iter().zip(findings).zip(were_silent) {
-            let (is_back, why) = match finding {
+            let (evidence, why) = match finding {
                 None => continue,
-                Some(Finding::Silent) => {
-                    server.state.blacklist(worker_time, settings.blacklist);
-                    (false, SILENT)
-                }
-                Some(Finding::Works) => {
-                    server.state.clear_blacklisting();
-                    (true, "it responds again")
-                }
+                Some(Finding::Silent) => (Evidence::Failed(Failure::Silent), Failure::Silent.to_string()),
+                Some(Finding::Works) => (Evidence::Works, "it responds again".to_owned()),
             };
-            if is_back == was_silent && !settings.blacklist.is_zero() {
-                let server = Upstream::new(&self.plan, server);
-                changes.push(EjectionChange { server, is_back, why: why.to_owned() });
+            let change = server.state.report(evidence, settings, worker_time);
+            let is_back = evidence == Evidence::Works;
+            let is_news = if is_back { was_silent } else { !was_silent && change == Change::Failed };
+            if is_news && !settings.blacklist.is_zero() {
+                changes.push(EjectionChange { server: Upstream::new(&self.plan, server), is_back, why });
             }
         }
     }
 
-    /// Ends blacklistings and suspicions that health checks have cleared, and forgets stale failures of requests.
-    pub(super) fn clear_doubts(&self, now: Time, worker_time: Time, checks: &mut Checks) {
+    /// The failures that the other nodes cannot find by themselves.
+    pub(super) fn failed_for_peers(&self) -> impl Iterator<Item = FailedServer> {
+        let plan = &*self.plan;
+        let has_good_server =
+            plan.regular().iter().any(|server| server.state.outage(&plan.settings).is_none());
+        let shared = plan.regular().iter().filter(|server| is_shared(server));
+        shared.filter_map(move |server| inherited::describe_for_peers(plan, server, has_good_server))
+    }
+
+    /// Adopts the failures that the clients of the active node have met.
+    pub(super) fn follow_holder(&mut self, contact: &Contact, worker_time: Time) {
+        let plan = &*self.plan;
+        let failed = contact.failed_at_holder(&self.vips);
+        let gets_clients =
+            self.vips.is_empty() || self.vips.iter().any(|vip| contact.duty.held.contains(vip));
+        for (position, server) in self.servers.iter_mut().enumerate() {
+            if gets_clients {
+                server.reported.take_over(plan, position, worker_time);
+            } else if let Some(failed) = failed {
+                let report = failed
+                    .iter()
+                    .find(|it| it.service == *plan.name && it.address == self.addresses[position]);
+                server.reported.follow(plan, position, report, worker_time);
+            }
+        }
+    }
+
+    /// Adopts a failure that the clients of an earlier process have met.
+    pub(super) fn inherit_failure(&self, failed: &FailedServer, worker_time: Time) {
+        let Some(position) = self.addresses.iter().position(|address| *address == failed.address) else {
+            return;
+        };
+        if let Some(outage) = failed.outage {
+            inherited::adopt_outage(&self.plan, position, outage, worker_time);
+        }
+        inherited::adopt_ejection(&self.plan, position, failed, worker_time);
+    }
+
+    /// Reports the results of checks and tests for the failed servers, and forgets stale failures of requests.
+    pub(super) fn report_checks(&self, now: Time, worker_time: Time, checks: &mut Checks) {
         for (position, server) in self.plan.servers.iter().enumerate() {
             server.state.passive.expire(&self.plan.settings, worker_time);
-            if let Some(failure) = server.state.last_failure()
-                && !server.state.has_failed_in_tls()
-                && self.servers[position].has_listened_within(worker_time.since(failure), now)
+            let outage = server.state.outage(&self.plan.settings);
+            if let Some(evidence) =
+                outage.and_then(|outage| self.servers[position].test_evidence(outage, now, worker_time))
             {
-                server.state.clear_blacklisting();
+                self.plan.report(position, evidence, worker_time);
             }
             // The admission of a server that does not serve holds clients back anyway.
             let is_out = || {
@@ -283,11 +319,11 @@ impl Service {
             }
             let doubt = match server.state.is_suspect() {
                 true => Some(Suspicion::Suspect),
-                false => self.plan.blacklisted_until(position, worker_time).map(|_| Suspicion::Blacklisted),
+                false => outage.map(|_| Suspicion::Blacklisted),
             };
             if self.plan.check.is_some() && checks.update_suspicion(now, &key(&self.plan, server), doubt) {
                 server.state.clear_suspicion();
-                server.state.clear_blacklisting();
+                self.plan.report(position, Evidence::Works, worker_time);
             }
         }
     }
@@ -304,11 +340,14 @@ impl Service {
         let plan = &*self.plan;
         let members = plan.servers.iter().enumerate().map(|(position, server)| {
             let own = &self.servers[position];
-            let is_blacklisted = server.state.is_suspect()
-                || plan.blacklisted_until(position, worker_time).is_some()
-                || (server.state.blacklisted_at().is_some() && own.forwarded.fails_trial(now.time));
+            let is_blacklisted = server.state.is_suspect() || plan.counts_as_failed(position, worker_time);
+            let outage = server.state.outage(&plan.settings);
+            // An open backup would take its share of the hashed clients during a restart.
+            let keeps_clients = Binding::by_algorithm(&plan.settings).is_some()
+                && outage.is_some_and(|it| !it.outlasts_restart(&availability::Rules::of(&plan.settings)));
+            let opens_backups = own.is_down_when_blacklisted() && !keeps_clients;
             let mut verdict = self.verdict(position, checks);
-            if is_blacklisted && own.is_down_when_blacklisted() {
+            if is_blacklisted && opens_backups {
                 verdict.take_if(|verdict| verdict.state() == State::Up);
             }
             let passes = |report: &HealthReport| {
@@ -334,11 +373,11 @@ impl Service {
                 is_drained: server.admin != Admin::Ready,
                 has_route: server.source.is_ok(),
                 is_blacklisted,
+                awaits_trial: outage.is_some() && opens_backups,
                 is_untested: own.is_untested(plan),
-                streak: server.state.passive.streak(plan.settings.max_fails),
+                streak: server.state.passive.streak(plan.max_fails(server)),
                 verdict,
-                refuses: plan.check.is_none()
-                    && verdict.and_then(Verdict::reason).is_some_and(|why| **why == *connect_test::REFUSED),
+                refuses: plan.check.is_none() && own.refuses,
                 passes_elsewhere: is_shared(server)
                     && (contact.is_changing || contact.comparable().any(passes)),
                 writers: writers.get(&server.address).copied().unwrap_or_default(),
@@ -349,7 +388,7 @@ impl Service {
             link: contact.link,
             is_returning: contact.is_returning,
             claims: claims.filter(|_| self.is_shared()).collect(),
-            stands_by: self.is_behind_vip && !contact.duty.holds,
+            stands_by: !self.vips.is_empty() && !contact.duty.holds,
         };
         let decisions = pool.decide(Rules::of(&plan.settings), &members.collect::<Vec<_>>(), &peers, now);
         self.pool = pool;
@@ -371,7 +410,7 @@ impl Service {
             if decision.cause == Cause::Requests {
                 passive.eject(worker_time + settings.fail_timeout);
                 if server.ejection.is_none() {
-                    let why = match settings.max_fails {
+                    let why = match self.plan.max_fails(plan) {
                         1 => format!("a request failed: {}", passive.last_failure()),
                         count => format!("{count} requests in a row failed: {}", passive.last_failure()),
                     };
@@ -382,11 +421,14 @@ impl Service {
             }
             passive.readmit();
             let was_ejected = server.ejection.take().is_some();
+            if decision.health == Health::Drained {
+                continue;
+            }
             if !decision.health.is_usable() {
-                // A server that returns from a restart or a drain starts afresh.
+                // A server that returns from a restart starts afresh.
                 passive.reset();
             } else if was_ejected {
-                let why = match passive.streak(settings.max_fails) {
+                let why = match passive.streak(self.plan.max_fails(plan)) {
                     Streak::Clean | Streak::Short => {
                         "a request has succeeded, or no client has come to try it"
                     }
@@ -420,16 +462,18 @@ impl Service {
         let closes = self.plan.check.as_ref().map_or(!self.clients_find_failures, |check| check.closes);
         // Such a server is ejected once another one succeeds, of which the workers send no notification.
         let is_failing =
-            |it: &ServerPlan| it.state.passive.streak(self.plan.settings.max_fails) == Streak::Failing;
-        // Nor do they notify of a failed trial, which renews a blacklisting that has expired.
+            |it: &ServerPlan| it.state.passive.streak(self.plan.max_fails(it)) == Streak::Failing;
+        // The time and the connect tests can end an outage.
         let mut servers = self.plan.servers.iter().zip(&decisions);
-        let has_trial =
-            servers.any(|(server, it)| it.health.is_usable() && server.state.blacklisted_at().is_some());
+        let has_outage = servers.any(|(server, it)| {
+            it.admission == Admission::Open && server.state.outage(&self.plan.settings).is_some()
+        });
         self.is_volatile = self.plan.settings.role() != Role::Any
             || self.plan.settings.transport == Transport::Udp
             || (closes && decisions.iter().any(|it| it.health != Health::Up))
             || self.plan.servers.iter().any(is_failing)
-            || has_trial
+            || has_outage
+            || self.servers.iter().any(|server| server.reported.has_failure())
             || decisions.iter().any(is_timed);
         let mut has_changed = false;
         for ((plan, server), decision) in self.plan.servers.iter().zip(&mut self.servers).zip(decisions) {
@@ -469,6 +513,15 @@ impl Service {
             server.decision.health == Health::SecondPrimary && *plan.name != *chosen
         });
         std::iter::once(chosen.to_owned()).chain(seconds.map(|(plan, _)| plan.name.to_string())).collect()
+    }
+}
+
+/// The operator has probably repaired the server. Tests confirm that for most failures, and a trial for the others.
+fn end_drain(service: &ServicePlan, server: &ServerPlan, worker_time: Time) {
+    server.state.passive.reset();
+    let failure = server.state.outage(&service.settings).map(|outage| outage.failure);
+    if service.check.is_none() && matches!(failure, Some(Failure::Silent | Failure::Tls)) {
+        server.state.report(Evidence::MayBeBack, &service.settings, worker_time);
     }
 }
 

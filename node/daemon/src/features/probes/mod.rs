@@ -48,6 +48,7 @@ use crate::shared::ability::{Inabilities, Inability};
 use crate::shared::context::NodeContext;
 use crate::shared::lifecycle::{End, Lifecycle};
 use crate::shared::peer::Peers;
+use crate::types::obstacle::Obstacle;
 use crate::types::probes::{Port, ProbePacket, ProbeReport, ProbeRequest, Purpose, ServedClients, Stage};
 use move_paths::MovePaths;
 pub use path::{Closed, SavedFailure};
@@ -165,7 +166,9 @@ impl Probes {
             let own = closed.iter().filter(|closed| listens_on(service, closed.at.port));
             if let Some(Closed { at, is_worse }) = own.min_by_key(|closed| !closed.is_worse) {
                 let why = format!("{}; {}", status::describe(at, &self.node.config.name), status::remedy(at));
-                inabilities.entry(service.name.clone()).or_insert(Inability { why, is_here: *is_worse });
+                inabilities
+                    .entry(service.name.clone())
+                    .or_insert(Inability { why: Obstacle::Other(why), is_here: *is_worse });
             }
         }
     }

@@ -11,7 +11,6 @@ use cygnet_traffic::proxy::{ServerStats, ServiceStats};
 
 use super::Servers;
 use crate::base::age::age;
-use crate::features::health::service::SILENT;
 use crate::shared::ability::{Inabilities, vips_of};
 use crate::shared::running::Running;
 use crate::types::facts::{CHECKS_SHOWN, DirectFacts, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble};
@@ -119,7 +118,7 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
     let usable =
         |(server, health): &&(&ServerStats, Health)| health.is_usable() && server.blacklisted_ms.is_none();
     let untried = |(server, health): &&(&ServerStats, Health)| {
-        *health == Health::Unchecked && server.has_failed && server.blacklisted_ms.is_none()
+        *health == Health::Unchecked && server.failure.is_some() && server.blacklisted_ms.is_none()
     };
     let connections: u64 = service.servers.iter().map(|server| u64::from(server.connections)).sum();
     let listen_problems = Vec::from_iter(direct.as_ref().and_then(|direct| direct.problem.clone()));
@@ -182,17 +181,13 @@ fn server_problem(
             };
             (true, format!("out of reach: {problem}"), remedy.to_owned())
         }
-        (Health::Down, Cause::Blacklist) if server.has_failed && server.blacklisted_ms.is_none() => {
-            (true, "on trial: it has not responded since its failure".to_owned(), at_server())
+        (_, Cause::Blacklist) => {
+            let failure = server.failure?;
+            match server.blacklisted_ms? {
+                0 => (true, format!("on trial until it serves a client: {failure}"), at_server()),
+                left => (true, format!("blacklisted for up to {} more: {failure}", age(left)), at_server()),
+            }
         }
-        (_, Cause::Blacklist) if servers.health.is_silent(service, &server.name) => {
-            (true, format!("blacklisted for {} more: {SILENT}", age(server.blacklisted_ms?)), at_server())
-        }
-        (_, Cause::Blacklist) => (
-            true,
-            format!("blacklisted after a failed connection, for {} more", age(server.blacklisted_ms?)),
-            at_server(),
-        ),
         (_, Cause::Requests) => (
             true,
             format!("{EJECTED} on {} ({}): {}", servers.node.config.name, server.address, ejection.as_ref()?),
@@ -217,6 +212,7 @@ fn server_problem(
     let failed = decision.health == Health::Full || (has_role && decision.health.is_trouble());
     let cause = ejection.or_else(|| server.source_missing.clone()).or_else(|| check?.reason.clone());
     let cause = cause.or_else(|| Some(servers.health.connect_failure(service, &server.name)?.why));
+    let cause = cause.or_else(|| Some(server.failure?.to_string()));
     Some(Trouble {
         server: server.name.clone(),
         address: server.address.clone(),

@@ -7,6 +7,7 @@ use crate::features::probes::status::blocked_walk;
 use crate::operations::switchover::checks;
 use crate::types::drain::{NodeSet, SetNode};
 use crate::types::facts::{Facts, MemberFacts, failed_rehearsal, has_standby};
+use crate::types::obstacle::Obstacle;
 use crate::types::switchover::{SwitchOver, SwitchedOver};
 
 /// The remedy if no other node reports that it is ready. A node that is only unreachable over the nodes' own
@@ -91,10 +92,10 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
 /// services at its next start, so they must not block its maintenance.
 fn lacks_only_common_files(facts: &Facts, other: &MemberFacts) -> bool {
     let Some(unable) = other.current_report().and_then(|report| report.unable.as_ref()) else { return false };
-    let is_common = |(name, why): (&String, &String)| {
+    let is_common = |(name, why): (&String, &Obstacle)| {
         let Some(service) = facts.services.iter().find(|service| service.name == *name) else { return false };
         let file = service.reload_error.as_deref().and_then(first_path);
-        service.unable.is_some() || (file.is_some() && file == first_path(why))
+        service.unable.is_some() || (file.is_some() && file == first_path(why.as_str()))
     };
     unable.more == 0
         && unable.services.iter().all(is_common)
@@ -169,7 +170,7 @@ mod tests {
     #[test]
     fn a_drain_towards_a_node_that_cannot_serve_something_needs_force_and_names_it() {
         let mut poor = facts();
-        let services = [("web".to_owned(), "no usable server".to_owned())].into();
+        let services = [("web".to_owned(), "no usable server".into())].into();
         poor.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
         let refusal = consequences(&poor, &request(Admin::Drain, false)).unwrap_err();
         let reported = "lb2 cannot serve web: no usable server";
@@ -182,7 +183,7 @@ mod tests {
     #[test]
     fn a_file_that_both_nodes_lack_blocks_no_drain_and_is_named() {
         let mut poor = facts();
-        let services = [("web".to_owned(), "no certificate: /etc/web.pem: not found".to_owned())].into();
+        let services = [("web".to_owned(), "no certificate: /etc/web.pem: not found".into())].into();
         poor.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
         let mut drain = |error: Option<&str>| {
             poor.services[0].reload_error = error.map(str::to_owned);

@@ -183,7 +183,7 @@ mod tests {
     /// Facts in which the other node has no certificate for the service.
     fn without_certificate() -> Facts {
         let mut facts = facts();
-        let services = [("web".to_owned(), "no certificate: web.key: Permission denied".to_owned())].into();
+        let services = [("web".to_owned(), "no certificate: web.key: Permission denied".into())].into();
         facts.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
         facts
     }

@@ -64,10 +64,10 @@ mod tests {
             cygnet_config::parse_cluster(&(0..600).map(site).collect::<Vec<_>>().concat(), "c").unwrap();
         let mut facts = facts();
         facts.services[0].name.clone_from(&cluster.services[1].name);
-        facts.services[0].unable = Some("broken".to_owned());
+        facts.services[0].unable = Some("broken".into());
         let mut focus = Focus::default();
         focus.record(&Status::of(facts.clone()).conditions);
-        let services = [(cluster.services[2].name.clone(), "broken".to_owned())].into();
+        let services = [(cluster.services[2].name.clone(), "broken".into())].into();
         facts.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
         let mut seen = HashSet::new();
         for _ in 0..3 {

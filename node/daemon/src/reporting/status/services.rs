@@ -11,10 +11,10 @@ use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, Stage};
 use super::listeners;
 use crate::base::age::age;
 use crate::features::certificates::expiry::renewal;
-use crate::shared::ability::NO_SERVER;
 use crate::types::acme::is_acme;
 use crate::types::facts::{CertificateFacts, Facts, MemberFacts, ServiceFacts, Trouble, own_unable};
 use crate::types::findings::{Findings, Reason, VIP, Verdict, degraded, down, named, node, note, subject};
+use crate::types::obstacle::Obstacle;
 use crate::types::report::NodeReport;
 
 /// Two certificates whose expiry differs by no more than this are considered the same one, seconds.
@@ -40,9 +40,9 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
 }
 
 /// The kind of condition when a node cannot serve a service. `is_down`: no other node serves it either.
-fn inability_kind(why: &str, is_down: bool) -> Kind {
+fn inability_kind(why: &Obstacle, is_down: bool) -> Kind {
     match is_down {
-        true if why == NO_SERVER => Kind::NoServer,
+        true if *why == Obstacle::NoServer => Kind::NoServer,
         true => Kind::ServiceDown,
         false => Kind::CannotServe,
     }
@@ -95,7 +95,7 @@ fn can_serve(report: &NodeReport, service: &str) -> bool {
 /// Services that this node cannot serve. They are unavailable unless another node holds their addresses and
 /// serves them.
 fn check_unserved(facts: &Facts, found: &mut Findings) {
-    let mut causes: BTreeMap<(&str, Option<&str>), Vec<&ServiceFacts>> = BTreeMap::new();
+    let mut causes: BTreeMap<(&Obstacle, Option<&str>), Vec<&ServiceFacts>> = BTreeMap::new();
     for service in &facts.services {
         if let Some(why) = &service.unable {
             causes.entry((why, served_by(facts, service))).or_default().push(service);
@@ -127,7 +127,7 @@ fn check_unserved(facts: &Facts, found: &mut Findings) {
 }
 
 /// Describes services that this node cannot serve for the same reason.
-fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: bool) -> Reason {
+fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_down: bool) -> Reason {
     let names: Vec<&str> = services.iter().map(|service| service.name.as_str()).collect();
     let lacks_role = |it: &&ServiceFacts| {
         it.servers_drained == 0
@@ -135,14 +135,16 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: b
             && it.troubles.is_empty()
             && it.primaries.len() < 2
     };
-    let lacks_role = why == NO_SERVER && services.iter().all(lacks_role);
-    let is_undecided = why == NO_SERVER && services.iter().all(|service| withholds_primaries(service));
-    let has_deposed = why == NO_SERVER && services.iter().all(|service| !service.deposed.is_empty());
+    let lacks_role = *why == Obstacle::NoServer && services.iter().all(lacks_role);
+    let is_undecided =
+        *why == Obstacle::NoServer && services.iter().all(|service| withholds_primaries(service));
+    let has_deposed =
+        *why == Obstacle::NoServer && services.iter().all(|service| !service.deposed.is_empty());
     let counts = match services {
         _ if has_deposed => " (the only primary is deposed)".to_owned(),
         _ if lacks_role => " (none has the required role)".to_owned(),
         _ if is_undecided => " (several are primaries, and the one in use is not known here)".to_owned(),
-        [one] if why == NO_SERVER => {
+        [one] if *why == Obstacle::NoServer => {
             format!(" ({} drained, {} failed)", one.servers_drained, one.servers_failed.len())
         }
         _ => String::new(),
@@ -152,10 +154,10 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: b
         _ if has_deposed => "cygnet server list",
         _ if lacks_role => "promote or demote one; `cygnet server list` shows their roles",
         _ if is_undecided => "restore the link to the other nodes, or stop or demote the wrong primary",
-        NO_SERVER if services.iter().all(drained) => {
+        Obstacle::NoServer if services.iter().all(drained) => {
             "`cygnet server list` shows the drained servers, and `cygnet server ready SERVER` returns one"
         }
-        NO_SERVER => "cygnet server list --failed",
+        Obstacle::NoServer => "cygnet server list --failed",
         _ => "cygnet events",
     };
     match is_down {
@@ -311,7 +313,7 @@ fn check_servers(facts: &Facts, found: &mut Findings) {
             hosts.entry((&trouble.host, trouble.here)).or_default().push((service, trouble));
         }
     }
-    let all = |service: &ServiceFacts| service.servers > 0 && service.unable.as_deref() == Some(NO_SERVER);
+    let all = |service: &ServiceFacts| service.servers > 0 && service.unable == Some(Obstacle::NoServer);
     let whole = facts.services.iter().filter(|service| service.servers > 0).all(all);
     if whole && hosts.len() > 2 {
         let first = hosts.values().next().and_then(|lost| lost.first());
@@ -358,7 +360,7 @@ fn check_peer_services(facts: &Facts, member: &MemberFacts, found: &mut Findings
     let Some(report) = report_of(facts, member) else { return };
     let Some(unable) = &report.unable else { return };
     let here = |name: &str| facts.services.iter().find(|service| service.name == name);
-    let mut causes: BTreeMap<(bool, &str), Vec<&str>> = BTreeMap::new();
+    let mut causes: BTreeMap<(bool, &Obstacle), Vec<&str>> = BTreeMap::new();
     for (name, why) in &unable.services {
         let holds = match here(name) {
             // The service is already listed for this node.
@@ -435,14 +437,14 @@ pub(crate) fn unable(facts: &Facts) -> Vec<String> {
     let line = |node: &str, service: &str, why: &str| format!("{node} cannot serve {service}: {why}");
     let here = facts.services.iter().flat_map(|service| {
         // A service that is available as a whole may still lack some of its addresses.
-        let whole = service.unable.iter();
+        let whole = service.unable.iter().map(Obstacle::as_str);
         let part = service.listen_problems.iter().filter(|_| service.unable.is_none());
-        whole.chain(part).map(|why| line(&facts.node, &service.name, why))
+        whole.chain(part.map(String::as_str)).map(|why| line(&facts.node, &service.name, why))
     });
     let there = comparable_peers(facts).flat_map(|member| {
         let unable = report_of(facts, member).and_then(|report| report.unable.as_ref());
         let services = unable.into_iter().flat_map(|unable| &unable.services);
-        services.map(|(service, why)| line(&member.name, service, why))
+        services.map(|(service, why)| line(&member.name, service, why.as_str()))
     });
     here.chain(there).collect()
 }

@@ -359,7 +359,7 @@ fn a_spare_server_that_is_down_is_not_counted_among_the_others() {
 
 /// The services that lb2 reports as unavailable.
 fn elsewhere(facts: &mut Facts, service: &str, why: &str) {
-    let services = [(service.to_owned(), why.to_owned())].into();
+    let services = [(service.to_owned(), why.into())].into();
     facts.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
 }
 
@@ -712,11 +712,11 @@ fn services_that_share_a_line_have_a_condition_each() {
     let mut facts = facts();
     let dead = |name: &str| ServiceFacts {
         name: name.to_owned(),
-        unable: Some("no usable server".to_owned()),
+        unable: Some("no usable server".into()),
         ..facts.services[0].clone()
     };
     facts.services = vec![dead("shop"), dead("blog")];
-    let services = ["shop", "blog"].map(|name| (name.to_owned(), "no usable server".to_owned())).into();
+    let services = ["shop", "blog"].map(|name| (name.to_owned(), "no usable server".into())).into();
     facts.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
     let status = Status::of(facts);
     let conditions: Vec<_> = status.conditions.iter().map(|it| (&*it.kind, &*it.subject)).collect();

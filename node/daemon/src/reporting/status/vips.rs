@@ -268,7 +268,7 @@ mod tests {
             VipView { name: "inside".into(), interface: "eth1".into(), holder: None, ..cut.vips[0].clone() };
         cut.vips.push(inside);
         cut.members[1].connected = false;
-        cut.services[0].unable = Some("no usable server".to_owned());
+        cut.services[0].unable = Some("no usable server".into());
         cut
     }
 

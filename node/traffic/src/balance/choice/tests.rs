@@ -6,6 +6,7 @@ use cygnet_config::model::{ClusterConfig, PenRules, Quirks, Server, Service};
 
 use super::*;
 use crate::access::Permits;
+use crate::availability::{Change, Evidence, Failure};
 use crate::plan::tests::one_service;
 use crate::plan::{Registry, SourceAddress};
 
@@ -84,12 +85,17 @@ impl Bench {
             match self.next(&mut choice, UNIX) {
                 Ok(pick) => {
                     tries.push(pick.server);
-                    let _ = Choice::failed(&self.service, pick.server, NOW);
+                    fail(&self.service, pick.server, NOW);
                 }
                 Err(why) => return (tries, why),
             }
         }
     }
+}
+
+/// Returns whether the failure begins an outage.
+fn fail(service: &ServicePlan, server: usize, now: Time) -> bool {
+    service.report(server, Evidence::Failed(Failure::Refused), now) == Change::Failed
 }
 
 #[test]
@@ -112,18 +118,16 @@ fn connections_that_a_client_opens_at_once_go_to_one_server() {
 }
 
 #[test]
-fn a_recovered_server_is_reported_and_a_second_attempt_counts_as_a_failover() {
+fn only_the_first_failure_is_reported_and_a_second_attempt_counts_as_a_failover() {
     let bench = bench(|_| {});
     let mut choice = bench.begin(client(1), UNIX);
     let first = bench.next(&mut choice, UNIX).unwrap();
-    assert!(Choice::failed(&bench.service, first.server, NOW));
-    assert!(!Choice::failed(&bench.service, first.server, NOW), "that is no news");
-    assert!(!Choice::failed(&bench.service, 99, NOW));
+    assert!(fail(&bench.service, first.server, NOW));
+    assert!(!fail(&bench.service, first.server, NOW), "that is no news");
+    assert!(!fail(&bench.service, 99, NOW));
     let mut second = bench.next(&mut choice, UNIX).unwrap();
     assert_ne!(second.server, first.server);
-    second.lease.server().blacklist(NOW, Duration::from_secs(1));
-    let told = choice.connected(&bench.service, &bench.clients, second.server, &mut second.lease, UNIX);
-    assert_eq!(told, Connected { returned: true, failed_over: true });
+    assert!(choice.connected(&bench.service, &bench.clients, second.server, &mut second.lease, UNIX));
 }
 
 fn with_spares(service: &mut Service) {
@@ -138,7 +142,7 @@ fn the_emergency_server_is_preferred_to_servers_that_have_just_failed() {
     let (order, _) = bench.tries(client(1));
     assert_eq!(order.len(), 4, "all are blacklisted now, and all are tried again as a last resort");
     assert_eq!(order[3], 3);
-    bench.service.servers[3].state.clear_blacklisting();
+    bench.service.report(3, Evidence::Works, NOW);
     assert_eq!(bench.tries(client(1)).0[0], 3);
 }
 
@@ -284,7 +288,10 @@ fn with_pens_rules_a_client_of_the_emergency_server_is_balanced_again() {
     assert_eq!(bench.connect(client(1), UNIX), 1);
     let (tries, _) = bench.tries(client(1));
     assert_eq!(tries, [1, 2, 0, 3]);
-    assert!(bench.service.servers[..4].iter().all(|server| server.state.clear_blacklisting()));
+    for server in &bench.service.servers[..4] {
+        assert!(server.state.fixed_blacklist.began().is_some());
+        server.state.fixed_blacklist.set(NOW, Duration::ZERO, Duration::ZERO);
+    }
     assert_eq!(bench.begin(client(1), UNIX).client.remembered, Some(3));
     assert_eq!(bench.connect(client(1), UNIX), 2, "in turn, after server 1");
 }
@@ -293,7 +300,7 @@ fn with_pens_rules_a_client_of_the_emergency_server_is_balanced_again() {
 fn with_pens_rules_each_new_blacklisting_is_reported() {
     let bench = bench(pen);
     let rest = bench.service.settings.blacklist;
-    let is_news = |now| Choice::failed(&bench.service, 0, now);
+    let is_news = |now| fail(&bench.service, 0, now);
     assert!(is_news(NOW));
     assert!(!is_news(NOW + rest / 2), "clients that were on their way there tell nothing new");
     assert!(is_news(NOW + 2 * rest));
@@ -305,11 +312,11 @@ fn with_pens_rules_a_success_does_not_end_a_blacklisting() {
     let mut choice = bench.begin(client(1), UNIX);
     let Pick { server, mut lease, .. } = bench.next(&mut choice, UNIX).unwrap();
     assert_eq!(lease.server().connections(), 0);
-    let _ = Choice::failed(&bench.service, server, NOW);
-    let told = choice.connected(&bench.service, &bench.clients, server, &mut lease, UNIX);
-    assert!(!told.returned);
+    fail(&bench.service, server, NOW);
+    choice.connected(&bench.service, &bench.clients, server, &mut lease, UNIX);
+    assert_eq!(bench.service.report(server, Evidence::Works, NOW), Change::None);
     assert_eq!(lease.server().connections(), 1);
-    assert!(lease.server().blacklisted_at().is_some());
+    assert!(bench.service.standing(server, NOW).is_excluded());
 }
 
 #[test]
@@ -347,7 +354,7 @@ fn a_failed_connect_of_another_client_moves_no_bound_client() {
             service.connect_retry = Duration::from_secs(2);
         });
         let own = bench.connect(client(1), UNIX);
-        assert!(Choice::failed(&bench.service, own, NOW));
+        assert!(fail(&bench.service, own, NOW));
         assert_eq!(bench.connect(client(1), UNIX), own);
         bench.service.servers[own].state.set_admission(Admission::LastResort);
         assert_ne!(bench.connect(client(1), UNIX), own, "it is down by its checks");
@@ -368,7 +375,7 @@ fn a_bound_client_retries_its_own_server_for_connect_retry_and_then_leaves() {
         for now in [NOW, NOW + service.settings.connect_retry / 2, deadline] {
             assert_eq!(choice.next(service, &bench.clients, now, UNIX).unwrap().server, own);
             choice.refused(service, own);
-            let _ = Choice::failed(service, own, now);
+            fail(service, own, now);
             match choice.next(service, &bench.clients, now, UNIX) {
                 Ok(pick) => assert!(now == deadline && pick.server != own),
                 Err(_) => assert!(now < deadline && choice.retry(service, now)),

@@ -7,11 +7,11 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::access::Permits;
+use crate::availability::{Evidence, Failure};
 use crate::clients::ClientTable;
 use crate::plan::{Admin, Lease, Registry, SourceAddress};
 
 const NOW: Time = Time(1_000_000_000_000);
-const REST: Duration = Duration::from_secs(30);
 const RULES: PenRules = PenRules { prio: false, weight: false, hash: false, round_robin: false };
 
 /// A service with Pen's rules, and the connections that the test keeps open.
@@ -73,7 +73,7 @@ fn known(server: usize) -> Client {
 
 impl Bench {
     fn blacklist(&self, server: usize) {
-        self.service.servers[server].state.blacklist(NOW, REST);
+        self.service.report(server, Evidence::Failed(Failure::Refused), NOW);
     }
 
     /// Makes `count` connections to a server.

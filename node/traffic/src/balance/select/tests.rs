@@ -7,6 +7,7 @@ use cygnet_config::model::ClusterConfig;
 use proptest::prelude::*;
 
 use super::*;
+use crate::availability::{Evidence, Failure};
 use crate::clients::ClientTable;
 use crate::plan::Admission;
 use crate::plan::Lease;
@@ -121,7 +122,7 @@ fn a_server_is_not_tried_twice_for_one_connection() {
                     assert!(!tried.has(pick.server));
                     tried.add(pick.server);
                     order.push(pick.server);
-                    service.servers[pick.server].state.blacklist(NOW, REST);
+                    service.report(pick.server, Evidence::Failed(Failure::Refused), NOW);
                 }
                 Err(why) => break why,
             }
@@ -137,9 +138,9 @@ fn blacklisted_servers_are_used_when_nothing_else_is_left() {
     for algorithm in [Algorithm::RoundRobin, Algorithm::LeastConnections] {
         let plan = plan(&config(3, algorithm), &["s2"]);
         let service = &plan.services[0];
-        service.servers[0].state.blacklist(NOW, REST);
+        service.report(0, Evidence::Failed(Failure::Refused), NOW);
         assert!((0..5).all(|_| new_client(service).unwrap().server == 1));
-        service.servers[1].state.blacklist(NOW, REST);
+        service.report(1, Evidence::Failed(Failure::Refused), NOW);
         let desperate = new_client(service).unwrap();
         assert!(desperate.last_resort && desperate.server != 2);
     }
@@ -179,7 +180,7 @@ fn a_server_whose_checks_fail_gets_no_clients_though_the_others_are_full_or_refu
         let plan = plan(&config, &[]);
         let service = &plan.services[0];
         service.servers[2].state.set_admission(Admission::Closed);
-        service.servers[1].state.blacklist(NOW, REST);
+        service.report(1, Evidence::Failed(Failure::Refused), NOW);
         let first = new_client(service).unwrap();
         assert_eq!((first.server, first.last_resort), (0, false), "{algorithm:?}");
         let second = new_client(service).unwrap();
@@ -197,12 +198,12 @@ fn a_server_whose_checks_fail_gets_no_clients_though_the_others_are_full_or_refu
 fn one_client_tries_a_server_whose_blacklisting_has_expired() {
     let plan = plan(&config(2, Algorithm::RoundRobin), &[]);
     let service = &plan.services[0];
-    service.servers[0].state.blacklist(NOW, REST);
+    service.report(0, Evidence::Failed(Failure::Refused), NOW);
     let over = NOW + REST;
     let servers: Vec<_> =
         (0..6).map(|_| pick(service, None, &Tried::default(), over).unwrap().server).collect();
     assert_eq!(servers.iter().filter(|server| **server == 0).count(), 1, "{servers:?}");
-    service.servers[0].state.clear_blacklisting();
+    service.report(0, Evidence::Works, over);
     assert_eq!(shares(service, 6), [3, 3]);
 }
 
@@ -325,7 +326,7 @@ proptest! {
         let (mut tried, mut leases) = (Tried::default(), Vec::new());
         for (n, now) in servers.iter().enumerate() {
             leases.extend((0..now.open).filter_map(|_| service.servers[n].state.reserve(0)));
-            if now.blacklisted { service.servers[n].state.blacklist(NOW, REST); }
+            if now.blacklisted { service.report(n, Evidence::Failed(Failure::Refused), NOW); }
             if now.down { service.servers[n].state.set_admission(if tries_all { Admission::LastResort } else { Admission::Closed }); }
             if now.tried { tried.add(n); }
         }
@@ -376,7 +377,7 @@ fn the_lowest_available_priority_serves_and_equal_ones_share() {
     let (servers, _leases) = picks(service, 4);
     assert_eq!(servers.iter().filter(|server| **server == 1).count(), 2, "{servers:?}");
     assert!(servers.iter().all(|server| [1, 3].contains(server)), "{servers:?}");
-    service.servers[3].state.blacklist(NOW, REST);
+    service.report(3, Evidence::Failed(Failure::Refused), NOW);
     let (mut next, _more) = picks(service, 6);
     next.sort_unstable();
     assert_eq!(next, [0, 0, 0, 2, 2, 2], "one is full, one is blacklisted: the next priority shares");
@@ -403,7 +404,7 @@ fn a_hashed_client_has_one_server_on_all_nodes_and_moves_only_when_that_goes() {
     let before = hashed(&one, by_address);
     assert_eq!(before, hashed(&other, by_address));
     assert_eq!(before, hashed(&one, |n| SocketAddr::new(by_address(n).ip(), 7)), "the port does not count");
-    one.services[0].servers[2].state.blacklist(NOW, REST);
+    one.services[0].report(2, Evidence::Failed(Failure::Refused), NOW);
     for (before, after) in before.iter().zip(hashed(&one, by_address)) {
         assert!(after == *before || (*before == 2 && after != 2));
     }

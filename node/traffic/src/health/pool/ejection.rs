@@ -23,7 +23,11 @@ impl Ejection {
     pub(super) fn among(rules: Rules, members: &[Member<'_>]) -> Self {
         // Only the checks of roles may move the writers of a database.
         let has_one_writer = rules.role == Role::Primary && rules.primaries != Primaries::Many;
-        let others = || members.iter().filter(|it| !has_one_writer && is_up(rules, it) && !it.is_blacklisted);
+        let others = || {
+            members
+                .iter()
+                .filter(|it| !has_one_writer && is_up(rules, it) && !it.is_drained && !it.is_blacklisted)
+        };
         Self {
             rules,
             has_succeeding: others().any(|member| member.streak == Streak::Clean),
@@ -41,8 +45,9 @@ impl Ejection {
     }
 }
 
-/// Whether a regular or backup server would get clients when it is needed, by all but its passive check.
+/// Whether a regular or backup server passes its health check. A drained one can be ejected too, for the sake of its
+/// bound clients.
 fn is_up(rules: Rules, member: &Member<'_>) -> bool {
     let passes = member.state() == State::Up || (member.state() == State::Unknown && rules.role == Role::Any);
-    passes && member.kind == plan::Role::Regular && !member.is_drained
+    passes && member.kind == plan::Role::Regular
 }

@@ -10,7 +10,7 @@
 //! | second primary | no | end |
 //! | down | no | end, if the failure is proven and the clients have somewhere else to go |
 //! | down by the passive check | one trial in each `fail_timeout`, and as a last resort | stay |
-//! | drained | sticky clients only | as its checks say |
+//! | drained | sticky clients only, unless their requests fail | as its checks say |
 //!
 //! While no server serves, failed ones are a last resort (`when_none = "try"`): the check may be wrong.
 
@@ -177,6 +177,8 @@ pub struct Member<'a> {
     pub is_drained: bool,
     pub has_route: bool,
     pub is_blacklisted: bool,
+    /// Whether a failed server needs a client to show that it is back. Its backups stay open until then.
+    pub awaits_trial: bool,
     /// Whether nothing shows that the server works, although nothing has failed.
     pub is_untested: bool,
     /// The result of the passive check.
@@ -341,7 +343,10 @@ impl Pool {
         let ejection = Ejection::among(rules, members);
         let group = Group {
             rules,
-            tier: regular.filter(|it| !it.is_out() && !ejection.applies_to(it)).map(|it| it.tier).min(),
+            tier: regular
+                .filter(|it| !it.is_out() && !it.awaits_trial && !ejection.applies_to(it))
+                .map(|it| it.tier)
+                .min(),
             has_server,
             falls_back: may_fall_back
                 && members.iter().any(|it| it.is_offered_primary() && fallback.admits(it)),
@@ -375,7 +380,10 @@ impl Pool {
             decision.ends_sessions =
                 rules.closes && (decision.ends_sessions || has_other_role || has_failed());
             if member.is_drained {
-                (decision.health, decision.cause) = (Health::Drained, Cause::Operator);
+                decision.health = Health::Drained;
+                if decision.cause != Cause::Requests {
+                    decision.cause = Cause::Operator;
+                }
             }
         }
         if self.may_have_rival() && (peers.link == Link::Awaited || peers.is_returning) {

@@ -93,6 +93,7 @@ impl Node {
 
     fn decide(&mut self) -> &mut Self {
         let members = self.servers.iter().map(|server| Member {
+            awaits_trial: false,
             is_untested: false,
             name: &server.name,
             address: &server.address,

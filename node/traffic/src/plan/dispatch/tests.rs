@@ -6,6 +6,7 @@ use std::time::Duration;
 use cygnet_config::model::ClusterConfig;
 
 use super::*;
+use crate::availability::{Evidence, Failure};
 use crate::clients::ClientTable;
 use crate::http::rules::History;
 use crate::plan::tests::plan_of;
@@ -398,7 +399,7 @@ fn the_health_url_follows_the_usable_servers() {
     node.expect(&[("GET /one", "200"), ("GET /two", "200")]);
     servers[0].state.set_admission(Admission::Closed);
     node.expect(&[("GET /one", "200"), ("GET /two", "503")]);
-    servers[1].state.blacklist(node.now, Duration::from_secs(30));
+    servers[1].state.report(Evidence::Failed(Failure::Refused), &Service::new("web"), node.now);
     node.expect(&[("GET /one", "503")]);
 }
 

@@ -8,6 +8,7 @@ use cygnet_config::model::{DataPath, Transport};
 use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
+use crate::availability::Failure;
 use crate::ending::By;
 use crate::plan::{Admin, Distribution, Plan, Role, ServicePlan};
 use crate::proxy::worker_shared::WorkerShared;
@@ -81,8 +82,8 @@ pub struct ServerStats {
     pub starting: Option<u8>,
     /// The remaining time on the blacklist in ms; `None` if the server is not blacklisted.
     pub blacklisted_ms: Option<u64>,
-    /// Whether the server has failed, and has not worked since. This outlasts its time on the blacklist.
-    pub has_failed: bool,
+    /// How the server has failed, unless it has worked since.
+    pub failure: Option<Failure>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,13 +193,15 @@ fn server_stats(service: &ServicePlan, position: usize, now: Time) -> ServerStat
         responses: state.responses(),
         drained: server.admin != Admin::Ready,
         starting: starting(service, position, now),
-        blacklisted_ms: service.blacklisted_until(position, now).map(|until| millis(until, now) + 1),
-        has_failed: state.last_failure().is_some(),
+        blacklisted_ms: service
+            .blacklisted_until(position, now)
+            .map(|until| millis(until, now) + u64::from(until > now)),
+        failure: state.outage(&service.settings).map(|outage| outage.failure),
     }
 }
 
 fn starting(service: &ServicePlan, position: usize, now: Time) -> Option<u8> {
-    let is_there = !service.servers[position].is_away(now, service.settings.blacklist);
+    let is_there = !service.servers[position].is_away(now, &service.settings);
     let part = service.slow_start_fraction(position, now);
     (is_there && part < 1.0 && service.role(position) == Role::Regular).then_some((part * 100.0) as u8)
 }

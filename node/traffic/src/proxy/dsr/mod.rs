@@ -249,7 +249,7 @@ fn served(settings: &Settings) -> Served {
 fn targets(service: &ServicePlan, now: Time) -> impl Iterator<Item = (usize, Target)> {
     service.regular().iter().enumerate().filter_map(move |(position, server)| {
         let std::net::IpAddr::V4(address) = server.address.inet()?.ip() else { return None };
-        let is_well = !server.state.standing(now, service.settings.blacklist).is_excluded();
+        let is_well = !server.state.standing(now, &service.settings).is_excluded();
         let available = is_well && server.admin == Admin::Ready;
         Some((position, Target { address, weight: server.settings.weight, available }))
     })

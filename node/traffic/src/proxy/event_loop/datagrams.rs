@@ -63,7 +63,7 @@ impl Host for WorkerHost<'_> {
         if let Some(suppressed) = server.state.reports.pass(now, REPORT_INTERVAL) {
             let mut what = format!("server {} ({}) does not accept datagrams", server.name, server.address);
             if let Standing::Blacklisted(until) = service.standing(position, now) {
-                what += &format!(", and gets no new clients for {:.0?}", until.since(now));
+                what += &format!(", and gets no new clients for up to {:.0?}", until.since(now));
             }
             let why = format!("{error} ({suppressed} more since the last report)");
             self.worker.events.record(Severity::Warning, &format!("service {}", service.name), what, why);

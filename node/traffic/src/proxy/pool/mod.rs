@@ -73,7 +73,7 @@ impl Pool {
     ) -> Option<Key> {
         let server = &service.servers[position];
         // Only a connect shows that a blacklisted server is back.
-        if server.state.blacklisted_at().is_some() {
+        if server.state.outage(&service.settings).is_some() {
             return None;
         }
         if server.settings.http2 {

@@ -27,7 +27,7 @@ async fn a_refusing_server_is_skipped_and_blacklisted() {
     assert_eq!(stand.stats().failovers, 1);
     assert_eq!(stand.events_with("server s0"), 1);
     backend_at(dead, |stream| tell(stream, "back")).await;
-    until("its time is over", || stand.server_stats(0).blacklisted_ms.is_none()).await;
+    until("its time is over", || stand.server_stats(0).blacklisted_ms == Some(0)).await;
     let answers = [stand.ask().await.unwrap(), stand.ask().await.unwrap()];
     assert!(answers.contains(&"back".to_owned()), "{answers:?}");
     assert_eq!(stand.server_stats(0).blacklisted_ms, None);

@@ -6,18 +6,18 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::Service;
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::{Origin, Train};
 
 use super::recent::DATAGRAM_BYTES_MAX;
 use super::sockets::{AfterFlow, Peer, SocketId, Sockets};
 use super::table::{FlowId, GRAIN, Key};
-use super::{Flow, Host, Token, Udp, binds_clients, is_transient};
-use crate::balance::{Choice, Pick, refresh};
+use super::{Flow, Host, Token, Udp, is_transient};
+use crate::availability::{Evidence, Failure};
+use crate::balance::{Choice, Pick, may_retry_datagram, refresh};
 use crate::ending::{By, End, Phase};
 use crate::log::{Kind, Record, Spans};
-use crate::plan::{Admin, ServerPlan, ServerState, ServicePlan, SourceAddress};
+use crate::plan::{Role, ServerPlan, ServicePlan, SourceAddress};
 use crate::proxy::upstream::failure::is_local;
 use crate::proxy::upstream::source::connect_from;
 
@@ -26,11 +26,15 @@ const USED_UP: [i32; 5] = [24, 23, 11, 98, 99];
 /// How often a refused datagram is sent again.
 const RETRIES_MAX: u8 = 3;
 
-/// Another attempt to send a datagram.
-#[derive(Clone, Copy)]
-pub(super) struct Retry {
-    number: u8,
-    refused_by: usize,
+/// The start of a flow that continues an earlier one at another server.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Continuation {
+    /// How often the current datagram has been refused, and by which server last.
+    retries: u8,
+    refused_by: Option<usize>,
+    /// The server that the flow returns to now.
+    preferred: Option<usize>,
+    home: Option<usize>,
 }
 
 impl Udp {
@@ -40,26 +44,34 @@ impl Udp {
         index: usize,
         key: Key,
         train: Train<'_>,
-        retry: Option<Retry>,
+        mut continuation: Option<Continuation>,
         host: &impl Host,
         now: Time,
     ) {
         let Some(Some(listening)) = self.listeners.get_mut(index) else { return };
         let mut known = listening.flows.find(&key);
         if let Some(id) = known
-            && listening.flows.get(id).is_some_and(|(_, flow)| flow.is_stranded(&listening.service, now))
+            && let Some((_, flow)) = listening.flows.get(id)
         {
-            self.finish(index, id, Some(AfterFlow::Close), now);
-            known = None;
+            let service = &listening.service;
+            if flow.returns_home(service, now) {
+                continuation.get_or_insert_default().preferred = flow.home;
+                self.end(index, id, now);
+                known = None;
+            } else if flow.is_stranded(service, now) {
+                continuation.get_or_insert_default().home = flow.next_home(service);
+                self.finish(index, id, Some(AfterFlow::Close), now);
+                known = None;
+            }
         }
-        let Some(id) = known.or_else(|| self.begin(index, key, retry, host, now)) else { return };
+        let Some(id) = known.or_else(|| self.begin(index, key, continuation, host, now)) else { return };
         let Some(Some(listening)) = self.listeners.get_mut(index) else { return };
         let Some((_, flow)) = listening.flows.touch(id, now) else { return };
         let Some(upstream) = self.sockets.upstream(flow.socket) else { return };
         if let Some(observer) = &listening.service.observer {
             train.datagrams().for_each(|bytes| observer.chunk(key.client, flow.server, bytes));
         }
-        flow.retries = retry.map_or(0, |retry| retry.number);
+        flow.retries = continuation.map_or(0, |it| it.retries);
         match upstream.send(train) {
             Ok(()) => {
                 flow.pending = if train.count() == 1 { self.recent.save(train.bytes) } else { None };
@@ -82,7 +94,7 @@ impl Udp {
         &mut self,
         index: usize,
         key: Key,
-        retry: Option<Retry>,
+        continuation: Option<Continuation>,
         host: &impl Host,
         now: Time,
     ) -> Option<FlowId> {
@@ -94,7 +106,7 @@ impl Udp {
         if self.flows >= self.flows_max {
             self.recycle(now);
         }
-        let Some(flow) = self.choose(&service, key, retry, host, now) else {
+        let Some(flow) = self.choose(&service, key, continuation, host, now) else {
             if let Some(observer) = &service.observer {
                 observer.closed(self.worker, key.client, None, 0, 0);
             }
@@ -117,14 +129,22 @@ impl Udp {
         &mut self,
         service: &ServicePlan,
         key: Key,
-        retry: Option<Retry>,
+        continuation: Option<Continuation>,
         host: &impl Host,
         now: Time,
     ) -> Option<Flow> {
         let clients = Arc::clone(&self.clients);
-        let mut choice = Choice::begin(service, &clients, (key.client, key.client.ip()), now, self.unix);
-        if let Some(retry) = retry {
-            choice.skip(retry.refused_by);
+        let client = (key.client, key.client.ip());
+        let mut choice = match continuation {
+            None => Choice::begin(service, &clients, client, now, self.unix),
+            Some(Continuation { preferred, .. }) => {
+                // `client_rate` has counted and admitted the first flow.
+                let rate_limited = false;
+                Choice::for_request(service, &clients, client, preferred, rate_limited, self.unix)
+            }
+        };
+        if let Some(server) = continuation.and_then(|it| it.refused_by) {
+            choice.skip(server);
         }
         loop {
             let Pick { server: position, mut lease, .. } =
@@ -139,11 +159,13 @@ impl Udp {
             match self.connect(server, service, key.client, host, now) {
                 Ok(socket) => {
                     server.state.shard(self.worker).connected.add(1);
-                    let connected = choice.connected(service, &clients, position, &mut lease, self.unix);
-                    if connected.failed_over {
+                    let has_failed_over =
+                        choice.connected(service, &clients, position, &mut lease, self.unix);
+                    if has_failed_over {
                         service.state.shard(self.worker).failovers.add(1);
                     }
-                    return Some(Flow::new(socket, lease, position, now));
+                    let home = continuation.and_then(|it| it.home).filter(|home| *home != position);
+                    return Some(Flow { home, ..Flow::new(socket, lease, position, now) });
                 }
                 Err(error) => {
                     server.state.shard(self.worker).failed.add(1);
@@ -205,12 +227,7 @@ impl Udp {
         }
     }
 
-    /// Handles a server that refuses a flow's datagrams. If it has never responded to this flow, it is
-    /// blacklisted like one that refuses a connection. Otherwise it would always have the fewest flows, and
-    /// get all clients.
-    ///
-    /// An unreachable host is blacklisted too. But its path may return in a moment (RFC 1122 section 3.2.2.1), so a flow
-    /// with responses stays until it is stranded.
+    /// Handles an error of a flow's socket, usually from ICMP.
     ///
     /// If the client may go on with another server, that gets the refused datagram, and this attempt is returned.
     pub(super) fn fail(
@@ -220,22 +237,25 @@ impl Udp {
         error: &io::Error,
         host: &impl Host,
         now: Time,
-    ) -> Option<Retry> {
+    ) -> Option<Continuation> {
         let listening = self.listeners.get(index)?.as_ref()?;
         let (&key, flow) = listening.flows.get(id)?;
         let service = &listening.service;
-        let is_unreachable =
-            matches!(error.kind(), io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable);
-        let may_blacklist = !service.settings.quirks.fixed_blacklist && !is_local(error);
-        flow.lease.server().shard(self.worker).failed.add(1);
-        if may_blacklist && (flow.responses == 0 || is_unreachable) {
-            blacklist(flow.lease.server(), service, now);
+        let server = &service.servers[flow.server];
+        let failure = Failure::of(error);
+        let is_evidence = !service.settings.quirks.fixed_blacklist && !is_local(error);
+        server.state.shard(self.worker).failed.add(1);
+        if is_evidence {
+            service.report(flow.server, Evidence::Failed(failure), now);
         }
         host.failed(service, flow.server, error, now);
-        if flow.responses > 0 && is_unreachable {
+        // The path to a host may return in a moment (RFC 1122 section 3.2.2.1), so such a flow stays until it is stranded.
+        let is_unreachable =
+            matches!(error.kind(), io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable);
+        if flow.responses > 0 && (is_unreachable || flow.facts(now).waits_for_restart(service, server)) {
             return None;
         }
-        let retry = next_retry(service, flow, now).filter(|_| may_blacklist);
+        let retry = if is_evidence { next_retry(service, flow, now) } else { None };
         let pending = flow.pending;
         self.finish(index, id, Some(AfterFlow::Close), now);
         if retry.is_some()
@@ -291,29 +311,19 @@ impl Udp {
     }
 }
 
-/// A blacklisted server is worth a retry too: in a rolling restart it is back when the next one stops. But a bound client
-/// leaves its own server only for a good one, and waits for its restart unless it is drained.
-fn next_retry(service: &ServicePlan, flow: &Flow, now: Time) -> Option<Retry> {
-    let (settings, servers) = (&service.settings, service.regular());
-    let is_gone = flow.lease.server().has_failed_for(settings.connect_retry)
-        || servers.get(flow.server).is_some_and(|own| own.admin != Admin::Ready);
-    let may_leave = !binds_clients(service)
-        || (is_gone && servers.iter().any(|server| !server.is_away(now, settings.blacklist)));
-    let number = flow.retries + 1;
-    (may_leave && !settings.stubborn && number <= RETRIES_MAX && usize::from(number) < servers.len())
-        .then_some(Retry { number, refused_by: flow.server })
-}
-
-/// No test can bring a UDP server back. So its trials begin early, and back off as its outage lasts.
-fn blacklist(server: &ServerState, service: &ServicePlan, now: Time) {
-    let Service { blacklist, connect_retry, .. } = *service.settings;
-    server.blacklist(now, blacklist);
-    let Some(outage) = server.outage() else { return };
-    // Once its bound clients have left, no trial may come, and an early end would only look like a recovery.
-    if connect_retry.is_zero() || (binds_clients(service) && outage >= connect_retry) {
-        return;
+fn next_retry(service: &ServicePlan, flow: &Flow, now: Time) -> Option<Continuation> {
+    let retries = flow.retries + 1;
+    // A denied client must not reach a regular server.
+    let is_denied = service.role(flow.server) == Role::Abuse;
+    if is_denied || retries > RETRIES_MAX || usize::from(retries) >= service.regular {
+        return None;
     }
-    server.blacklist_for(now, (outage / 2).max(connect_retry).min(blacklist), blacklist);
+    may_retry_datagram(service, &service.servers[flow.server], now).then(|| Continuation {
+        retries,
+        refused_by: Some(flow.server),
+        preferred: None,
+        home: flow.next_home(service),
+    })
 }
 
 /// The log record of a flow; `flow` is `None` if no server took the client.

@@ -15,6 +15,7 @@
 //! new one evicts an old one (`flows.rs`).
 //!
 //! If a server refuses a datagram (ICMP), the flow ends, and a copy of the datagram (`recent.rs`) opens a new one.
+//! A flow that has had responses first waits for the restart of its server ([`FlowFacts`]).
 //! [`crate::health::datagrams`] finds the silent servers.
 
 mod flows;
@@ -29,17 +30,17 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::Algorithm;
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::{Inbox, Listener, Outbox};
 
 use self::recent::{RecentDatagrams, Saved};
 use self::sockets::{SocketId, Sockets};
 use self::table::{FlowId, FlowTable, Key};
-use crate::balance::{NoServer, refresh};
+use crate::availability::{Evidence, RESOLUTION};
+use crate::balance::{FlowFacts, NoServer, refresh};
 use crate::clients::ClientTable;
 use crate::log::Record;
-use crate::plan::{Lease, ServerState, ServicePlan};
+use crate::plan::{Admin, Lease, Role, ServerState, ServicePlan, Standing};
 use crate::proxy::io::cursor::Cursor;
 use crate::proxy::limits::capacity::Capacity;
 
@@ -56,8 +57,6 @@ const RESPONSES_PER_TURN: usize = 16;
 
 /// How long a client waits for the response to a single request, as resolvers do.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A flow that has waited this long for a response confirms the failure of its server.
-const SILENCE_MIN: Duration = Duration::from_millis(500);
 /// After this many responses from one socket in one turn, its server is assumed to send bursts of datagrams.
 const TRAIN: usize = 4;
 
@@ -106,6 +105,8 @@ struct Flow {
     lease: Lease,
     /// The position of the flow's server in the service.
     server: usize,
+    /// The failed server that the flow has left, and returns to unless it gets a response first.
+    home: Option<usize>,
     /// Bytes so far.
     to_client: u64,
     from_client: u64,
@@ -125,37 +126,50 @@ struct Flow {
 
 impl Flow {
     fn new(socket: SocketId, lease: Lease, server: usize, begun: Time) -> Self {
-        let (to_client, from_client, requests, responses) = (0, 0, 0, 0);
-        let first_response = Time::ZERO;
         Self {
             socket,
             lease,
             server,
-            to_client,
-            from_client,
-            requests,
-            responses,
+            home: None,
+            to_client: 0,
+            from_client: 0,
+            requests: 0,
+            responses: 0,
             begun,
-            first_response,
+            first_response: Time::ZERO,
             pending: None,
             retries: 0,
             waiting_since: None,
         }
     }
 
-    /// Whether the server has kept failing since the flow began, and another one could take the client.
+    fn facts(&self, now: Time) -> FlowFacts {
+        let waited = self.waiting_since.map_or(Duration::ZERO, |since| now.since(since));
+        FlowFacts { has_responses: self.responses > 0, waited }
+    }
+
+    /// Whether the server has failed since the flow began, and the flow leaves it.
     fn is_stranded(&self, service: &ServicePlan, now: Time) -> bool {
-        let server = self.lease.server();
-        let settings = &service.settings;
-        let Some(failure) = server.last_failure().filter(|failure| *failure > self.begun) else {
-            return false;
-        };
-        let confirms =
-            self.responses > 0 && self.waiting_since.is_some_and(|since| failure.since(since) >= SILENCE_MIN);
-        (server.has_failed_for(settings.connect_retry) || (confirms && !binds_clients(service)))
-            && settings.check.as_ref().is_none_or(|check| check.closes)
-            && !settings.stubborn
-            && service.regular().iter().any(|other| !other.is_away(now, settings.blacklist))
+        let Some(outage) = self.lease.server().outage(&service.settings) else { return false };
+        outage.last + RESOLUTION > self.begun
+            && service.role(self.server) != Role::Abuse
+            && self.facts(now).leaves(service, &service.servers[self.server], now)
+    }
+
+    /// Whether the server that has displaced this one-way flow is back.
+    fn returns_home(&self, service: &ServicePlan, now: Time) -> bool {
+        self.home.is_some_and(|home| {
+            service.servers[home].admin == Admin::Ready && service.standing(home, now) == Standing::Good
+        })
+    }
+
+    /// The `home` of the flow that continues this one at another server. A sticky entry moves for good.
+    fn next_home(&self, service: &ServicePlan) -> Option<usize> {
+        let has_failed = self.lease.server().outage(&service.settings).is_some();
+        if !has_failed || self.responses > 0 || service.sticky.is_some() {
+            return None;
+        }
+        self.home.or(Some(self.server))
     }
 
     /// Whether there was exactly one request and one response. With several requests, one may have had two
@@ -334,13 +348,15 @@ impl Udp {
         for index in 0..self.listeners.len() {
             let Some(known) = self.listeners[index].as_ref().filter(|known| known.at == at) else { continue };
             let before = Arc::clone(&known.service);
-            let position = |flow: &Flow| {
-                service.servers.iter().position(|server| server.is(&before.servers[flow.server]))
-            };
+            let position =
+                |former: usize| service.servers.iter().position(|server| server.is(&before.servers[former]));
             // The flows end with the old service, because their server positions refer to it.
-            self.end_matching(index, now, |_, flow| position(flow).is_none());
+            self.end_matching(index, now, |_, flow| position(flow.server).is_none());
             if let Some(listening) = &mut self.listeners[index] {
-                listening.flows.for_each(|_, flow| flow.server = position(flow).unwrap_or(flow.server));
+                listening.flows.for_each(|_, flow| {
+                    flow.server = position(flow.server).unwrap_or(flow.server);
+                    flow.home = flow.home.and_then(position);
+                });
                 listening.service = Arc::clone(service);
             }
         }
@@ -495,9 +511,8 @@ impl Udp {
                 listening.service.state.shard(self.worker).first_byte.add(now.since(flow.begun));
                 flow.lease.server().shard(self.worker).count_first_byte(now.since(flow.begun));
             }
-            if !listening.service.settings.quirks.fixed_blacklist {
-                flow.lease.server().clear_blacklisting();
-            }
+            flow.lease.server().report(Evidence::Works, &listening.service.settings, now);
+            flow.home = None;
             flow.pending = None;
             flow.waiting_since = None;
             flow.responses = flow.responses.saturating_add(answers as u32);
@@ -515,11 +530,6 @@ impl Udp {
             batches.outbox.flush(&listening.socket);
         }
     }
-}
-
-/// Whether clients have a server of their own, and wait for its restart.
-fn binds_clients(service: &ServicePlan) -> bool {
-    service.sticky.is_some() || service.settings.algorithm == Algorithm::SourceHash { with_port: false }
 }
 
 /// The oldest flow, if it was idle for too long. Never early: the table may have missed datagrams for up to

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use rustix::io::Errno;
 
-use crate::balance::Choice;
+use crate::availability::{self, Change, Evidence};
 use crate::ending::By;
 use crate::plan::{RequestFailure, ServicePlan};
 use crate::proxy::reporting::events;
@@ -51,16 +51,16 @@ impl Failure {
         }
     }
 
-    /// Blacklists the server at `position` if it is at fault, and records an event.
+    /// Reports the server at `position` if it is at fault, and records an event.
     pub(crate) fn record(&self, service: &ServicePlan, position: usize, worker: &WorkerShared, now: Time) {
         let Some(server) = service.servers.get(position) else { return };
         service.state.results.set_last_failure(self.cause());
         match self {
             Self::Local(error) => events::connect_not_started(service, server, worker, now, error),
             Self::Server(error) => {
-                server.state.count_failure(self.cause(), service.settings.max_fails, now);
-                server.state.set_failed_in_tls(self.cause() == RequestFailure::Tls);
-                if Choice::failed(service, position, now) {
+                server.state.count_failure(self.cause(), service.max_fails(server), now);
+                let evidence = Evidence::Failed(availability::Failure::of(error));
+                if service.report(position, evidence, now) == Change::Failed {
                     events::server_blacklisted(service, server, worker, now, error);
                 }
             }
@@ -70,7 +70,7 @@ impl Failure {
 
 /// Whether nothing listens at the server's address, as during a restart.
 pub(super) fn is_refusal(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound)
+    availability::Failure::of(error) == availability::Failure::Refused
 }
 
 /// Whether the cause of the error is on this node and not on the server.

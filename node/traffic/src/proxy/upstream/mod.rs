@@ -34,6 +34,7 @@ use self::downstream::Downstream;
 use self::failure::{Failure, is_exhaustion, is_refusal};
 pub(crate) use self::server::ServerConnection;
 use self::source::{connect_from, connect_from_any};
+use crate::availability::{Change, Evidence};
 use crate::balance::{Choice, NoServer, Pick, QueueEnd};
 use crate::plan::{Lease, ServerPlan, ServicePlan, SourceAddress, Standing};
 use crate::proxy::io::proxy_protocol;
@@ -387,11 +388,12 @@ impl Upstream {
     /// Records that the client has got the selected server.
     fn confirm(&self, lease: &mut Lease, service: &ServicePlan, local: &WorkerLocal) {
         let (worker, position) = (&local.worker, self.position as usize);
-        let connected = self.choice.connected(service, &worker.clients, position, lease, local.unix(service));
-        if connected.returned {
+        let has_failed_over =
+            self.choice.connected(service, &worker.clients, position, lease, local.unix(service));
+        if lease.server().report(Evidence::Works, &service.settings, local.now) == Change::Recovered {
             events::server_recovered(service, self.server(service), worker);
         }
-        if connected.failed_over {
+        if has_failed_over {
             service.state.shard(worker.index).failovers.add(1);
         }
     }

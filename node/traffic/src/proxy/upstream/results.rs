@@ -39,15 +39,17 @@ pub(crate) fn record(
     let Some(server) = service.servers.get(position).filter(|_| service.role(position) != Role::Abuse) else {
         return;
     };
-    let (settings, server, worker) = (&service.settings, &server.state, local.worker.index);
+    let max_fails = service.max_fails(server);
+    let server = &server.state;
+    let worker = local.worker.index;
     let count_failure = |failure| {
         service.state.results.set_last_failure(failure);
         count_failed_client(service, peer, worker);
     };
     match observation {
         Observation::Response(status) => {
-            if settings.max_fails > 0 && settings.fail_statuses.contains(&status) {
-                server.count_failure(RequestFailure::Status(status), settings.max_fails, local.now);
+            if max_fails > 0 && service.settings.fail_statuses.contains(&status) {
+                server.count_failure(RequestFailure::Status(status), max_fails, local.now);
             } else {
                 server.count_success();
             }
@@ -63,7 +65,7 @@ pub(crate) fn record(
             service.state.shard(worker).successes.add(1);
         }
         Observation::Failure(failure) => {
-            server.count_failure(failure, settings.max_fails, local.now);
+            server.count_failure(failure, max_fails, local.now);
             if lifecycle.set_failed() {
                 count_failure(failure);
             }
@@ -81,14 +83,11 @@ pub(crate) fn record(
 /// Whether the server at `position` has reached `max_fails`, and another one in the rotation succeeds.
 pub(crate) fn leaves_rotation(service: &ServicePlan, position: usize, now: Time) -> bool {
     let settings = &service.settings;
+    let server = &service.servers[position];
     let mut others = service.regular().iter().enumerate().filter(|(other, _)| *other != position);
     !settings.stubborn
-        && matches!(
-            service.servers[position].state.passive.streak(settings.max_fails),
-            Streak::Failing | Streak::Ejected
-        )
+        && matches!(server.state.passive.streak(service.max_fails(server)), Streak::Failing | Streak::Ejected)
         && others.any(|(_, other)| {
-            !other.is_away(now, settings.blacklist)
-                && other.state.passive.streak(settings.max_fails) == Streak::Clean
+            !other.is_away(now, settings) && other.state.passive.streak(settings.max_fails) == Streak::Clean
         })
 }

@@ -71,7 +71,7 @@ fn a_new_service_that_is_down_everywhere_is_lost_on_an_outdated_node_too() {
     let text = "[[service]]\nname = \"web\"\nlisten = [\"192.0.2.1:80\"]\nservers = [\"10.1.0.11:80\"]\n";
     let cluster = parse_cluster(text, "c").unwrap();
     let unknown = |config_version| {
-        let services = ["shop", "web"].map(|name| (name.to_owned(), String::new())).into();
+        let services = ["shop", "web"].map(|name| (name.to_owned(), "".into())).into();
         let report = NodeReport {
             config_version,
             unable: Some(Unable { services, more: 0 }),

@@ -1,8 +1,8 @@
-//! Blacklists the servers that refuse forwarded clients, as the workers do for proxied ones.
+//! Reports the servers that refuse forwarded clients, as the workers do for proxied ones.
 //!
 //! The kernel retries no other server, so all clients of a stopped one would fail until its checks have found it.
 
-mod outages;
+mod stranded;
 pub(crate) mod tcp;
 #[cfg(test)]
 mod tests;
@@ -11,10 +11,10 @@ pub(super) mod udp;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cygnet_config::model::{Algorithm, Role};
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::Connection;
+use cygnet_traffic::availability::{Change, Evidence, Failure};
 use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServicePlan};
 
 use super::state::Listen;
@@ -42,57 +42,27 @@ impl<'p> Upstream<'p> {
         Self::find(plan, listen.get(&(flow.transport, flow.service))?, flow.server)
     }
 
-    /// Whether clients belong to certain servers, so that a quick restart must not move them.
-    fn binds_clients(self) -> bool {
-        let settings = &self.service.settings;
-        matches!(settings.algorithm, Algorithm::Priority | Algorithm::SourceHash { with_port: false })
-            || settings.role() == Role::Primary
-    }
-
-    fn is_blacklisted(self, now: Time) -> bool {
-        self.server.state.blacklisted_until(self.service.settings.blacklist).is_some_and(|until| until > now)
-    }
-
-    /// The other servers that could take the clients, unless they are blacklisted.
-    fn alternatives(self) -> impl Iterator<Item = Self> {
-        self.service.regular().iter().filter_map(move |server| {
-            let address = server.address.inet().filter(|address| *address != self.address)?;
+    /// Whether another server could take the clients, unless it is blacklisted.
+    fn has_alternative(self) -> bool {
+        self.service.regular().iter().any(|server| {
+            let is_other =
+                |address: SocketAddr| address != self.address && address.is_ipv4() == self.address.is_ipv4();
             let is_open = server.admin == Admin::Ready && server.state.admission() == Admission::Open;
-            (is_open && address.is_ipv4() == self.address.is_ipv4()).then_some(Self {
-                server,
-                address,
-                ..self
-            })
+            is_open && server.address.inet().is_some_and(is_other)
         })
     }
 
-    fn has_good_alternative(self, now: Time) -> bool {
-        self.alternatives().any(|other| !other.is_blacklisted(now))
+    fn report(self, evidence: Evidence, now: Time) -> Change {
+        self.server.state.report(evidence, &self.service.settings, now)
     }
 
-    /// Shortens a blacklisting to `time`.
-    fn try_within(self, now: Time, time: Duration) {
-        if self.is_blacklisted(now + time) {
-            self.server.state.blacklist_for(now, time, self.service.settings.blacklist);
-        }
-    }
-
-    /// Blacklists the server for `time`. If it was the last good one, the others get a trial: in a rolling restart, they
-    /// are back by now.
-    fn blacklist(self, now: Time, time: Duration) {
-        let usual = self.service.settings.blacklist;
-        let is_new = self.server.state.blacklist(now, usual);
-        self.try_within(now, time);
-        if is_new && !self.has_good_alternative(now) {
-            // Zero would lift their blacklisting, and make their next refusal look like a new outage.
-            self.alternatives().for_each(|other| other.try_within(now, Duration::from_nanos(1)));
-        }
-    }
-
-    fn report(self, events: &EventLog, now: Time, why: &str) {
-        if self.server.state.reports.pass(now, EVENT_INTERVAL).is_some() {
+    /// Reports a refusal, and records an event if it begins an outage.
+    fn report_refusal(self, events: &EventLog, now: Time) {
+        let change = self.report(Evidence::Failed(Failure::Refused), now);
+        if change == Change::Failed && self.server.state.reports.pass(now, EVENT_INTERVAL).is_some() {
+            let subject = format!("service {}", self.service.name);
             let what = format!("server {} ({}) is blacklisted", self.server.name, self.address);
-            events.record(Severity::Warning, &format!("service {}", self.service.name), what, why);
+            events.record(Severity::Warning, &subject, what, Failure::Refused.to_string());
         }
     }
 }

@@ -1,11 +1,10 @@
 //! Tests a TCP server as soon as a forwarded connection to it has ended without a handshake.
 //!
-//! That end alone proves nothing, because any client can cause it. The server's checks lift the blacklisting.
+//! That end alone proves nothing, because any client can cause it.
 
 use std::io;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::stream::Origin;
 use cygnet_traffic::health::probe::syn_probe;
 use futures_util::{StreamExt, stream};
@@ -13,10 +12,8 @@ use tokio::time::{sleep, timeout};
 
 use super::Upstream;
 use crate::features::forward::Handles;
-use crate::features::health::connect_test::REFUSED;
+use crate::features::health::port_test::REFUSAL_TIMEOUT;
 
-/// A refusal takes one round trip. Silent servers are left to the checks.
-const TIMEOUT: Duration = Duration::from_millis(200);
 /// The pause between two rounds, which limits the tests that clients can cause.
 const PAUSE: Duration = Duration::from_millis(100);
 const CONCURRENT_MAX: usize = 128;
@@ -31,7 +28,8 @@ pub(crate) async fn run(handles: Handles) {
         let mut tests = Vec::new();
         for (service, address) in servers {
             let upstream = Upstream::find(&plan, &service, address);
-            if let Some(upstream) = upstream.filter(|it| needs_test(*it, traffic.workers.now())) {
+            // Without an alternative, a blacklisting would make the servers that are down a last resort.
+            if let Some(upstream) = upstream.filter(|it| it.has_alternative()) {
                 tests.push(test(&handles, upstream));
             }
         }
@@ -40,20 +38,14 @@ pub(crate) async fn run(handles: Handles) {
     }
 }
 
-/// Without an alternative, a blacklisting would make the servers that are down a last resort.
-pub(super) fn needs_test(upstream: Upstream<'_>, now: Time) -> bool {
-    !upstream.binds_clients() && !upstream.is_blacklisted(now) && upstream.alternatives().next().is_some()
-}
-
+/// Silent servers are left to the checks.
 async fn test(Handles { node, traffic, state, .. }: &Handles, upstream: Upstream<'_>) {
     let Ok(source) = upstream.server.source else { return };
     let origin = source.address().map_or(Origin::Kernel, Origin::Address);
-    if let Ok(Err(error)) = timeout(TIMEOUT, syn_probe(upstream.address, origin)).await
+    if let Ok(Err(error)) = timeout(REFUSAL_TIMEOUT, syn_probe(upstream.address, origin)).await
         && error.kind() == io::ErrorKind::ConnectionRefused
     {
-        let now = traffic.workers.now();
-        upstream.blacklist(now, upstream.service.settings.blacklist);
-        upstream.report(&node.events, now, REFUSED);
+        upstream.report_refusal(&node.events, traffic.workers.now());
         state.has_blacklisted.notify_one();
     }
 }

@@ -1,7 +1,6 @@
-//! The driver of [`Outages`]. It runs in the task that installs the rules, because a flow may end only after its server has
-//! lost its buckets.
+//! Reports the samples of UDP flows, and ends the stranded ones. It runs in the task that installs the rules, because a flow
+//! may end only after its server has lost its buckets.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -10,11 +9,12 @@ use cygnet_ha::events::Fault;
 use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::{Connection, Table};
 use cygnet_netlink::netfilter::forward::{Sample, Sampler, Sampling};
+use cygnet_traffic::availability::Evidence;
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::{Plan, ServicePlan};
 
 use super::Upstream;
-use super::outages::{Outages, Stranded};
+use super::stranded::{Stranded, WatchedFlows};
 use crate::features::forward::rules::{self, Serving};
 use crate::features::forward::state::Listen;
 use crate::features::forward::{Handles, SUBJECT, held};
@@ -31,7 +31,7 @@ const NOT_MOVED: Fault = Fault::warning(
 pub(crate) struct UdpFailures {
     /// `None` while the kernel translates no UDP service.
     sampler: Option<Sampler>,
-    outages: Outages,
+    flows: WatchedFlows,
     /// The time up to which the samples are read. Flows time out by it, so that no unread response counts as silence.
     read_at: Time,
 }
@@ -41,13 +41,22 @@ fn services(plan: &Plan) -> impl Iterator<Item = &ServicePlan> {
     rules::forwarded(plan).filter(|it| it.settings.transport == Transport::Udp && !it.settings.direct_return)
 }
 
+/// The servers that have refused or fallen silent, and have not responded since.
+fn failed(plan: &Plan) -> impl Iterator<Item = Upstream<'_>> {
+    services(plan).flat_map(|service| {
+        let failed =
+            service.regular().iter().filter(|server| server.state.outage(&service.settings).is_some());
+        failed.filter_map(move |server| Some(Upstream { service, server, address: server.address.inet()? }))
+    })
+}
+
 impl UdpFailures {
     /// Waits for samples; `None` if there can be none.
     pub(crate) async fn arrived(&self) -> Option<()> {
         self.sampler.as_ref()?.arrived().await.ok()
     }
 
-    /// Blacklists and readmits servers by the new samples.
+    /// Reports the new samples.
     pub(crate) fn read(&mut self, handles: &Handles, plan: &Plan, listen: &Listen) {
         if services(plan).next().is_none() {
             *self = Self::default();
@@ -71,39 +80,29 @@ impl UdpFailures {
         listen: &Listen,
         sample: Sample,
     ) {
-        let (Sample::Refusal { flow, .. } | Sample::Request(flow) | Sample::Response(flow)) = sample;
+        let (Sample::Refusal(flow) | Sample::Request(flow) | Sample::Response(flow)) = sample;
         let Some(upstream) = Upstream::of(plan, listen, &flow) else { return };
-        let count = |flows| health.count_forwarded(&upstream.service.name, flow.server, flows);
+        let count = |flows| health.count_forwarded(&upstream.service.name, flow.server, flows, self.read_at);
         match sample {
-            Sample::Refusal { had_response, .. } => {
-                let is_new = upstream
-                    .server
-                    .state
-                    .last_failure()
-                    .is_none_or(|last| self.read_at.since(last) > upstream.service.settings.blacklist);
-                if self.outages.refusal(self.read_at, upstream, had_response) {
-                    count(ForwardedFlows { refusals: 1, ..ForwardedFlows::default() });
-                    if is_new {
-                        upstream.report(&node.events, self.read_at, "it refuses datagrams");
-                    }
-                }
+            // A server that sees its clients' addresses may refuse only this one, as with fail2ban.
+            Sample::Refusal(_) if upstream.service.settings.transparent => {}
+            Sample::Refusal(_) => {
+                upstream.report_refusal(&node.events, self.read_at);
+                count(ForwardedFlows { refusals: 1, ..ForwardedFlows::default() });
             }
-            Sample::Request(_) => self.outages.request(self.read_at, upstream, flow),
+            Sample::Request(_) => self.flows.request(self.read_at, upstream, flow),
             Sample::Response(_) => {
-                self.outages.response(upstream);
+                self.flows.response(upstream);
+                upstream.report(Evidence::Works, self.read_at);
                 count(ForwardedFlows { datagrams: 1, ..ForwardedFlows::default() });
             }
         }
     }
 
-    /// Watches the servers that have refused or fallen silent, and have not responded since.
+    /// Watches the datagrams of the failed servers.
     pub(crate) fn sampling(&self, plan: &Plan) -> Option<Sampling> {
         let sampler = self.sampler.as_ref()?;
-        let servers = services(plan).flat_map(ServicePlan::regular);
-        let failed = servers.filter(|server| server.state.blacklisted_at().is_some());
-        let mut watched: BTreeSet<_> = failed.filter_map(|server| server.address.inet()).collect();
-        watched.extend(self.outages.servers());
-        Some(sampler.watching(watched))
+        Some(sampler.watching(failed(plan).map(|upstream| upstream.address).collect()))
     }
 
     /// Ends the flows that are stranded at a failed server, so that their next datagrams reach another one.
@@ -114,9 +113,10 @@ impl UdpFailures {
         listen: &Listen,
         installed: Option<&Serving>,
     ) {
-        let is_replaced =
-            |service: &str, server| installed.is_some_and(|it| it.replaces(plan, service, server));
-        let stranded = self.outages.take_stranded(self.read_at, plan, is_replaced);
+        let replaced = failed(plan).filter(|upstream| {
+            installed.is_some_and(|it| it.replaces(plan, &upstream.service.name, upstream.address))
+        });
+        let stranded = self.flows.take_stranded(self.read_at, replaced);
         if stranded != Stranded::default()
             && let Err(error) = end(handles, listen, &stranded)
         {

@@ -1,6 +1,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use cygnet_config::parse_cluster;
+use cygnet_traffic::availability::Failure;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::{Admin, Registry, RequestFailure, SourceAddress};
 
@@ -50,8 +51,8 @@ fn a_small_configuration_tests_all_servers_in_each_round_and_a_large_one_those_w
 fn a_full_pass_changes_no_decision_of_a_large_configuration() {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let outcome = |hash: u64| match hash % 20 {
-        0..3 => Outcome::Failed("it does not answer".to_owned()),
-        _ => Outcome::Passed(Duration::ZERO),
+        0..3 => TestResult::Failed("it does not answer".to_owned()),
+        _ => TestResult::Passed,
     };
     let mut core = new_core();
     let registry = Registry::new(1);
@@ -64,11 +65,11 @@ fn a_full_pass_changes_no_decision_of_a_large_configuration() {
             plan = configure(&mut core, &registry, time, 100..1300);
         }
         let service = &plan.services[hasher.hash_one(step) as usize % plan.services.len()];
-        service.servers[0].state.blacklist(time, service.settings.blacklist);
+        service.report(0, Evidence::Failed(Failure::Refused), time);
         core.invalidate();
         for ticket in core.start_checks(time) {
             let found = outcome(hasher.hash_one((&ticket.service, &ticket.server, period)));
-            core.record(time, ticket, found);
+            core.record(time, ticket, found.into());
         }
         let tests = core.next_tests().into_iter();
         let round: Results = tests.map(|it| (it.clone(), outcome(hasher.hash_one((it, period))))).collect();
@@ -105,17 +106,81 @@ fn a_failing_server_of_a_large_configuration_is_ejected_as_soon_as_another_succe
 }
 
 #[test]
-fn a_failed_trial_in_a_large_configuration_shows_at_once() {
+fn a_failure_in_a_large_configuration_shows_until_the_server_works() {
     let mut core = new_core();
     let plan = configure(&mut core, &Registry::new(1), Time::ZERO, 0..1200);
-    let (server, blacklist) = (&plan.services[1199].servers[0], plan.services[1199].settings.blacklist);
-    for (second, expected) in [(1, Cause::Blacklist), (40, Cause::Check), (41, Cause::Blacklist)] {
+    let service = &plan.services[1199];
+    let steps = [
+        (1, Some(Evidence::Failed(Failure::Tls)), Cause::Blacklist),
+        (40, None, Cause::Blacklist),
+        (41, Some(Evidence::Works), Cause::Check),
+    ];
+    for (second, evidence, expected) in steps {
         let time = Time::ZERO + Duration::from_secs(second);
-        if expected == Cause::Blacklist && server.state.blacklist(time, blacklist) {
+        if let Some(evidence) = evidence {
+            service.report(0, evidence, time);
             core.invalidate();
         }
         core.observe(time, &ClusterView::default(), Duty::default(), |_, _| false);
         core.poll(Now { time, unix_ms: 0 }, time).unwrap();
-        assert_eq!(core.decision("s1199", &server.name).cause, expected, "second {second}");
+        assert_eq!(core.decision("s1199", &service.servers[0].name).cause, expected, "second {second}");
     }
+}
+
+#[test]
+fn an_upgrade_keeps_an_outage_and_an_ejection() {
+    let time = Time::ZERO + Duration::from_secs(1);
+    let mut old = new_core();
+    let plan = configure(&mut old, &Registry::new(1), Time::ZERO, 1..3);
+    plan.services[0].report(0, Evidence::Failed(Failure::Tls), time);
+    plan.services[1].servers[0].state.count_failure(RequestFailure::Status(503), 1, time);
+    old.poll(Now { time, unix_ms: 0 }, time).unwrap();
+    let message = serde_json::to_string(&old.hand_over(time)).unwrap();
+
+    let mut new = Core::new(
+        Time::ZERO,
+        1,
+        Saved { stored: Claims::new(), hand_over: serde_json::from_str(&message).unwrap() },
+    );
+    configure(&mut new, &Registry::new(1), Time::ZERO, 1..3);
+    let causes: Vec<Cause> = servers(&new).map(|server| server.decision.cause).collect();
+    assert_eq!(causes, [Cause::Blacklist, Cause::Check, Cause::Requests, Cause::Check]);
+}
+
+/// Runs the port tests of UDP services on one host for a minute, and returns the second of each. Each client is refused.
+fn port_tests(services: u16, result: PortResult) -> Vec<u64> {
+    let table = |n| {
+        format!(
+            "[[service]]\nname = 's{n}'\ntransport = 'udp'\nlisten = ['192.0.2.1:{n}']\nservers = ['10.1.0.1:{n}']\n"
+        )
+    };
+    let cluster = parse_cluster(&(1..=services).map(table).collect::<Vec<_>>().concat(), "c").unwrap();
+    let source = SourceAddress::Fixed([10, 1, 0, 9].into());
+    let plan =
+        Registry::new(1).plan(&cluster, &ClientTable::new(64), &|_, _| Admin::Ready, &|_, _| Ok(source));
+    let mut core = new_core();
+    core.configure(Now { time: Time::ZERO, unix_ms: 0 }, Time::ZERO, &plan, &cluster);
+    let mut seconds = Vec::new();
+    for second in 0..=60 {
+        let time = Time::ZERO + Duration::from_secs(second);
+        for test in core.start_port_tests(time) {
+            core.record_port_test(&test, result, time);
+            seconds.push(second);
+        }
+        for service in plan.services.iter().filter(|service| !service.standing(0, time).is_excluded()) {
+            service.report(0, Evidence::Failed(Failure::Refused), time);
+        }
+    }
+    seconds
+}
+
+#[test]
+fn port_tests_stay_within_the_icmp_limit_of_their_host() {
+    assert_eq!(port_tests(1, PortResult::Refused)[..4], [2, 4, 6, 8]);
+    assert_eq!(port_tests(5, PortResult::Refused)[..4], [2, 3, 4, 5]);
+}
+
+#[test]
+fn port_tests_back_off_if_clients_contradict_them() {
+    assert_eq!(port_tests(1, PortResult::Open), [2, 6, 14, 30, 60]);
 }

@@ -16,11 +16,12 @@ use super::Servers;
 use crate::base::costly::aside;
 use crate::features::cluster::fitness::unknown_services;
 use crate::features::health::connect_test;
-use crate::shared::ability::{self, NO_SERVER};
+use crate::shared::ability;
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse, RANKING_LEVEL};
 use crate::shared::running::Running;
 use crate::shared::view::{ClusterView, Peer};
+use crate::types::obstacle::Obstacle;
 use confirmations::Confirmations;
 use scope::Scope;
 
@@ -76,7 +77,9 @@ fn lost_services(
     let (inabilities, view) = (servers.inabilities_with(running, running.stalls), servers.node.view());
     let can_confirm = can_confirm(&view);
     let (tested, certain): (Vec<_>, Vec<_>) = ability::lost(&inabilities).into_iter().partition(|service| {
-        can_confirm && inabilities[service].why == NO_SERVER && servers.health.fails_connect_tests(service)
+        can_confirm
+            && inabilities[service].why == Obstacle::NoServer
+            && servers.health.fails_connect_tests(service)
     });
     confirmations.update(&tested);
     let mut lost = BTreeSet::from_iter(certain);

@@ -8,10 +8,10 @@ use cygnet_ha::names::FirstNames;
 
 use super::{Incident, SEPARATE_MAX, by_service, is_any, merge_many, shorten, take};
 use crate::reporting::status::services::lost_servers;
-use crate::shared::ability::NO_SERVER;
 use crate::types::facts::{Facts, ServiceFacts, Trouble};
 use crate::types::findings::{Condition, subject};
 use crate::types::health::CHECK_THE_SERVER;
+use crate::types::obstacle::Obstacle;
 
 /// A service that has lost servers, and the conditions that result from that.
 struct Loss<'f> {
@@ -63,7 +63,7 @@ fn without_server(facts: &Facts) -> BTreeSet<&str> {
     let here = facts.services.iter().filter_map(|service| Some((&service.name, service.unable.as_ref()?)));
     let reported = facts.members.iter().filter_map(|member| member.current_report()?.unable.as_ref());
     let all = here.chain(reported.flat_map(|unable| &unable.services));
-    all.filter(|(_, why)| *why == NO_SERVER).map(|(service, _)| service.as_str()).collect()
+    all.filter(|(_, why)| **why == Obstacle::NoServer).map(|(service, _)| service.as_str()).collect()
 }
 
 /// Groups the losses that share a machine, directly or through others.

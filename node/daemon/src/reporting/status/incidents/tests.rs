@@ -4,10 +4,10 @@ use cygnet_traffic::tls::Stage;
 use super::Incident;
 use crate::reporting::status::Status;
 use crate::reporting::status::tests::{many, trouble};
-use crate::shared::ability::NO_SERVER;
 use crate::tests::fake::facts;
 use crate::types::facts::{CertificateFacts, Facts, ServiceFacts, Trouble};
 use crate::types::findings::Verdict;
+use crate::types::obstacle::Obstacle;
 use crate::types::responses::{ErringServer, Outage};
 
 fn incidents(change: impl FnOnce(&mut Facts)) -> Vec<Incident> {
@@ -27,7 +27,7 @@ fn fail(service: &mut ServiceFacts, machines: &[u8]) {
     service.troubles = machines.iter().map(|machine| trouble(&format!("s{machine}"), *machine)).collect();
     service.servers_failed = service.troubles.iter().map(|trouble| trouble.server.clone()).collect();
     service.servers_usable = service.servers - machines.len();
-    service.unable = (service.servers_usable == 0).then(|| NO_SERVER.to_owned());
+    service.unable = (service.servers_usable == 0).then_some(Obstacle::NoServer);
 }
 
 fn lose_peer(facts: &mut Facts) {
@@ -129,7 +129,7 @@ fn a_service_whose_servers_are_all_drained_has_the_remedy_for_that() {
     let found = incidents(|facts| {
         let service = &mut facts.services[0];
         (service.servers_usable, service.servers_drained) = (0, 2);
-        service.unable = Some(NO_SERVER.to_owned());
+        service.unable = Some(Obstacle::NoServer);
     });
     assert_eq!(titles(&found), ["service web has no usable server"]);
     assert!(found[0].remedy.contains("`cygnet server ready SERVER`"));
@@ -183,7 +183,7 @@ fn the_remedy_for_a_dead_database_does_not_lead_to_two_primaries() {
             fail(service, &[11]);
             service.primaries = vec![primary.to_owned()];
             if primary == "s11" {
-                (service.servers_usable, service.unable) = (0, Some(NO_SERVER.to_owned()));
+                (service.servers_usable, service.unable) = (0, Some(Obstacle::NoServer));
             }
         })
         .remove(0)

@@ -1,8 +1,9 @@
 //! Servers whose daemon has stopped, so that the kernel of their host rejects datagrams.
 
-use cygnet_config::model::{Algorithm, Quirks};
+use cygnet_config::model::{Algorithm, ClientRate, Quirks};
 
 use super::*;
+use crate::availability::Failure;
 
 /// A server at an address where no other test opens sockets, so that its port stays closed when it is gone.
 fn mortal() -> UdpSocket {
@@ -57,7 +58,7 @@ fn a_server_that_refuses_a_new_flow_is_blacklisted_and_another_one_gets_the_data
 }
 
 #[test]
-fn a_refusal_does_not_blacklist_after_a_response_or_with_pens_rules() {
+fn a_refusal_blacklists_except_with_pens_rules() {
     for (quirks, is_answered) in [(Quirks::default(), true), (Quirks::default(), false), (Quirks::PEN, false)]
     {
         let (server, client) = (mortal(), peer());
@@ -71,7 +72,7 @@ fn a_refusal_does_not_blacklist_after_a_response_or_with_pens_rules() {
         }
         drop(server);
         stand.be_refused(&client);
-        assert_eq!(stand.is_excluded(0), quirks == Quirks::default() && !is_answered, "{quirks:?}");
+        assert_eq!(stand.is_excluded(0), quirks == Quirks::default(), "{quirks:?}");
     }
 }
 
@@ -145,15 +146,35 @@ fn a_sticky_client_keeps_a_drained_server_until_that_stops_and_loses_no_datagram
 }
 
 #[test]
-fn an_open_flow_loses_and_repeats_no_datagram_when_its_server_stops() {
-    for exchange in [Stand::ask, Stand::say] {
-        let (own, other, client) = (mortal(), peer(), peer());
-        let mut stand = Stand::new(&[address(&own), address(&other)], 16);
-        exchange(&mut stand, &client, b"1", &own);
-        drop(own);
-        exchange(&mut stand, &client, b"2", &other);
-        exchange(&mut stand, &client, b"3", &other);
-    }
+fn a_flow_with_responses_outlasts_a_restart_and_leaves_a_stopped_server() {
+    let (own, other, client) = (mortal(), peer(), peer());
+    let own_address = address(&own);
+    let mut stand = Stand::new(&[own_address, address(&other)], 16);
+    stand.ask(&client, b"1", &own);
+    drop(own);
+    (0..3).for_each(|_| stand.be_refused(&client));
+    let own = peer_at(&own_address.to_string());
+    stand.ask(&client, b"2", &own);
+    assert_eq!(stand.figure(|shard| shard.accepted.get()), 1, "it keeps its socket");
+
+    drop(own);
+    stand.be_refused(&client);
+    stand.pass(Duration::from_secs(2));
+    stand.ask(&client, b"3", &other);
+}
+
+#[test]
+fn a_one_way_flow_loses_and_repeats_no_datagram_and_returns_with_its_server() {
+    let (own, other, client) = (mortal(), peer(), peer());
+    let own_address = address(&own);
+    let mut stand = Stand::new(&[own_address, address(&other)], 16);
+    stand.say(&client, b"1", &own);
+    drop(own);
+    stand.say(&client, b"2", &other);
+    let own = peer_at(&own_address.to_string());
+    stand.say(&client, b"3", &other);
+    stand.service().report(0, Evidence::Works, stand.now);
+    stand.say(&client, b"4", &own);
 }
 
 #[test]
@@ -185,16 +206,15 @@ fn a_datagram_that_all_servers_refuse_is_given_up() {
 }
 
 #[test]
-fn the_trials_of_a_refusing_server_back_off_to_the_blacklist_time() {
+fn a_retry_does_not_count_against_the_rate_of_its_client() {
+    let there = peer();
     let gone = address(&mortal());
-    let mut stand = Stand::new(&[gone], 16);
-    for seconds in [2, 2, 2, 3, 5, 7, 11, 16, 24, 30, 30] {
-        stand.be_refused(&peer());
-        stand.pass(Duration::from_secs(seconds - 1));
-        assert!(stand.is_excluded(0), "{seconds}");
-        stand.pass(Duration::from_secs(1));
-        assert!(!stand.is_excluded(0), "{seconds}");
-    }
+    let mut stand = Stand::new(&[gone, address(&there)], 16);
+    stand.config.services[0].client_rate =
+        Some(ClientRate { connections: 1, within: Duration::from_secs(60) });
+    stand.apply();
+    stand.ask(&peer(), b"1", &there);
+    assert!(stand.is_excluded(0));
 }
 
 #[test]
@@ -205,7 +225,7 @@ fn a_flow_leaves_a_server_only_when_that_keeps_failing() {
     let service = stand.service();
     for expected in [&own, &other] {
         stand.pass(service.settings.connect_retry);
-        service.servers[0].state.blacklist(stand.now, service.settings.blacklist);
+        service.report(0, Evidence::Failed(Failure::Refused), stand.now);
         stand.say(&client, b"2", expected);
     }
 }
@@ -219,9 +239,9 @@ fn a_flow_that_has_waited_itself_leaves_a_failed_server_at_once_unless_it_is_sti
         stand.apply();
         stand.ask(&client, b"1", &own);
         stand.say(&client, b"2", &own);
-        stand.pass(SILENCE_MIN);
+        stand.pass(stand.config.services[0].connect_retry);
         let service = stand.service();
-        service.servers[0].state.blacklist(stand.now, service.settings.blacklist);
+        service.report(0, Evidence::Failed(Failure::Silent), stand.now);
         stand.say(&client, b"3", if sticky.is_some() { &own } else { &other });
     }
 }

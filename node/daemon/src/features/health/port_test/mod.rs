@@ -1,0 +1,52 @@
+//! Finds out when a UDP server without a health check stops refusing, at no cost to clients.
+//!
+//! The test is an empty datagram. Only a port that has refused gets one, so the server's program sees it once, when it is
+//! back. Without the test, a server whose clients have all moved would count as failed until a new client came.
+
+pub mod schedule;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use cygnet_netlink::sockets::udp::{Origin, Upstream};
+use tokio::io::Interest;
+use tokio::net::UdpSocket;
+use tokio::time::timeout;
+
+use super::connect_test::{TestResult, test_host, test_port};
+use schedule::PortResult;
+
+/// A refusal takes one round trip.
+pub(crate) const REFUSAL_TIMEOUT: Duration = Duration::from_millis(200);
+
+pub(super) async fn test(address: SocketAddr, source: IpAddr) -> PortResult {
+    match timeout(REFUSAL_TIMEOUT, exchange(address, source)).await {
+        Ok(Ok(())) => PortResult::Responded,
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => PortResult::Refused,
+        Ok(Err(_)) => PortResult::Failed,
+        Err(_) => explain_silence(address, source).await,
+    }
+}
+
+async fn exchange(address: SocketAddr, source: IpAddr) -> io::Result<()> {
+    let socket = UdpSocket::from_std(Upstream::connect(address, Origin::Own(source))?.into())?;
+    socket.send(&[]).await?;
+    socket.ready(Interest::READABLE | Interest::ERROR).await?;
+    match socket.take_error()? {
+        Some(error) => Err(error),
+        None => socket.recv(&mut [0]).await.map(drop),
+    }
+}
+
+/// A host that is off sends no error either. Behind a router, the reply to a SYN shows that it is alive.
+async fn explain_silence(address: SocketAddr, source: IpAddr) -> PortResult {
+    match test_host(address.ip()).await {
+        TestResult::Passed => PortResult::Open,
+        TestResult::Refused | TestResult::Failed(_) => PortResult::Failed,
+        TestResult::Skipped(_) => match test_port(address, source).await {
+            TestResult::Passed | TestResult::Refused => PortResult::Open,
+            TestResult::Failed(_) | TestResult::Skipped(_) => PortResult::Unknown,
+        },
+    }
+}
