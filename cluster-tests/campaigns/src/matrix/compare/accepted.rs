@@ -15,37 +15,64 @@ pub(super) struct Accepted {
     pub reason: &'static str,
 }
 
+const UDP: &[&str] = &["udp", "udp-checked", "kernel-udp", "kernel-udp-checked"];
+const KERNEL_UDP: &[&str] = &["kernel-udp", "kernel-udp-checked"];
+const SILENCE: &str = "nginx leaves a server after one missing response. Cygnet waits for its check or for \
+    three silent flows, because many UDP protocols are one-way.";
+const RESTART: &str = "An open flow waits 2 s for its server, so that a restart moves no call or tunnel. \
+    nginx moves it at the first refusal.";
+const NO_RETRY: &str = "Only the check finds a silent server, after about 6 s. The kernel cannot retry the \
+    connections until then, and HAProxy does.";
+
 pub(super) const ACCEPTED: &[Accepted] = &[
     Accepted {
         event: "server-off",
-        services: &["kernel-udp-checked"],
-        // Measured: 10 to 20 of 152.
+        services: UDP,
+        // Measured: 10 to 21 of 152.
         bounds: &[Bound::Failed(24)],
-        reason: "nginx leaves a server after one missing response. Cygnet waits for its check or for three silent \
-                 flows, because many UDP protocols are one-way.",
+        reason: SILENCE,
+    },
+    Accepted {
+        event: "server-off",
+        services: &["kernel-tcp-checked"],
+        // Measured: 2 to 15 of 76, the last after up to 6.6 s.
+        bounds: &[Bound::Failed(18), Bound::RecoverySeconds(8)],
+        reason: NO_RETRY,
     },
     Accepted {
         event: "server-hangs",
-        services: &["udp"],
-        // Measured: 10 to 20 of 152.
+        services: UDP,
+        // Measured: 8 to 20 of 152.
         bounds: &[Bound::Failed(24)],
-        reason: "nginx leaves a server after one missing response. Cygnet waits for three silent flows, because \
-                 many UDP protocols are one-way.",
+        reason: SILENCE,
     },
     Accepted {
         event: "rolling-deployment",
-        services: &["kernel-udp", "kernel-udp-checked"],
+        services: KERNEL_UDP,
         // Measured: one datagram for each of the two restarts, the second after 8 to 10 s.
         bounds: &[Bound::RecoverySeconds(12)],
         reason: "A flow stays on a drained server until that server refuses a datagram, and the kernel cannot retry it.",
     },
     Accepted {
+        event: "server-returns",
+        services: KERNEL_UDP,
+        // Measured: 5 to 9 of 184.
+        bounds: &[Bound::Failed(12), Bound::RecoverySeconds(5)],
+        reason: RESTART,
+    },
+    Accepted {
+        event: "server-recreated",
+        services: KERNEL_UDP,
+        // Measured: 3 to 10 of 130.
+        bounds: &[Bound::Failed(12), Bound::RecoverySeconds(5)],
+        reason: RESTART,
+    },
+    Accepted {
         event: "reload-in-outage",
-        services: &["kernel-udp"],
-        // Measured: 4 or 5 of about 155, the last after 13 to 15 s.
-        bounds: &[Bound::RecoverySeconds(17)],
-        reason: "Without a check, clients' datagrams test whether the stopped server is back, and the kernel cannot \
-                 retry them.",
+        services: KERNEL_UDP,
+        // Measured: 6 to 10 of 160.
+        bounds: &[Bound::Failed(12), Bound::RecoverySeconds(5)],
+        reason: RESTART,
     },
     Accepted {
         event: "standby-reboots",
