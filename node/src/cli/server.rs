@@ -270,7 +270,11 @@ pub(super) fn state_cell(server: &ServerView) -> Cell {
             let word = match (&server.source_problem, server.blacklisted_ms) {
                 (Some(problem), _) if problem.ends_with(NO_ADDRESS) => "no address",
                 (Some(_), _) => "no source",
-                (None, Some(_)) if !server.check.as_ref().is_some_and(CheckView::is_down) => "failed",
+                (None, Some(_))
+                    if server.silence.is_none() && !server.check.as_ref().is_some_and(CheckView::is_down) =>
+                {
+                    "failed"
+                }
                 (None, _) => "down",
             };
             Cell::coloured(word, Colour::Bad)

@@ -164,8 +164,8 @@ impl ServerFailures {
         process.core.observe(host.now, &view, duty, |_, _| false);
         if self.mutation != Some(SKIP_PORT_TESTS) {
             let result = if self.is_running() { PortResult::Open } else { PortResult::Refused };
-            for test in process.core.start_port_tests(host.now) {
-                process.core.record_port_test(&test, result, host.now);
+            for test in process.core.start_port_tests(host.now, host.now) {
+                process.core.record_port_test(&test, result, host.now, host.now);
             }
         }
         process.core.poll(Now { time: host.now, unix_ms: host.unix_ms }, host.now);

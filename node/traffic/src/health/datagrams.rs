@@ -105,9 +105,13 @@ impl Traffic {
         self.is_silent
     }
 
-    /// Whether most flows get a response, so that the protocol is not one-way.
+    /// Whether the server has ever sent a datagram, so that the protocol is not one-way.
     #[must_use]
-    pub fn usually_responds(&self) -> bool {
+    pub fn has_responded(&self) -> bool {
+        self.last.received > 0
+    }
+
+    fn usually_responds(&self) -> bool {
         self.usual_responses >= SILENT_FLOWS_MIN && self.usual_responses * 4 >= self.usual_flows * 3
     }
 

@@ -21,7 +21,7 @@ use cygnet_traffic::plan::Plan;
 
 use super::connect_test::{Results, TestResult, TestTarget};
 use super::peers::{Contact, Duty};
-use super::port_test::schedule::{BusyHosts, PortResult, PortTest};
+use super::port_test::schedule::{Hosts, PortResult, PortTest, RecentErrors};
 use super::rotation::Rotation;
 use super::saved::{Claims, HandOver, Saved, follow_renames};
 use super::server::{ForwardedFlows, Server};
@@ -69,7 +69,7 @@ pub struct Core {
     /// The position of the service at which the next sweep begins.
     swept: usize,
     tests: Rotation,
-    busy_hosts: BusyHosts,
+    tested_hosts: Hosts,
     decided: Time,
     round: Round,
 }
@@ -134,7 +134,7 @@ impl Core {
             due: Due::All,
             swept: 0,
             tests: Rotation::default(),
-            busy_hosts: BusyHosts::default(),
+            tested_hosts: Hosts::default(),
             decided: Time::ZERO,
             round,
         }
@@ -385,7 +385,7 @@ impl Core {
     }
 
     /// The tests of UDP ports to run now. Each result must be passed to [`Self::record_port_test`].
-    pub fn start_port_tests(&mut self, worker_time: Time) -> Vec<PortTest> {
+    pub fn start_port_tests(&mut self, now: Time, worker_time: Time) -> Vec<PortTest> {
         let mut tests = Vec::new();
         for service in self.services.iter().filter(|service| service.is_volatile) {
             for (position, server) in service.servers.iter().enumerate() {
@@ -394,21 +394,33 @@ impl Core {
                 }
             }
         }
-        self.busy_hosts.start(tests, worker_time)
+        if tests.is_empty() {
+            return tests;
+        }
+        let errors = self.recent_errors(now, worker_time);
+        self.tested_hosts.start(tests, &errors, worker_time)
     }
 
-    pub fn record_port_test(&mut self, test: &PortTest, result: PortResult, worker_time: Time) {
-        self.busy_hosts.finish(test, result, worker_time);
+    fn recent_errors(&self, now: Time, worker_time: Time) -> RecentErrors {
+        let mut errors = RecentErrors::new();
+        for service in &self.services {
+            service.add_recent_errors(&self.checks, now, worker_time, &mut errors);
+        }
+        errors
+    }
+
+    pub fn record_port_test(&mut self, test: &PortTest, result: PortResult, now: Time, worker_time: Time) {
+        let errors = self.recent_errors(now, worker_time);
+        let result = self.tested_hosts.finish(test, result, &errors, worker_time);
         let Some(service) = self.service_mut(&test.service) else { return };
         let Some(position) = service.position(&test.server) else { return };
         let Service { plan, servers, .. } = service;
         if plan.servers[position].state.outage(&plan.settings) != Some(test.outage) {
             return;
         }
-        let is_one_way = !servers.iter().any(|server| server.datagrams.usually_responds());
-        let rules = availability::Rules::of(&plan.settings);
+        let is_one_way = !servers.iter().any(|server| server.datagrams.has_responded());
         if let Some(evidence) =
-            servers[position].port_tests.record(result, test.outage, is_one_way, &rules, worker_time)
+            servers[position].port_tests.record(result, test.outage, is_one_way, &plan.settings, worker_time)
         {
             plan.report(position, evidence, worker_time);
         }
@@ -572,7 +584,7 @@ impl Core {
             let service = &mut self.services[position];
             service.follow_holder(&self.contact, worker_time);
             service.judge_datagrams(worker_time, &mut self.round.ejections);
-            service.report_checks(now.time, worker_time, &mut self.checks);
+            service.report_checks(now.time, worker_time, &self.contact, &mut self.checks);
             let before = (service.pool.claim(), service.pool.refused().count());
             let decisions =
                 service.decide((now, worker_time), &self.checks, &self.contact, self.digest, &writers);

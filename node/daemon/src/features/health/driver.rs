@@ -89,12 +89,12 @@ pub(crate) async fn watch(
             () = traffic.registry.standing_changed() => monitor.core().invalidate(),
             _ = tick.tick() => {
                 driver.observe();
-                for test in monitor.core().start_port_tests(traffic.workers.now()) {
+                for test in monitor.core().start_port_tests(monitor.now(), traffic.workers.now()) {
                     port_tests.spawn(async move { (port_test::test(test.address, test.source).await, test) });
                 }
             }
             Some(Ok((result, test))) = port_tests.join_next(), if !port_tests.is_empty() => {
-                monitor.core().record_port_test(&test, result, traffic.workers.now());
+                monitor.core().record_port_test(&test, result, monitor.now(), traffic.workers.now());
             }
             Some(ended) = driver.in_progress.join_next_with_id(), if !driver.in_progress.is_empty() => driver.record_result(ended),
             Some(_) = driver.storing.join_next(), if !driver.storing.is_empty() => driver.store(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cygnet_config::model::{Service, Transport};
 use cygnet_ha::time::Time;
-use cygnet_traffic::availability::{self, Evidence, Failure, Outage};
+use cygnet_traffic::availability;
 use cygnet_traffic::health::datagrams::{Sample, Traffic};
 use cygnet_traffic::health::{Decision, State, Verdict};
 use cygnet_traffic::plan::{ServerState, ServicePlan};
@@ -81,7 +81,7 @@ impl Server {
     }
 
     /// Whether this is a UDP server without a health check, whose host is dead.
-    fn has_dead_host(&self) -> bool {
+    pub(super) fn has_dead_host(&self) -> bool {
         matches!(self.tested, Some(TestTarget::Host(_)))
             && self.test.as_ref().is_some_and(|test| test.state() == State::Down)
     }
@@ -93,20 +93,8 @@ impl Server {
             && !self.reported.has_failure()
     }
 
-    /// The connect test's evidence about an outage.
-    pub(super) fn test_evidence(&self, outage: Outage, now: Time, worker_time: Time) -> Option<Evidence> {
-        match outage.failure {
-            Failure::Tls => None,
-            // The port test then finds the server soon after its host has booted.
-            Failure::Silent => self.has_dead_host().then_some(Evidence::Failed(Failure::Unreachable)),
-            Failure::Refused | Failure::Unreachable => {
-                self.has_listened_within(worker_time.since(outage.last), now).then_some(Evidence::Works)
-            }
-        }
-    }
-
     /// Whether a test that began less than `age` ago has found the server listening.
-    fn has_listened_within(&self, age: Duration, now: Time) -> bool {
+    pub(super) fn has_listened_within(&self, age: Duration, now: Time) -> bool {
         let Some(row) = self.test.as_ref().map(Verdict::row) else { return false };
         let has_passed = row.found == State::Up && row.count > 0;
         has_passed && now.since(row.last) < age && !matches!(self.tested, Some(TestTarget::Host(_)))

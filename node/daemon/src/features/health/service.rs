@@ -18,6 +18,7 @@ use cygnet_traffic::plan::{Admin, Admission, ServerPlan, ServerState, ServicePla
 
 use super::connect_test::TestTarget;
 use super::peers::Contact;
+use super::port_test::schedule::{RecentErrors, shares_source_with_clients};
 use super::server::Server;
 use super::{Key, inherited};
 use crate::types::health::{FailedServer, HealthReport};
@@ -270,12 +271,47 @@ impl Service {
         shared.filter_map(move |server| inherited::describe_for_peers(plan, server, has_good_server))
     }
 
+    fn gets_clients(&self, contact: &Contact) -> bool {
+        self.vips.is_empty() || self.vips.iter().any(|vip| contact.duty.held.contains(vip))
+    }
+
+    /// Adds the failures of a UDP service that may have used up the ICMP errors of their hosts.
+    pub(super) fn add_recent_errors(
+        &self,
+        checks: &Checks,
+        now: Time,
+        worker_time: Time,
+        errors: &mut RecentErrors,
+    ) {
+        let settings = &self.plan.settings;
+        if settings.transport != Transport::Udp {
+            return;
+        }
+        for server in &self.plan.servers {
+            let Some(address) = server.address.inet() else { continue };
+            let mut add = |age: Duration| {
+                let known = errors.entry(address.ip()).or_insert(age);
+                *known = age.min(*known);
+            };
+            if let Some(outage) = server.state.outage(settings)
+                && outage.failure == Failure::Refused
+                && shares_source_with_clients(settings)
+            {
+                add(worker_time.since(outage.last));
+            }
+            if let Some(row) = checks.verdict(&key(&self.plan, server)).map(Verdict::row)
+                && row.found == State::Down
+            {
+                add(now.since(row.last));
+            }
+        }
+    }
+
     /// Adopts the failures that the clients of the active node have met.
     pub(super) fn follow_holder(&mut self, contact: &Contact, worker_time: Time) {
         let plan = &*self.plan;
         let failed = contact.failed_at_holder(&self.vips);
-        let gets_clients =
-            self.vips.is_empty() || self.vips.iter().any(|vip| contact.duty.held.contains(vip));
+        let gets_clients = self.gets_clients(contact);
         for (position, server) in self.servers.iter_mut().enumerate() {
             if gets_clients {
                 server.reported.take_over(plan, position, worker_time);
@@ -300,14 +336,19 @@ impl Service {
     }
 
     /// Reports the results of checks and tests for the failed servers, and forgets stale failures of requests.
-    pub(super) fn report_checks(&self, now: Time, worker_time: Time, checks: &mut Checks) {
+    pub(super) fn report_checks(&self, now: Time, worker_time: Time, contact: &Contact, checks: &mut Checks) {
         for (position, server) in self.plan.servers.iter().enumerate() {
             server.state.passive.expire(&self.plan.settings, worker_time);
             let outage = server.state.outage(&self.plan.settings);
-            if let Some(evidence) =
-                outage.and_then(|outage| self.servers[position].test_evidence(outage, now, worker_time))
+            let own = &self.servers[position];
+            if own.has_dead_host() && self.gets_clients(contact) {
+                // The host's return does not show that its program has started. The port test does.
+                self.plan.report(position, Evidence::Failed(Failure::Unreachable), worker_time);
+            } else if let Some(outage) = outage
+                && outage.failure != Failure::Tls
+                && own.has_listened_within(worker_time.since(outage.last), now)
             {
-                self.plan.report(position, evidence, worker_time);
+                self.plan.report(position, Evidence::Works, worker_time);
             }
             // The admission of a server that does not serve holds clients back anyway.
             let is_out = || {

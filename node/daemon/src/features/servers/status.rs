@@ -10,7 +10,6 @@ use cygnet_traffic::plan::{Admin, Plan, ServicePlan};
 use cygnet_traffic::proxy::{ServerStats, ServiceStats};
 
 use super::Servers;
-use crate::base::age::age;
 use crate::shared::ability::{Inabilities, vips_of};
 use crate::shared::running::Running;
 use crate::types::facts::{CHECKS_SHOWN, DirectFacts, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble};
@@ -185,7 +184,7 @@ fn server_problem(
             let failure = server.failure?;
             match server.blacklisted_ms? {
                 0 => (true, format!("on trial until it serves a client: {failure}"), at_server()),
-                left => (true, format!("blacklisted for up to {} more: {failure}", age(left)), at_server()),
+                _ => (true, format!("blacklisted until it is back: {failure}"), at_server()),
             }
         }
         (_, Cause::Requests) => (

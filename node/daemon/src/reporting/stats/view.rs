@@ -9,7 +9,6 @@ use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::health::{Health, LastCheck};
 use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, LOCAL_RENEWAL_MARGIN, Stage};
 
-use crate::base::age::age;
 use crate::base::api::types::Admin;
 use crate::reporting::status::Status;
 use crate::types::acme::{AcmeCertificate, is_acme};
@@ -81,12 +80,12 @@ fn reason(view: &ServerView) -> Option<String> {
     if view.health() == Health::SecondPrimary {
         return Some("it also claims to be the primary".to_owned());
     }
-    let blacklisted = |left| format!("blacklisted after a failed connection, for {} more", age(left));
+
     (view.source_problem.clone())
         .or_else(|| view.ejected.clone())
         .or_else(|| view.check.as_ref()?.reason.clone())
         .or_else(|| Some(view.silence.as_ref()?.why.clone()))
-        .or_else(|| view.blacklisted_ms.map(blacklisted))
+        .or_else(|| view.blacklisted_ms.map(|_| "blacklisted: it has failed a client".to_owned()))
         .or_else(|| Some(format!("slow start: {} % of its share", view.starting?)))
 }
 

@@ -365,8 +365,21 @@ impl Udp {
     /// Ends all flows to this server; the next datagrams of their clients start new ones. Returns how many
     /// there were.
     pub(super) fn close_server(&mut self, server: &Arc<ServerState>, now: Time) -> usize {
-        let is_there = |_: &Key, flow: &Flow| Arc::ptr_eq(flow.lease.server(), server);
-        (0..self.listeners.len()).map(|index| self.end_matching(index, now, is_there)).sum()
+        let mut count = 0;
+        for index in 0..self.listeners.len() {
+            let Some(listening) = &self.listeners[index] else { continue };
+            let service = Arc::clone(&listening.service);
+            // Such a flow moves with its next datagram, and so keeps the server to return to.
+            let moves_itself = |flow: &Flow| {
+                service.servers[flow.server].admin == Admin::Ready
+                    && flow.next_home(&service).is_some()
+                    && flow.is_stranded(&service, now)
+            };
+            count += self.end_matching(index, now, |_, flow| {
+                Arc::ptr_eq(flow.lease.server(), server) && !moves_itself(flow)
+            });
+        }
+        count
     }
 
     /// All flows.

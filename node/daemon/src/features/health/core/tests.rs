@@ -149,22 +149,12 @@ fn an_upgrade_keeps_an_outage_and_an_ejection() {
 
 /// Runs the port tests of UDP services on one host for a minute, and returns the second of each. Each client is refused.
 fn port_tests(services: u16, result: PortResult) -> Vec<u64> {
-    let table = |n| {
-        format!(
-            "[[service]]\nname = 's{n}'\ntransport = 'udp'\nlisten = ['192.0.2.1:{n}']\nservers = ['10.1.0.1:{n}']\n"
-        )
-    };
-    let cluster = parse_cluster(&(1..=services).map(table).collect::<Vec<_>>().concat(), "c").unwrap();
-    let source = SourceAddress::Fixed([10, 1, 0, 9].into());
-    let plan =
-        Registry::new(1).plan(&cluster, &ClientTable::new(64), &|_, _| Admin::Ready, &|_, _| Ok(source));
-    let mut core = new_core();
-    core.configure(Now { time: Time::ZERO, unix_ms: 0 }, Time::ZERO, &plan, &cluster);
+    let (mut core, plan) = shared_host(services, "");
     let mut seconds = Vec::new();
     for second in 0..=60 {
         let time = Time::ZERO + Duration::from_secs(second);
-        for test in core.start_port_tests(time) {
-            core.record_port_test(&test, result, time);
+        for test in core.start_port_tests(time, time) {
+            core.record_port_test(&test, result, time, time);
             seconds.push(second);
         }
         for service in plan.services.iter().filter(|service| !service.standing(0, time).is_excluded()) {
@@ -177,10 +167,67 @@ fn port_tests(services: u16, result: PortResult) -> Vec<u64> {
 #[test]
 fn port_tests_stay_within_the_icmp_limit_of_their_host() {
     assert_eq!(port_tests(1, PortResult::Refused)[..4], [2, 4, 6, 8]);
-    assert_eq!(port_tests(5, PortResult::Refused)[..4], [2, 3, 4, 5]);
+    assert_eq!(
+        port_tests(5, PortResult::Refused)[..7],
+        [2, 3, 4, 5, 6, 8, 10],
+        "only the first tests are urgent"
+    );
 }
 
 #[test]
 fn port_tests_back_off_if_clients_contradict_them() {
     assert_eq!(port_tests(1, PortResult::Open), [2, 6, 14, 30, 60]);
+}
+
+/// UDP services with one server each, all on one host. The last one has these keys.
+fn shared_host(services: u16, keys: &str) -> (Core, Plan) {
+    let table = |n| {
+        format!(
+            "[[service]]\nname = 's{n}'\ntransport = 'udp'\nlisten = ['192.0.2.1:{n}']\nservers = ['10.1.0.1:{n}']\n"
+        )
+    };
+    let cluster =
+        parse_cluster(&((1..=services).map(table).collect::<Vec<_>>().concat() + keys), "c").unwrap();
+    let source = SourceAddress::Fixed([10, 1, 0, 9].into());
+    let plan =
+        Registry::new(1).plan(&cluster, &ClientTable::new(64), &|_, _| Admin::Ready, &|_, _| Ok(source));
+    let mut core = new_core();
+    core.configure(Now { time: Time::ZERO, unix_ms: 0 }, Time::ZERO, &plan, &cluster);
+    (core, plan)
+}
+
+#[test]
+fn a_missing_refusal_shows_nothing_just_after_another_error_of_the_host() {
+    for cause in ["a client", "a check", "none"] {
+        let (mut core, plan) = shared_host(2, "check = { type = 'dns' }");
+        let time = Time::ZERO + Duration::from_secs(9);
+        plan.services[0].report(0, Evidence::Failed(Failure::Refused), Time::ZERO);
+        if cause == "a client" {
+            plan.services[1].report(0, Evidence::Failed(Failure::Refused), time);
+        } else if cause == "a check" {
+            let ticket = core.start_checks(time).remove(0);
+            core.record(time, ticket, TestResult::Refused.into());
+        }
+        let test = core.start_port_tests(time, time).remove(0);
+        core.record_port_test(&test, PortResult::Open, time, time);
+        assert_eq!(plan.services[0].counts_as_failed(0, time), cause != "none", "{cause}");
+    }
+}
+
+#[test]
+fn a_udp_server_stays_down_if_only_its_host_returns() {
+    let (mut core, plan) = shared_host(2, "");
+    for second in 1..60 {
+        let time = Time::ZERO + Duration::from_secs(second);
+        let host = if second < 10 { TestResult::Failed(String::new()) } else { TestResult::Passed };
+        let port = if second < 50 { PortResult::Refused } else { PortResult::Responded };
+        let round = core.next_tests().into_iter().map(|target| (target, host.clone())).collect();
+        core.record_tests((time, time), &round);
+        for test in core.start_port_tests(time, time) {
+            core.record_port_test(&test, port, time, time);
+        }
+        core.poll(Now { time, unix_ms: 0 }, time).unwrap();
+        let is_down = core.decision("s1", &plan.services[0].servers[0].name).health == Health::Down;
+        assert!(is_down == (2..50).contains(&second) || (50..54).contains(&second), "second {second}");
+    }
 }

@@ -1,6 +1,6 @@
 //! Finds out when a UDP server without a health check stops refusing, at no cost to clients.
 //!
-//! The test is an empty datagram. Only a port that has refused gets one, so the server's program sees it once, when it is
+//! The test is an empty datagram. Only a failed server gets one, so its program sees it only when it is
 //! back. Without the test, a server whose clients have all moved would count as failed until a new client came.
 
 pub mod schedule;
@@ -21,22 +21,20 @@ use schedule::PortResult;
 pub(crate) const REFUSAL_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(super) async fn test(address: SocketAddr, source: IpAddr) -> PortResult {
-    match timeout(REFUSAL_TIMEOUT, exchange(address, source)).await {
-        Ok(Ok(())) => PortResult::Responded,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => PortResult::Refused,
-        Ok(Err(_)) => PortResult::Failed,
-        Err(_) => explain_silence(address, source).await,
+    match exchange(address, source).await {
+        Ok(()) => PortResult::Responded,
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => PortResult::Refused,
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => explain_silence(address, source).await,
+        Err(_) => PortResult::Failed,
     }
 }
 
 async fn exchange(address: SocketAddr, source: IpAddr) -> io::Result<()> {
     let socket = UdpSocket::from_std(Upstream::connect(address, Origin::Own(source))?.into())?;
     socket.send(&[]).await?;
-    socket.ready(Interest::READABLE | Interest::ERROR).await?;
-    match socket.take_error()? {
-        Some(error) => Err(error),
-        None => socket.recv(&mut [0]).await.map(drop),
-    }
+    // On a busy node the timeout can overtake the event, so the socket itself has the result.
+    let _ = timeout(REFUSAL_TIMEOUT, socket.ready(Interest::READABLE | Interest::ERROR)).await;
+    socket.into_std()?.recv(&mut [0]).map(drop)
 }
 
 /// A host that is off sends no error either. Behind a router, the reply to a SYN shows that it is alive.

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_config::model::{DataPath, Service};
 use cygnet_ha::time::Time;
 use cygnet_traffic::availability::{Evidence, Failure, Outage, Rules, Trial};
 use cygnet_traffic::plan::ServicePlan;
@@ -24,7 +25,7 @@ pub enum PortResult {
     /// Neither an error nor a sign of life has arrived.
     Unknown,
     Refused,
-    /// The host is dead, or this node cannot send the test.
+    /// The host is dead or at its ICMP limit, or this node cannot send the test.
     Failed,
 }
 
@@ -38,6 +39,8 @@ pub struct PortTest {
     /// The outage when the test began. Later evidence makes the result obsolete.
     pub(crate) outage: Outage,
     due: Time,
+    /// Bound clients wait for this first test, whose refusal ends the restart time.
+    is_urgent: bool,
 }
 
 /// The tests of one server so far.
@@ -57,13 +60,17 @@ impl PortHistory {
             return None;
         }
         let interval = INTERVAL.saturating_mul(2_u32.saturating_pow(self.misses_in(outage)));
+        let is_first = self.last + outage.length <= outage.last;
+        let is_urgent = is_first && !outage.outlasts_restart(&Rules::of(&service.settings));
+        let delay = if is_urgent { interval.saturating_sub(outage.length) } else { interval };
         Some(PortTest {
+            is_urgent,
             address: server.address.inet()?,
             source: server.source.as_ref().ok()?.address()?,
             service: Arc::clone(&service.name),
             server: Arc::clone(&server.name),
             outage,
-            due: self.last.max(outage.last) + interval.min(service.settings.blacklist),
+            due: self.last.max(outage.last) + delay.min(service.settings.blacklist),
         })
     }
 
@@ -78,7 +85,7 @@ impl PortHistory {
         result: PortResult,
         outage: Outage,
         is_one_way: bool,
-        rules: &Rules,
+        service: &Service,
         now: Time,
     ) -> Option<Evidence> {
         let misses = self.misses_in(outage);
@@ -88,10 +95,11 @@ impl PortHistory {
             PortResult::Responded | PortResult::Open | PortResult::Unknown => misses.saturating_add(1),
         };
         let has_refused = outage.failure == Failure::Refused;
+        let is_known = has_refused && outage.outlasts_restart(&Rules::of(service));
         match result {
             PortResult::Failed => None,
             // A firewall may refuse only the tests, so they must not postpone the trial by a client for ever.
-            PortResult::Refused if has_refused && outage.outlasts_restart(rules) => None,
+            PortResult::Refused if is_known && !shares_source_with_clients(service) => None,
             PortResult::Refused => Some(Evidence::Failed(Failure::Refused)),
             PortResult::Responded => Some(Evidence::Works),
             PortResult::Open if is_one_way => Some(Evidence::Works),
@@ -102,33 +110,66 @@ impl PortHistory {
     }
 }
 
-/// The hosts that get no test now: until the given time, or until the running test ends.
-#[derive(Debug, Default)]
-pub(crate) struct BusyHosts(BTreeMap<IpAddr, Option<Time>>);
+/// Whether the test has the source address of the clients' flows, so that firewalls and ICMP limits treat both alike.
+pub(crate) fn shares_source_with_clients(service: &Service) -> bool {
+    service.data_path() == DataPath::Proxy && !service.transparent
+}
 
-impl BusyHosts {
-    /// Selects the tests that begin now, one for each host.
-    pub(crate) fn start(&mut self, mut tests: Vec<PortTest>, now: Time) -> Vec<PortTest> {
-        self.0.retain(|_, until| until.is_none_or(|until| until > now));
-        let running = self.0.values().filter(|until| until.is_none()).count();
-        for test in tests.iter().filter(|test| now.since(test.outage.last) < ICMP_INTERVAL) {
-            self.0.entry(test.address.ip()).or_insert(Some(test.outage.last + ICMP_INTERVAL));
-        }
-        tests.sort_by_key(|test| test.due);
+/// For each host, the age of the latest ICMP error that a client or a health check may have got from it.
+pub(crate) type RecentErrors = BTreeMap<IpAddr, Duration>;
+
+/// Keeps the tests within the ICMP limit of each host.
+#[derive(Debug, Default)]
+pub(crate) struct Hosts {
+    /// The start of the running test.
+    running: BTreeMap<IpAddr, Time>,
+    /// The time of the last refused test, within [`INTERVAL`].
+    refused: BTreeMap<IpAddr, Time>,
+}
+
+impl Hosts {
+    /// Selects the tests that begin now, one for each host. They leave half of its errors to clients and checks.
+    pub(crate) fn start(
+        &mut self,
+        mut tests: Vec<PortTest>,
+        errors: &RecentErrors,
+        now: Time,
+    ) -> Vec<PortTest> {
+        self.refused.retain(|host, time| now.since(*time) < INTERVAL || self.running.contains_key(host));
+        tests.sort_by_key(|test| (!test.is_urgent, test.due));
         let mut started = Vec::new();
         for test in tests {
             let host = test.address.ip();
-            if test.due <= now && running + started.len() < CONCURRENT_MAX && !self.0.contains_key(&host) {
-                self.0.insert(host, None);
+            let is_free = self.running.len() < CONCURRENT_MAX && !self.running.contains_key(&host);
+            let is_quiet = !self.refused.contains_key(&host)
+                && errors.get(&host).is_none_or(|age| *age >= ICMP_INTERVAL);
+            if test.due <= now && is_free && (is_quiet || test.is_urgent) {
+                self.running.insert(host, now);
                 started.push(test);
             }
         }
         started
     }
 
-    pub(crate) fn finish(&mut self, test: &PortTest, result: PortResult, now: Time) {
-        let until = if result == PortResult::Refused { now + ICMP_INTERVAL } else { now };
-        let before = self.0.insert(test.address.ip(), Some(until));
-        debug_assert_eq!(before, Some(None), "the host had a running test");
+    /// Ends a test, and returns its result as far as it can be trusted.
+    pub(crate) fn finish(
+        &mut self,
+        test: &PortTest,
+        result: PortResult,
+        errors: &RecentErrors,
+        now: Time,
+    ) -> PortResult {
+        let host = test.address.ip();
+        let began = self.running.remove(&host);
+        debug_assert!(began.is_some(), "the host had a running test");
+        let window = ICMP_INTERVAL + now.since(began.unwrap_or(now));
+        let may_be_limited = errors.get(&host).is_some_and(|age| *age < window)
+            || self.refused.get(&host).is_some_and(|time| now.since(*time) < window);
+        match result {
+            PortResult::Open | PortResult::Unknown if may_be_limited => return PortResult::Failed,
+            PortResult::Refused => _ = self.refused.insert(host, now),
+            _ => {}
+        }
+        result
     }
 }
