@@ -163,7 +163,11 @@ impl ServerFailures {
         }
         process.core.observe(host.now, &view, duty, |_, _| false);
         if self.mutation != Some(SKIP_PORT_TESTS) {
-            let result = if self.is_running() { PortResult::Open } else { PortResult::Refused };
+            let result = if self.is_running() {
+                PortResult::Open
+            } else {
+                PortResult::Refused { host_responds: true }
+            };
             for test in process.core.start_port_tests(host.now, host.now) {
                 process.core.record_port_test(&test, result, host.now, host.now);
             }

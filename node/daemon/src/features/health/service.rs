@@ -18,7 +18,7 @@ use cygnet_traffic::plan::{Admin, Admission, ServerPlan, ServerState, ServicePla
 
 use super::connect_test::TestTarget;
 use super::peers::Contact;
-use super::port_test::schedule::{RecentErrors, shares_source_with_clients};
+use super::port_test::schedule::{PortHistory, RecentErrors, shares_source_with_clients};
 use super::server::Server;
 use super::{Key, inherited};
 use crate::types::health::{FailedServer, HealthReport};
@@ -106,7 +106,7 @@ impl Service {
             let tested = server.tested.take();
             *server = old.take(plan).unwrap_or_default();
             if server.decision.health == Health::Drained && plan.admin == Admin::Ready {
-                end_drain(&self.plan, plan, worker_time);
+                end_drain(&self.plan, plan, &server.port_tests, worker_time);
             }
             if tested.is_none() {
                 server.test = None;
@@ -558,10 +558,12 @@ impl Service {
 }
 
 /// The operator has probably repaired the server. Tests confirm that for most failures, and a trial for the others.
-fn end_drain(service: &ServicePlan, server: &ServerPlan, worker_time: Time) {
+fn end_drain(service: &ServicePlan, server: &ServerPlan, port_tests: &PortHistory, worker_time: Time) {
     server.state.passive.reset();
-    let failure = server.state.outage(&service.settings).map(|outage| outage.failure);
-    if service.check.is_none() && matches!(failure, Some(Failure::Silent | Failure::Tls)) {
+    let Some(outage) = server.state.outage(&service.settings) else { return };
+    let needs_client =
+        matches!(outage.failure, Failure::Silent | Failure::Tls) || port_tests.is_inconclusive();
+    if service.check.is_none() && needs_client {
         server.state.report(Evidence::MayBeBack, &service.settings, worker_time);
     }
 }

@@ -7,6 +7,8 @@ use cygnet_traffic::plan::{Admin, Registry, RequestFailure, SourceAddress};
 
 use super::*;
 
+const REFUSED: PortResult = PortResult::Refused { host_responds: true };
+
 /// Services that share some of their servers with their neighbours.
 fn configure(core: &mut Core, registry: &Registry, time: Time, numbers: std::ops::Range<usize>) -> Plan {
     let table = |n: usize| {
@@ -166,12 +168,8 @@ fn port_tests(services: u16, result: PortResult) -> Vec<u64> {
 
 #[test]
 fn port_tests_stay_within_the_icmp_limit_of_their_host() {
-    assert_eq!(port_tests(1, PortResult::Refused)[..4], [2, 4, 6, 8]);
-    assert_eq!(
-        port_tests(5, PortResult::Refused)[..7],
-        [2, 3, 4, 5, 6, 8, 10],
-        "only the first tests are urgent"
-    );
+    assert_eq!(port_tests(1, REFUSED)[..4], [2, 4, 6, 8]);
+    assert_eq!(port_tests(5, REFUSED)[..7], [2, 3, 4, 5, 6, 8, 10], "only the first tests are urgent");
 }
 
 #[test]
@@ -220,7 +218,7 @@ fn a_udp_server_stays_down_if_only_its_host_returns() {
     for second in 1..60 {
         let time = Time::ZERO + Duration::from_secs(second);
         let host = if second < 10 { TestResult::Failed(String::new()) } else { TestResult::Passed };
-        let port = if second < 50 { PortResult::Refused } else { PortResult::Responded };
+        let port = if second < 50 { REFUSED } else { PortResult::Responded };
         let round = core.next_tests().into_iter().map(|target| (target, host.clone())).collect();
         core.record_tests((time, time), &round);
         for test in core.start_port_tests(time, time) {
@@ -229,5 +227,27 @@ fn a_udp_server_stays_down_if_only_its_host_returns() {
         core.poll(Now { time, unix_ms: 0 }, time).unwrap();
         let is_down = core.decision("s1", &plan.services[0].servers[0].name).health == Health::Down;
         assert!(is_down == (2..50).contains(&second) || (50..54).contains(&second), "second {second}");
+    }
+}
+
+#[test]
+fn a_server_behind_a_router_stays_failed_while_its_host_reboots() {
+    for off_from in [0, 7] {
+        let (mut core, plan) = shared_host(1, "");
+        let service = &plan.services[0];
+        service.report(0, Evidence::Failed(Failure::Refused), Time::ZERO);
+        for second in 0..=60 {
+            let time = Time::ZERO + Duration::from_secs(second);
+            let result = match second {
+                50.. => PortResult::Open,
+                _ if second >= off_from => PortResult::Unknown,
+                _ => REFUSED,
+            };
+            for test in core.start_port_tests(time, time) {
+                core.record_port_test(&test, result, time, time);
+            }
+            assert!(second >= 50 || service.counts_as_failed(0, time), "second {second}");
+        }
+        assert_eq!(service.servers[0].state.outage(&service.settings), None);
     }
 }

@@ -23,8 +23,14 @@ pub(crate) const REFUSAL_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) async fn test(address: SocketAddr, source: IpAddr) -> PortResult {
     match exchange(address, source).await {
         Ok(()) => PortResult::Responded,
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => PortResult::Refused,
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => explain_silence(address, source).await,
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            PortResult::Refused { host_responds: is_alive(address, source).await == Some(true) }
+        }
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => match is_alive(address, source).await {
+            Some(true) => PortResult::Open,
+            Some(false) => PortResult::Failed,
+            None => PortResult::Unknown,
+        },
         Err(_) => PortResult::Failed,
     }
 }
@@ -38,13 +44,13 @@ async fn exchange(address: SocketAddr, source: IpAddr) -> io::Result<()> {
 }
 
 /// A host that is off sends no error either. Behind a router, the reply to a SYN shows that it is alive.
-async fn explain_silence(address: SocketAddr, source: IpAddr) -> PortResult {
+async fn is_alive(address: SocketAddr, source: IpAddr) -> Option<bool> {
     match test_host(address.ip()).await {
-        TestResult::Passed => PortResult::Open,
-        TestResult::Refused | TestResult::Failed(_) => PortResult::Failed,
+        TestResult::Passed => Some(true),
+        TestResult::Refused | TestResult::Failed(_) => Some(false),
         TestResult::Skipped(_) => match test_port(address, source).await {
-            TestResult::Passed | TestResult::Refused => PortResult::Open,
-            TestResult::Failed(_) | TestResult::Skipped(_) => PortResult::Unknown,
+            TestResult::Passed | TestResult::Refused => Some(true),
+            TestResult::Failed(_) | TestResult::Skipped(_) => None,
         },
     }
 }

@@ -24,7 +24,10 @@ pub enum PortResult {
     Open,
     /// Neither an error nor a sign of life has arrived.
     Unknown,
-    Refused,
+    /// The host is alive, so one that does not respond to its own test is behind a firewall.
+    Refused {
+        host_responds: bool,
+    },
     /// The host is dead or at its ICMP limit, or this node cannot send the test.
     Failed,
 }
@@ -49,6 +52,9 @@ pub(crate) struct PortHistory {
     last: Time,
     /// The tests in a row without a refusal, after which clients have failed all the same. A firewall may drop the tests.
     misses: u32,
+    last_result: Option<PortResult>,
+    /// Whether the host responds to its test while it is alive; `None`: unknown.
+    host_responds: Option<bool>,
 }
 
 impl PortHistory {
@@ -56,7 +62,12 @@ impl PortHistory {
     pub(crate) fn next_test(&self, service: &ServicePlan, position: usize) -> Option<PortTest> {
         let server = &service.servers[position];
         let outage = server.state.outage(&service.settings)?;
-        if outage.failure == Failure::Silent || outage.trial != Trial::Scheduled {
+        let is_open = match outage.trial {
+            Trial::Scheduled => false,
+            Trial::Due => true,
+            Trial::Running => self.last_result == Some(PortResult::Open),
+        };
+        if outage.failure == Failure::Silent || is_open {
             return None;
         }
         let interval = INTERVAL.saturating_mul(2_u32.saturating_pow(self.misses_in(outage)));
@@ -72,6 +83,11 @@ impl PortHistory {
             outage,
             due: self.last.max(outage.last) + delay.min(service.settings.blacklist),
         })
+    }
+
+    /// Whether the last test could not tell an open port from a dead host.
+    pub(crate) fn is_inconclusive(&self) -> bool {
+        self.last_result == Some(PortResult::Unknown) && self.host_responds != Some(true)
     }
 
     /// An outage that has begun well after the last test does not contradict it.
@@ -90,21 +106,34 @@ impl PortHistory {
     ) -> Option<Evidence> {
         let misses = self.misses_in(outage);
         self.last = now;
+        self.last_result = Some(result);
+        match result {
+            PortResult::Refused { host_responds } => self.host_responds = Some(host_responds),
+            PortResult::Open => self.host_responds = Some(true),
+            _ => {}
+        }
+        let is_host_dead = result == PortResult::Unknown && self.host_responds == Some(true);
         self.misses = match result {
-            PortResult::Refused | PortResult::Failed => 0,
+            _ if is_host_dead => 0,
+            PortResult::Refused { .. } | PortResult::Failed => 0,
             PortResult::Responded | PortResult::Open | PortResult::Unknown => misses.saturating_add(1),
         };
         let has_refused = outage.failure == Failure::Refused;
         let is_known = has_refused && outage.outlasts_restart(&Rules::of(service));
         match result {
+            _ if is_host_dead => Some(Evidence::Failed(Failure::Unreachable)),
             PortResult::Failed => None,
             // A firewall may refuse only the tests, so they must not postpone the trial by a client for ever.
-            PortResult::Refused if is_known && !shares_source_with_clients(service) => None,
-            PortResult::Refused => Some(Evidence::Failed(Failure::Refused)),
+            PortResult::Refused { .. } if is_known && !shares_source_with_clients(service) => None,
+            PortResult::Refused { .. } => Some(Evidence::Failed(Failure::Refused)),
             PortResult::Responded => Some(Evidence::Works),
             PortResult::Open if is_one_way => Some(Evidence::Works),
             PortResult::Open if misses == 0 => Some(Evidence::MayBeBack),
-            PortResult::Unknown if misses == 0 && has_refused => Some(Evidence::MayBeBack),
+            PortResult::Unknown if misses == 0 && self.host_responds == Some(false) => {
+                Some(Evidence::MayBeBack)
+            }
+            // A dead host would pass the trial by a one-way flow.
+            PortResult::Unknown if is_one_way => None,
             PortResult::Open | PortResult::Unknown => Some(Evidence::TrialBegan),
         }
     }
@@ -167,7 +196,7 @@ impl Hosts {
             || self.refused.get(&host).is_some_and(|time| now.since(*time) < window);
         match result {
             PortResult::Open | PortResult::Unknown if may_be_limited => return PortResult::Failed,
-            PortResult::Refused => _ = self.refused.insert(host, now),
+            PortResult::Refused { .. } => _ = self.refused.insert(host, now),
             _ => {}
         }
         result
