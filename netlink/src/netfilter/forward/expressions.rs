@@ -166,7 +166,7 @@ impl Rule<'_, '_> {
         self.expression("log", |it| it.bytes(1, &group.to_be_bytes())).verdict(Verdict::Drop)
     }
 
-    /// Copies at most [`SAMPLE_RATE`] packets a second to an NFLOG group.
+    /// Copies packets to an NFLOG group, up to [`SAMPLE_RATE`].
     pub(super) fn sample(&mut self, group: u16) -> &mut Self {
         self.within_rate(SAMPLE_RATE);
         self.expression("log", |it| it.bytes(1, &group.to_be_bytes()))

@@ -63,7 +63,7 @@ pub(super) const ACCEPTED: &[Accepted] = &[
     Accepted {
         event: "server-recreated",
         services: KERNEL_UDP,
-        // Measured: 3 to 10 of 130.
+        // Measured: 3 to 12 of 130, and once 16 on a busy machine.
         bounds: &[Bound::Failed(12), Bound::RecoverySeconds(5)],
         reason: RESTART,
     },
