@@ -6,7 +6,7 @@ use crate::plan::ServicePlan;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::limits::capacity::Permit;
-use crate::proxy::reporting::stage::Outcome;
+use crate::proxy::reporting::stage::Termination;
 use crate::proxy::requests::handle::Signal;
 use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::tcp::client::Client;
@@ -32,17 +32,17 @@ impl Connections {
         self.limit_handshakes(local);
     }
 
-    /// Calls a handler of a connection, and closes the connection if that returns an outcome.
+    /// Calls a handler of a connection, and closes the connection if that returns an termination.
     pub(super) fn drive(
         &mut self,
         key: Key,
         local: &mut WorkerLocal,
-        handler: impl FnOnce(&mut Connection, Key, &mut ExchangeTable, &mut WorkerLocal) -> Option<Outcome>,
+        handler: impl FnOnce(&mut Connection, Key, &mut ExchangeTable, &mut WorkerLocal) -> Option<Termination>,
     ) {
         // An event may be older than the end of its connection; then the key matches nothing.
         let Some(connection) = self.table.get(key) else { return };
-        if let Some(outcome) = handler(connection, key, &mut self.exchanges, local) {
-            self.end(key, outcome, local);
+        if let Some(termination) = handler(connection, key, &mut self.exchanges, local) {
+            self.end(key, termination, local);
         }
     }
 
@@ -67,9 +67,9 @@ impl Connections {
     }
 
     /// Closes a connection.
-    pub(super) fn end(&mut self, key: Key, outcome: Outcome, local: &mut WorkerLocal) {
+    pub(super) fn end(&mut self, key: Key, termination: Termination, local: &mut WorkerLocal) {
         let Some(connection) = self.table.remove(key) else { return };
-        connection.end(key, outcome, &mut self.exchanges, local);
+        connection.end(key, termination, &mut self.exchanges, local);
         let before = local.worker.counters.connections.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(before > 0, "each connection is counted when it is admitted");
     }
@@ -88,8 +88,8 @@ impl Connections {
             Requester::Connection(key) => {
                 let Some(connection) = self.table.get(key) else { return false };
                 let left = connection.try_dequeue(key, &mut self.exchanges, local);
-                if let Some(Some(outcome)) = left {
-                    self.end(key, outcome, local);
+                if let Some(Some(termination)) = left {
+                    self.end(key, termination, local);
                 }
                 left.is_some()
             }
@@ -115,7 +115,7 @@ impl Connections {
     fn limit_handshakes(&mut self, local: &mut WorkerLocal) {
         while let Some(key) = local.handshakes.pop_excess() {
             if self.table.get(key).is_some_and(|connection| connection.is_in_handshake()) {
-                self.end(key, Outcome::Aborted, local);
+                self.end(key, Termination::Aborted, local);
             }
         }
     }

@@ -24,7 +24,7 @@ use crate::proxy::io::cursor::Cursor;
 use crate::proxy::io::reactor::{Reactor, Ready, Token};
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::PipeLimits;
-use crate::proxy::reporting::stage::Outcome;
+use crate::proxy::reporting::stage::Termination;
 use crate::proxy::requests::handle::Signal;
 use crate::proxy::tcp::connection::Connection;
 use crate::proxy::tcp::sweep::Sweeper;
@@ -115,7 +115,7 @@ impl EventLoop {
         let left: Vec<Key> = self.connections.table.iter().map(|(key, _)| key).collect();
         self.local.worker.counters.cut.store(left.len(), Ordering::Relaxed);
         for key in left {
-            self.connections.end(key, Outcome::Killed, &mut self.local);
+            self.connections.end(key, Termination::Killed, &mut self.local);
         }
         self.listeners.close_all(&self.local);
     }
@@ -383,7 +383,7 @@ impl EventLoop {
                 Command::Close(slot, reply) => {
                     let key = self.connections.table.key_at(slot);
                     if let Some(key) = key {
-                        self.connections.end(key, Outcome::Killed, &mut self.local);
+                        self.connections.end(key, Termination::Killed, &mut self.local);
                     }
                     let _ = reply.try_send(key.is_some());
                 }
@@ -435,7 +435,7 @@ impl EventLoop {
         let affected = self.connections.table.iter().filter(|(_, connection)| is_affected(connection));
         let keys: Vec<Key> = affected.map(|(key, _)| key).collect();
         for key in &keys {
-            self.connections.end(*key, Outcome::Killed, &mut self.local);
+            self.connections.end(*key, Termination::Killed, &mut self.local);
         }
         keys.len()
     }
@@ -451,7 +451,7 @@ impl EventLoop {
     fn end_some(&mut self) {
         for _ in 0..CLOSED_PER_TURN {
             let Some(key) = self.to_end.pop() else { return };
-            self.connections.end(key, Outcome::Killed, &mut self.local);
+            self.connections.end(key, Termination::Killed, &mut self.local);
         }
     }
 
@@ -479,7 +479,7 @@ impl EventLoop {
     fn sweep_some(&mut self) {
         if self.sweeper.is_due(self.local.now) {
             for key in self.sweeper.advance(&mut self.connections.table, self.local.now) {
-                self.connections.end(key, Outcome::Aborted, &mut self.local);
+                self.connections.end(key, Termination::Aborted, &mut self.local);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
-use super::stage::{Outcome, Stage, Status};
+use super::stage::{Stage, Status, Termination};
 use crate::balance::{NoServer, QueueEnd};
 use crate::ending::{By, End, Phase};
 use crate::http::Filter;
@@ -141,25 +141,25 @@ impl Lifecycle {
     }
 
     /// The cause of the end of a connection that ends now.
-    pub(crate) fn end(&self, outcome: Outcome, status: &Status<'_>, service: &ServicePlan) -> End {
+    pub(crate) fn end(&self, termination: Termination, status: &Status<'_>, service: &ServicePlan) -> End {
         match self.end {
             Some(end) => end,
             // A close between two requests loses nothing, whichever side it comes from.
             None if status.filter.is_some_and(Filter::has_completed_all) => End::NORMAL,
             None => self
-                .interrupted_request(outcome, status)
-                .unwrap_or_else(|| end_by_outcome(outcome, status, service)),
+                .interrupted_request(termination, status)
+                .unwrap_or_else(|| end_by_termination(termination, status, service)),
         }
     }
 
     /// The end of a request that lacks a complete response because a side has closed.
-    fn interrupted_request(&self, outcome: Outcome, status: &Status<'_>) -> Option<End> {
+    fn interrupted_request(&self, termination: Termination, status: &Status<'_>) -> Option<End> {
         let filter = status.filter.filter(|filter| filter.has_incomplete_response())?;
-        let by = match outcome {
-            Outcome::Finished | Outcome::Closed if status.server_eof => self.first_to_close(),
-            Outcome::Finished | Outcome::Closed | Outcome::Aborted => By::Client,
-            Outcome::TimedOut if self.client_closed_first => By::Client,
-            Outcome::TimedOut | Outcome::Refused | Outcome::Killed => return None,
+        let by = match termination {
+            Termination::Finished | Termination::Closed if status.server_eof => self.first_to_close(),
+            Termination::Finished | Termination::Closed | Termination::Aborted => By::Client,
+            Termination::TimedOut if self.client_closed_first => By::Client,
+            Termination::TimedOut | Termination::Refused | Termination::Killed => return None,
         };
         Some(End::new(by, request_phase(filter)))
     }
@@ -188,7 +188,7 @@ fn waits_for_server(status: &Status<'_>) -> bool {
     })
 }
 
-fn end_by_outcome(outcome: Outcome, status: &Status<'_>, service: &ServicePlan) -> End {
+fn end_by_termination(termination: Termination, status: &Status<'_>, service: &ServicePlan) -> End {
     let phase = match status.stage {
         Stage::Handshake => Phase::Request,
         Stage::Queued => Phase::Queue,
@@ -196,14 +196,14 @@ fn end_by_outcome(outcome: Outcome, status: &Status<'_>, service: &ServicePlan) 
         Stage::Relaying | Stage::LocalResponse => Phase::Data,
         Stage::Lingering => Phase::Closing,
     };
-    let by = match outcome {
-        Outcome::Finished | Outcome::Closed if status.stage == Stage::Handshake => By::Client,
-        Outcome::Finished | Outcome::Closed => return normal_end(service),
-        Outcome::Aborted => By::Client,
-        Outcome::Refused => By::Proxy,
-        Outcome::TimedOut if waits_for_server(status) => By::ServerTimeout,
-        Outcome::TimedOut => By::ClientTimeout,
-        Outcome::Killed => By::Operator,
+    let by = match termination {
+        Termination::Finished | Termination::Closed if status.stage == Stage::Handshake => By::Client,
+        Termination::Finished | Termination::Closed => return normal_end(service),
+        Termination::Aborted => By::Client,
+        Termination::Refused => By::Proxy,
+        Termination::TimedOut if waits_for_server(status) => By::ServerTimeout,
+        Termination::TimedOut => By::ClientTimeout,
+        Termination::Killed => By::Operator,
     };
     End::new(by, phase)
 }

@@ -30,7 +30,7 @@ pub enum Stage {
 
 /// How a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum Termination {
     /// Both sides have shut down their direction.
     Finished,
     /// One side has shut down, and the service does not wait for the other.
@@ -52,7 +52,7 @@ pub(crate) enum Step {
     /// Go on to the last stage, `Closing`.
     Close(Close),
     /// Close the sockets now.
-    End(Outcome),
+    End(Termination),
 }
 
 /// How to close the client's connection without losing the bytes that it has not read yet.

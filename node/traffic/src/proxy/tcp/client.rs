@@ -18,7 +18,7 @@ use crate::proxy::io::stream::Stream;
 use crate::proxy::reporting::access_log::Subject;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
-use crate::proxy::reporting::stage::{Outcome, Step};
+use crate::proxy::reporting::stage::{Step, Termination};
 use crate::proxy::requests::client::{ClientFacts, ClientState, Transferred};
 use crate::proxy::upstream::downstream::{Destination, Downstream, Presence};
 use crate::proxy::worker_local::WorkerLocal;
@@ -85,7 +85,7 @@ impl Client {
     /// Reports that the client is refused for its PROXY protocol header.
     pub(crate) fn refuse_proxy_header(&self, local: &WorkerLocal) -> Step {
         events::client_refused(&self.service, &local.worker, local.now, self.peer, proxy_protocol::UNTRUSTED);
-        Step::End(Outcome::Refused)
+        Step::End(Termination::Refused)
     }
 
     /// Describes the whole connection as the owner of an upstream. `early_data` was read during the handshake.

@@ -13,7 +13,7 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::AckProgress;
 use crate::proxy::limits::DISCARD_TIMEOUT;
-use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status};
+use crate::proxy::reporting::stage::{Close, Stage, Status, Termination};
 use crate::proxy::worker_local::WorkerLocal;
 
 /// How long to wait for the client to close.
@@ -63,16 +63,16 @@ impl Closing {
         client: &mut Client,
         key: Key,
         local: &mut WorkerLocal,
-    ) -> (Self, Option<Outcome>) {
+    ) -> (Self, Option<Termination>) {
         let mut closing = Self { mode: Mode::Flushing, is_sending: false, extensions: 0, leftover };
-        let outcome = match close {
+        let termination = match close {
             Close::Respond(response) => {
                 client.bytes_out += response.len() as u64;
                 match local
                     .with_buffers(|buffers, _| client.stream.write(&response, true, &mut buffers.scratch))
                 {
                     Ok(()) => closing.advance(client, key, local),
-                    Err(_) => Some(Outcome::Aborted),
+                    Err(_) => Some(Termination::Aborted),
                 }
             }
             Close::Flush => closing.advance(client, key, local),
@@ -82,7 +82,7 @@ impl Closing {
                 closing.poll_reset(client, key, local)
             }
         };
-        (closing, outcome)
+        (closing, termination)
     }
 
     pub(super) fn advance(
@@ -90,29 +90,31 @@ impl Closing {
         client: &mut Client,
         key: Key,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         let client_eof = &mut self.leftover.client_eof;
         match self.mode {
             Mode::Flushing => match client.stream.flush() {
                 Ok(()) if client.stream.pending() == 0 => self.linger(client, key, local),
                 Ok(()) => None,
-                Err(_) => Some(Outcome::Aborted),
+                Err(_) => Some(Termination::Aborted),
             },
             Mode::Lingering => match client.discard_input(client_eof, key, local) {
                 Ok(count) => {
                     self.is_sending |= count > 0;
-                    client_eof.then_some(Outcome::Finished)
+                    client_eof.then_some(Termination::Finished)
                 }
-                Err(_) => Some(Outcome::Closed),
+                Err(_) => Some(Termination::Closed),
             },
-            Mode::Resetting => client.discard_input(client_eof, key, local).err().map(|_| Outcome::Aborted),
+            Mode::Resetting => {
+                client.discard_input(client_eof, key, local).err().map(|_| Termination::Aborted)
+            }
         }
     }
 
-    fn linger(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    fn linger(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Option<Termination> {
         self.mode = Mode::Lingering;
         if !self.leftover.output_finished && client.stream.socket.shutdown_write().is_err() {
-            return Some(Outcome::Aborted);
+            return Some(Termination::Aborted);
         }
         local.timeouts.set(key.index(), Some(LINGER_TIMEOUT));
         self.advance(client, key, local)
@@ -125,11 +127,11 @@ impl Closing {
         client: &Client,
         key: Key,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         let socket = &client.stream.socket;
         let unacknowledged = socket.unacknowledged();
         if unacknowledged == 0 || socket.ready().any(Ready::ERROR.with(Ready::FAILED)) {
-            return Some(Outcome::Aborted);
+            return Some(Termination::Aborted);
         }
         if self.leftover.acks.is_receiving(unacknowledged) {
             local.timeouts.touch(key.index());
@@ -144,7 +146,7 @@ impl Closing {
         client: &Client,
         key: Key,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         let is_uploading = std::mem::take(&mut self.is_sending) && client.service.settings.http.is_some();
         if is_uploading && LINGER_TIMEOUT * u32::from(self.extensions + 1) < DISCARD_TIMEOUT {
             self.extensions += 1;
@@ -154,15 +156,15 @@ impl Closing {
         let has_server_response = self.leftover.server.is_some() && !self.leftover.server_failed;
         let extension = match self.mode {
             Mode::Flushing if has_server_response => client.service.settings.idle_timeout,
-            Mode::Flushing => return Some(Outcome::TimedOut),
+            Mode::Flushing => return Some(Termination::TimedOut),
             Mode::Lingering => Some(SLOW_READER_TIMEOUT),
-            Mode::Resetting => return Some(Outcome::Aborted),
+            Mode::Resetting => return Some(Termination::Aborted),
         };
         if !self.leftover.acks.is_receiving(client.stream.socket.unacknowledged()) {
             if client.service.balances_requests() {
                 client.stream.socket.forget_after_close();
             }
-            return Some(Outcome::Closed);
+            return Some(Termination::Closed);
         }
         local.timeouts.set(key.index(), extension);
         None

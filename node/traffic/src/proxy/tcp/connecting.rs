@@ -8,7 +8,7 @@ use crate::plan::Plan;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::events;
-use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status, Step};
+use crate::proxy::reporting::stage::{Close, Stage, Status, Step, Termination};
 use crate::proxy::upstream::{Progress, Unavailable, Upstream};
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -35,11 +35,11 @@ impl Connecting {
     }
 
     /// Ends the connection if the client has gone. Its input stays in the socket until the relay starts.
-    pub(super) fn on_client_event(&self, ready: Ready, client: &mut Client, key: Key) -> Option<Outcome> {
+    pub(super) fn on_client_event(&self, ready: Ready, client: &mut Client, key: Key) -> Option<Termination> {
         let is_waiting = matches!(self.upstream.stage(), Stage::Queued | Stage::Retrying);
         let is_gone = ready.any(Ready::ERROR)
             || is_waiting && client.as_downstream(key, &self.early_data).presence.has_left();
-        is_gone.then_some(Outcome::Aborted)
+        is_gone.then_some(Termination::Aborted)
     }
 
     pub(super) fn on_server_event(
@@ -98,7 +98,7 @@ impl Connecting {
         client.lifecycle.blame_refusal(why, local_error.is_some());
         let is_denied = why.denied || why.rate_limited.is_some();
         if is_denied || !client.service.http.as_ref().is_some_and(|http| http.is_strict()) {
-            return Step::End(Outcome::Refused);
+            return Step::End(Termination::Refused);
         }
         client.service.state.shard(local.worker.index).responses.count(503);
         let response = Refusal::new(NO_SERVER, true).dated(local.worker.clock.unix()).response;

@@ -12,7 +12,7 @@
 //!
 //! Each stage is a type that owns the data it needs, borrows the [`Client`], and returns what is to happen next.
 //! `Handshake` and `Connecting` also go on to `Closing` when they have an alert or an error response to deliver.
-//! Every stage may end the connection at once, with an [`Outcome`].
+//! Every stage may end the connection at once, with a [`Termination`].
 
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
@@ -35,7 +35,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::set_keepalive_time;
 use crate::proxy::limits::capacity::Permit;
 use crate::proxy::reporting::events;
-use crate::proxy::reporting::stage::{Close, Outcome, Stage, Status, Step};
+use crate::proxy::reporting::stage::{Close, Stage, Status, Step, Termination};
 use crate::proxy::requests::client::ClientFacts;
 use crate::proxy::requests::handle::{Owner, Version};
 use crate::proxy::requests::table::ExchangeTable;
@@ -71,7 +71,7 @@ pub struct ConnectionInfo {
 
 /// An entry in a worker's table of connections. There may be a million, so rarely used data is boxed.
 ///
-/// The event handlers return an [`Outcome`] when the connection is over; the caller then calls [`Connection::end`].
+/// The event handlers return a [`Termination`] when the connection is over; the caller then calls [`Connection::end`].
 pub(crate) struct Connection {
     client: Client,
     state: State,
@@ -104,7 +104,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         let client = &mut self.client;
         if let Some(observer) = &client.service.observer {
             observer.opened(local.worker.index, client.peer);
@@ -119,16 +119,18 @@ impl Connection {
         if client.service.is_logged || client.service.routes.is_some() || client.service.balances_requests() {
             local.log.on_accept(key, local.now);
         }
-        let outcome = if Handshake::is_needed(client) {
-            let Some(handshake) = Handshake::start(client, key, local) else { return Some(Outcome::Refused) };
+        let termination = if Handshake::is_needed(client) {
+            let Some(handshake) = Handshake::start(client, key, local) else {
+                return Some(Termination::Refused);
+            };
             self.state = State::Handshake(handshake);
             self.advance(key, exchanges, local)
         } else {
             self.serve(Vec::new(), key, exchanges, local)
         };
-        outcome.or_else(|| {
+        termination.or_else(|| {
             let added = local.reactor.add_connection(self.client.stream.socket.fd(), Token::Client(key));
-            added.is_err().then_some(Outcome::Aborted)
+            added.is_err().then_some(Termination::Aborted)
         })
     }
 
@@ -138,7 +140,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         self.client.stream.socket.mark_ready(ready);
         match &self.state {
             State::Connecting(connecting) => connecting.on_client_event(ready, &mut self.client, key),
@@ -152,7 +154,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         match &mut self.state {
             State::Connecting(connecting) => {
                 let progress = connecting.on_server_event(ready, &mut self.client, key, local);
@@ -178,7 +180,7 @@ impl Connection {
         owner: Owner,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         let State::Http2(http) = &mut self.state else {
             return self.advance(owner.connection, exchanges, local);
         };
@@ -201,7 +203,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         let State::Http1(http) = &mut self.state else { return None };
         let step = http.close_if_idle(&self.client, key, local);
         self.take_step(step, key, exchanges, local)
@@ -214,9 +216,9 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         match &mut self.state {
-            State::Handshake(_) => Some(Outcome::Aborted),
+            State::Handshake(_) => Some(Termination::Aborted),
             State::Connecting(connecting) => {
                 let progress = connecting.on_timeout(plan, &mut self.client, key, local);
                 self.after_connecting(progress, key, exchanges, local)
@@ -238,7 +240,7 @@ impl Connection {
                 self.take_step(step, key, exchanges, local)
             }
             State::Closing(closing) => closing.on_timeout(&self.client, key, local),
-            State::Accepted => Some(Outcome::TimedOut),
+            State::Accepted => Some(Termination::TimedOut),
         }
     }
 
@@ -248,7 +250,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         self.client.stream.socket.is_rescheduled = false;
         self.advance(key, exchanges, local)
     }
@@ -259,7 +261,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Option<Outcome>> {
+    ) -> Option<Option<Termination>> {
         let State::Connecting(connecting) = &mut self.state else { return None };
         let progress = connecting.try_dequeue(&mut self.client, key, local)?;
         Some(self.after_connecting(progress, key, exchanges, local))
@@ -278,7 +280,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         let State::Relay(relay) = &mut self.state else { return None };
         relay.abandon_server(&mut self.client);
         self.advance(key, exchanges, local)
@@ -299,7 +301,7 @@ impl Connection {
     }
 
     /// Checks whether a pending reset can be sent. Called once a tick.
-    pub(crate) fn poll_reset(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Outcome> {
+    pub(crate) fn poll_reset(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Termination> {
         let State::Closing(closing) = &mut self.state else { return None };
         closing.poll_reset(&self.client, key, local)
     }
@@ -316,7 +318,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         let client = &mut self.client;
         let step = match &mut self.state {
             State::Accepted | State::Connecting(_) => return None,
@@ -342,7 +344,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         match progress {
             handshake::Progress::Incomplete(step) => self.take_step(step, key, exchanges, local),
             handshake::Progress::Done { early_data } => {
@@ -359,13 +361,13 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         if self.client.service.responds_locally() {
             if let Some(why) = self.client.denial(local.now) {
                 let Client { service, peer, lifecycle, .. } = &mut self.client;
                 events::no_server(service, &local.worker, local.now, *peer, &why, None);
                 lifecycle.blame_refusal(&why, false);
-                return Some(Outcome::Refused);
+                return Some(Termination::Refused);
             }
             self.state = State::LocalResponse(LocalResponse::start(early_data, &self.client, key, local));
             return self.advance(key, exchanges, local);
@@ -388,7 +390,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         local.timeouts.set(key.index(), None);
         self.state = match version {
             Version::Http2 => State::Http2(Box::new(Http2Client::new(&input, &mut self.client, local))),
@@ -406,7 +408,7 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         match next {
             http1::Next::Step(step) => self.take_step(step, key, exchanges, local),
             http1::Next::Http2(input) => {
@@ -428,12 +430,12 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         let State::Connecting(connecting) = &mut self.state else { return None };
         match progress {
             Progress::Pending => None,
             // A whole connection accepts no pooled one.
-            Progress::ClientGone | Progress::Pooled { .. } => Some(Outcome::Aborted),
+            Progress::ClientGone | Progress::Pooled { .. } => Some(Termination::Aborted),
             Progress::Unavailable(unavailable) => {
                 let step = connecting.refuse(&unavailable, &mut self.client, key, local);
                 self.take_step(step, key, exchanges, local)
@@ -452,10 +454,10 @@ impl Connection {
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
-    ) -> Option<Outcome> {
+    ) -> Option<Termination> {
         let close = match step {
             Step::Continue => return None,
-            Step::End(outcome) => return Some(outcome),
+            Step::End(termination) => return Some(termination),
             Step::Close(close) => close,
         };
         if let (State::Relay(relay), Close::Respond(_) | Close::Reset) = (&self.state, &close) {
@@ -463,9 +465,9 @@ impl Connection {
             relay.reset_server_on_close();
         }
         let leftover = self.leave_stage(exchanges, local);
-        let (closing, outcome) = Closing::start(close, leftover, &mut self.client, key, local);
+        let (closing, termination) = Closing::start(close, leftover, &mut self.client, key, local);
         self.state = State::Closing(closing);
-        outcome
+        termination
     }
 
     /// Drops the current stage with its server's socket, and returns what [`Closing`] needs of it.
@@ -491,25 +493,25 @@ impl Connection {
     pub(crate) fn end(
         mut self,
         key: Key,
-        outcome: Outcome,
+        termination: Termination,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) {
         local.timeouts.set(key.index(), None);
         let status = self.state.status(&self.client);
-        let end = self.client.lifecycle.end(outcome, &status, &self.client.service);
+        let end = self.client.lifecycle.end(termination, &status, &self.client.service);
         let (server, output_finished) = (status.server, status.output_finished);
-        let is_orderly = match outcome {
-            Outcome::Finished | Outcome::Closed => true,
-            Outcome::TimedOut => status.pending_up + status.pending_down == 0,
-            Outcome::Refused => self.client.service.settings.quirks.closes_refused,
-            Outcome::Aborted | Outcome::Killed => false,
+        let is_orderly = match termination {
+            Termination::Finished | Termination::Closed => true,
+            Termination::TimedOut => status.pending_up + status.pending_down == 0,
+            Termination::Refused => self.client.service.settings.quirks.closes_refused,
+            Termination::Aborted | Termination::Killed => false,
         };
         let socket = &mut self.client.stream.socket;
-        if outcome == Outcome::Killed {
+        if termination == Termination::Killed {
             socket.allow_lost_address();
         }
-        if outcome == Outcome::Closed || !is_orderly && output_finished {
+        if termination == Termination::Closed || !is_orderly && output_finished {
             // With unread input, close(2) would send a reset, and destroy the output that is still in flight.
             let _ = socket.recv(&mut local.buffer);
         } else if !is_orderly {
@@ -534,10 +536,10 @@ impl Connection {
         }
         let shard = client.service.state.shard(worker);
         client.lifecycle.count(end, local.now, shard);
-        match outcome {
-            Outcome::Aborted => shard.aborted.add(1),
-            Outcome::TimedOut => shard.idle.add(1),
-            Outcome::Finished | Outcome::Closed | Outcome::Refused | Outcome::Killed => {}
+        match termination {
+            Termination::Aborted => shard.aborted.add(1),
+            Termination::TimedOut => shard.idle.add(1),
+            Termination::Finished | Termination::Closed | Termination::Refused | Termination::Killed => {}
         }
         if let Some(observer) = &client.service.observer {
             let server = server.map(|position| position as usize);

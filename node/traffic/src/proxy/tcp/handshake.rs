@@ -24,7 +24,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::Socket;
 use crate::proxy::io::stream::HANDSHAKE_TIMEOUT;
 use crate::proxy::reporting::events;
-use crate::proxy::reporting::stage::{Close, Outcome, Step};
+use crate::proxy::reporting::stage::{Close, Step, Termination};
 use crate::proxy::requests::client::ClientState;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::tls::client_hello::{self, Hello};
@@ -100,7 +100,7 @@ impl Handshake {
     }
 
     pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Progress {
-        let outcome = match local.with_buffers(|buffers, local| self.run_steps(client, buffers, local)) {
+        let termination = match local.with_buffers(|buffers, local| self.run_steps(client, buffers, local)) {
             Ok(()) if client.is_proxy_header_forbidden() && proxy_protocol::has_signature(&self.input) => {
                 return Progress::Incomplete(client.refuse_proxy_header(local));
             }
@@ -125,12 +125,12 @@ impl Handshake {
             Err(Interrupted::Validation(response)) => {
                 return Progress::Incomplete(Step::Close(Close::Respond(response.into())));
             }
-            Err(Interrupted::Closed) => Outcome::Closed,
-            Err(Interrupted::Refused) => Outcome::Refused,
+            Err(Interrupted::Closed) => Termination::Closed,
+            Err(Interrupted::Refused) => Termination::Refused,
         };
         // The log names no TLS version for a client that did not get through.
         client.stream.discard_tls();
-        Progress::Incomplete(Step::End(outcome))
+        Progress::Incomplete(Step::End(termination))
     }
 
     fn run_steps(

@@ -10,7 +10,7 @@ use crate::proxy::io::buffers::{Buffers, Read};
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::stream::StreamError;
 use crate::proxy::reporting::events;
-use crate::proxy::reporting::stage::{Close, Outcome, Step};
+use crate::proxy::reporting::stage::{Close, Step, Termination};
 use crate::proxy::worker_local::WorkerLocal;
 
 /// The longest idle timeout of a client that is redirected: its next request belongs on another connection.
@@ -60,7 +60,7 @@ impl LocalResponse {
                 local.with_buffers(|buffers, _| send_dummy_page(early_data, client, buffers))
             }
         };
-        step.unwrap_or(Step::End(Outcome::Aborted))
+        step.unwrap_or(Step::End(Termination::Aborted))
     }
 
     pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
@@ -68,7 +68,7 @@ impl LocalResponse {
             Self::Redirect(redirect) if redirect.deadline.has_passed(local.now) => {
                 redirect.refuse_late_head(client, key, local)
             }
-            Self::Redirect(_) | Self::Dummy(_) => Step::End(Outcome::TimedOut),
+            Self::Redirect(_) | Self::Dummy(_) => Step::End(Termination::TimedOut),
         }
     }
 
@@ -118,7 +118,7 @@ impl Redirect {
             return Ok(self.refuse_late_head(client, key, local));
         }
         let is_within_budget = local.head_budget.charge(&mut self.charged, self.requests.held());
-        Ok(if is_within_budget { step } else { Step::End(Outcome::Refused) })
+        Ok(if is_within_budget { step } else { Step::End(Termination::Refused) })
     }
 
     fn respond(
@@ -189,7 +189,7 @@ fn send_dummy_page(
         if early_data.is_empty() { client.stream.read(buffers, false)? } else { buffers.replay(early_data) };
     match read {
         Read { count: 0, eof: false } => Ok(Step::Continue),
-        Read { count: 0, eof: true } => Ok(Step::End(Outcome::Closed)),
+        Read { count: 0, eof: true } => Ok(Step::End(Termination::Closed)),
         Read { count, .. } => {
             client.stream.write(DUMMY_PAGE, true, &mut buffers.scratch)?;
             client.bytes_in += count as u64;

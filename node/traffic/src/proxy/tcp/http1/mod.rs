@@ -21,7 +21,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::FilledPipe;
 use crate::proxy::io::stream::StreamError;
 use crate::proxy::reporting::events;
-use crate::proxy::reporting::stage::{Close, Outcome, Step};
+use crate::proxy::reporting::stage::{Close, Step, Termination};
 use crate::proxy::requests::handle::{ExchangeId, Owner, Version};
 use crate::proxy::requests::sink::Progress;
 use crate::proxy::requests::table::ExchangeTable;
@@ -126,7 +126,7 @@ impl Http1Client {
                 // A reset between two requests loses nothing.
                 client.lifecycle.blame(End::NORMAL.by, End::NORMAL.phase);
             }
-            Next::Step(Step::End(Outcome::Aborted))
+            Next::Step(Step::End(Termination::Aborted))
         })
     }
 
@@ -138,7 +138,7 @@ impl Http1Client {
         local: &mut WorkerLocal,
     ) -> Next {
         match std::mem::take(&mut self.timer) {
-            Timer::Write => return Next::Step(Step::End(Outcome::TimedOut)),
+            Timer::Write => return Next::Step(Step::End(Termination::TimedOut)),
             Timer::Head => {
                 client.lifecycle.blame(By::ClientTimeout, Phase::Request);
                 self.refuse(HEAD_TIMEOUT, key, exchanges, local);
@@ -482,7 +482,7 @@ impl Http1Client {
         };
         self.ending = None;
         let Some(server) = exchanges.take_tunnel(exchange, client, local) else {
-            return Next::Step(Step::End(Outcome::Aborted));
+            return Next::Step(Step::End(Termination::Aborted));
         };
         // The relay has to read an end of stream that was seen here.
         client.stream.socket.mark_ready(Ready::READ);
@@ -534,7 +534,7 @@ fn close_idle(client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
     // The client may be gone already.
     let _ = local.with_buffers(|buffers, _| client.stream.write(b"", true, &mut buffers.scratch));
     client.stream.socket.forget_after_close();
-    Step::End(Outcome::Closed)
+    Step::End(Termination::Closed)
 }
 
 fn owner(connection: Key) -> Owner {

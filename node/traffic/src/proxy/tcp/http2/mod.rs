@@ -21,7 +21,7 @@ use crate::proxy::io::stream::StreamError;
 use crate::proxy::limits::body_budget::BodyShare;
 use crate::proxy::limits::head_budget::ORDINARY;
 use crate::proxy::reporting::events;
-use crate::proxy::reporting::stage::{Close, Outcome, Step};
+use crate::proxy::reporting::stage::{Close, Step, Termination};
 use crate::proxy::requests::handle::{Owner, Version};
 use crate::proxy::requests::streams::request::Request;
 use crate::proxy::requests::table::ExchangeTable;
@@ -131,7 +131,7 @@ impl Http2Client {
                 // A reset between two requests loses nothing.
                 client.lifecycle.blame(End::NORMAL.by, End::NORMAL.phase);
             }
-            Step::End(Outcome::Aborted)
+            Step::End(Termination::Aborted)
         })
     }
 
@@ -436,7 +436,7 @@ impl Http2Client {
             self.received_at = local.now;
         }
         if client.stream.pending() > 0 {
-            return (local.now.since(self.received_at) >= limit).then_some(Step::End(Outcome::TimedOut));
+            return (local.now.since(self.received_at) >= limit).then_some(Step::End(Termination::TimedOut));
         }
         for_each(&mut self.requests, &mut self.session, |request, stream| {
             request.expire(stream, limit, self.received_at, client, exchanges, local);

@@ -10,7 +10,7 @@ use crate::ending::Phase;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::AckProgress;
-use crate::proxy::reporting::stage::{Close, Outcome, Step};
+use crate::proxy::reporting::stage::{Close, Step, Termination};
 use crate::proxy::requests::client::ClientFacts;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::ServerConnection;
@@ -147,7 +147,7 @@ impl Duplex {
         }
         let mut client_eof = self.up.has_input_ended();
         if client.discard_input(&mut client_eof, key, local).is_err() {
-            return Step::End(Outcome::Aborted);
+            return Step::End(Termination::Aborted);
         }
         if client_eof {
             self.up.end_of_input();

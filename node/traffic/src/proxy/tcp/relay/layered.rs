@@ -19,7 +19,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::stream::StreamError;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::request_phase;
-use crate::proxy::reporting::stage::{Close, Outcome, Step};
+use crate::proxy::reporting::stage::{Close, Step, Termination};
 use crate::proxy::tcp::client::Client;
 use crate::proxy::tcp::metered_filter::MeteredFilter;
 use crate::proxy::worker_local::WorkerLocal;
@@ -150,10 +150,12 @@ impl Layered {
                         &error.to_string(),
                     );
                 }
-                Step::End(Outcome::Aborted)
+                Step::End(Termination::Aborted)
             }
-            (Ok(Flow::Finished), Ok(Flow::Finished)) => Step::End(Outcome::Finished),
-            _ if duplex.is_client_gone(client, duplex.server.stream.pending()) => Step::End(Outcome::Aborted),
+            (Ok(Flow::Finished), Ok(Flow::Finished)) => Step::End(Termination::Finished),
+            _ if duplex.is_client_gone(client, duplex.server.stream.pending()) => {
+                Step::End(Termination::Aborted)
+            }
             (Err(Error::Server(error)), down) => {
                 report_server_tls(&error, duplex, client, local);
                 self.on_server_failure(down, duplex, client, key, local)
@@ -161,7 +163,7 @@ impl Layered {
             (_, down) if down.is_err() || duplex.is_server_gone() => {
                 self.on_server_failure(down, duplex, client, key, local)
             }
-            _ if duplex.may_fast_close(client) && pending == 0 => Step::End(Outcome::Closed),
+            _ if duplex.may_fast_close(client) && pending == 0 => Step::End(Termination::Closed),
             (Ok(Flow::Yielded), _) | (_, Ok(Flow::Yielded)) => {
                 client.reschedule(key, local);
                 Step::Continue

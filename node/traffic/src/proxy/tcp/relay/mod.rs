@@ -28,7 +28,7 @@ use crate::plan::ServerState;
 use crate::plan::admission::CoveredHosts;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
-use crate::proxy::reporting::stage::{Outcome, Stage, Status, Step};
+use crate::proxy::reporting::stage::{Stage, Status, Step, Termination};
 use crate::proxy::requests::client::ClientFacts;
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
@@ -98,7 +98,7 @@ impl Relay {
             Path::Layered(layered) => layered.advance(&mut self.duplex, client, key, local),
         };
         let turn = match step {
-            Step::End(Outcome::Aborted) => Turn::Aborted,
+            Step::End(Termination::Aborted) => Turn::Aborted,
             // The first bytes may be a late request.
             _ if bytes_in > 0 && client.bytes_in > bytes_in => Turn::SentMore,
             _ => Turn::Other,
@@ -129,10 +129,10 @@ impl Relay {
         }
         if duplex.server.leased().is_some() || duplex.server_failed {
             self.observe(Turn::TimedOut, client, local);
-            return Step::End(Outcome::TimedOut);
+            return Step::End(Termination::TimedOut);
         }
         if !duplex.acks.is_receiving(client.stream.socket.unacknowledged()) {
-            return Step::End(Outcome::Closed);
+            return Step::End(Termination::Closed);
         }
         local.timeouts.set(key.index(), client.service.settings.idle_timeout);
         Step::Continue

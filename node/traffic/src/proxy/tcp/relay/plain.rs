@@ -10,7 +10,7 @@ use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::Socket;
 use crate::proxy::io::splice::{BorrowedPipes, PipePool};
-use crate::proxy::reporting::stage::{Outcome, Step};
+use crate::proxy::reporting::stage::{Step, Termination};
 use crate::proxy::tcp::client::Client;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -160,13 +160,13 @@ fn next_step(
     local: &mut WorkerLocal,
 ) -> Step {
     match (up, down) {
-        (Err(Error::Read), _) | (_, Err(Error::Write)) => Step::End(Outcome::Aborted),
-        (Ok(Flow::Finished), Ok(Flow::Finished)) => Step::End(Outcome::Finished),
-        _ if duplex.is_client_gone(client, duplex.up.backlog()) => Step::End(Outcome::Aborted),
+        (Err(Error::Read), _) | (_, Err(Error::Write)) => Step::End(Termination::Aborted),
+        (Ok(Flow::Finished), Ok(Flow::Finished)) => Step::End(Termination::Finished),
+        _ if duplex.is_client_gone(client, duplex.up.backlog()) => Step::End(Termination::Aborted),
         _ if up.is_err() || down.is_err() || duplex.is_server_gone() => {
             duplex.on_server_failure(down.ok(), client, key, local)
         }
-        _ if duplex.may_fast_close(client) => Step::End(Outcome::Closed),
+        _ if duplex.may_fast_close(client) => Step::End(Termination::Closed),
         (Ok(Flow::Yielded), _) | (_, Ok(Flow::Yielded)) => {
             client.reschedule(key, local);
             Step::Continue
