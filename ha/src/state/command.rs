@@ -37,7 +37,8 @@ use super::servers::Admin;
 /// 15: cluster files that rely on new defaults, on local certificates, or on new keys for databases ([`DEFAULTS_LEVEL`]).
 /// 16: thousands of services, and their certificates ([`LARGE_LEVEL`]).
 /// 17: the keys and values of the cluster file that came with version 0.3.0.
-pub const FEATURE_LEVEL: u32 = 17;
+/// 18: those that came with version 0.4.0.
+pub const FEATURE_LEVEL: u32 = 18;
 
 /// From this level on a cluster file may have more than 256 services, and the log takes a long text and more records of ACME.
 pub const LARGE_LEVEL: u32 = 16;

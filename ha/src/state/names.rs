@@ -347,6 +347,11 @@ impl Names {
         self.known.values().map(ResolvedAddresses::level).max().unwrap_or(NAMES_LEVEL)
     }
 
+    /// The names that have addresses.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.known.keys().map(|name| &**name)
+    }
+
     /// The addresses of a name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&ResolvedAddresses> {

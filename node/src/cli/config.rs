@@ -5,6 +5,7 @@ mod explain;
 mod import;
 mod schema;
 mod stale;
+mod supervision;
 
 use std::collections::BTreeSet;
 use std::fs::File;

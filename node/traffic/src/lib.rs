@@ -6,6 +6,7 @@
 //! |---|---|
 //! | [`text_map`], [`challenges`], [`tls`] | tables of paths and of ACME tokens; TLS as a state machine: bytes in, bytes out |
 //! | [`hash`], [`access`], [`clients`] | access lists, countries and passwords; sticky clients and their rates |
+//! | [`ending`], [`outcome`] | how a connection or request ends, and what its client has got |
 //! | [`http`] | HTTP/1 as a state machine, and the rules for requests |
 //! | [`http2`] | HTTP/2 as a state machine, with heads in the form of HTTP/1.1 |
 //! | [`observer`] | the trait by which Pen's front end observes connections |
@@ -34,6 +35,7 @@ pub mod http2;
 mod local_arc;
 pub mod log;
 pub mod observer;
+pub mod outcome;
 pub mod plan;
 pub mod proxy;
 pub mod text_map;

@@ -24,6 +24,7 @@ mod results;
 pub mod roots;
 mod routes;
 mod rule_state;
+mod samples;
 mod schedule;
 mod shards;
 mod sites;
@@ -36,6 +37,7 @@ mod warnings;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,9 +66,10 @@ pub use queue::{Queue, Wake};
 pub use registry::{AdminOf, Registry, SourceOf};
 pub use renames::Identities;
 pub use responses::Responses;
-pub use results::{PassiveCheck, RequestFailure, ServiceResults, Streak};
+pub use results::{PassiveCheck, RequestFailure, Streak};
 pub use routes::Routes;
 pub use rule_state::check_rule_files;
+pub use samples::{ControlRequest, Sample, Samples};
 pub use schedule::Schedule;
 pub use sites::Sites;
 pub use slow_start::SlowStart;
@@ -342,9 +345,7 @@ impl Plan {
     /// Why a service refuses clients on this node although it listens. `now`: seconds since 1970.
     #[must_use]
     pub fn local_problem(&self, service: &str, now: i64) -> Option<String> {
-        let first = self.rule_files.partition_point(|(reader, _)| **reader < *service);
-        let mut files = self.rule_files[first..].iter().take_while(|(reader, _)| **reader == *service);
-        if let Some(path) = files.find_map(|(_, file)| file.missed()) {
+        if let Some(path) = self.rule_files_of(service).find_map(rule_state::WatchedFile::missed) {
             return Some(format!(
                 "{} is missing or invalid, so requests that need it get status 503",
                 path.display()
@@ -359,6 +360,20 @@ impl Plan {
         }
         let tls = service.tls.as_ref()?.as_ref().ok()?;
         tls.acme_defect(now).map(str::to_owned)
+    }
+
+    /// A list or password file of the service that has lost all its entries, and how long ago.
+    #[must_use]
+    pub fn emptied_file(&self, service: &str) -> Option<(&Path, Duration)> {
+        self.rule_files_of(service).filter_map(rule_state::WatchedFile::emptied).min_by_key(|(_, age)| *age)
+    }
+
+    fn rule_files_of(&self, service: &str) -> impl Iterator<Item = &rule_state::WatchedFile> {
+        let first = self.rule_files.partition_point(|(reader, _)| **reader < *service);
+        self.rule_files[first..]
+            .iter()
+            .take_while(move |(reader, _)| **reader == *service)
+            .map(|(_, file)| &**file)
     }
 
     /// The service or port that takes further requests on a connection to `entry`, which may be of an older plan.

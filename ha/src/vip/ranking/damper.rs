@@ -16,7 +16,7 @@ use std::time::Duration;
 use super::Ranking;
 use crate::time::Time;
 
-/// A holder must be worse for this long before it yields.
+/// A holder must be worse for this long before it yields, unless [`Damper::is_confirmed`].
 pub const WORSE_FOR: Duration = Duration::from_secs(3);
 /// Replaces [`WORSE_FOR`] if the interfaces of all cluster links are down, which the peers see at the same moment.
 const CUT_OFF_FOR: Duration = Duration::from_millis(500);
@@ -63,6 +63,8 @@ pub struct Damper {
     rising_since: Option<Time>,
     worse_since: Option<Time>,
     last_hand_over: Option<Time>,
+    /// The best peer has passed a newer check than the one that has failed here, so the fault is not common to both.
+    pub is_confirmed: bool,
 }
 
 impl Damper {
@@ -81,7 +83,8 @@ impl Damper {
     /// Whether the clients should go to a better peer. `has_clients`: they come here now.
     #[must_use]
     pub fn yields(&self, now: Time, has_clients: bool) -> bool {
-        self.worse_since.is_some_and(|since| !has_clients || now.since(since) >= WORSE_FOR)
+        self.worse_since
+            .is_some_and(|since| !has_clients || self.is_confirmed || now.since(since) >= WORSE_FOR)
     }
 
     /// Call it on every change, and periodically.
@@ -93,6 +96,7 @@ impl Damper {
         self.falling_since = (target < current).then(|| self.falling_since.unwrap_or(now));
         self.rising_since = (target > current).then(|| self.rising_since.unwrap_or(now));
         let delay = match (self.falling_since, self.rising_since) {
+            (Some(_), _) if self.is_confirmed => Duration::ZERO,
             (Some(_), _) if holds && contact.is_cut_off => CUT_OFF_FOR,
             (Some(_), _) if holds => WORSE_FOR,
             (_, Some(_)) if !holds => BETTER_FOR,

@@ -9,6 +9,7 @@ use crate::time::Time;
 use crate::vip::VipSettings;
 use crate::vip::holder::Holder;
 use crate::vip::peers::PeerNode;
+use crate::vip::ranking::LostServices;
 use crate::vip::speaker::Preemption;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 
@@ -111,7 +112,8 @@ impl Station {
     /// Notifies every holder whether this node can serve.
     pub(super) fn ready(&mut self, now: Time, readiness: Readiness) {
         // A predecessor process of a released version that stays a standby would remove the address as stale.
-        let defers_preemption = !readiness.allows_preemption() || self.node.succeeds.is_some();
+        let defers_preemption =
+            !readiness.allows_preemption() || self.ranker.lost.is_incomplete || self.node.succeeds.is_some();
         for router in &mut self.routers {
             router.holder.limit_preemption(match self.node.ending {
                 Some(_) => Preemption::Never,
@@ -126,6 +128,13 @@ impl Station {
         }
         self.node.readiness = readiness;
         self.node.changed = true;
+    }
+
+    pub(super) fn set_lost(&mut self, now: Time, lost: LostServices) {
+        let before = std::mem::replace(&mut self.ranker.lost, lost);
+        if before.is_incomplete != self.ranker.lost.is_incomplete {
+            self.ready(now, self.node.readiness.clone());
+        }
     }
 
     /// Applies a new list of peers. A worse holder among them gets time to hand over before it is preempted.

@@ -178,7 +178,7 @@ impl Station {
             Input::Ready(readiness) => self.ready(now, readiness),
             Input::Cluster(nodes) => self.set_peers(now, &nodes),
             Input::Seal(seal) => node.seal = seal,
-            Input::Lost(lost) => self.ranker.lost = lost,
+            Input::Lost(lost) => self.set_lost(now, lost),
             Input::Tunnel(peers) => {
                 node.changed |= node.tunnel_peers != peers;
                 node.tunnel_peers = peers;

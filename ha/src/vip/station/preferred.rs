@@ -25,7 +25,7 @@ pub(super) const GRACE: Duration =
 /// earlier.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// The least time that a preferred node stands by before it is handed an address. A node that has just started reports
+/// The least time that a preferred node stands by before it is handed an address. A released version reports
 /// the services that it cannot serve a moment after it has joined the election.
 const STANDBY_MIN: Duration = Duration::from_millis(300);
 

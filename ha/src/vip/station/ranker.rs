@@ -63,6 +63,10 @@ impl Ranker {
             };
             let ranking = unit.rank(node, node.peers.ready(now).filter(|_| !self.is_cut_off));
             let mut damper = leader.rank.damper;
+            damper.is_confirmed = ranking.better().next().is_some_and(|(id, _)| {
+                let mut passed = unit.lost.iter().filter_map(|service| self.lost.passed_by.get(service));
+                passed.any(|peers| peers.contains(&node.peers.name(*id)))
+            });
             damper.update(now, &ranking, holds, contact);
             let is_movable = holds && leader.settings().mode == Mode::Hold && node.handovers.is_empty();
             if is_movable && let Some(to) = damper.hand_over(now, &ranking) {

@@ -9,7 +9,7 @@ use foreign_types::ForeignTypeRef;
 use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
 use openssl::ssl::{SslContextBuilder, SslRef, SslVerifyMode};
-use openssl::x509::{X509Ref, X509StoreContext, X509StoreContextRef};
+use openssl::x509::{X509Ref, X509StoreContext, X509StoreContextRef, X509VerifyResult};
 use openssl_sys as ffi;
 
 /// Seconds.
@@ -38,12 +38,25 @@ pub fn end_with_certificate(ssl: &mut SslRef) {
 /// The library's callback for each certificate in a client's chain.
 extern "C" fn judged(passed: c_int, chain: *mut ffi::X509_STORE_CTX) -> c_int {
     // SAFETY: the library's own context, which is valid for this call.
-    let chain = unsafe { X509StoreContextRef::from_ptr(chain) };
+    let chain = unsafe { X509StoreContextRef::from_ptr_mut(chain) };
     let ssl = X509StoreContext::ssl_idx().ok().and_then(|index| chain.ex_data(index));
     if let (Some(ssl), Some(certificate)) = (ssl, chain.current_cert()) {
         limit(ssl, certificate);
     }
+    // The library consults the revocation lists before the signatures, so a forgery could make the lists look faulty.
+    if passed == 0 && chain.error().error_string().contains("CRL") && !has_valid_signatures(chain) {
+        // SAFETY: one of the library's own codes.
+        chain.set_error(unsafe { X509VerifyResult::from_raw(ffi::X509_V_ERR_CERT_SIGNATURE_FAILURE) });
+    }
     passed
+}
+
+/// Whether each certificate of the chain is signed by the next.
+fn has_valid_signatures(context: &X509StoreContextRef) -> bool {
+    let Some(chain) = context.chain() else { return false };
+    chain.iter().zip(chain.iter().skip(1)).all(|(certificate, issuer)| {
+        issuer.public_key().and_then(|key| certificate.verify(&key)).unwrap_or(false)
+    })
 }
 
 /// Makes the session of `ssl` expire with `certificate` at the latest.

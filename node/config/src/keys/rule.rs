@@ -5,7 +5,7 @@ use toml::de::DeValue;
 
 use super::{Key, Shape, Show, edits, forward_auth, keys, names};
 use crate::edit::secrets::Mask;
-use crate::lint::features::RELEASE_0_3_LEVEL;
+use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use crate::model::{
     BasicAuth, Clients, Conditions, Fallback, HeaderCondition, HeaderTest, LIST_FILE, Listed, Rule,
 };
@@ -126,6 +126,12 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///
     ///     servers = ["10.1.0.31:9000", "10.1.0.32:9000"]
     servers, since: RELEASE_0_3_LEVEL;
+
+    /// Declares that the rule's `servers` are usually absent, as `on_demand` of a server does.
+    /// Values: `true` or `false`.
+    ///
+    ///     on_demand = true
+    on_demand = boolean, since: RELEASE_0_4_LEVEL;
 
     /// Replaces the part of the path that `path` or `path_is` matched, or with `path_regex` the whole path.
     /// Values: a path, in which `{1}` to `{9}` are the groups of `path_regex`.

@@ -4,7 +4,7 @@ use toml::de::DeValue;
 
 use super::show::words;
 use super::{InDiff, Key, Scope, Shape, Show, keys, put, table, word};
-use crate::lint::features::SITES_LEVEL;
+use crate::lint::features::{RELEASE_0_4_LEVEL, SITES_LEVEL};
 use crate::model::{Resolve, Server};
 use crate::parse::cluster::{CONNECTIONS_MAX, WEIGHT_MAX};
 use crate::parse::inline_acl;
@@ -106,6 +106,14 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     ///
     ///     check_port = 8081
     check_port = |v| integer(v, 1..=u16::MAX, "port"), default: Some("the port in `address`");
+
+    /// Declares that the server is usually absent, like `certbot --standalone`, which listens only while it renews.
+    /// Values: `true` or `false`.
+    ///
+    /// Its absence then changes no verdict, raises no alert and moves no address. It gets no connect checks.
+    ///
+    ///     on_demand = true
+    on_demand = boolean, scope: Scope::ProxiedTcp, since: RELEASE_0_4_LEVEL;
 
     /// Sends the client's address to the server in a PROXY protocol header at the start of each connection.
     /// Values: `true` or `"v2"` (version 2), `"v1"` (the text version, for older servers), or `false`.

@@ -25,6 +25,9 @@ pub const SITES_LEVEL: u32 = 12;
 /// The feature level of the keys and values that came with version 0.3.0.
 pub const RELEASE_0_3_LEVEL: u32 = 17;
 
+/// The same for version 0.4.0.
+pub(crate) const RELEASE_0_4_LEVEL: u32 = 18;
+
 /// The tables of the top level that have a feature level, which their keys share.
 const NEW_TABLES: [(&str, u32); 3] = [("site", SITES_LEVEL), ("acme", SITES_LEVEL), ("page", SITES_LEVEL)];
 

@@ -22,6 +22,8 @@ pub struct Rule {
     pub ignore_case: bool,
     /// The service whose servers get the request, or that `health` reports on; `None` for the rule's own.
     pub service: Option<String>,
+    /// Whether the rule's own servers are usually absent.
+    pub on_demand: bool,
     /// The replacement for the part of the path that `path` or `path_is` matched, or for the whole path.
     pub rewrite: Option<Template>,
     /// The directory whose files are served.

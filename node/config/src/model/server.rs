@@ -88,6 +88,8 @@ pub struct Server {
     pub acl: Option<String>,
     /// The port for health checks, if it differs from the port for clients.
     pub check_port: Option<u16>,
+    /// Whether the server is usually absent, which is then no fault.
+    pub on_demand: bool,
     /// Whether connections begin with a PROXY protocol header.
     pub proxy_protocol: bool,
     /// Whether the PROXY header has version 1 (text) instead of version 2.
@@ -115,6 +117,7 @@ impl Server {
             hard: 0,
             acl: None,
             check_port: None,
+            on_demand: false,
             proxy_protocol: false,
             proxy_v1: false,
             http2: false,

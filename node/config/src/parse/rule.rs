@@ -47,6 +47,13 @@ fn rule(section: &Section<'_>, report: &mut Report<'_>) -> Option<Rule> {
 }
 
 fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report<'_>) {
+    if rule.on_demand && !section.has("servers") {
+        let fault = Fault::new(
+            "the rule has no `servers`",
+            "add them, or write on_demand in the table of the server",
+        );
+        section.fault(report, "on_demand", fault);
+    }
     if *rule == Rule::default() && !section.has("servers") {
         section.fault_here(report, Fault::new("the rule has no condition and no action", "remove it"));
     }

@@ -39,6 +39,9 @@ pub(crate) fn generate(
         let mut service = inherit(parent, &suffix);
         service.servers =
             server::servers(section, report, &mut UniqueValues::default(), (&service, defaults), true);
+        for server in &mut service.servers {
+            server.on_demand |= parent.rules[at].on_demand;
+        }
         validate::refuse_loops(section, report, listeners);
         validate::refuse_unfit_source(section, &service, report);
         parent.rules[at].service = Some(service.name.clone());

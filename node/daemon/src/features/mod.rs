@@ -16,6 +16,7 @@ pub mod hooks;
 pub mod machines;
 pub mod node_mode;
 pub mod old_processes;
+pub(crate) mod outages;
 pub mod probes;
 pub mod responses;
 pub mod servers;

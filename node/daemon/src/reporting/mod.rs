@@ -8,4 +8,5 @@ pub mod metrics;
 pub mod page;
 pub mod stats;
 pub mod status;
+pub(crate) mod supervision;
 pub mod why;

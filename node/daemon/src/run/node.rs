@@ -26,6 +26,7 @@ use crate::features::forward::{self, ForwardState};
 use crate::features::health::{self, Monitor, connect_test};
 use crate::features::hooks::{self, Hooks};
 use crate::features::node_mode::file::DrainFile;
+use crate::features::outages::{self, Outages};
 use crate::features::probes::{self, Probes};
 use crate::features::responses::{self, ResponseMonitor};
 use crate::features::servers::drains::Drains;
@@ -46,6 +47,7 @@ use crate::reporting::metrics::{self, Metrics};
 use crate::reporting::page::{self, PortFacts};
 use crate::reporting::stats::{self, Statistics};
 use crate::reporting::status::collect::StatusCollector;
+use crate::reporting::supervision::{self, Supervisor};
 use crate::reporting::{dashboard, status, why};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::Features;
@@ -90,6 +92,7 @@ pub(super) struct Node {
     servers: Arc<Servers>,
     stats: Arc<Statistics>,
     status: Arc<StatusCollector>,
+    supervisor: Arc<Supervisor>,
     switchover: Arc<Switchover>,
     transparent: Arc<Transparent>,
     unserved_vips: watch::Sender<Vec<String>>,
@@ -130,12 +133,12 @@ impl Node {
             health: health.clone(),
             forward: forward.clone(),
             dsr: dsr.clone(),
+            outages: Arc::new(Outages::new(node.clone(), traffic.clone())),
             probes: probes.clone(),
             expiry: expiry.clone(),
             old: old.clone(),
         });
-        let responses =
-            Arc::new(ResponseMonitor::new(node.clone(), traffic.clone(), health.clone(), peers.clone()));
+        let responses = Arc::new(ResponseMonitor::new(traffic.clone(), health.clone(), peers.clone()));
         let status = Arc::new(StatusCollector {
             node: node.clone(),
             traffic: traffic.clone(),
@@ -181,6 +184,8 @@ impl Node {
             .with(&acme)
             .with(&dsr)
             .with(&probes)
+            .with(&servers.outages)
+            .with(&names)
             .with(&transparent)
             .with(&stats);
         if let Some(traffic) = traffic.clone() {
@@ -225,6 +230,12 @@ impl Node {
                 hooks: hooks.clone(),
                 responses: responses.clone(),
                 traffic: traffic.clone(),
+            }),
+            supervisor: Arc::new(Supervisor {
+                node: node.clone(),
+                status: status.clone(),
+                stats: stats.clone(),
+                latest: watch::Sender::default(),
             }),
             upgrader: Arc::new(Upgrader {
                 node: node.clone(),
@@ -304,6 +315,7 @@ impl Node {
             servers::routes::routes(self.servers.clone()),
             stats::routes::routes(self.stats.clone()),
             status::routes::routes(self.status.clone()),
+            supervision::routes(self.supervisor.clone()),
             switchover::routes::routes(self.switchover.clone()),
             upgrade::routes::routes(move |request| upgrade::upgrade(upgrader.clone(), request)),
             why::routes::routes(self.status.clone()),
@@ -385,6 +397,12 @@ impl Node {
         }));
         tasks.spawn(self.load.clone().record());
         tasks.spawn(self.responses.clone().record());
+        tasks.spawn(outages::driver::run(outages::driver::Handles {
+            outages: self.servers.outages.clone(),
+            health: self.health.clone(),
+            expiry: self.expiry.clone(),
+            peers: self.peers.clone(),
+        }));
         tasks.spawn(self.when_in_charge(probes::driver::run(self.probes.clone())));
         tasks.spawn(servers::losses::report(self.servers.clone(), self.peers.clone()));
         tasks.spawn(self.when_in_charge(self.servers.drains.clone().commit_pending()));
@@ -455,6 +473,12 @@ impl Node {
             }
             PeerRequest::TestServices(services) => {
                 Ok(PeerResponse::Unreachable(connect_test::unreachable(&self.health, services).await))
+            }
+            PeerRequest::SendControls(test) => Ok(PeerResponse::ControlResults(
+                outages::driver::serve_peer(&self.servers.outages, *test).await,
+            )),
+            PeerRequest::CheckPrograms(vips) => {
+                Ok(PeerResponse::ProgramsPassed(health::local::passing(&self.health, vips).await))
             }
             PeerRequest::PendingDrain(drain) => {
                 self.servers.drains.receive(drain).await.map(|()| PeerResponse::DrainApplied)

@@ -86,7 +86,7 @@ fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
     if let Some(why) = local_fault(service, inputs) {
         return Some(Inability { why: Obstacle::Other(why), is_here: true });
     }
-    if service.dummy || service.servers.is_empty() {
+    if service.dummy || service.servers.iter().all(|server| server.on_demand) {
         return None;
     }
     let states = || service.servers.iter().map(|server| (inputs.state)(service, server));

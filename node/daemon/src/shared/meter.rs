@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use cygnet_traffic::ending::By;
+use cygnet_traffic::outcome::Outcome;
 use cygnet_traffic::plan::{Plan, ServerState, ServiceState};
 
 use crate::types::tally::{Counters, SERVERS_MAX, Subject, Tally};
@@ -70,13 +71,21 @@ impl<'r> Pass<'r> {
 }
 
 fn read_service(state: &ServiceState, is_http: bool) -> Counters {
+    // These faults of the node give neither status 5xx, nor an end that counts as a failure.
+    let count = |outcome: Outcome| state.sum(|shard| &shard.outcomes[outcome as usize]);
+    let handshakes = count(Outcome::Certificate) + count(Outcome::Revocations);
     let events = if is_http {
         Counters::of_responses(state.responses())
+            .plus(&Counters::of_events(handshakes, handshakes + count(Outcome::Unreadable)))
     } else {
-        let failed = By::FAILURES.iter().map(|by| state.sum(|shard| &shard.ends[*by as usize])).sum();
-        Counters::of_events(state.sum(|shard| &shard.accepted), failed)
+        let failed: u64 = By::FAILURES.iter().map(|by| state.sum(|shard| &shard.ends[*by as usize])).sum();
+        Counters::of_events(state.sum(|shard| &shard.accepted), failed + handshakes)
     };
-    events.plus(&Counters::of_distribution(&state.distribution(|shard| &shard.first_byte)))
+    let bytes = Counters::of_bytes(
+        state.sum(|shard| &shard.local_from_client),
+        state.sum(|shard| &shard.local_to_client),
+    );
+    events.plus(&bytes).plus(&Counters::of_distribution(&state.distribution(|shard| &shard.first_byte)))
 }
 
 /// The traffic of a service that the target of a route or rule counts too, and the cluster must count once.

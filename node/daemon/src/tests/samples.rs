@@ -287,6 +287,9 @@ pub(crate) fn timing() -> ServiceTimings {
     let [connect, first_byte, duration] = [spread.clone(), spread.clone(), spread];
     let ends = vec![("done", 100), ("server", 2)];
     ServiceTimings {
+        outcomes: vec![(cygnet_traffic::outcome::Outcome::Response, 9)],
+        local_from_client: 80,
+        local_to_client: 160,
         service: "web".into(),
         connect,
         first_byte,

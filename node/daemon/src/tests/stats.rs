@@ -17,6 +17,7 @@ pub(crate) fn service_stats(name: &str) -> ServiceStats {
         failed: 0,
         to_server: 0,
         to_client: 0,
+        on_demand: false,
         responses: [0; 5],
         drained: false,
         starting: None,

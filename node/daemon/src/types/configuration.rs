@@ -1,5 +1,8 @@
 //! The cluster's configuration and its versions.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -245,6 +248,42 @@ pub struct ConfirmConfig {
 pub struct ConfigConfirmed {
     /// The confirmed version.
     pub version: u64,
+}
+
+/// A supervised change is confirmed this long before its deadline, which a slow commit must not miss.
+pub const SUPERVISION_MARGIN: Duration = Duration::from_secs(10);
+
+/// `POST /v1/config/supervision`: leaves it to the verdict whether an unconfirmed version is kept.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Supervise {
+    pub version: u64,
+    /// The services that were not down before the change.
+    pub working: BTreeSet<String>,
+    pub author: String,
+}
+
+/// `GET /v1/config/supervision`: the last change that this process has supervised.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Supervision {
+    /// 0 if there was none.
+    pub version: u64,
+    pub state: SupervisionState,
+    pub why: String,
+    /// After a confirmation: the services that have served no client since the change.
+    pub unverified: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SupervisionState {
+    #[default]
+    None,
+    Running,
+    Confirmed,
+    RolledBack,
+    /// A command or the deadline has put another version in its place.
+    Replaced,
 }
 
 /// The response to a committed change.

@@ -78,7 +78,7 @@ pub struct Facts {
     /// Why the country database of the access lists cannot be used, and the consequences.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub countries_problem: Option<String>,
-    /// Host names of servers that cannot be looked up. Their servers stay where they were.
+    /// Host names of servers that cannot be looked up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<NameFacts>,
     /// Hooks that are failing on this node. Those of other nodes are in their reports.
@@ -127,6 +127,9 @@ pub struct NameFacts {
     /// Time since the first failure.
     pub for_ms: u64,
     pub reason: String,
+    /// DNS denies the name, and some of its addresses are out of use, because they may belong to other machines by now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub withdrawn: bool,
 }
 
 /// The configuration on this node.

@@ -25,6 +25,8 @@ impl fmt::Display for Port {
 pub enum Stage {
     /// The network between the nodes, for packets with a client's address.
     Switch,
+    /// The network, for frames to the virtual MAC.
+    VirtualMac,
     Ingress,
     Prerouting,
     /// Another program has changed the destination.

@@ -265,4 +265,7 @@ pub struct ConditionsReport {
     /// The first of the conditions that only this node can observe.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub local: Vec<Condition>,
+    /// The condition behind the node's verdict, once that has lasted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worst: Option<Condition>,
 }

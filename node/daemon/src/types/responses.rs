@@ -80,8 +80,14 @@ pub struct Outage {
     pub servers: Vec<String>,
     /// The number of failures in a row.
     pub failures: u64,
-    /// The cause of the latest one.
+    /// The commonest cause.
     pub cause: String,
+    /// The evidence that does not come from clients alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proof: Option<String>,
+    /// Whether the requests are those for static files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_files: bool,
     pub remedy: String,
     /// The time since the latest one, if that is too long to know whether the service still fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,5 +1,6 @@
 //! The verbs that change the cluster's configuration.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use cygnet_ha::time::milliseconds;
 use super::super::Session;
 use super::super::exit::{Exit, Outcome, Stop};
 use super::super::output::printable;
-use super::{describe_pending_confirmation, lint_notes, print_difference, read, stale};
+use super::{describe_pending_confirmation, lint_notes, print_difference, read, stale, supervision};
 use cygnet_config::model::ClusterConfig;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
@@ -20,7 +21,7 @@ use cygnet_daemon::operations::configuration::source::skipped_files;
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::configuration::{
     Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion,
-    ConfirmConfig, NodeApplied, RollBack, RolledBack,
+    ConfirmConfig, NodeApplied, RollBack, RolledBack, SUPERVISION_MARGIN,
 };
 
 /// Default of `--wait`. A node applies a version within milliseconds, and a starting node within
@@ -72,6 +73,9 @@ struct ChangeOptions {
     /// Undo the change after this time, unless `cygnet config confirm` is run before
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     confirm_within: Option<Duration>,
+    /// With --confirm-within: undo the change as soon as a working service goes down, and otherwise confirm it at the end
+    #[arg(long, requires = "confirm_within")]
+    auto: bool,
     /// Even if it removes more than half of the virtual addresses, services or servers, resets open connections, or has a
     /// changed health check that fails on working servers
     #[arg(long)]
@@ -84,7 +88,16 @@ struct ChangeOptions {
 
 impl ChangeOptions {
     fn confirm_within_ms(&self) -> Option<u64> {
-        self.confirm_within.map(milliseconds)
+        let margin = if self.auto { SUPERVISION_MARGIN } else { Duration::ZERO };
+        self.confirm_within.map(|period| milliseconds(period.saturating_add(margin)))
+    }
+
+    /// With `--auto`, the services that work before the change.
+    fn working_services(&self, session: &mut Session<'_>) -> Result<Option<BTreeSet<String>>, Stop> {
+        match self.confirm_within {
+            Some(period) if self.auto => supervision::prepare(period, session).map(Some),
+            _ => Ok(None),
+        }
     }
 }
 
@@ -131,8 +144,9 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
         confirm_within_ms: options.confirm_within_ms(),
         force: options.force,
     };
+    let working = options.working_services(session)?;
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
-    finish(applied, options, session)
+    finish(applied, working, options, session)
 }
 
 fn question(action: &str, difference: &ConfigDiff) -> String {
@@ -215,9 +229,10 @@ pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Outcom
     session.confirm(options.yes, &question(&action, &difference))?;
     // The rollback must have the effect that was shown and confirmed.
     (request.version, request.if_version, request.dry_run) = (Some(back_to), Some(difference.version), false);
+    let working = options.working_services(session)?;
     let rolled: RolledBack = session.client.post("/v1/config/rollback", &request)?;
     match rolled.applied {
-        Some(applied) => finish(applied, options, session),
+        Some(applied) => finish(applied, working, options, session),
         None => Err(ApiError::new(ErrorCode::Error, "the node only made a dry run", "").into()),
     }
 }
@@ -230,7 +245,16 @@ pub(super) fn confirm(version: Option<u64>, session: &mut Session<'_>) -> Outcom
 }
 
 /// Waits if requested, and prints which nodes run the version.
-fn finish(mut applied: Applied, options: &ChangeOptions, session: &mut Session<'_>) -> Outcome {
+fn finish(
+    mut applied: Applied,
+    working: Option<BTreeSet<String>>,
+    options: &ChangeOptions,
+    session: &mut Session<'_>,
+) -> Outcome {
+    let is_supervised = options.auto && applied.changed && applied.confirmation.is_some();
+    if is_supervised && let Some(working) = working {
+        supervision::begin(applied.version, working, session)?;
+    }
     let unable = match options.wait {
         Some(limit) => wait_for_nodes(&mut applied, limit, session)?,
         // The other nodes follow a moment later. Without `--wait`, it is no error if some do not.
@@ -240,6 +264,10 @@ fn finish(mut applied: Applied, options: &ChangeOptions, session: &mut Session<'
         },
         None => Vec::new(),
     };
+    if is_supervised && session.screen.is_json() {
+        applied.notes.push(supervision::wait(applied.version, session)?.why);
+        applied.confirmation = None;
+    }
     if session.screen.write_if_json(&applied)? {
         return Ok(Exit::Ok);
     }
@@ -256,7 +284,16 @@ fn finish(mut applied: Applied, options: &ChangeOptions, session: &mut Session<'
             "could not be asked: {names}; it follows when it is back, and its status says if it cannot"
         ))?;
     }
-    if let Some(waiting) = &applied.confirmation {
+    if is_supervised {
+        let version = applied.version;
+        let period = humantime::format_duration(options.confirm_within.unwrap_or_default());
+        session.screen.line(&format!(
+            "v{version} is on trial for {period}; the node decides even if you interrupt this command"
+        ))?;
+        session.screen.out.flush()?;
+        let why = supervision::wait(version, session)?.why;
+        session.screen.line(&format!("v{version} is confirmed; {why}"))?;
+    } else if let Some(waiting) = &applied.confirmation {
         session.screen.line(&describe_pending_confirmation(waiting))?;
     }
     Ok(Exit::Ok)

@@ -9,6 +9,7 @@
 //! workers read one atomic for each server, its [`Admission`](crate::plan::Admission).
 
 mod checks;
+pub mod control;
 pub mod datagrams;
 mod event_limit;
 mod password;

@@ -7,6 +7,7 @@ use cygnet_ha::time::Time;
 
 use crate::ending::{By, End, Phase};
 use crate::http::LOGGED_VALUE_MAX;
+use crate::outcome::Outcome;
 
 /// The subject of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +91,8 @@ pub struct Record {
     pub to_client: u64,
     pub from_client: u64,
     pub end: End,
+    /// `None` for a connection that the kernel has forwarded, and for a UDP flow that got no server.
+    pub outcome: Option<Outcome>,
     /// The status that the client got; 0: none.
     pub status: u16,
     /// The version of TLS with the client; empty: none.

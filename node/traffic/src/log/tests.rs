@@ -33,6 +33,7 @@ fn service_to(to: LogTo, http: bool) -> Arc<ServicePlan> {
 fn record(kind: Kind) -> Record {
     let ms = |ms| Some(Duration::from_millis(ms));
     Record {
+        outcome: None,
         kind,
         id: 0xab_cdef,
         client: "192.0.2.7:51234".parse().unwrap(),

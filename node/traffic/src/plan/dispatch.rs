@@ -9,6 +9,7 @@ use super::ServicePlan;
 use super::admission::{Coverage, coverage_of, leads_elsewhere};
 use crate::access::may_pass;
 use crate::http::rules::{self, Denial, LocalResponse, Origin, Request, Rules, Scratch, Target, path};
+use crate::outcome::Outcome;
 use crate::tls::ClientPolicy;
 
 /// The path of ACME's http-01 challenges (RFC 8555 section 8.3). Servers may obtain certificates of their own.
@@ -64,6 +65,7 @@ pub fn dispatch<'a>(
             needs_date: true,
             body,
             reason: "",
+            outcome: Outcome::LocalResponse,
         };
         return Decision {
             site: entry,

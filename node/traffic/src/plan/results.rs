@@ -1,10 +1,7 @@
-//! The results of real requests and connections, as the workers record them: for the verdict about a service, and for the
-//! passive check of a server. A success only reads the atomics that workers share, unless it ends a series of failures.
+//! The passive check of a server. A success only reads the atomics that workers share, unless it ends a series of failures.
 
 use std::fmt;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cygnet_config::model::Service;
@@ -12,6 +9,7 @@ use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::LastTime;
+use crate::outcome::Outcome;
 
 /// How long the failures of a server count after its trial was due, if no client comes to renew them.
 const FAILURES_KEPT: Duration = Duration::from_secs(30);
@@ -36,23 +34,24 @@ impl RequestFailure {
     const WITHOUT_STATUS: [Self; 6] =
         [Self::Local, Self::Connect, Self::Tls, Self::Closed, Self::Timeout, Self::Abandoned];
 
-    /// Whether no client can cause the failure by what it sends.
-    #[must_use]
-    pub fn precedes_request(self) -> bool {
-        matches!(self, Self::Local | Self::Connect | Self::Tls)
+    pub(crate) fn outcome(self) -> Outcome {
+        match self {
+            Self::Local => Outcome::CannotConnect,
+            Self::Connect => Outcome::Connect,
+            Self::Tls => Outcome::ServerTls,
+            Self::Closed => Outcome::NoResponse,
+            Self::Timeout => Outcome::Timeout,
+            Self::Abandoned => Outcome::Abandoned,
+            Self::Status(status) => Outcome::of_status(status),
+        }
     }
 }
 
 impl fmt::Display for RequestFailure {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Local => out.write_str("the node cannot open connections"),
-            Self::Connect => out.write_str("the connect fails"),
-            Self::Tls => out.write_str("the TLS handshake with the server fails"),
-            Self::Closed => out.write_str("the connection ends without a valid response"),
-            Self::Timeout => out.write_str("no response in time"),
-            Self::Abandoned => out.write_str("clients give up waiting for a response"),
             Self::Status(status) => write!(out, "status {status}"),
+            other => out.write_str(other.outcome().description()),
         }
     }
 }
@@ -73,53 +72,6 @@ impl LastFailure {
     fn get(&self) -> RequestFailure {
         let code = self.0.load(Ordering::Relaxed);
         RequestFailure::WITHOUT_STATUS.get(usize::from(code)).copied().unwrap_or(RequestFailure::Status(code))
-    }
-}
-
-/// The details of a service's results. Their numbers are in the workers' own counters.
-#[derive(Debug, Default)]
-pub struct ServiceResults {
-    last_failure: LastFailure,
-    last_client: AtomicU64,
-    has_responded: AtomicBool,
-}
-
-impl ServiceResults {
-    pub(crate) fn set_last_failure(&self, failure: RequestFailure) {
-        self.last_failure.set(failure);
-    }
-
-    /// The cause of the latest failure, if there was any.
-    #[must_use]
-    pub fn last_failure(&self) -> RequestFailure {
-        self.last_failure.get()
-    }
-
-    pub(crate) fn set_last_client(&self, client: IpAddr) {
-        let mut hasher = DefaultHasher::new();
-        match client.to_canonical() {
-            IpAddr::V4(address) => address.hash(&mut hasher),
-            // One host can have a whole /64.
-            IpAddr::V6(address) => (address.to_bits() >> 64).hash(&mut hasher),
-        }
-        self.last_client.store(hasher.finish(), Ordering::Relaxed);
-    }
-
-    /// Identifies the client of the latest failure.
-    #[must_use]
-    pub fn last_client(&self) -> u64 {
-        self.last_client.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_responded(&self) {
-        if !self.has_responded() {
-            self.has_responded.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether a server has ever sent a byte. In some protocols, such as syslog, none does.
-    pub(crate) fn has_responded(&self) -> bool {
-        self.has_responded.load(Ordering::Relaxed)
     }
 }
 

@@ -1,17 +1,17 @@
-//! Watches the directories of `files`: whether they exist, and which `index.html` they have.
+//! Watches the directories of `files`: whether they can be served, and which `index.html` they have.
 //!
 //! Workers resolve a root for each request, so nothing is loaded here. A root may be on a mount that hangs, so only a thread
 //! that can be left behind touches it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::ClusterConfig;
+use cygnet_config::model::{ClusterConfig, Conditions, Fallback, Rule};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use openssl::sha::sha256;
 
@@ -27,6 +27,8 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(5);
 const THREADS_MAX: usize = 32;
 /// The length of the start of `index.html` that nodes compare.
 const INDEX_BYTES_MAX: u64 = 1 << 20;
+/// Maximum number of entries that the search for a readable file visits.
+const ENTRIES_MAX: usize = 2000;
 /// The directories that `ProtectHome` and `PrivateTmp` of the systemd unit hide.
 const HIDDEN_BY_UNIT: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
@@ -42,7 +44,14 @@ pub fn with_timeout<T: Send + 'static>(
 
 /// The roots of a configuration, by the services that have them.
 #[derive(Clone, Debug, Default)]
-pub struct Roots(Arc<BTreeMap<Arc<str>, Vec<Arc<Root>>>>);
+pub struct Roots(Arc<BTreeMap<Arc<str>, Vec<Use>>>);
+
+#[derive(Debug)]
+struct Use {
+    root: Arc<Root>,
+    /// Whether the root has the site's own pages. Any other one, such as a directory of uploads, may rightly be empty.
+    is_main: bool,
+}
 
 impl Roots {
     /// The roots of the next configuration. Only the new ones are examined.
@@ -51,13 +60,16 @@ impl Roots {
         let mut new = Vec::new();
         let mut all: BTreeMap<Arc<str>, Vec<_>> = BTreeMap::new();
         for service in &config.services {
-            for path in service.rules.iter().filter_map(|rule| rule.files.as_deref()) {
+            for rule in &service.rules {
+                let Some(path) = rule.files.as_deref() else { continue };
                 let root = known.entry(path).or_insert_with(|| {
                     let root = Root::new(path);
                     new.push(Arc::clone(&root));
                     root
                 });
-                all.entry(service.name.as_str().into()).or_default().push(Arc::clone(root));
+                all.entry(service.name.as_str().into())
+                    .or_default()
+                    .push(Use { root: Arc::clone(root), is_main: is_main(rule) });
             }
         }
         examine(new, REFRESH_TIMEOUT);
@@ -65,7 +77,7 @@ impl Roots {
     }
 
     fn by_path(&self) -> HashMap<&Path, Arc<Root>> {
-        self.0.values().flatten().map(|root| (&*root.path, Arc::clone(root))).collect()
+        self.0.values().flatten().map(|Use { root, .. }| (&*root.path, Arc::clone(root))).collect()
     }
 
     /// Examines the roots again.
@@ -78,17 +90,33 @@ impl Roots {
 
     /// Why a service cannot serve the files of one of its roots.
     pub(super) fn problem(&self, service: &str) -> Option<String> {
-        self.0.get(service)?.iter().find_map(|root| root.problem())
+        self.0.get(service)?.iter().find_map(|Use { root, is_main }| match root.problem() {
+            None if *is_main => root.state().defect.clone(),
+            problem => problem,
+        })
+    }
+
+    /// Whether the first examination of some root is still in progress.
+    #[must_use]
+    pub fn is_awaited(&self) -> bool {
+        self.0.values().flatten().any(|Use { root, .. }| {
+            let state = root.state();
+            state.result.is_none() && state.began.is_some_and(|began| began.elapsed() < HANG_TIMEOUT)
+        })
     }
 
     /// For each service whose roots are all usable, a digest of their `index.html`. Other nodes compare it.
     pub fn index_digests(&self) -> impl Iterator<Item = (&str, u32)> {
-        let add = |sum: u32, root: &Arc<Root>| match &root.state().result {
+        let add = |sum: u32, Use { root, .. }: &Use| match &root.state().result {
             Some(Ok(index)) => Some(sum.wrapping_mul(31).wrapping_add(index.digest)),
             _ => None,
         };
         self.0.iter().filter_map(move |(service, roots)| Some((&**service, roots.iter().try_fold(0, add)?)))
     }
+}
+
+fn is_main(rule: &Rule) -> bool {
+    rule.when == Conditions::default() && rule.fallback != Some(Fallback::Servers)
 }
 
 /// The roots that `new` has and `running` does not, each once, with its key.
@@ -138,6 +166,8 @@ struct State {
     /// The start of the examination in progress.
     began: Option<Instant>,
     result: Option<Result<Index, String>>,
+    /// Why the directory, which opens, cannot be the main root of a site.
+    defect: Option<String>,
 }
 
 /// The version of `index.html`. A missing file counts as an empty one.
@@ -166,7 +196,9 @@ impl Root {
         let known = state.result.clone().and_then(Result::ok);
         drop(state);
         let result = enter(&self.path).map(|()| read_index(&self.path.join("index.html"), known));
+        let defect = defect(&self.path);
         let mut state = self.state();
+        state.defect = defect;
         state.began = None;
         state.result = Some(result);
     }
@@ -199,6 +231,46 @@ fn enter(root: &Path) -> Result<(), String> {
     Err(format!("cannot open the directory {}: {error}; {remedy}", root.display()))
 }
 
+fn defect(root: &Path) -> Option<String> {
+    let index = root.join("index.html");
+    if index.is_file() {
+        let error = File::open(&index).err().filter(|error| error.kind() == ErrorKind::PermissionDenied)?;
+        return Some(format!("cannot read {}: {error}; correct the owner or the mode", index.display()));
+    }
+    if may_have_readable_file(root) {
+        return None;
+    }
+    Some(format!("the directory {} has no readable file; check its mount and the modes", root.display()))
+}
+
+/// False if it is certain that no file below a directory can be served. Blocks on the disk.
+pub(crate) fn may_have_readable_file(root: &Path) -> bool {
+    let mut pending = vec![root.to_owned()];
+    for _ in 0..ENTRIES_MAX {
+        let Some(path) = pending.pop() else { return false };
+        let opened = match fs::metadata(&path) {
+            Ok(metadata) if metadata.is_file() => File::open(&path).map(drop),
+            Ok(metadata) if metadata.is_dir() => match fs::read_dir(&path) {
+                Ok(entries) => {
+                    pending.extend(entries.flatten().take(ENTRIES_MAX - pending.len()).map(|it| it.path()));
+                    continue;
+                }
+                // Files can be opened in a directory that cannot be listed.
+                Err(_) => fs::metadata(path.join(".")).map(drop),
+            },
+            Ok(_) => continue,
+            Err(error) => Err(error),
+        };
+        // Any other error, such as a lack of descriptors, says nothing about the file.
+        if !opened
+            .is_err_and(|error| matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::NotFound))
+        {
+            return true;
+        }
+    }
+    true
+}
+
 fn read_index(path: &Path, known: Option<Index>) -> Index {
     let stamp = Stamp::of([path]);
     if let Some(known) = known.filter(|known| known.stamp == stamp) {
@@ -222,7 +294,9 @@ mod tests {
     /// One site for each root, named by its position.
     fn config(roots: &[&Path]) -> ClusterConfig {
         let site = |(at, root)| {
-            format!("[[site]]\nnames = ['s{at}']\ntls = false\nrule = [{{ files = {root:?} }}]\n")
+            format!(
+                "[[site]]\nnames = ['s{at}']\ntls = false\nrule = [{{ path = '/files', files = {root:?} }}]\n"
+            )
         };
         cygnet_config::parse_cluster(&roots.iter().enumerate().map(site).collect::<String>(), "c").unwrap()
     }
@@ -254,10 +328,24 @@ mod tests {
         fs::create_dir(&later).unwrap();
         refresh_until(&roots, || roots.problem("s1").is_none() && is_equal());
 
-        roots.0["s0"][0].state().began = Instant::now().checked_sub(HANG_TIMEOUT);
+        roots.0["s0"][0].root.state().began = Instant::now().checked_sub(HANG_TIMEOUT);
         assert!(roots.problem("s0").unwrap().contains("does not respond"));
         fs::write(later.join("index.html"), "new").unwrap();
         refresh_until(&roots, || !is_equal());
+    }
+
+    #[test]
+    fn only_the_main_root_of_a_site_needs_a_file_and_an_empty_one_can_be_applied() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join("assets")).unwrap();
+        let mut config = config(&[folder.path(), folder.path()]);
+        config.services[0].rules[0].when = Conditions::default();
+        assert_eq!(check(&config, &ClusterConfig::default()), []);
+        let roots = Roots::default().updated(&config);
+        refresh_until(&roots, || roots.problem("s0").is_some_and(|it| it.contains("no readable file")));
+        assert_eq!(roots.problem("s1"), None);
+        fs::write(folder.path().join("assets/app.js"), "").unwrap();
+        refresh_until(&roots, || roots.problem("s0").is_none());
     }
 
     #[test]

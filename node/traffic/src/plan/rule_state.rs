@@ -5,7 +5,9 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwapOption;
 use cygnet_config::model::{ClientRate, ClusterConfig, Conditions, HttpFile, Rule, Service};
 use cygnet_config::{CLUSTER_FILE, Problem};
 
@@ -129,11 +131,19 @@ pub(super) struct WatchedFile {
     content: SharedContent,
     /// The version that was read last, and why it is unusable.
     last: Mutex<Option<(Stamp, Option<String>)>>,
+    /// When a reload has found the file empty, while it is.
+    emptied: ArcSwapOption<Instant>,
 }
 
 impl WatchedFile {
     fn new(kind: HttpFile, path: &Path) -> Self {
-        Self { kind, path: path.to_owned(), content: SharedContent::default(), last: Mutex::default() }
+        Self {
+            kind,
+            path: path.to_owned(),
+            content: SharedContent::default(),
+            last: Mutex::default(),
+            emptied: ArcSwapOption::empty(),
+        }
     }
 
     /// Reads the file if it has changed or was unusable, and returns whether the result is new.
@@ -143,10 +153,25 @@ impl WatchedFile {
         if matches!(&*last, Some((known, None)) if *known == stamp) {
             return false;
         }
-        let problem =
-            load(self.kind, &self.path).map(|content| self.content.store(Some(Arc::new(content)))).err();
+        let problem = self.reload().err();
         let now = Some((stamp, problem));
         std::mem::replace(&mut *last, now) != *last
+    }
+
+    fn reload(&self) -> Result<(), String> {
+        let bytes = read(self.kind, &self.path)?;
+        let is_empty = self.kind != HttpFile::Page && bytes.trim_ascii().is_empty();
+        let was_loaded = self.content.swap(Some(Arc::new(parse(self.kind, &self.path, bytes)?))).is_some();
+        if !is_empty {
+            self.emptied.store(None);
+        } else if was_loaded && self.emptied.load().is_none() {
+            self.emptied.store(Some(Arc::new(Instant::now())));
+        }
+        Ok(())
+    }
+
+    pub(super) fn emptied(&self) -> Option<(&Path, Duration)> {
+        Some((&self.path, self.emptied.load().as_ref()?.elapsed()))
     }
 
     /// The path of a list or password file that was never loaded. Takes no lock.
@@ -166,6 +191,10 @@ impl WatchedFile {
 }
 
 fn load(kind: HttpFile, path: &Path) -> Result<Content, String> {
+    parse(kind, path, read(kind, path)?)
+}
+
+fn read(kind: HttpFile, path: &Path) -> Result<Vec<u8>, String> {
     let mib_max = if kind == HttpFile::Page { PAGE_MIB_MAX } else { LIST_MIB_MAX };
     let unreadable =
         |error| format!("cannot read {}: {error}; each node needs it, readable by Cygnet", path.display());
@@ -181,6 +210,10 @@ fn load(kind: HttpFile, path: &Path) -> Result<Content, String> {
             path.display()
         ));
     }
+    Ok(bytes)
+}
+
+fn parse(kind: HttpFile, path: &Path, bytes: Vec<u8>) -> Result<Content, String> {
     Content::parse(kind, path, bytes).map_err(|why| format!("{}: {why}", path.display()))
 }
 

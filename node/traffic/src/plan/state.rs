@@ -11,13 +11,12 @@ use tokio::sync::Notify;
 
 use super::shards::Shards;
 use super::unknown_hosts::UnknownHosts;
-use super::{
-    Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, ServiceResults, SlowStart,
-};
+use super::{Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, Samples, SlowStart};
 use crate::availability::{Availability, Change, Evidence, FixedBlacklist, Outage, Rules, State};
 use crate::clients::Rates;
 use crate::ending::{By, End};
 use crate::local_arc::LocalArc;
+use crate::outcome::{Counts, Outcome};
 
 /// A counter that any thread can read. Relaxed, because the figures are for people: no decision depends on
 /// them.
@@ -410,9 +409,11 @@ pub struct ServiceShard {
     pub ends: [Counter; By::ALL.len()],
     /// The HTTP responses to the service's clients.
     pub responses: Responses,
-    /// The requests, or without HTTP the connections, that a server has served, and those that have failed.
-    pub successes: Counter,
-    pub failures: Counter,
+    /// Indexed by [`Outcome`].
+    pub outcomes: [Counter; Outcome::ALL.len()],
+    /// The bytes from and to clients that have passed no server: those of files, redirects and errors.
+    pub local_from_client: Counter,
+    pub local_to_client: Counter,
     /// The connections that a route has passed to another service, which counts them too.
     pub routed: Counter,
     /// The responses to requests that a rule has passed to another service, which counts them too.
@@ -467,8 +468,8 @@ pub struct ServiceState {
     pub refused_locally: super::LastTime,
     /// When a request was last refused because the disk did not take its body.
     pub refused_body: super::LastTime,
-    /// The cause and the client of the latest failure.
-    pub results: ServiceResults,
+    pub samples: Samples,
+    has_responded: AtomicBool,
     /// The process that has taken over has a usable server that this one cannot select.
     pub is_outdated: AtomicBool,
     /// How many lost log lines were reported in the log itself, and how many as events.
@@ -499,7 +500,8 @@ impl ServiceState {
             refused_full: super::LastTime::default(),
             refused_body: super::LastTime::default(),
             refused_locally: super::LastTime::default(),
-            results: ServiceResults::default(),
+            samples: Samples::default(),
+            has_responded: AtomicBool::new(false),
             is_outdated: AtomicBool::new(false),
             lost_lines_logged: Counter::default(),
             lost_lines_reported: Counter::default(),
@@ -511,6 +513,29 @@ impl ServiceState {
             queue: Queue::new(shards),
             shards: Shards::new(shards),
         })
+    }
+
+    pub(crate) fn set_responded(&self) {
+        if !self.has_responded() {
+            self.has_responded.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a server has ever sent a byte. In some protocols, such as syslog, none does.
+    pub(crate) fn has_responded(&self) -> bool {
+        self.has_responded.load(Ordering::Relaxed)
+    }
+
+    /// The outcomes over all workers.
+    #[must_use]
+    pub fn outcomes(&self) -> Counts {
+        let mut counts = Counts::default();
+        for shard in self.shards.iter() {
+            for (sum, counter) in counts.iter_mut().zip(&shard.outcomes) {
+                *sum += counter.get();
+            }
+        }
+        counts
     }
 
     /// The connection rates of its clients; allocated with the first call.

@@ -39,6 +39,7 @@ pub use control::{ListenError, Settings, StopReport, Workers, connections_that_f
 pub use event_loop::open::{ConnectionFilter, OpenConnection};
 pub(crate) use io::proxy_protocol;
 pub use reporting::stage::Stage;
+pub(crate) use requests::files::find_file;
 pub use tcp::connection::ConnectionInfo;
 pub use tcp::sweep::Sweep;
 pub(crate) use upstream::failure::is_local;

@@ -57,6 +57,15 @@ impl From<ErrorStack> for TlsError {
 }
 
 impl TlsError {
+    /// Whether a certificate was refused for want of a usable revocation list. A client's then has valid signatures.
+    pub(crate) fn lacks_revocation_list(&self) -> bool {
+        matches!(self, Self::Certificate(why) if why.contains("CRL"))
+    }
+
+    pub(crate) fn has_unknown_issuer(&self) -> bool {
+        matches!(self, Self::Certificate(why) if why.contains("issuer certificate") || why.contains("in certificate chain"))
+    }
+
     /// Classifies the library's error about `ssl`. `handshake_done`: the handshake was complete.
     pub(crate) fn of(ssl: &SslRef, error: &openssl::ssl::Error, handshake_done: bool) -> Self {
         let reason = error.ssl_error().map_or_else(|| error.to_string(), error_text);

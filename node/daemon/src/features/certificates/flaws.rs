@@ -29,14 +29,22 @@ impl Checked {
     /// The services that lose all clients of a name, each with the reason. ACME reports its missing certificates itself.
     fn refused(&self) -> impl Iterator<Item = (&String, &Flaw)> {
         self.reviews.iter().filter_map(|(service, Review { flaws, .. })| {
-            Some((service, flaws.iter().find(|it| matches!(it.kind, FlawKind::Refused | FlawKind::Expired))?))
+            Some((service, flaws.iter().find(|flaw| refuses_all(flaw))?))
         })
     }
+}
+
+fn refuses_all(flaw: &Flaw) -> bool {
+    matches!(flaw.kind, FlawKind::Refused | FlawKind::Expired)
 }
 
 impl FlawMonitor {
     pub(crate) fn update(&self, version: u64, reviews: BTreeMap<String, Review>) {
         *self.checked() = Checked { version: Some(version), reviews };
+    }
+
+    pub(crate) fn is_refused(&self, service: &str) -> bool {
+        self.checked().reviews.get(service).is_some_and(|review| review.flaws.iter().any(refuses_all))
     }
 
     pub(crate) fn facts(&self) -> Vec<CertificateFlaw> {

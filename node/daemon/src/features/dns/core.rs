@@ -12,6 +12,7 @@ use cygnet_ha::state::{Machines, Names, ResolvedAddresses, Servers, SetNames};
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::health::Health;
 
+use super::denials::Denials;
 use super::failover::Failover;
 use super::pending::{self, Pending, Saved};
 use super::schedule::{Schedule, Transition};
@@ -77,6 +78,7 @@ pub struct Tracker {
     version: u64,
     lookups: usize,
     failovers: BTreeMap<String, Failover>,
+    pub(super) denials: Denials,
     /// This node's results that the log lacks.
     pending: Saved,
     /// The names whose pending addresses are from before a long absence. A lookup precedes their proposal.
@@ -113,8 +115,26 @@ impl Tracker {
         self.outdated.retain(|name| self.pending.contains_key(name));
         // A name that is not configured is not looked up, so its addresses would stay outdated.
         self.pending.retain(|name, _| !self.outdated.contains(name) || names.contains_key(name.as_str()));
+        self.observe_servers(&names, inputs);
         let (lookups, proposal) = (self.due_lookups(&names, inputs), self.proposal(inputs));
         [self.save(inputs.now), lookups, proposal].into_iter().flatten().collect()
+    }
+
+    fn observe_servers(&mut self, names: &BTreeMap<&str, Uses<'_>>, inputs: Inputs<'_>) {
+        if inputs.version > 0 {
+            self.denials.retain(|name| names.contains_key(name));
+        }
+        for (name, uses) in names {
+            let addresses = self.addresses_of(name, inputs.agreed.names);
+            for (service, server, address) in uses.servers(&addresses) {
+                if (inputs.health)(service, &server) == Health::Down
+                    || (inputs.has_just_failed)(service, &server)
+                {
+                    self.denials.on_server_failure(name, address);
+                }
+            }
+            self.denials.follow_peer(name, is_resolved_by_peer(name, inputs.view) == Some(true), inputs.now);
+        }
     }
 
     /// Whether a poll may have work although no input has changed.
@@ -161,6 +181,7 @@ impl Tracker {
                 |(service, server): (&str, String)| (inputs.health)(service, &server) == Health::Down;
             // Another node may have committed an older result.
             if !self.schedule.confirms(name, &addresses)
+                || self.denials.needs_confirmation(name)
                 || uses.single_address_servers().any(|server| has_failed(inputs, server))
                 || uses.numbered(&addresses).any(is_down)
             {
@@ -190,12 +211,9 @@ impl Tracker {
 
     /// Whether this node looks a name up.
     fn resolves(&self, name: &str, view: &ClusterView) -> bool {
-        let lacks = |unresolved: &[String]| {
-            unresolved.len() >= UNRESOLVED_REPORTED || unresolved.iter().any(|other| other == name)
-        };
-        let designated = view.designated().and_then(|id| view.peer(id)?.report());
         view.is_designated()
-            || designated.is_some_and(|report| lacks(&report.unresolved))
+            || is_resolved_by_peer(name, view) == Some(false)
+            || self.denials.is_denied(name)
             || self.outdated.contains(name)
             // Otherwise its condition would end, until the designated node has failed too.
             || self.schedule.is_failing(name)
@@ -221,9 +239,15 @@ impl Tracker {
                 continue;
             };
             let before = self.addresses_of(&name, inputs.agreed.names);
+            if found.as_ref().is_err_and(|failure| !failure.is_temporary()) {
+                self.denials.on_denied(&name);
+            }
             let result = found.map_err(Failure::reason).and_then(|found| {
                 Ok((uses.accept(&found, &before, known, inputs.agreed)?, found.ttl.min(self.dns.max_ttl)))
             });
+            if result.is_ok() {
+                self.denials.on_confirmed(&name);
+            }
             if self.outdated.remove(&name) && result.is_err() && inputs.view.leader.is_some() {
                 // The other nodes may have resolved the name in the meantime.
                 self.pending.remove(&name);
@@ -310,6 +334,7 @@ impl Tracker {
             name: name.to_owned(),
             for_ms: milliseconds(now.since(failing.since)),
             reason: failing.reason.clone(),
+            withdrawn: self.denials.is_denied(name) && self.denials.needs_confirmation(name),
         });
         facts.collect()
     }
@@ -318,7 +343,9 @@ impl Tracker {
     #[must_use]
     pub fn unresolved(&self) -> Vec<String> {
         let unshared = self.pending.keys().filter(|name| !self.proposing.contains(name)).map(String::as_str);
-        let names: BTreeSet<&str> = self.schedule.failing().map(|(name, _)| name).chain(unshared).collect();
+        let withdrawn = self.denials.withdrawn().map(|(name, _)| name.as_str());
+        let names: BTreeSet<&str> =
+            self.schedule.failing().map(|(name, _)| name).chain(unshared).chain(withdrawn).collect();
         names.into_iter().take(UNRESOLVED_REPORTED).map(str::to_owned).collect()
     }
 
@@ -329,8 +356,10 @@ impl Tracker {
         };
         let (fail, recover) = (of(Transition::Fails), of(Transition::Recovers));
         if let Some((_, failing)) = self.schedule.failing().find(|(name, _)| fail.contains(name)) {
-            let what =
-                format!("DNS has no usable answer for {}; servers keep their addresses", FirstNames(&fail));
+            let what = format!(
+                "DNS has no usable answer for {}; working servers keep their addresses",
+                FirstNames(&fail)
+            );
             events.record(Severity::Warning, "names", what, &*failing.reason);
         }
         if !recover.is_empty() {
@@ -338,6 +367,12 @@ impl Tracker {
             events.record(Severity::Info, "names", what, "");
         }
     }
+}
+
+/// Whether the node that looks the names up reports no failure for this one; `None` if that is no connected peer.
+fn is_resolved_by_peer(name: &str, view: &ClusterView) -> Option<bool> {
+    let unresolved = &view.peer(view.designated()?)?.report()?.unresolved;
+    Some(unresolved.len() < UNRESOLVED_REPORTED && unresolved.iter().all(|other| other != name))
 }
 
 /// Whether a server is down from this node, or has another role: the name of a primary follows a promotion.

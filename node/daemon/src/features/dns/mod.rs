@@ -10,6 +10,7 @@
 
 mod cache;
 pub mod core;
+mod denials;
 mod driver;
 mod failover;
 pub(crate) mod other_family;
@@ -30,7 +31,9 @@ use tokio::sync::watch;
 
 use self::core::Tracker;
 use crate::shared::context::NodeContext;
+use crate::shared::lifecycle::{End, Lifecycle};
 use crate::types::facts::NameFacts;
+use denials::{Addresses, Denials};
 use other_family::Replacements;
 use pending::Saved;
 
@@ -40,12 +43,13 @@ pub(crate) use preflight::{commit_resolved, objection};
 pub use resolver::{Failure, Found};
 pub use validate::OwnAddresses;
 
-/// The other features' handle to the host names. It needs no hand-over: its state is in a file after each change.
+/// The other features' handle to the host names.
 pub(crate) struct HostNames {
     node: Arc<NodeContext>,
     tracker: Mutex<Tracker>,
     own: Mutex<Arc<Saved>>,
-    /// Counts the changes of `own` and `replacements`.
+    withdrawn: Mutex<Addresses>,
+    /// Counts the changes of `own`, `withdrawn` and `replacements`.
     changed: watch::Sender<u64>,
     /// The addresses of the new names in a configuration that is about to be applied.
     found: Mutex<BTreeMap<String, ResolvedAddresses>>,
@@ -58,8 +62,14 @@ impl HostNames {
         let mut tracker = Tracker::default();
         driver::restore(&node, &mut tracker);
         let own = Mutex::new(Arc::new(tracker.pending().clone()));
+        let withdrawn = node.inherited.of::<Self>();
+        tracker.denials = match withdrawn.clone() {
+            Some(withdrawn) => Denials::after_upgrade(withdrawn),
+            None => Denials::after_start(stored_addresses(&tracker, &node.replicated.borrow().names)),
+        };
         Self {
             node,
+            withdrawn: Mutex::new(withdrawn.unwrap_or_default()),
             tracker: Mutex::new(tracker),
             own,
             changed: watch::Sender::new(0),
@@ -76,6 +86,7 @@ impl HostNames {
     /// A configuration with this node's addresses for its host names.
     pub(crate) fn resolved(&self, configured: &ClusterConfig, agreed: &Names) -> ClusterConfig {
         let mut cluster = cygnet_config::resolved(configured, &|name| self.addresses_of(name, agreed));
+        denials::withdraw(&mut cluster, &lock(&self.withdrawn));
         other_family::replace(&mut cluster, &self.replacements());
         cluster
     }
@@ -122,11 +133,33 @@ impl HostNames {
 
     fn publish(&self) {
         let tracker = lock(&self.tracker);
-        if *self.own() != *tracker.pending() {
+        let withdrawn: Addresses =
+            tracker.denials.withdrawn().map(|(name, all)| (name.clone(), all.clone())).collect();
+        if *self.own() != *tracker.pending() || *lock(&self.withdrawn) != withdrawn {
+            *lock(&self.withdrawn) = withdrawn;
             *lock(&self.own) = Arc::new(tracker.pending().clone());
             self.changed.send_modify(|count| *count += 1);
         }
     }
+}
+
+impl Lifecycle for HostNames {
+    const NAME: &'static str = "withdrawn-addresses";
+    type HandOver = Addresses;
+
+    fn hand_over(&self) -> Addresses {
+        lock(&self.withdrawn).clone()
+    }
+
+    /// The other state is in a file after each change.
+    async fn close(self: Arc<Self>, _: End) {}
+}
+
+fn stored_addresses(tracker: &Tracker, agreed: &Names) -> Addresses {
+    let names = agreed.names().chain(tracker.pending().keys().map(String::as_str));
+    let addresses =
+        |name: &str| tracker.addresses_of(name, agreed).iter().map(|(_, it)| it.address).collect();
+    names.map(|name| (name.to_owned(), addresses(name))).collect()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

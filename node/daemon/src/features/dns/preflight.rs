@@ -72,11 +72,15 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
         let resolved = match resolver.resolve(name, &before, timeout).await {
             Ok(found) => with_agreed(&hosts.node, |agreed| uses.accept(&found, &before, &known, agreed)),
             Err(failure) if failure.is_temporary() => return None,
-            Err(failure) => Err(failure.reason()),
+            Err(failure) => {
+                lock(&hosts.tracker).denials.on_denied(name);
+                Err(failure.reason())
+            }
         };
         (resolved.is_ok() || is_needed).then_some(resolved)
     });
     let results = join_all(lookups).await;
+    hosts.publish();
     let mut all = BTreeMap::new();
     let mut problems = Vec::new();
     for ((&name, uses), resolved) in wanted.iter().zip(results) {

@@ -1,6 +1,7 @@
 //! Groups the servers of the cluster file by host name, and derives the constraints on each name's addresses.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use cygnet_config::model::{ClusterConfig, DataPath, Server, Service};
 use cygnet_config::{KERNEL_SERVERS_MAX, all_servers, expands_to_many, numbered_name};
@@ -120,6 +121,20 @@ impl Uses<'_> {
                 .iter()
                 .map(move |(number, _)| (service.name.as_str(), numbered_name(&entry.name, number)))
         })
+    }
+
+    /// All servers that have an address: service, name and address.
+    pub(super) fn servers(&self, resolved: &ResolvedAddresses) -> Vec<(&str, String, IpAddr)> {
+        let mut all = Vec::new();
+        for (service, server) in self.single_address_servers() {
+            all.extend(resolved.first().map(|first| (service, server.to_owned(), first.address)));
+        }
+        for (service, entry) in self.pool_entries() {
+            for (number, record) in resolved.iter() {
+                all.push((service.name.as_str(), numbered_name(&entry.name, number), record.address));
+            }
+        }
+        all
     }
 
     /// The configured servers that expand to one server for each address.

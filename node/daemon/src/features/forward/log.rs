@@ -145,6 +145,7 @@ impl<'w> ConnectionLog<'w> {
             server: server.and_then(|position| position.try_into().ok()),
             retries: 0,
             to_client,
+            outcome: None,
             from_client,
             end,
             status: 0,

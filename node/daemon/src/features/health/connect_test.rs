@@ -93,7 +93,7 @@ impl TestTarget {
         if settings.dsr.is_some() || settings.direct_return || settings.dummy || settings.check.is_some() {
             return None;
         }
-        let server = service.regular().get(position)?;
+        let server = service.regular().get(position).filter(|server| !server.settings.on_demand)?;
         match &server.address {
             Endpoint::Inet(address) if settings.transport == Transport::Udp => Some(Self::Host(address.ip())),
             Endpoint::Inet(address) => {
@@ -207,6 +207,9 @@ async fn test_targets(targets: Vec<TestTarget>) -> Results {
 
 /// Tests the servers in rounds, until it is dropped.
 pub(crate) async fn run(monitor: Arc<Monitor>) {
+    // The first round follows the first plan at once, because a move to this node waits for it.
+    let mut changes = monitor.changes();
+    while monitor.core().services.is_empty() && changes.changed().await.is_ok() {}
     let mut tick = interval(INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -69,6 +69,8 @@ pub struct Core {
     /// The position of the service at which the next sweep begins.
     swept: usize,
     tests: Rotation,
+    /// Whether a round of connect tests has ended. In a large configuration it covers only some servers.
+    has_tested: bool,
     tested_hosts: Hosts,
     decided: Time,
     round: Round,
@@ -134,6 +136,7 @@ impl Core {
             due: Due::All,
             swept: 0,
             tests: Rotation::default(),
+            has_tested: false,
             tested_hosts: Hosts::default(),
             decided: Time::ZERO,
             round,
@@ -233,6 +236,20 @@ impl Core {
     #[must_use]
     pub fn decision(&self, service: &str, server: &str) -> Decision {
         self.server(service, server).map(|server| server.decision).unwrap_or_default()
+    }
+
+    /// The services and local programs for which the first checks or connect tests have yet to show whether they work.
+    pub(super) fn awaited(&self) -> BTreeSet<String> {
+        let programs = self.targets.keys().filter(|key| {
+            self.service(&key.0).is_none() && self.checks.verdict(key).is_some_and(Verdict::is_awaited)
+        });
+        let services =
+            self.services.iter().filter(|service| service.is_awaited(&self.checks, self.has_tested));
+        programs
+            .map(|(name, _)| name)
+            .chain(services.map(|it| &it.plan.name))
+            .map(ToString::to_string)
+            .collect()
     }
 
     /// The deposed primaries of a service whose writers are refused.
@@ -353,6 +370,7 @@ impl Core {
     /// Takes the results of a round, with its start and its end.
     pub fn record_tests(&mut self, times: (Time, Time), round: &Results) {
         self.tests.record(round);
+        self.has_tested |= !round.is_empty();
         let tested: BTreeSet<usize> =
             round.keys().flat_map(|target| self.tests.services_of(target)).collect();
         for position in tested {

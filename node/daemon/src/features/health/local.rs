@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use cygnet_config::model::{Endpoint, LocalCheck, TlsConnect, Vip};
 use cygnet_ha::events::Severity;
-use cygnet_traffic::health::probe::Target;
+use cygnet_traffic::health::probe::{Target, probe};
 use cygnet_traffic::plan::{Ready, SourceAddress, tls_of_check};
 use cygnet_traffic::tls::ClientContext;
+use futures_util::future::join_all;
 
 use super::{Key, Monitor};
 use crate::types::findings::VIP;
@@ -22,6 +23,16 @@ pub(crate) fn problem(health: &Monitor, vip: &Vip) -> Option<String> {
     let check = vip.check.as_ref()?;
     let view = health.view(&format!("{VIP}{}", vip.name), PROGRAM).filter(CheckView::is_down)?;
     Some(format!("{} fails its health check: {}", check.address, view.reason.unwrap_or_default()))
+}
+
+/// Runs the checks of these addresses out of turn, and returns those that pass. Their names begin with [`VIP`].
+pub(crate) async fn passing(health: &Monitor, vips: Vec<String>) -> Vec<String> {
+    let check = async |vip: String| {
+        let target = health.core().targets.get(&(Arc::from(&*vip), Arc::from(PROGRAM))).cloned()?;
+        // Only the regular checks have the password, and a failed login may lock its user.
+        (target.check.password.is_none() && probe(&target).await.has_passed()).then_some(vip)
+    };
+    join_all(vips.into_iter().map(check)).await.into_iter().flatten().collect()
 }
 
 /// The TLS contexts of these checks, created when their settings change.

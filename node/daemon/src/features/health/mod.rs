@@ -26,7 +26,7 @@ mod server;
 pub mod service;
 pub(crate) mod target;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -112,6 +112,11 @@ impl Monitor {
     /// Notifies when a server changes its state, or when other servers are checked.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
+    }
+
+    /// The services and local programs whose first results are missing.
+    pub(crate) fn awaited(&self) -> BTreeSet<String> {
+        self.core().awaited()
     }
 
     /// Whether any health check is configured.

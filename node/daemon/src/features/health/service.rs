@@ -205,6 +205,22 @@ impl Service {
         }
     }
 
+    /// Whether no server has passed its check or connect test, and the result for some is still open.
+    pub(super) fn is_awaited(&self, checks: &Checks, has_tested: bool) -> bool {
+        let mut is_open = false;
+        for (position, server) in self.servers.iter().enumerate().take(self.plan.regular) {
+            let is_usable = server.decision.health.is_usable();
+            match self.verdict(position, checks) {
+                Some(verdict) if verdict.state() == State::Unknown => is_open |= verdict.is_awaited(),
+                Some(verdict) if verdict.row().found.serves() && is_usable => return false,
+                // A failure has yet to be confirmed, or to reach the decision.
+                Some(_) => is_open |= is_usable,
+                None => is_open |= server.tested.is_some() && !has_tested,
+            }
+        }
+        is_open
+    }
+
     /// Whether a worker has noted failures of a server.
     pub(super) fn has_failures(&self) -> bool {
         self.plan.servers.iter().any(|server| {
@@ -415,7 +431,7 @@ impl Service {
                 has_route: server.source.is_ok(),
                 is_blacklisted,
                 awaits_trial: outage.is_some() && opens_backups,
-                is_untested: own.is_untested(plan),
+                is_untested: own.is_untested(plan) || (server.settings.on_demand && plan.check.is_none()),
                 streak: server.state.passive.streak(plan.max_fails(server)),
                 verdict,
                 refuses: plan.check.is_none() && own.refuses,

@@ -227,7 +227,7 @@ impl Core {
             stalls: paths().filter_map(Path::stall).take(OTHERS_REPORTED).collect(),
             blocked_walks: blocked_walks.map(|path| path.target.vip.clone()).take(OTHERS_REPORTED).collect(),
             lost_hop: paths().find(|path| path.relay.is_hop_lost()).map(|path| path.target.vip.clone()),
-            small_mtu: paths().find(|path| path.mtu.is_limited()).map(|path| path.target.vip.clone()),
+            small_mtu: paths().find(|path| path.mtu.fails()).map(|path| path.target.vip.clone()),
             silent_routes: self.beacons.silent().take(OTHERS_REPORTED).collect(),
             ..ProbeReport::default()
         };

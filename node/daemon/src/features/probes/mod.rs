@@ -16,10 +16,10 @@
 
 mod beacons;
 pub mod core;
+mod delivery;
 mod demand;
 pub(crate) mod driver;
 mod move_paths;
-mod mtu;
 mod path;
 mod relay;
 pub mod status;

@@ -76,7 +76,8 @@ impl Relay {
                 }
                 Test::Hop(None) => controls_arrive = Some(controls_arrive.unwrap_or(true) && has_passed),
                 Test::Hop(Some(_)) => clients_arrive |= has_passed,
-                Test::Peer | Test::Client(_) | Test::Size { .. } | Test::Source { .. } => {}
+                Test::Peer | Test::Client(_) | Test::Size { .. } | Test::Mac { .. } | Test::Source { .. } => {
+                }
             }
         }
         let mut hops = results.iter().filter(|(test, _)| matches!(test, Test::Hop(_))).peekable();

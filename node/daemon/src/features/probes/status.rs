@@ -20,6 +20,7 @@ pub(super) fn describe(at: &Dropped, node: &str) -> String {
     let firewall = |hook: &str| format!("{node} drops {port}{tunnel} in its firewall ({hook})");
     match at.stage {
         Stage::Switch => format!("the network drops {port} that other nodes pass on for clients"),
+        Stage::VirtualMac => format!("the network does not deliver frames for the virtual MAC to {node}"),
         Stage::Ingress => firewall("ingress"),
         Stage::Prerouting => firewall("prerouting"),
         Stage::Translation => format!("{node} redirects {port} by a NAT rule"),
@@ -36,6 +37,7 @@ pub(super) fn describe(at: &Dropped, node: &str) -> String {
 pub(super) fn remedy(at: &Dropped) -> String {
     match at.stage {
         Stage::Ingress | Stage::Prerouting | Stage::Input if at.tunnel => format!("accept it on {TUNNEL}"),
+        Stage::VirtualMac => "permit that MAC on its port, or remove `virtual_mac`".to_owned(),
         Stage::Switch => "permit any source address".to_owned(),
         Stage::Ingress | Stage::Prerouting | Stage::Input | Stage::Other => "open the port".to_owned(),
         Stage::Translation => "remove that rule".to_owned(),

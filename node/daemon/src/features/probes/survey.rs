@@ -9,6 +9,7 @@ use cygnet_netlink::netfilter::probes::{Ruleset, Selection};
 use cygnet_netlink::netfilter::spread::TUNNEL;
 use cygnet_netlink::netfilter::tunnel::SPREAD;
 use cygnet_netlink::network::kernel::{Address, Link, Snapshot};
+use cygnet_netlink::wire::Mac;
 
 use super::endpoint;
 use super::target::{Access, Hops, Probe, Target, Test};
@@ -89,6 +90,8 @@ pub(super) struct Way {
     /// This node's own address on `link`, in the family of the port.
     pub(super) own: Option<IpAddr>,
     pub(super) is_forwarded: bool,
+    /// The MAC to which clients send their packets, if it is not the interface's.
+    virtual_mac: Option<Mac>,
     route_as: SocketAddr,
     deliver_as: IpAddr,
 }
@@ -113,18 +116,21 @@ impl Way {
             Test::Client(client) => (service, Some(client), self.route_as),
             Test::Walk(client) => (Purpose::Walk, client, next_hop),
             Test::Hop(client) => (Purpose::Hop, client, next_hop),
-            Test::Size { .. } => (Purpose::Hop, None, next_hop),
+            Test::Size { .. } | Test::Mac { .. } => (Purpose::Hop, None, next_hop),
             Test::Source { is_virtual } => {
                 (Purpose::Direct, is_virtual.then(|| probe.port.address.ip()), next_hop)
             }
         };
-        let (mac, tunnel) = (self.entrance().mac.0, self.tunnel.is_some());
+        let mac = match (probe.test, self.virtual_mac) {
+            (Test::Peer | Test::Client(_) | Test::Mac { is_virtual: true }, Some(mac)) => mac,
+            _ => self.entrance().mac,
+        };
         ProbePacket {
             id,
             port: probe.port,
             purpose,
-            mac,
-            tunnel,
+            mac: mac.0,
+            tunnel: self.tunnel.is_some(),
             client,
             route_as,
             deliver_as: self.own.filter(|_| purpose == Purpose::Direct).unwrap_or(self.deliver_as),
@@ -221,14 +227,34 @@ impl Host<'_> {
         }
         self.add_doubts(target, vip, holds);
         let deliver_as = if needs_stand_in { route_as.ip() } else { address };
-        Ok(Way { link: link.clone(), tunnel: tunnel.cloned(), own, is_forwarded, route_as, deliver_as })
+        let virtual_mac =
+            if holds && target.access == Access::Link { self.virtual_mac(address, link) } else { None };
+        target.has_virtual_mac = virtual_mac.is_some();
+        Ok(Way {
+            virtual_mac,
+            link: link.clone(),
+            tunnel: tunnel.cloned(),
+            own,
+            is_forwarded,
+            route_as,
+            deliver_as,
+        })
+    }
+
+    /// The MAC of the macvlan on `link` that has the address, whether Cygnet or keepalived has created it.
+    fn virtual_mac(&self, address: IpAddr, link: &Link) -> Option<Mac> {
+        let has_address = |it: &&Link| {
+            self.network.addresses.iter().any(|entry| entry.address == address && entry.interface == it.index)
+        };
+        let macvlans = self.network.links.iter().filter(|it| it.is_macvlan && it.parent == Some(link.index));
+        macvlans.filter(has_address).map(|it| it.mac).next()
     }
 
     fn add_doubts(&self, target: &mut Target, vip: &Vip, holds: bool) {
         // Another daemon may add routes and a virtual MAC.
         let is_watched = vip.mode == Mode::Watch;
         let lacks_routes = !holds && (is_watched || !vip.routes.is_empty() || !vip.prefixes.is_empty());
-        // Clients arrive on the interface of the virtual MAC, and probes on the one below it.
+        // Rules for the interface of a virtual MAC may drop the other nodes, and admit clients.
         let takes_other_way = holds && (is_watched || vip.virtual_mac);
         let doubts: [(bool, &[Stage]); 4] = [
             (target.is_inexact, &[Stage::Input]),

@@ -37,6 +37,8 @@ pub struct Target {
     pub hops: Hops,
     /// Packets of the interface's MTU are tested. Set on one port of each link.
     pub tests_mtu: bool,
+    /// Clients send their packets to a virtual MAC, which this node has now.
+    pub has_virtual_mac: bool,
     /// A router must deliver the packets. Set on one port of each address.
     pub is_routed: bool,
     /// The kernel forwards the port.
@@ -91,6 +93,7 @@ impl Target {
             walks: false,
             hops: Hops::None,
             tests_mtu: false,
+            has_virtual_mac: false,
             is_routed: false,
             is_forwarded: false,
             is_redirect: false,
@@ -127,6 +130,8 @@ pub enum Test {
     Hop(Option<IpAddr>),
     /// The way from the sender for a packet of the interface's MTU, or for a small one as its control.
     Size { is_full: bool },
+    /// The way from the sender to the virtual MAC, or to the interface's own as its control.
+    Mac { is_virtual: bool },
     /// Whether the sender may send from the virtual address. Its own address is the control.
     Source { is_virtual: bool },
 }

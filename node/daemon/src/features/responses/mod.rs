@@ -1,30 +1,25 @@
 //! The results of real requests. HTTP responses by status class, for each service and server: totals for the metrics,
 //! and the last half minute for `cygnet top` and the page. For the status: the servers that respond with many errors or
-//! not at all, and the services whose requests all fail.
+//! not at all.
 
-mod outage;
 pub(crate) mod routes;
 mod stalls;
 pub(crate) mod status;
 mod window;
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cygnet_ha::time::milliseconds;
-use cygnet_ha::vip::Role;
-use cygnet_traffic::plan::{Admin, Admission, ServicePlan};
+use cygnet_traffic::plan::ServicePlan;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::features::health::Monitor;
-use crate::shared::ability::vips_of;
-use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::context::Traffic;
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
-use crate::types::responses::{ErringServer, Outage, RecentResponses, ResponseCount, sum};
-use outage::{Results, Sample, Situation};
+use crate::types::responses::{ErringServer, RecentResponses, ResponseCount, sum};
 use stalls::{Activity, Stalls};
 use window::{PERIOD, STEP, Window};
 
@@ -34,25 +29,17 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const COUNTS_MAX: usize = 3000;
 
 pub(crate) struct ResponseMonitor {
-    node: Arc<NodeContext>,
     traffic: Option<Arc<Traffic>>,
     health: Arc<Monitor>,
     peers: Arc<Peers>,
     /// By the serial numbers of the services.
     windows: Mutex<BTreeMap<u64, Window>>,
     stalls: Mutex<Stalls>,
-    outages: Mutex<Vec<Outage>>,
 }
 
 impl ResponseMonitor {
-    pub(crate) fn new(
-        node: Arc<NodeContext>,
-        traffic: Option<Arc<Traffic>>,
-        health: Arc<Monitor>,
-        peers: Arc<Peers>,
-    ) -> Self {
-        let (windows, stalls, outages) = Default::default();
-        Self { node, traffic, health, peers, windows, stalls, outages }
+    pub(crate) fn new(traffic: Option<Arc<Traffic>>, health: Arc<Monitor>, peers: Arc<Peers>) -> Self {
+        Self { traffic, health, peers, windows: Mutex::default(), stalls: Mutex::default() }
     }
 
     /// Samples the counters. Runs until it is dropped.
@@ -60,7 +47,6 @@ impl ResponseMonitor {
         let Some(traffic) = &self.traffic else { return std::future::pending().await };
         let mut tick = interval(STEP);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut results = BTreeMap::new();
         loop {
             tick.tick().await;
             let plan = traffic.workers.plan();
@@ -69,8 +55,6 @@ impl ResponseMonitor {
             self.step_windows(plan.generation, &used);
             let activities = activities(&used);
             self.stalls().record(activities);
-            let outages = self.find_outages(&used, &mut results);
-            *self.outages.lock().unwrap_or_else(PoisonError::into_inner) = outages;
         }
     }
 
@@ -83,52 +67,6 @@ impl ResponseMonitor {
             window.step((generation, total), || totals(service));
             windows.insert(service.state.serial, window);
         }
-    }
-
-    /// Takes a sample of each service into `all`, which has the services by their serial numbers.
-    fn find_outages(&self, services: &[&ServicePlan], all: &mut BTreeMap<u64, Results>) -> Vec<Outage> {
-        let mut before = std::mem::take(all);
-        let mut outages = Vec::new();
-        let cluster = Arc::clone(&self.node.running.borrow().cluster);
-        let referrers = LazyCell::new(|| cluster.referrers());
-        for service in services {
-            let mut results = before.remove(&service.state.serial).unwrap_or_default();
-            let vips = || vips_of(&cluster, &referrers, &service.settings);
-            results.record(sample(service), || self.situation(service, &vips()));
-            if let Some(series) = results.outage() {
-                let failure = service.state.results.last_failure();
-                let in_use = service.regular().iter().filter(|server| {
-                    server.admin == Admin::Ready && server.state.admission() != Admission::Closed
-                });
-                outages.push(Outage {
-                    service: service.name.to_string(),
-                    servers: in_use.map(|server| server.address.to_string()).collect(),
-                    failures: series.failures,
-                    cause: failure.to_string(),
-                    remedy: status::remedy(&self.node.config.name, failure),
-                    quiet_ms: (!series.is_certain).then(|| milliseconds(series.quiet)),
-                });
-            }
-            all.insert(service.state.serial, results);
-        }
-        outages
-    }
-
-    fn situation(&self, service: &ServicePlan, vips: &[String]) -> Situation {
-        let mut servers = service.regular().iter();
-        if !servers.any(|server| self.health.decision(&service.name, &server.name).health.is_usable()) {
-            return Situation::NoServer;
-        }
-        let views = self.node.vip_views();
-        let mut own = views.iter().filter(|view| vips.contains(&view.name));
-        let gets_clients =
-            vips.is_empty() || own.any(|view| view.role == Role::Active || view.spread.is_some());
-        if gets_clients { Situation::Serving } else { Situation::Standby }
-    }
-
-    /// The services none of whose requests through this node has succeeded lately.
-    pub(crate) fn outages(&self) -> Vec<Outage> {
-        self.outages.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The responses since the start of this process, of all HTTP services and their servers.
@@ -209,18 +147,4 @@ fn activities(services: &[&ServicePlan]) -> Vec<((String, String), Activity)> {
         }
     }
     activities
-}
-
-fn sample(service: &ServicePlan) -> Sample {
-    let (state, results) = (&service.state, &service.state.results);
-    // The clients of a database keep their connections, so a working service may have no new ones but a scanner's.
-    let bytes: u64 = match service.http {
-        Some(_) => 0,
-        None => service.regular().iter().map(|server| server.state.sum(|shard| &shard.to_client)).sum(),
-    };
-    Sample {
-        successes: state.sum(|shard| &shard.successes).wrapping_add(bytes),
-        failures: state.sum(|shard| &shard.failures),
-        client: (!results.last_failure().precedes_request()).then(|| results.last_client()),
-    }
 }

@@ -1,44 +1,18 @@
-//! The conditions of services whose requests all fail, and of servers that respond with many errors or not at all.
+//! The conditions of servers that respond with many errors or not at all.
 
 use std::collections::HashMap;
 
 use cygnet_ha::events::ConditionKind;
 use cygnet_ha::names::FirstNames;
-use cygnet_traffic::plan::RequestFailure;
 
 use super::window::PERIOD;
-use crate::base::age::age;
+use crate::features::outages::status::SEE_LOGS;
 use crate::types::facts::{ServiceFacts, TrafficFaults};
-use crate::types::findings::{Findings, degraded, down, note, subject};
-use crate::types::responses::{ErringServer, Outage};
+use crate::types::findings::{Findings, degraded, note, subject};
+use crate::types::responses::ErringServer;
 
-/// Adds the conditions of this node's results. `servers` are grouped by service.
-pub(crate) fn reasons(
-    node: &str,
-    services: &[ServiceFacts],
-    outages: &[Outage],
-    servers: &[ErringServer],
-    found: &mut Findings,
-) {
-    for Outage { service, servers, failures, cause, remedy, quiet_ms } in outages {
-        let (subject, servers) = (subject(service), FirstNames(servers));
-        let reason = match quiet_ms {
-            None => down(
-                format!(
-                    "{subject}: all requests through {node} fail ({failures} in a row): {cause}, at {servers}"
-                ),
-                remedy,
-            ),
-            Some(quiet_ms) => note(
-                format!(
-                    "{subject}: not verified: its last requests through {node} failed {} ago ({cause}), and none has come since",
-                    age(*quiet_ms)
-                ),
-                "send it a request",
-            ),
-        };
-        found.add(ConditionKind::RequestsFail, &subject, reason);
-    }
+/// Adds the conditions of this node's results, after those of its outages. `servers` are grouped by service.
+pub(crate) fn reasons(node: &str, services: &[ServiceFacts], servers: &[ErringServer], found: &mut Findings) {
     let services: HashMap<&str, _> = services.iter().map(|it| (&*it.name, it)).collect();
     for servers in servers.chunk_by(|one, other| one.service == other.service) {
         let service = &servers[0].service;
@@ -71,30 +45,6 @@ pub(crate) fn unknown_hosts(node: &str, faults: &TrafficFaults, found: &mut Find
             "no site has {hosts}, so {node} responds with 421 (requests without a site so far: {count})"
         );
         found.add_line(note(what, "if a host is yours, add it to `names` of its site"));
-    }
-}
-
-const SEE_LOGS: &str = "see the servers' logs, and check what they depend on, such as a database";
-
-/// The next step if all requests fail in this way.
-pub(super) fn remedy(node: &str, failure: RequestFailure) -> String {
-    let with_events = |step: &str| format!("{step}; `cygnet events` on {node} has the error");
-    match failure {
-        RequestFailure::Local => {
-            with_events("check the node's source address, free ports and outgoing firewall rules")
-        }
-        RequestFailure::Connect => with_events("check that the servers listen, and accept this node"),
-        RequestFailure::Tls => {
-            with_events("check the servers' certificates against `name` and `authorities` of their `tls`")
-        }
-        RequestFailure::Closed => {
-            "see the servers' logs; check that their port, `tls` and `proxy_protocol` are what they expect"
-                .to_owned()
-        }
-        RequestFailure::Timeout | RequestFailure::Abandoned => {
-            format!("the servers hang or are overloaded: {SEE_LOGS}")
-        }
-        RequestFailure::Status(_) => SEE_LOGS.to_owned(),
     }
 }
 

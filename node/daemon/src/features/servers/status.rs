@@ -74,7 +74,7 @@ fn selected(
             let check = is_checked
                 .then(|| servers.health.cluster_view(&peers, &service.name, &server.name))
                 .flatten();
-            if service.troubles.len() < TROUBLES_SHOWN {
+            if service.troubles.len() < TROUBLES_SHOWN && !server.on_demand {
                 service.troubles.extend(server_problem(
                     servers,
                     (&service.name, has_role),
@@ -112,12 +112,16 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
     let states: Vec<_> = service.servers.iter().zip(decisions.iter().map(|it| it.health)).collect();
     let regular = || states.iter().filter(|(server, _)| server.regular);
     let failed = |(server, health): &&(&ServerStats, Health)| {
-        matches!(health, Health::Down | Health::Starting) || server.blacklisted_ms.is_some()
+        !server.on_demand
+            && (matches!(health, Health::Down | Health::Starting) || server.blacklisted_ms.is_some())
     };
     let usable =
         |(server, health): &&(&ServerStats, Health)| health.is_usable() && server.blacklisted_ms.is_none();
     let untried = |(server, health): &&(&ServerStats, Health)| {
-        *health == Health::Unchecked && server.failure.is_some() && server.blacklisted_ms.is_none()
+        *health == Health::Unchecked
+            && !server.on_demand
+            && server.failure.is_some()
+            && server.blacklisted_ms.is_none()
     };
     let connections: u64 = service.servers.iter().map(|server| u64::from(server.connections)).sum();
     let listen_problems = Vec::from_iter(direct.as_ref().and_then(|direct| direct.problem.clone()));
@@ -138,7 +142,9 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
         direct,
         unable: None,
         servers_enough: regular()
-            .filter(|(_, health)| !matches!(health, Health::OtherRole | Health::SecondPrimary))
+            .filter(|(server, health)| {
+                !server.on_demand && !matches!(health, Health::OtherRole | Health::SecondPrimary)
+            })
             .count(),
         primaries: Vec::new(),
         deposed: Vec::new(),

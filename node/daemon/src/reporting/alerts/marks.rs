@@ -69,7 +69,7 @@ pub(super) fn encode(marks: impl Iterator<Item = (Key, Mark)>) -> ConditionsRepo
     };
     let (marks, counters) =
         marks.filter(|(_, mark)| *mark != Mark::default()).take(MARKS_MAX).map(encode).unzip();
-    ConditionsReport { marks, counters: Some(counters), local: Vec::new() }
+    ConditionsReport { marks, counters: Some(counters), ..ConditionsReport::default() }
 }
 
 /// Decodes another node's marks; `None` if they are malformed.

@@ -15,10 +15,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use self::core::{Core, Inputs, Stored};
+use crate::reporting::status::agreement::Worst;
 use crate::reporting::status::collect::StatusCollector;
 use crate::reporting::status::{Status, local};
 use crate::shared::context::NodeContext;
 use crate::shared::lifecycle::{End, Lifecycle};
+use crate::types::findings::Condition;
 use crate::types::report::ConditionsReport;
 
 /// The file with the open conditions, in the state directory.
@@ -74,13 +76,15 @@ impl Alerts {
     ) {
         self.restore().await;
         let mut running = self.node.running.clone();
+        let mut worst = Worst::default();
         loop {
             let (began, collector, is_caught_up) = (Instant::now(), Arc::clone(&status), *caught_up.borrow());
             // With thousands of servers this takes too long for the threads that serve the links between the nodes.
             let status = spawn_blocking(move || collector.evaluate()).await;
             let took = began.elapsed();
             if let Ok(status) = status {
-                self.step(status, is_caught_up);
+                let worst = worst.update(&status.conditions, self.node.now());
+                self.step(status, worst, is_caught_up);
             }
             // Saved after the events: a crash in between repeats an announcement, and loses none.
             Arc::clone(&self).save().await;
@@ -98,7 +102,7 @@ impl Alerts {
         }
     }
 
-    fn step(&self, Status { conditions, facts, .. }: Status, is_caught_up: bool) {
+    fn step(&self, Status { conditions, facts, .. }: Status, worst: Option<Condition>, is_caught_up: bool) {
         let node = &self.node;
         let (view, running, chronicle) =
             (node.view(), Arc::clone(&node.running.borrow()), node.log.chronicle());
@@ -120,10 +124,12 @@ impl Alerts {
             core.step(&inputs, node.now())
                 .into_iter()
                 .for_each(|announcement| announcement.record(&node.events));
-            let report = local::report(&facts, core.marks());
+            let report = local::report(&facts, ConditionsReport { worst, ..core.marks() });
             // New counters are sent at once, in case this node dies.
             self.report.send_if_modified(|known| {
-                known.replace(report.clone()).is_none_or(|it| it.counters != report.counters)
+                known.replace(report.clone()).is_none_or(|it| {
+                    it.counters != report.counters || it.worst.is_some() != report.worst.is_some()
+                })
             });
         }
     }

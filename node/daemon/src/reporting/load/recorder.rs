@@ -156,6 +156,8 @@ impl Sample<'_> {
                 let failures = timing.ends.iter().filter(|(end, _)| By::FAILURES.map(By::word).contains(end));
                 // A connection that is routed by SNI is accepted by two services, but ends in only one.
                 sums.connections = timing.duration.counts.iter().sum();
+                sums.from_clients += timing.local_from_client;
+                sums.to_clients += timing.local_to_client;
                 sums.failed = failures.map(|(_, count)| count).sum();
                 (sums.connect, sums.first_byte) = (timing.connect.clone(), timing.first_byte.clone());
             }

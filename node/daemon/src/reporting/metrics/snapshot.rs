@@ -45,6 +45,7 @@ impl Collector for Snapshot {
         write_spread(out, &facts.vips)?;
         write_services(out, &facts.services)?;
         write_ends(out, &self.all_timings)?;
+        write_outcomes(out, &self.all_timings)?;
         write_tls_failures(out, &self.all_timings)?;
         if self.wanted.histograms {
             write_timings(out, &self.all_timings)?;
@@ -222,6 +223,31 @@ fn write_ends(out: &mut MetricWriter<'_>, all_timings: &[ServiceTimings]) -> fmt
         "Connections that have ended, by the `end` of the access log",
         ends,
         |(timing, (word, count))| ([("service", &*timing.service), ("end", *word)], *count),
+    )
+}
+
+fn write_outcomes(out: &mut MetricWriter<'_>, all: &[ServiceTimings]) -> fmt::Result {
+    let outcomes = all.iter().flat_map(|of| of.outcomes.iter().map(move |outcome| (&*of.service, outcome)));
+    out.counters(
+        "service_outcomes",
+        "Requests, and connections without requests, by what their clients have got",
+        outcomes,
+        |(service, (outcome, count))| {
+            (
+                [("service", service), ("outcome", outcome.class().as_str()), ("cause", outcome.cause())],
+                *count,
+            )
+        },
+    )?;
+    let with_own: Vec<_> = all.iter().filter(|of| of.local_to_client > 0).collect();
+    let each = &mut ItemWriter { out, items: &with_own, labels: |of| [("service", &of.service)] };
+    each.counter("service_local_request_bytes", "Bytes of the requests that went to no server", |of| {
+        of.local_from_client
+    })?;
+    each.counter(
+        "service_local_response_bytes",
+        "Bytes of static files and of Cygnet's own responses",
+        |of| of.local_to_client,
     )
 }
 

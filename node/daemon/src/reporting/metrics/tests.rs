@@ -32,7 +32,12 @@ fn snapshot(wanted: Wanted) -> Snapshot {
     let certificate =
         CertificateFacts { file: "a\"b.pem".into(), not_after: 1_800_000_000, left_s: 1, stage: Stage::Good };
     facts.services[0].certificates.push(certificate);
-    facts.names.push(NameFacts { name: "db.example.org".into(), for_ms: 61_000, reason: "SERVFAIL".into() });
+    facts.names.push(NameFacts {
+        name: "db.example.org".into(),
+        for_ms: 61_000,
+        withdrawn: false,
+        reason: "SERVFAIL".into(),
+    });
     let node = NodeFigures {
         node: facts.members[0].id,
         connected: true,

@@ -421,7 +421,7 @@ impl Statistics {
     }
 
     /// The statistics, and the status that their states come from.
-    async fn stats(&self, only: Option<&str>) -> ApiResult<(Stats, Status)> {
+    pub(crate) async fn stats(&self, only: Option<&str>) -> ApiResult<(Stats, Status)> {
         let records = self.records_about(only).await?;
         if !self.is_large() {
             self.read_nodes(&records, READING_AGE_MAX).await;

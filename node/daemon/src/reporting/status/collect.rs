@@ -210,18 +210,18 @@ pub(crate) struct LastSurvey {
 }
 
 impl StatusCollector {
-    /// The status for periodic readers of its conditions. In a large configuration, its facts lack most healthy services.
+    /// This node's own status for periodic readers. In a large configuration, its facts lack most healthy services.
     pub(crate) fn evaluate(&self) -> Status {
         let running = Arc::clone(&self.node.running.borrow());
         // The condition of the connection limit names the busiest service.
         let is_at_limit = self.traffic.as_ref().is_some_and(|it| it.workers.reached_limit().is_some());
         if !running.size().is_large() || is_at_limit {
-            return Status::of(self.facts());
+            return Status::first_hand(self.facts());
         }
         let mut focus = self.focus.lock().unwrap_or_else(PoisonError::into_inner);
         let mut facts = Facts { faults: self.traffic_faults(), ..self.node_facts() };
         facts.services = suspect_services(&self.servers, &running, focus.select(&running.cluster, &facts));
-        let status = Status::of(facts);
+        let status = Status::first_hand(facts);
         focus.record(&status.conditions);
         status
     }
@@ -324,7 +324,7 @@ impl StatusCollector {
             cannot_connect: refusing(|state| &state.refused_locally),
             logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
             erring_servers: self.responses.erring_servers(),
-            outages: self.responses.outages(),
+            outages: self.servers.outages.list(),
             requests_without_site: plan.requests_without_site().try_into().ok(),
             unknown_hosts: plan.unknown_hosts(traffic.workers.now()),
             connection_limit: traffic.workers.reached_limit(),

@@ -4,8 +4,8 @@
 use cygnet_ha::events::{ConditionKind as Kind, OpenFault};
 
 use super::services::{describe_lost_server, lost_servers};
-use crate::features::responses;
 use crate::features::servers::status::EJECTED;
+use crate::features::{outages, responses};
 use crate::types::facts::{Facts, ServiceFacts, TrafficFaults};
 use crate::types::findings::{
     self, Condition, Findings, PAGE_SUBJECT, Reason, degraded, down, named, subject,
@@ -95,7 +95,8 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
         let subject = findings::node(node);
         found.add(kind, &subject, degraded(format!("{subject}: {what}: {why}"), remedy));
     }
-    responses::status::reasons(node, &facts.services, outages, erring_servers, found);
+    outages::status::reasons(node, outages, found);
+    responses::status::reasons(node, &facts.services, erring_servers, found);
     responses::status::unknown_hosts(node, &facts.faults, found);
     if let Some(connections) = connection_limit {
         found.add(Kind::ConnectionLimit, &findings::node(node), at_connection_limit(facts, *connections));

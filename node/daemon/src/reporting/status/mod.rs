@@ -4,8 +4,10 @@
 //!    Reports bypass the replicated log, so they need no quorum.
 //! 2. `verdict` derives the conditions from that data. A feature adds its own in its `status.rs`. This step is pure.
 //! 3. The worst condition is the [`Verdict`]. Metrics and alerts use the same conditions.
+//!    `agreement` adds that of a connected node, if it is worse.
 //! 4. `incidents` groups the conditions by their cause, for the status page.
 
+pub(crate) mod agreement;
 pub(crate) mod collect;
 mod focus;
 mod incidents;
@@ -50,10 +52,26 @@ pub struct Status {
 }
 
 impl Status {
-    /// Computes the verdict from the status data.
+    /// Computes the verdict from the status data, and from the verdicts of the connected nodes.
     #[must_use]
     pub fn of(facts: Facts) -> Self {
+        let (mut conditions, mut reasons) = verdict::findings(&facts).finish();
+        let own = conditions.first().map_or(Verdict::Ok, |worst| worst.reason.verdict);
+        if let Some(worse) = agreement::worse_elsewhere(&facts, own) {
+            conditions.retain(|it| it.kind != worse.kind || it.subject != worse.subject);
+            reasons.insert(0, worse.reason.clone());
+            conditions.insert(0, worse);
+        }
+        Self::new(facts, conditions, reasons)
+    }
+
+    /// The same without the verdicts of other nodes.
+    pub(crate) fn first_hand(facts: Facts) -> Self {
         let (conditions, reasons) = verdict::findings(&facts).finish();
+        Self::new(facts, conditions, reasons)
+    }
+
+    fn new(facts: Facts, conditions: Vec<Condition>, reasons: Vec<Reason>) -> Self {
         let verdict = conditions.first().map_or(Verdict::Ok, |worst| worst.reason.verdict);
         let incidents = incidents::group(&facts, &conditions);
         let summary = summary::summary(&facts) + &summary::extent(&facts, &conditions);

@@ -2,9 +2,11 @@
 
 use std::net::SocketAddr;
 
+use cygnet_traffic::health::control::ControlResult;
 use serde::{Deserialize, Serialize};
 
 use crate::base::api::ApiResult;
+use crate::types::baseline::ControlTest;
 use crate::types::configuration::Trial;
 use crate::types::connections::{Connections, ConnectionsEnded, ConnectionsQuery, EndConnections};
 use crate::types::counts::{Counts, CountsQuery};
@@ -17,7 +19,7 @@ use crate::types::switchover::{Relayed, SwitchOver, SwitchedOver};
 use crate::types::tally::{Reading, Subject};
 
 /// The level of requests that this version supports; see [`PeerRequest::level`].
-pub(crate) const LEVEL: u64 = 6;
+pub(crate) const LEVEL: u64 = 7;
 /// The level that has [`PeerRequest::RelayedSwitchOver`].
 pub(crate) const RELAYED_SWITCHOVER_LEVEL: u64 = 4;
 /// The level that has [`PeerRequest::TestServices`], and probes from a virtual address.
@@ -29,10 +31,17 @@ pub(crate) const RANKING_LEVEL: u64 = 6;
 pub(crate) enum PeerRequest {
     /// Probe these listeners until [`PeerRequest::StopProbe`].
     #[serde(rename = "look")]
-    StartProbe { drill: u64, leg: Leg, vantage: Vantage, targets: Vec<SocketAddr> },
+    StartProbe {
+        drill: u64,
+        leg: Leg,
+        vantage: Vantage,
+        targets: Vec<SocketAddr>,
+    },
     /// End the probes of this drill.
     #[serde(rename = "enough")]
-    StopProbe { drill: u64 },
+    StopProbe {
+        drill: u64,
+    },
     /// Send these probes of the clients' path to the requesting node.
     SendProbes(ProbeRequest),
     /// Move addresses to another node, without checking how well that one serves.
@@ -61,6 +70,9 @@ pub(crate) enum PeerRequest {
     TestServices(Vec<String>),
     /// Apply a setting that cannot be committed now.
     PendingDrain(DrainSetting),
+    SendControls(Box<ControlTest>),
+    /// Run the checks of these virtual addresses now.
+    CheckPrograms(Vec<String>),
 }
 
 impl PeerRequest {
@@ -76,6 +88,7 @@ impl PeerRequest {
             Self::RelayedSwitchOver(_) => RELAYED_SWITCHOVER_LEVEL,
             Self::SendProbes(_) | Self::TryChecksOf(_) | Self::StatsFrom(_) => 5,
             Self::TestServices(_) | Self::PendingDrain(_) => RANKING_LEVEL,
+            Self::SendControls(_) | Self::CheckPrograms(_) => 7,
         }
     }
 }
@@ -101,6 +114,8 @@ pub(crate) enum PeerResponse {
     History(Vec<Point>),
     Unreachable(Vec<String>),
     DrainApplied,
+    ControlResults(Vec<ControlResult>),
+    ProgramsPassed(Vec<String>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

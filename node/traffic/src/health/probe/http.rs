@@ -51,7 +51,9 @@ fn malformed(reason: &str) -> Failure {
 
 pub(super) async fn run_check(stream: Stream, check: &HttpCheck, target: &Target) -> Result<(), Failure> {
     if target.http2 {
-        return check_over_http2(stream, check, target).await;
+        let response = request_over_http2(stream, check, target).await?;
+        check_status(response.status, check, target)?;
+        return check_body(&response.body, check);
     }
     let mut response = request(stream, check, target).await?;
     let verdict = async {
@@ -66,16 +68,28 @@ pub(super) async fn run_check(stream: Stream, check: &HttpCheck, target: &Target
     verdict
 }
 
-async fn check_over_http2(stream: Stream, check: &HttpCheck, target: &Target) -> Result<(), Failure> {
+pub(super) async fn status(stream: Stream, check: &HttpCheck, target: &Target) -> Result<u16, Failure> {
+    if target.http2 {
+        return Ok(request_over_http2(stream, check, target).await?.status);
+    }
+    let response = request(stream, check, target).await?;
+    let status = response.status;
+    tokio::spawn(response.finish());
+    Ok(status)
+}
+
+async fn request_over_http2(
+    stream: Stream,
+    check: &HttpCheck,
+    target: &Target,
+) -> Result<http2::Response, Failure> {
     let host = check.host.clone().unwrap_or_else(|| authority(target));
     let mut request = http2::request(check.method.word(), &host, &check.path, target).header("accept", "*/*");
     for (name, value) in header_lines(check, target).lines().filter_map(|line| line.split_once(':')) {
         request = request.header(name, value.trim());
     }
     let is_enough = |body: &[u8]| has_text(body, check) || body.len() > BODY_MAX;
-    let response = http2::send(stream, request, Bytes::new(), is_enough).await?;
-    check_status(response.status, check, target)?;
-    check_body(&response.body, check)
+    http2::send(stream, request, Bytes::new(), is_enough).await
 }
 
 fn check_status(status: u16, check: &HttpCheck, target: &Target) -> Result<(), Failure> {

@@ -12,6 +12,7 @@ use super::edits::HeaderEdits;
 use super::variables::Variables;
 use super::{AuthResponse, Output};
 use crate::http::redirect::status_for;
+use crate::outcome::Outcome;
 
 /// A response of Cygnet itself.
 #[derive(Debug)]
@@ -24,6 +25,7 @@ pub struct LocalResponse<'a> {
     pub body: Bytes,
     /// Why the request is refused; empty if a rule asks for this response.
     pub reason: &'static str,
+    pub outcome: Outcome,
 }
 
 /// Why a request does not get what it asks for.
@@ -54,6 +56,28 @@ pub enum Denial {
 }
 
 impl Denial {
+    fn outcome(self) -> Outcome {
+        match self {
+            Self::Unauthorized | Self::ClientDenied | Self::NoRule | Self::TooManyRequests(_) => {
+                Outcome::Denied
+            }
+            Self::InvalidTarget
+            | Self::DotSegment
+            | Self::AmbiguousPath
+            | Self::AmbiguousQuery
+            | Self::InvalidClient
+            | Self::NotReadOnly
+            | Self::BodyTooLarge
+            | Self::UnknownHost
+            | Self::OtherHandshake
+            | Self::OtherRoute
+            | Self::Connect => Outcome::Invalid,
+            Self::AuthFailed => Outcome::Login,
+            Self::FileMissing => Outcome::RuleFile,
+            Self::PasswordsBusy | Self::PasswordPending => Outcome::Overloaded,
+        }
+    }
+
     /// The status, and the line of text that is the default body.
     pub(super) fn describe(self) -> (u16, &'static str) {
         match self {
@@ -94,6 +118,7 @@ impl From<Denial> for LocalResponse<'_> {
             needs_date: true,
             body: text_page(line).body,
             reason: line.trim_end(),
+            outcome: denial.outcome(),
         }
     }
 }
@@ -117,10 +142,14 @@ impl<'a, 'r> Responder<'a, 'r> {
         let reason = "the authentication service refuses the request";
         if let Some(login) = response.login(self.variables.request) {
             self.header("Cache-Control", "no-store");
-            return LocalResponse { reason, ..self.redirect(login, Some(302)) };
+            return LocalResponse { reason, outcome: Outcome::Denied, ..self.redirect(login, Some(302)) };
         }
         response.write_refusal(self.edits, self.out);
-        LocalResponse { reason, ..self.finish(response.status, response.body.clone()) }
+        LocalResponse {
+            reason,
+            outcome: Outcome::Denied,
+            ..self.finish(response.status, response.body.clone())
+        }
     }
 
     /// `page` is the operator's page for the denial's status. `realm` is a service's name, which needs no escaping.
@@ -136,6 +165,7 @@ impl<'a, 'r> Responder<'a, 'r> {
         let (status, line) = denial.describe();
         LocalResponse {
             reason: line.trim_end(),
+            outcome: denial.outcome(),
             ..self.respond(status, page.unwrap_or_else(|| text_page(line)))
         }
     }
@@ -181,6 +211,7 @@ impl<'a, 'r> Responder<'a, 'r> {
             needs_date: !self.edits.removes(b"date"),
             body,
             reason: "",
+            outcome: if status < 400 { Outcome::LocalResponse } else { Outcome::Denied },
         }
     }
 

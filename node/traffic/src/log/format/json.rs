@@ -44,6 +44,11 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
         record.to_client,
         if is_forwarded && record.end == End::RESET { "reset" } else { record.end.by.word() }
     );
+    if let Some(outcome) = record.outcome {
+        for part in [",\"outcome\":\"", outcome.class().as_str(), "\",\"cause\":\"", outcome.cause(), "\""] {
+            out.extend_from_slice(part.as_bytes());
+        }
+    }
     if record.retries > 0 {
         let _ = write!(out, ",\"retries\":{}", record.retries);
     }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::availability::Failure;
 use crate::ending::By;
+use crate::outcome::Outcome;
 use crate::plan::{Admin, Distribution, Plan, Role, ServicePlan};
 use crate::proxy::worker_shared::WorkerShared;
 use crate::tls::HandshakeFailure;
@@ -58,6 +59,8 @@ pub struct ServerStats {
     pub address: String,
     /// Whether the algorithm selects from this server: false for the emergency and the abuse server.
     pub regular: bool,
+    #[serde(default)]
+    pub on_demand: bool,
     pub weight: u16,
     /// The server's connection limit; 0 for none.
     pub max: u32,
@@ -110,6 +113,11 @@ pub struct ServiceTimings {
     pub ends: Vec<(&'static str, u64)>,
     /// The failed handshakes of clients, for each cause that has occurred.
     pub tls_failures: Vec<(&'static str, u64)>,
+    /// The outcomes that have occurred, with their numbers.
+    pub outcomes: Vec<(Outcome, u64)>,
+    /// The bytes from and to clients that have passed no server.
+    pub local_from_client: u64,
+    pub local_to_client: u64,
 }
 
 /// The services whose connections go through this program.
@@ -126,6 +134,14 @@ pub(super) fn timings(plan: &Plan) -> Vec<ServiceTimings> {
             first_byte: state.distribution(|shard| &shard.first_byte),
             duration: state.distribution(|shard| &shard.duration),
             ends: ends.to_vec(),
+            outcomes: Outcome::ALL
+                .iter()
+                .copied()
+                .zip(state.outcomes())
+                .filter(|(_, count)| *count > 0)
+                .collect(),
+            local_from_client: state.sum(|shard| &shard.local_from_client),
+            local_to_client: state.sum(|shard| &shard.local_to_client),
             tls_failures: failures.into_iter().filter(|(_, count)| *count > 0).collect(),
         }
     };
@@ -181,6 +197,7 @@ fn server_stats(service: &ServicePlan, position: usize, now: Time) -> ServerStat
         name: server.name.to_string(),
         address: server.address.to_string(),
         regular: service.role(position) == Role::Regular,
+        on_demand: server.settings.on_demand,
         weight: server.settings.weight,
         max: server.settings.max,
         source: server.source.as_ref().ok().and_then(|start| start.address()),

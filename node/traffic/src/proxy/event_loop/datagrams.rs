@@ -16,7 +16,7 @@ use crate::balance::NoServer;
 use crate::log::ClientText;
 use crate::plan::{ListenAt, Plan, ServicePlan, Standing};
 use crate::proxy::io::reactor;
-use crate::proxy::reporting::events;
+use crate::proxy::reporting::{events, outcomes};
 use crate::proxy::udp::{Host, Limits, Token, Udp};
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_shared::WorkerShared;
@@ -56,6 +56,7 @@ impl Host for WorkerHost<'_> {
 
     fn refused(&self, service: &ServicePlan, client: SocketAddr, why: &NoServer, now: Time) {
         events::no_server(service, self.worker, now, client, why, None);
+        outcomes::record(outcomes::of_refusal(why, false, None), service, self.worker.index, now);
     }
 
     fn failed(&self, service: &ServicePlan, position: usize, error: &io::Error, now: Time) {

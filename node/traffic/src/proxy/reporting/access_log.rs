@@ -11,6 +11,7 @@ use super::lifecycle::normal_end;
 use crate::ending::{By, End, Phase};
 use crate::http::{Exchange, Exchanges};
 use crate::log::{ClientText, Kind, Queue, Record, Spans};
+use crate::outcome::{Class, Outcome};
 use crate::plan::ServicePlan;
 use crate::proxy::io::slots::Key;
 use crate::tls::Session;
@@ -60,6 +61,8 @@ pub(crate) struct Subject<'a> {
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
     pub(crate) known_end: Option<End>,
+    /// The latest outcome on the connection.
+    pub(crate) outcome: Option<Outcome>,
 }
 
 impl AccessLog {
@@ -240,8 +243,16 @@ impl AccessLog {
             connect,
             response: exchange.response_head.map(|answered| answered.since(exchange.request_head)),
         };
+        let outcome = match subject.outcome {
+            _ if exchange.response_head.is_some() && end.by != By::LocalResponse => {
+                Outcome::of_status(exchange.status)
+            }
+            Some(outcome) if outcome.class() != Class::Served => outcome,
+            _ => Outcome::of_end(end.by),
+        };
         let record = Record {
             kind: Kind::Request,
+            outcome: Some(outcome),
             begun,
             spans,
             to_client: exchange.to_client,
@@ -293,6 +304,7 @@ impl Trace {
             to_client: subject.bytes_out,
             from_client: subject.bytes_in,
             end: End::NORMAL,
+            outcome: subject.outcome,
             status: 0,
             tls: "",
         }

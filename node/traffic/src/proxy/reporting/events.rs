@@ -5,7 +5,6 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use cygnet_config::model::Transport;
 use cygnet_ha::events::{CLIENT_REFUSED, Severity};
 use cygnet_ha::time::Time;
 
@@ -72,16 +71,6 @@ pub(crate) fn no_server(
             );
         }
         return;
-    }
-    if local_error.is_some() {
-        service.state.refused_locally.set(now);
-    } else if why.is_full() || why.queue.is_some() {
-        service.state.refused_full.set(now);
-    }
-    // A datagram needs no response, so UDP has no successes to set against its failures.
-    let has_failed = local_error.is_some() || (why.tried > 0 && !why.is_full());
-    if has_failed && service.settings.transport == Transport::Tcp {
-        count_failed_client(service, peer, worker.index);
     }
     if let Some(suppressed) = service.state.refusals.pass(now, REPORT_INTERVAL) {
         let what = format!("{} was refused{}: no server is left", client(peer), more(suppressed));
@@ -202,12 +191,6 @@ pub(crate) fn source_replaced(service: &ServicePlan, worker: &WorkerShared, now:
         );
         worker.events.record(Severity::Warning, &subject(service), what, error.to_string());
     }
-}
-
-/// Counts a client that was not served, for the cause that was recorded last.
-pub(crate) fn count_failed_client(service: &ServicePlan, peer: SocketAddr, worker: usize) {
-    service.state.results.set_last_client(peer.ip());
-    service.state.shard(worker).failures.add(1);
 }
 
 #[cfg(test)]

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
+use super::outcomes;
 use super::stage::{Stage, Status, Termination};
 use crate::balance::{NoServer, QueueEnd};
 use crate::ending::{By, End, Phase};
 use crate::http::Filter;
+use crate::outcome::Outcome;
 use crate::plan::{ServerShard, ServicePlan, ServiceShard};
 
 /// Part of every connection, so it is kept small.
@@ -25,6 +27,10 @@ pub(crate) struct Lifecycle {
     /// The client's end of stream was passed on while the server was still open. Servers take that for an abort.
     client_closed_first: bool,
     judgement: Judgement,
+    /// The client's outcome if its last attempt at a server remains the last.
+    pub(crate) last_attempt: Option<Outcome>,
+    /// The outcome that was recorded last. A connection that carries requests has one for each.
+    pub(crate) outcome: Option<Outcome>,
 }
 
 /// The result that has been counted for a connection or a request.
@@ -122,8 +128,9 @@ impl Lifecycle {
         self.end.get_or_insert(End::new(by, phase));
     }
 
-    /// Records why no server takes the client. `has_local_error`: an error on this node prevented a connect.
-    pub(crate) fn blame_refusal(&mut self, why: &NoServer, has_local_error: bool) {
+    /// Records why no server takes the client, and returns its outcome. `has_local_error`: an error on this node prevented a connect.
+    #[must_use]
+    pub(crate) fn blame_refusal(&mut self, why: &NoServer, has_local_error: bool) -> Outcome {
         let (by, phase) = match (self.connect_failure, why.queue) {
             _ if why.denied || why.rate_limited.is_some() => (By::Proxy, Phase::Request),
             (_, Some(QueueEnd::TooLong(_))) => (By::ServerTimeout, Phase::Queue),
@@ -133,6 +140,7 @@ impl Lifecycle {
             (failure, None) => (failure.unwrap_or(By::Server), Phase::Connect),
         };
         self.blame(by, phase);
+        outcomes::of_refusal(why, has_local_error, self.last_attempt)
     }
 
     /// The cause that [`Lifecycle::blame`] has recorded.

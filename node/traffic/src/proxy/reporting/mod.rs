@@ -3,4 +3,5 @@
 pub(crate) mod access_log;
 pub(crate) mod events;
 pub(crate) mod lifecycle;
+pub(crate) mod outcomes;
 pub(crate) mod stage;

@@ -19,6 +19,7 @@ use super::compression::Compression;
 use super::files::Serving;
 use super::forwarding::Forwarding;
 use super::handle::{InFlight, Owner, Signal};
+use super::outcome;
 use super::outgoing::Outgoing;
 use super::own_response::OwnResponse;
 use super::route::{Route, Router, Routing, Verdict};
@@ -28,6 +29,7 @@ use super::transaction::{Step, Transaction};
 use crate::ending::{By, End, Phase};
 use crate::http::message::ParsedRequest;
 use crate::http::{Fault, NO_ROOM_FOR_HEAD};
+use crate::outcome::Outcome;
 use crate::plan::{ServerState, ServicePlan};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::slots::Key;
@@ -241,7 +243,8 @@ impl Exchange {
             }
             Verdict::Buffer => State::Buffering(Buffering::begin(tx, local)),
             Verdict::Serve(request) => State::Serving(Serving::begin(request, tx, local)),
-            Verdict::Respond { body, reason } => {
+            Verdict::Respond { body, reason, outcome } => {
+                tx.outcome = Some(outcome);
                 let by = if reason.is_empty() { By::LocalResponse } else { By::Proxy };
                 tx.trace.end = Some(End::new(by, Phase::Request));
                 State::Responding(OwnResponse::new(body, reason))
@@ -367,11 +370,15 @@ impl Exchange {
         self.tunnel_bytes = client.transferred().since(self.tunnel_bytes);
     }
 
-    /// Releases everything but the buffers, and logs the request. `end` counts if it has not ended by itself.
+    /// Releases everything but the buffers, and records and logs the request. `end` counts if it has not ended by itself.
     pub(super) fn finish(&mut self, end: End, client: &impl ClientFacts, local: &mut WorkerLocal) {
         if self.tx.trace.end.get_or_insert(end).by == By::Client {
-            self.forwarding.observe_departure(&self.tx, local);
+            self.forwarding.observe_departure(&mut self.tx, client, local);
+            if let State::Authenticating(stage) = &mut self.state {
+                stage.abandon(end, client, local);
+            }
         }
+        let outcome = outcome::record(&mut self.tx, client, local);
         self.enter(State::Ended(Progress::Truncated), local);
         self.forwarding.release_server(&self.tx, local);
         if let Some(body) = self.spooled.take() {
@@ -381,11 +388,11 @@ impl Exchange {
             compression.finish(&mut self.tx, local);
         }
         local.head_budget.charge(&mut self.charged, 0);
-        self.log(client, local);
+        self.log(outcome, client, local);
         self.tx.recycle();
     }
 
-    fn log(&mut self, client: &impl ClientFacts, local: &mut WorkerLocal) {
+    fn log(&mut self, outcome: Outcome, client: &impl ClientFacts, local: &mut WorkerLocal) {
         let tx = &mut self.tx;
         let (logged_by, service, peer) = match &tx.route {
             Some(route) => (route.logger(), &*route.service, route.origin.client),
@@ -404,6 +411,7 @@ impl Exchange {
             head: &tx.head,
             response_headers: &tx.responder.logged,
             status: tx.responder.status,
+            outcome,
             from_client: tx.head.len() as u64 + body + self.tunnel_bytes.from_client,
             to_client: tx.responder.bytes + self.tunnel_bytes.to_client,
         };

@@ -14,6 +14,7 @@ use super::attempt::{Attempt, Request};
 use super::awaited::{Awaited, BODY_TIMED_OUT};
 use super::client::ClientFacts;
 use super::handle::{InFlight, Signal};
+use super::outcome;
 use super::responder::Context;
 use super::route::{Criteria, Route};
 use super::selection::Selection;
@@ -23,6 +24,7 @@ use super::transport::{Broken, Transport};
 use crate::ending::{By, End, Phase};
 use crate::http::message::ParsedRequest;
 use crate::http::{Fault, NO_SERVER};
+use crate::outcome::Outcome;
 use crate::plan::{RequestFailure, Role, ServerState};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::reporting::events;
@@ -236,7 +238,8 @@ impl Forwarding {
                 self.attach(tx, attempt, local);
             }
             upstream::Progress::Unavailable(unavailable) => {
-                let (fault, end) = self.selection.refuse(&unavailable, route, local);
+                let (fault, end, outcome) = self.selection.refuse(&unavailable, route, local);
+                tx.outcome = Some(outcome);
                 self.refuse(tx, fault, end, local);
             }
             upstream::Progress::ClientGone => self.truncate(tx, End::new(By::Client, Phase::Queue), local),
@@ -298,9 +301,15 @@ impl Forwarding {
         }
         if tx.responder.has_begun() && !had_begun {
             self.on_response_head(tx, local);
-            self.observe(tx, Observation::Response(tx.responder.status), local);
+            if self.observe(tx, Observation::Response(tx.responder.status), local) == Some(Outcome::Denied) {
+                tx.outcome = Some(Outcome::Denied);
+            }
+            // A stream may last for days, and any end is normal for it.
+            if tx.responder.is_open_ended {
+                outcome::record(tx, client, local);
+            }
         } else if tx.signals.is_half_closed {
-            self.observe_departure(tx, local);
+            self.observe_departure(tx, client, local);
         }
         let has_timed_out = std::mem::take(&mut tx.signals.has_timed_out);
         match result {
@@ -399,25 +408,32 @@ impl Forwarding {
         tx.count_status(local);
     }
 
-    fn observe(&mut self, tx: &Transaction, observation: Observation, local: &WorkerLocal) {
-        if let (Some(route), Some(attempt)) = (&tx.route, &self.attempt) {
-            let lifecycle = &mut self.selection.lifecycle;
-            results::record(
-                observation,
-                &route.service,
-                attempt.position,
-                route.origin.client,
-                lifecycle,
-                local,
-            );
-        }
+    fn observe(
+        &mut self,
+        tx: &Transaction,
+        observation: Observation,
+        local: &WorkerLocal,
+    ) -> Option<Outcome> {
+        let position = self.attempt.as_ref()?.position;
+        results::record(observation, tx.service()?, position, &mut self.selection.lifecycle, local)
     }
 
     /// Records that the client has left, if it was waiting for a response. A gRPC stream may rightly have none.
-    pub(super) fn observe_departure(&mut self, tx: &Transaction, local: &WorkerLocal) {
-        let is_waiting = tx.outgoing.has_ended() && !tx.responder.has_begun() && !tx.facts.is_grpc;
-        if is_waiting && let Some(since) = tx.trace.connected {
-            self.observe(tx, Observation::ClientLeft(local.now.since(since)), local);
+    pub(super) fn observe_departure(
+        &mut self,
+        tx: &mut Transaction,
+        client: &impl ClientFacts,
+        local: &WorkerLocal,
+    ) {
+        if !tx.outgoing.has_ended() || tx.responder.has_begun() || tx.facts.is_grpc {
+            return;
+        }
+        let Some(since) = tx.trace.connected else { return };
+        self.observe(tx, Observation::ClientLeft(local.now.since(since)), local);
+        // After a half-close, a server that hangs keeps the request until its timeout.
+        if self.selection.lifecycle.has_failed() {
+            tx.outcome.get_or_insert(Outcome::Abandoned);
+            outcome::record(tx, client, local);
         }
     }
 

@@ -52,7 +52,7 @@ impl OwnResponse {
             if piece.is_empty() {
                 return Step::Yield(Progress::Pending);
             }
-            tx.responder.send_data(&piece, sink);
+            tx.send_own_data(&piece, sink, local);
             if !self.body.is_empty() {
                 return Step::Yield(Progress::Again);
             }

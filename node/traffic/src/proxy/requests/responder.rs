@@ -28,6 +28,8 @@ pub(super) struct Responder {
     /// Whether the server has sent an interim response.
     pub(super) has_interim: bool,
     pub(super) is_complete: bool,
+    /// Whether the response has no stated length, as streams and tunnels have none.
+    pub(super) is_open_ended: bool,
     /// The bytes for the client so far.
     pub(super) bytes: u64,
 }
@@ -162,6 +164,7 @@ impl Responder {
         sink: &mut impl ResponseSink,
     ) {
         self.status = status;
+        self.is_open_ended = body == BodyLength::Unknown || status == 101;
         self.bytes += self.lines.len() as u64 + 2;
         sink.head(&ResponseHead { status, lines: &self.lines, body, reuse: self.reuse, own_error });
     }

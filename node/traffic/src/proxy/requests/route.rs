@@ -17,6 +17,7 @@ use crate::http::Fault;
 use crate::http::message::{BodyLength, ParsedRequest, RequestChanges};
 use crate::http::rules::{self, FileRequest, History, Origin, Scratch};
 use crate::local_arc::LocalArc;
+use crate::outcome::Outcome;
 use crate::plan::admission::{Coverage, coverage_of, leads_elsewhere};
 use crate::plan::{Action, Forward, Plan, ServicePlan, ServiceState, dispatch, dispatch_routed};
 use crate::proxy::io::slots::Key;
@@ -73,6 +74,7 @@ pub(super) enum Verdict {
     Respond {
         body: Bytes,
         reason: &'static str,
+        outcome: Outcome,
     },
     /// The head is that of a request to the authentication service with this route.
     Authenticate(Box<Route>, Arc<Auth>),
@@ -249,7 +251,7 @@ impl Router {
                     response.headers,
                     response.needs_date.then(|| worker.clock.unix()),
                 );
-                Verdict::Respond { body: response.body, reason: response.reason }
+                Verdict::Respond { body: response.body, reason: response.reason, outcome: response.outcome }
             }
             Action::Wait(_) => Verdict::Wait,
         };
@@ -258,6 +260,11 @@ impl Router {
 
     pub(super) fn site_of(&self, connection: Key) -> Option<&Arc<ServicePlan>> {
         self.clients.get(connection.index()).filter(|entry| entry.tunnel.is_none())?.site.as_ref()
+    }
+
+    /// Whether a request of this connection has been routed.
+    pub(super) fn has_requests(&self, connection: Key) -> bool {
+        self.clients.get(connection.index()).is_some_and(|entry| entry.generation > 0 || entry.site.is_some())
     }
 
     pub(super) fn keep_tunnel(&mut self, connection: Key, exchange: ExchangeId) {

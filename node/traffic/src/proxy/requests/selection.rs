@@ -11,6 +11,7 @@ use crate::ending::{By, End, Phase};
 use crate::http::message::cookie;
 use crate::http::{Fault, NO_SERVER};
 use crate::local_arc::LocalArc;
+use crate::outcome::Outcome;
 use crate::plan::{Plan, ServicePlan};
 use crate::proxy::io::slots::Key;
 use crate::proxy::pool::host::Host;
@@ -148,17 +149,17 @@ impl Selection {
         upstream.is_some_and(|upstream| upstream.choice().prepare_retry(service, failed, was_reused, now))
     }
 
-    /// Reports a request that no server takes. Returns the error for the client, and the end for the log.
+    /// Reports a request that no server takes. Returns the error for the client, the end for the log, and the outcome.
     pub(super) fn refuse(
         &mut self,
         unavailable: &Unavailable,
         route: &Route,
         local: &WorkerLocal,
-    ) -> (Fault, End) {
+    ) -> (Fault, End, Outcome) {
         let Unavailable { why, local_error } = unavailable;
         let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
         events::no_server(&route.service, &local.worker, local.now, route.origin.client, why, local_error);
-        self.lifecycle.blame_refusal(why, local_error.is_some());
+        let outcome = self.lifecycle.blame_refusal(why, local_error.is_some());
         let fault = match why {
             _ if why.rate_limited.is_some() => TOO_MANY_CONNECTIONS,
             _ if why.denied => DENIED,
@@ -166,7 +167,7 @@ impl Selection {
             _ if self.retries.is_spent => SERVER_FAILED,
             _ => NO_SERVER,
         };
-        (fault, self.lifecycle.known_end().unwrap_or(End::new(By::Server, Phase::Connect)))
+        (fault, self.lifecycle.known_end().unwrap_or(End::new(By::Server, Phase::Connect)), outcome)
     }
 
     /// Leaves the queue, or gives up the connect in progress.

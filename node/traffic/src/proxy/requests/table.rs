@@ -13,10 +13,11 @@ use super::trace::{Finished, Trace};
 use crate::ending::{By, End, Phase};
 use crate::http::Fault;
 use crate::http::message::ParsedRequest;
+use crate::outcome::Outcome;
 use crate::plan::{ServerState, ServicePlan};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::slots::{Key, Slots};
-use crate::proxy::reporting::events;
+use crate::proxy::reporting::{events, outcomes};
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -142,14 +143,16 @@ impl ExchangeTable {
     }
 
     /// Releases all that a client's connection has left, at its end. The end is counted for the client's last site.
+    /// Returns whether the connection had requests.
     pub(crate) fn close_client(
         &mut self,
         key: Key,
         end: End,
         client: &mut impl ClientState,
         local: &mut WorkerLocal,
-    ) {
+    ) -> bool {
         local.requests.pool.close_private(key);
+        let had_requests = self.router.has_requests(key);
         let (site, tunnel) = self.router.forget(key);
         if let Some(id) = tunnel
             && let Some(exchange) = self.unfinished(id)
@@ -160,6 +163,7 @@ impl ExchangeTable {
         if let Some(site) = site {
             client.set_service(site);
         }
+        had_requests
     }
 
     /// Reports and logs a request that its framing layer has refused, so that neither its head nor a status is known.
@@ -175,6 +179,8 @@ impl ExchangeTable {
         let site = Arc::clone(self.site_of(connection).unwrap_or(client.service()));
         events::client_refused(&site, &local.worker, local.now, client.peer(), reason);
         local.log.on_request(connection);
+        let outcome = Outcome::of_end(by);
+        outcomes::record(outcome, &site, local.worker.index, local.now);
         if site.is_logged {
             let end = Some(End::new(by, Phase::Request));
             let finished = Finished {
@@ -186,6 +192,7 @@ impl ExchangeTable {
                 head: b"",
                 response_headers: b"",
                 status: 0,
+                outcome,
                 from_client: 0,
                 to_client: 0,
             };

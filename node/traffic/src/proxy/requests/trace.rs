@@ -12,6 +12,7 @@ use crate::ending::End;
 use crate::http::message::fields;
 use crate::http::{LOGGED_VALUE_MAX, logged_values};
 use crate::log::{ClientText, Kind, Record, Spans};
+use crate::outcome::Outcome;
 use crate::plan::ServicePlan;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -45,6 +46,7 @@ pub(super) struct Finished<'a> {
     pub(super) head: &'a [u8],
     pub(super) response_headers: &'a [u8],
     pub(super) status: u16,
+    pub(super) outcome: Outcome,
     pub(super) from_client: u64,
     pub(super) to_client: u64,
 }
@@ -77,6 +79,7 @@ impl Trace {
             to_client: finished.to_client,
             from_client: finished.from_client,
             end: self.end.unwrap_or(End::NORMAL),
+            outcome: Some(finished.outcome),
             status: finished.status,
             tls,
         };

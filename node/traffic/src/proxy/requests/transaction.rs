@@ -14,6 +14,7 @@ use crate::ending::End;
 use crate::http::Fault;
 use crate::http::message::{ParsedRequest, RequestFacts};
 use crate::http::rules::History;
+use crate::outcome::Outcome;
 use crate::plan::ServicePlan;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
@@ -35,6 +36,11 @@ pub(super) struct Transaction {
     pub(super) outgoing: Outgoing,
     pub(super) responder: Responder,
     pub(super) trace: Trace,
+    /// Set by a stage that knows more than the status and the end show.
+    pub(super) outcome: Option<Outcome>,
+    pub(super) recorded: Option<Outcome>,
+    /// Whether the proxy sends this request to an authentication service.
+    pub(super) is_subrequest: bool,
 }
 
 /// The events that are recorded and not handled yet.
@@ -77,6 +83,9 @@ impl Transaction {
             outgoing,
             responder,
             trace: Trace { begun: now, parsed: now, ..Trace::default() },
+            outcome: None,
+            recorded: None,
+            is_subrequest: false,
         }
     }
 
@@ -119,9 +128,25 @@ impl Transaction {
             logged_by: self.route.as_ref().and_then(Route::logged_http),
             is_head: self.facts.is_head,
         };
+        let before = self.responder.bytes;
         let has_body = self.responder.send_own_head(length, reason, to, sink);
         self.count_status(local);
+        if let Some(service) = self.service() {
+            let shard = service.state.shard(local.worker.index);
+            shard.local_to_client.add(self.responder.bytes - before);
+            if self.trace.connected.is_none() {
+                shard.local_from_client.add(self.head.len() as u64 + self.outgoing.received());
+            }
+        }
         has_body
+    }
+
+    /// Sends a part of the body that follows [`Self::send_own_head`].
+    pub(super) fn send_own_data(&mut self, data: &[u8], sink: &mut impl ResponseSink, local: &WorkerLocal) {
+        self.responder.send_data(data, sink);
+        if let Some(service) = self.service() {
+            service.state.shard(local.worker.index).local_to_client.add(data.len() as u64);
+        }
     }
 
     /// Restarts the timeout, or cancels it.

@@ -95,7 +95,8 @@ impl Connecting {
         let Unavailable { why, local_error } = unavailable;
         let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
         events::no_server(&client.service, &local.worker, local.now, client.peer, why, local_error);
-        client.lifecycle.blame_refusal(why, local_error.is_some());
+        let outcome = client.lifecycle.blame_refusal(why, local_error.is_some());
+        client.record(outcome, 0, local);
         let is_denied = why.denied || why.rate_limited.is_some();
         if is_denied || !client.service.http.as_ref().is_some_and(|http| http.is_strict()) {
             return Step::End(Termination::Refused);

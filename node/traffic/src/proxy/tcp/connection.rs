@@ -29,12 +29,12 @@ use super::local_response::LocalResponse;
 use super::relay::Relay;
 use crate::ending::By;
 use crate::http::Exchanges;
+use crate::outcome::Outcome;
 use crate::plan::{Plan, ServerPlan, ServerState};
 use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::set_keepalive_time;
 use crate::proxy::limits::capacity::Permit;
-use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Stage, Status, Step, Termination};
 use crate::proxy::requests::client::ClientFacts;
 use crate::proxy::requests::handle::{Owner, Version};
@@ -364,9 +364,7 @@ impl Connection {
     ) -> Option<Termination> {
         if self.client.service.responds_locally() {
             if let Some(why) = self.client.denial(local.now) {
-                let Client { service, peer, lifecycle, .. } = &mut self.client;
-                events::no_server(service, &local.worker, local.now, *peer, &why, None);
-                lifecycle.blame_refusal(&why, false);
+                self.client.deny(&why, local);
                 return Some(Termination::Refused);
             }
             self.state = State::LocalResponse(LocalResponse::start(early_data, &self.client, key, local));
@@ -522,8 +520,10 @@ impl Connection {
         }
         // The lease is released before the end shows in any counter or log.
         self.state.release(end.by, &self.client, exchanges, local);
-        if self.client.service.balances_requests() {
-            exchanges.close_client(key, end, &mut self.client, local);
+        let had_requests = self.client.service.balances_requests()
+            && exchanges.close_client(key, end, &mut self.client, local);
+        if !had_requests && self.client.lifecycle.outcome.is_none() {
+            self.client.record(Outcome::of_end(end.by), 0, local);
         }
         let (client, worker) = (&self.client, local.worker.index);
         if client.service.is_logged {

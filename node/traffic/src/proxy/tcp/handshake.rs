@@ -16,7 +16,7 @@ use super::client::Client;
 use crate::access::may_pass;
 use crate::challenges::FirstRequest;
 use crate::clients::identity::{FIRST_BYTES_MAX, Identity, address_of, identify};
-use crate::plan::ServicePlan;
+use crate::outcome::Outcome;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::proxy_protocol::{self, Parsed};
 use crate::proxy::io::reactor::Ready;
@@ -65,7 +65,7 @@ enum Interrupted {
     /// The client is refused, and that has been reported.
     Refused,
     /// TLS has failed for this reason. An alert may wait in the client's stream.
-    Tls(String),
+    Tls(Outcome, String),
     /// The client validates an ACME challenge, and gets this response; empty for tls-alpn-01.
     Validation(Vec<u8>),
 }
@@ -89,6 +89,7 @@ impl Handshake {
             && let Err(reason) = start_tls(client)
         {
             events::client_refused(&client.service, &local.worker, local.now, client.peer, &reason);
+            client.record(Outcome::Certificate, 0, local);
             return None;
         }
         local.handshakes.begin(key);
@@ -111,9 +112,10 @@ impl Handshake {
                 return Progress::Done { early_data: std::mem::take(&mut self.input) };
             }
             Err(Interrupted::WouldBlock) => return Progress::Incomplete(Step::Continue),
-            Err(Interrupted::Tls(reason)) => {
+            Err(Interrupted::Tls(outcome, reason)) => {
+                client.record(outcome, 0, local);
                 events::client_tls_failed(
-                    requested_site(client),
+                    client.requested_site(),
                     &local.worker,
                     local.now,
                     client.peer,
@@ -219,8 +221,7 @@ impl Handshake {
         // A client that stays with this service is checked when its server is selected.
         let denial = (routed.is_some() || has_only_routes).then(|| client.denial(local.now)).flatten();
         if let Some(why) = denial.as_ref().filter(|_| service.abuse.is_none()) {
-            events::no_server(service, &local.worker, local.now, client.peer, why, None);
-            client.lifecycle.blame_refusal(why, false);
+            client.deny(why, local);
             return Err(Interrupted::Refused);
         }
         let reads_requests = is_tls && routed.as_ref().unwrap_or(service).http.is_some();
@@ -232,10 +233,15 @@ impl Handshake {
         } else if has_only_routes && is_tls {
             // If the socket fails here, the closing stage finds out.
             let _ = client.stream.send_raw(&UNRECOGNIZED_NAME, true);
-            return Err(Interrupted::Tls(match name {
-                Some(name) => format!("no route matches the server name {name}"),
-                None => "the client sends no server name (SNI), and the service has only routes".to_owned(),
-            }));
+            return Err(Interrupted::Tls(
+                Outcome::Handshake,
+                match name {
+                    Some(name) => format!("no route matches the server name {name}"),
+                    None => {
+                        "the client sends no server name (SNI), and the service has only routes".to_owned()
+                    }
+                },
+            ));
         } else if has_only_routes && service.http.is_none() {
             let reason = "the client does not use TLS, and the service has only routes by server name";
             events::client_tls_failed(service, &local.worker, local.now, client.peer, reason);
@@ -245,7 +251,7 @@ impl Handshake {
             client.set_routed_by(front);
         }
         self.server_name = name.filter(|_| client.service.is_logged);
-        start_tls(client).map_err(Interrupted::Tls)
+        start_tls(client).map_err(|reason| Interrupted::Tls(Outcome::Certificate, reason))
     }
 
     fn accept_tls(&mut self, client: &mut Client, buffers: &mut Buffers) -> Result<(), Interrupted> {
@@ -273,8 +279,8 @@ impl Handshake {
                         // If the socket fails here, the closing stage finds out.
                         let _ = stream.send_raw(&UNRECOGNIZED_NAME, true);
                     }
-                    requested_site(client).state.tls_failures[HandshakeFailure::of(&error) as usize].add(1);
-                    return Err(Interrupted::Tls(error.to_string()));
+                    client.requested_site().state.tls_failures[HandshakeFailure::of(&error) as usize].add(1);
+                    return Err(Interrupted::Tls(outcome_of(&error), error.to_string()));
                 }
             }
         }
@@ -348,11 +354,14 @@ impl Handshake {
     }
 }
 
-/// The site that a client has named in its handshake, or else the service or port that it has connected to.
-fn requested_site(client: &Client) -> &ServicePlan {
-    let name = client.stream.tls().and_then(Session::requested_name);
-    let found = client.service.sites.as_ref().zip(name).and_then(|(sites, name)| sites.host(name.as_bytes()));
-    found.map_or(&client.service, |found| &found.site)
+fn outcome_of(error: &tls::TlsError) -> Outcome {
+    if error.lacks_revocation_list() {
+        Outcome::Revocations
+    } else if error.has_unknown_issuer() {
+        Outcome::UnknownIssuer
+    } else {
+        Outcome::Handshake
+    }
 }
 
 /// Whether to wait for a PROXY protocol header. An untrusted peer is only checked here if the protocol has the client

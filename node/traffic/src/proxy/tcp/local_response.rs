@@ -144,6 +144,9 @@ impl Redirect {
             let is_last = read.eof || !keep_alive;
             client.bytes_in += read.count as u64;
             client.bytes_out += responses.len() as u64;
+            let shard = client.service.state.shard(local.worker.index);
+            shard.local_from_client.add(read.count as u64);
+            shard.local_to_client.add(responses.len() as u64);
             if !responses.is_empty() || is_last {
                 client.stream.write(responses, is_last, scratch)?;
             }

@@ -17,7 +17,9 @@ use crate::availability::{Evidence, Failure};
 use crate::balance::{Choice, Pick, may_retry_datagram, refresh};
 use crate::ending::{By, End, Phase};
 use crate::log::{Kind, Record, Spans};
+use crate::outcome::Outcome;
 use crate::plan::{Role, ServerPlan, ServicePlan, SourceAddress};
+use crate::proxy::reporting::outcomes;
 use crate::proxy::upstream::failure::is_local;
 use crate::proxy::upstream::source::connect_from;
 
@@ -296,6 +298,7 @@ impl Udp {
             let failed = after == Some(AfterFlow::Close);
             let end = if failed { End::new(By::Server, Phase::Data) } else { End::NORMAL };
             service.state.shard(self.worker).count_end(now.since(flow.begun), end);
+            outcomes::record(Outcome::of_end(end.by), service, self.worker, now);
             if service.is_logged {
                 self.log_records.push((Arc::clone(service), record(key.client, Some(&flow), end, now)));
             }
@@ -342,6 +345,7 @@ fn record(client: SocketAddr, flow: Option<&Flow>, end: End, now: Time) -> Recor
         to_client: flow.map_or(0, |flow| flow.to_client),
         from_client: flow.map_or(0, |flow| flow.from_client),
         end,
+        outcome: flow.map(|_| Outcome::of_end(end.by)),
         status: 0,
         tls: "",
     }

@@ -43,7 +43,7 @@ impl Failure {
         }
     }
 
-    fn cause(&self) -> RequestFailure {
+    pub(super) fn cause(&self) -> RequestFailure {
         match self {
             Self::Local(_) => RequestFailure::Local,
             Self::Server(error) if error.kind() == io::ErrorKind::InvalidData => RequestFailure::Tls,
@@ -54,7 +54,6 @@ impl Failure {
     /// Reports the server at `position` if it is at fault, and records an event.
     pub(crate) fn record(&self, service: &ServicePlan, position: usize, worker: &WorkerShared, now: Time) {
         let Some(server) = service.servers.get(position) else { return };
-        service.state.results.set_last_failure(self.cause());
         match self {
             Self::Local(error) => events::connect_not_started(service, server, worker, now, error),
             Self::Server(error) => {

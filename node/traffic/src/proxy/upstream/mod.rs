@@ -36,6 +36,7 @@ pub(crate) use self::server::ServerConnection;
 use self::source::{connect_from, connect_from_any};
 use crate::availability::{Change, Evidence};
 use crate::balance::{Choice, NoServer, Pick, QueueEnd};
+use crate::outcome::Outcome;
 use crate::plan::{Lease, ServerPlan, ServicePlan, SourceAddress, Standing};
 use crate::proxy::io::proxy_protocol;
 use crate::proxy::io::reactor::Ready;
@@ -360,7 +361,7 @@ impl Upstream {
     ) -> Progress {
         let service = downstream.service;
         events::request_failed(service, self.server(service), &local.worker, local.now, &error.to_string());
-        service.state.results.set_last_failure(crate::plan::RequestFailure::Tls);
+        downstream.lifecycle.last_attempt = Some(Outcome::ServerName);
         self.take_attempt(local);
         self.choice.give_up(self.position as usize);
         self.connect(downstream, local)
@@ -418,6 +419,7 @@ impl Upstream {
     ) {
         let (service, position) = (downstream.service, self.position as usize);
         downstream.lifecycle.on_connect_failure(failure.blame());
+        downstream.lifecycle.last_attempt = Some(failure.cause().outcome());
         if let Some(key) = downstream.logged() {
             local.log.on_connect_failure(key);
         }

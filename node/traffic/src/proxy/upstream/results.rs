@@ -1,15 +1,11 @@
-//! Judges the results of real requests and connections, and records them for the verdict about the service and for the
-//! passive check of the server.
-//!
-//! Only what a server has got, or should have got, counts. The proxy's own responses and refusals by a limit do not.
+//! Records what has become of a request or a connection at a server, for its passive check.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
+use crate::outcome::Outcome;
 use crate::plan::{RequestFailure, Role, ServicePlan, Streak};
-use crate::proxy::reporting::events::count_failed_client;
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -27,25 +23,20 @@ pub(crate) enum Observation {
     ClientLeft(Duration),
 }
 
-/// Records an observation at the server at `position`. A request fails once for its service, however often it is retried.
+/// Records an observation at the server at `position`. Returns the client's outcome, unless it has got that before.
 pub(crate) fn record(
     observation: Observation,
     service: &ServicePlan,
     position: usize,
-    peer: SocketAddr,
     lifecycle: &mut Lifecycle,
     local: &WorkerLocal,
-) {
-    let Some(server) = service.servers.get(position).filter(|_| service.role(position) != Role::Abuse) else {
-        return;
-    };
+) -> Option<Outcome> {
+    let server = service.servers.get(position)?;
+    if service.role(position) == Role::Abuse {
+        return lifecycle.set_failed().then_some(Outcome::Denied);
+    }
     let max_fails = service.max_fails(server);
     let server = &server.state;
-    let worker = local.worker.index;
-    let count_failure = |failure| {
-        service.state.results.set_last_failure(failure);
-        count_failed_client(service, peer, worker);
-    };
     match observation {
         Observation::Response(status) => {
             if max_fails > 0 && service.settings.fail_statuses.contains(&status) {
@@ -53,29 +44,25 @@ pub(crate) fn record(
             } else {
                 server.count_success();
             }
-            if status >= 500 {
-                count_failure(RequestFailure::Status(status));
-            } else {
-                service.state.shard(worker).successes.add(1);
-            }
+            Some(Outcome::of_status(status))
         }
         Observation::Success => {
             lifecycle.set_succeeded();
             server.count_success();
-            service.state.shard(worker).successes.add(1);
+            Some(Outcome::Response)
         }
         Observation::Failure(failure) => {
             server.count_failure(failure, max_fails, local.now);
-            if lifecycle.set_failed() {
-                count_failure(failure);
-            }
+            lifecycle.last_attempt = Some(failure.outcome());
+            lifecycle.set_failed().then_some(failure.outcome())
         }
         // This never counts for the passive check: clients leave healthy long polls too.
         Observation::ClientLeft(waited) => {
-            if waited >= ABANDONED_AFTER && lifecycle.set_failed() {
-                server.shard(worker).abandoned.add(1);
-                count_failure(RequestFailure::Abandoned);
+            if waited < ABANDONED_AFTER || !lifecycle.set_failed() {
+                return None;
             }
+            server.shard(local.worker.index).abandoned.add(1);
+            Some(Outcome::Abandoned)
         }
     }
 }

@@ -25,8 +25,8 @@ use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::probes::{Selection, Sign};
 use serde::{Deserialize, Serialize};
 
+use super::delivery::Delivery;
 use super::demand::{Demand, STALL_TIME};
-use super::mtu::Mtu;
 use super::relay::Relay;
 use super::takeover::Takeover;
 use super::target::{Access, Outcome, Probe, Target, Test, sibling};
@@ -57,7 +57,8 @@ const CLIENTS_MAX: usize = 3;
 pub(super) struct Path {
     pub(super) target: Target,
     pub(super) relay: Relay,
-    pub(super) mtu: Mtu,
+    pub(super) mtu: Delivery,
+    virtual_mac: Delivery,
     /// The time of the last round with this port.
     pub(super) probed: Time,
     served: ServedClients,
@@ -94,7 +95,8 @@ impl Path {
         Self {
             target: Target::new(port),
             relay: Relay::default(),
-            mtu: Mtu::default(),
+            mtu: Delivery::of_full_size(),
+            virtual_mac: Delivery::to_virtual_mac(),
             probed: Time::ZERO,
             served: ServedClients { port, clients: Vec::new(), unix_ms: 0 },
             demand: Demand::default(),
@@ -140,7 +142,11 @@ impl Path {
             self.failure = None;
         }
         if !target.tests_mtu {
-            self.mtu = Mtu::default();
+            self.mtu = Delivery::of_full_size();
+        }
+        if target.has_virtual_mac != self.target.has_virtual_mac {
+            self.virtual_mac = Delivery::to_virtual_mac();
+            self.peer.due = Time::ZERO;
         }
         self.relay.configure(&target);
         self.target = target;
@@ -212,6 +218,9 @@ impl Path {
         // Real clients outrank probes. But a response may be to a client that has not come through the tunnel.
         let is_response = sign == if self.target.port.udp { Sign::Data } else { Sign::Response };
         self.has_responded |= is_response;
+        if is_response {
+            self.virtual_mac.on_client(now);
+        }
         if is_response && !is_tunnelled {
             (self.failure, self.proven) = (None, Some(now));
         } else if sign == Sign::Admitted {
@@ -291,7 +300,12 @@ impl Path {
             || self.failure.as_ref().is_some_and(|failure| failure.stage == Stage::Ingress);
         let probe = |test| Probe { port: self.target.port, test, needs_ingress };
         let sizes = self.mtu.due(now).filter(|_| self.target.tests_mtu);
-        peer.into_iter().chain(clients).chain(relay).chain(sizes).map(probe).collect()
+        let mut tests: Vec<Test> = peer.into_iter().chain(clients).chain(relay).chain(sizes).collect();
+        if self.target.has_virtual_mac && (self.peer.last == Some(Outcome::Lost) || self.virtual_mac.fails())
+        {
+            tests.extend(self.virtual_mac.due(now));
+        }
+        tests.into_iter().map(probe).collect()
     }
 
     fn due_clients(&self, now: Time) -> Vec<IpAddr> {
@@ -342,6 +356,7 @@ impl Path {
         self.probed = now;
         self.relay.record(now, results);
         self.mtu.record(now, results);
+        self.virtual_mac.record(now, results);
         let of_client = |&(test, outcome): &(Test, Outcome)| match test {
             Test::Client(client) => Some((client, outcome)),
             _ => None,

@@ -40,6 +40,9 @@ impl Path {
             let is_worse = self.target.hops == Hops::FromHolder;
             return Some(Closed { at: self.dropped_at(Stage::Switch), is_worse });
         }
+        if self.virtual_mac.fails() {
+            return Some(Closed { at: self.dropped_at(Stage::VirtualMac), is_worse: false });
+        }
         if self.has_failed_takeover() {
             return Some(Closed { at: self.dropped_at(Stage::Handshake), is_worse: true });
         }
@@ -52,7 +55,9 @@ impl Path {
             !self.usage.are_others_in_use || (failure.has_victims && self.comparison.is_better_verified);
         let is_worse = failure.better.is_some()
             && (!self.target.serves || (self.comparison.is_better_ready && is_worth_it));
-        let has_lost_clients = self.demand.clients_fail() || self.demand.stall().is_some();
+        // A port that serves the clients from the router is not closed on purpose to those from the tunnel.
+        let is_half_open = self.target.access == Access::Tunnel && !self.served.clients.is_empty();
+        let has_lost_clients = is_half_open || self.demand.clients_fail() || self.demand.stall().is_some();
         (is_worse || has_lost_clients || !self.usage.is_secondary)
             .then(|| Closed { at: self.dropped_at(failure.stage), is_worse })
     }
@@ -101,6 +106,7 @@ impl Path {
         let is_missing = self.peer.are_missing(self.probed, self.proven);
         let (stage, is_certain) = match (&self.failure, self.peer.last, self.proven) {
             _ if self.relay.is_hop_blocked() => (Stage::Switch, true),
+            _ if self.virtual_mac.fails() => (Stage::VirtualMac, true),
             _ if self.has_failed_takeover() => (Stage::Handshake, true),
             (Some(failure), ..) if failure.is_repeated => (failure.stage, failure.is_certain),
             _ if self.demand.unrouted_stall().is_some() => {

@@ -61,6 +61,11 @@ impl Confirmations {
         confirmed
     }
 
+    /// Whether the peers have yet to respond about some loss.
+    pub(super) fn is_pending(&self) -> bool {
+        self.in_flight > 0 || self.services.values().any(|loss| loss.requested.is_none())
+    }
+
     pub(super) fn confirmed(&self) -> impl Iterator<Item = &String> {
         self.services.iter().filter(|(_, loss)| loss.is_confirmed).map(|(name, _)| name)
     }

@@ -2,6 +2,7 @@
 //! cluster may stand by.
 
 mod confirmations;
+mod programs;
 mod scope;
 
 use std::collections::BTreeSet;
@@ -23,46 +24,81 @@ use crate::shared::running::Running;
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::obstacle::Obstacle;
 use confirmations::Confirmations;
+use programs::Programs;
 use scope::Scope;
 
 /// Delay after a change of health, so that servers that go down together are handled together.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// With many services, that delay is this many times the duration of the last pass.
 const DELAY_FACTOR: u32 = 10;
+/// How often a node that has just started looks whether it has all its first results.
+const START_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs until it is dropped.
 pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
     let mut tick = interval(connect_test::INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut health, mut running) = (servers.health.changes(), servers.node.running.clone());
+    let mut health = servers.health.changes();
+    let mut running = servers.node.running.clone();
     let mut closed = servers.probes.changes();
-    let (mut confirmations, mut scope) = (Confirmations::default(), Scope::default());
-    let (mut requests, mut delay) = (JoinSet::new(), BATCH_DELAY);
+    let mut outages = servers.outages.changes();
+    let mut confirmations = Confirmations::default();
+    let mut programs = Programs::default();
+    let mut scope = Scope::default();
+    let mut requests = JoinSet::new();
+    let mut delay = BATCH_DELAY;
+    // An upgrade passes the results on.
+    let mut is_incomplete = !servers.node.is_upgrade();
     loop {
+        let has_config = running.borrow().version > 0;
         tokio::select! {
             _ = tick.tick() => {}
+            () = sleep(delay.max(START_INTERVAL)), if is_incomplete && has_config => {}
             Ok(()) = health.changed() => sleep(delay).await,
             Ok(()) = running.changed() => {}
             Ok(()) = closed.changed() => {}
+            Ok(()) = outages.changed() => {}
+            () = programs.receive() => {}
             Some(Ok(results)) = requests.join_next() => {
                 // A server that a peer has reached may have just returned.
                 let (health, confirmed) = (servers.health.clone(), confirmations.record(results));
                 tokio::spawn(async move { connect_test::unreachable(&health, confirmed).await });
             }
         }
-        let (running, began) = (Arc::clone(&running.borrow_and_update()), Instant::now());
-        let lost = aside(|| match lost_services(&servers, &running, &mut confirmations) {
-            all if all.is_empty() => LostServices::default(),
-            all => scope.assign(&running.cluster, all),
+        let running = Arc::clone(&running.borrow_and_update());
+        let began = Instant::now();
+        let lost = aside(|| {
+            // Read before the losses, which then include every result that is no longer awaited.
+            let awaited = if is_incomplete { servers.health.awaited() } else { BTreeSet::new() };
+            let awaits_more = is_incomplete && awaits_files_or_probes(&servers, &running);
+            let mut all = lost_services(&servers, &running, &mut confirmations);
+            is_incomplete &= !awaited.is_empty() || awaits_more || confirmations.is_pending();
+            all.extend(lost_elsewhere(awaited, &servers.node.view()));
+            if all.is_empty() { LostServices::default() } else { scope.assign(&running.cluster, all) }
         });
         delay = (began.elapsed() * DELAY_FACTOR).clamp(BATCH_DELAY, connect_test::INTERVAL);
+        let passed_by = programs.update(&lost.all, &peers);
         if let Some(vips) = &servers.node.vips {
-            vips.set_lost_services(lost);
+            vips.set_lost_services(LostServices { is_incomplete, passed_by, ..lost });
         }
         if let Some(services) = confirmations.take_due(servers.node.now()) {
             requests.spawn(compare(peers.clone(), services));
         }
     }
+}
+
+fn awaits_files_or_probes(servers: &Servers, running: &Running) -> bool {
+    running.version == 0
+        || servers.expiry.flaws.report(running.version).is_none()
+        || servers.traffic.as_ref().is_some_and(|traffic| traffic.workers.plan().roots.is_awaited())
+        || servers.probes.report().is_some_and(|report| report.is_testing)
+}
+
+/// A node without a result for a service must not seem better than one that cannot serve it.
+fn lost_elsewhere(mut awaited: BTreeSet<String>, view: &ClusterView) -> BTreeSet<String> {
+    let reports = || view.balancers().filter_map(Peer::report).flat_map(|report| &report.unable);
+    awaited.retain(|service| reports().any(|unable| unable.services.contains_key(service)));
+    awaited
 }
 
 fn lost_services(

@@ -9,6 +9,7 @@ use cygnet_config::model::Auth;
 
 use super::client::ClientFacts;
 use super::forwarding::Forwarding;
+use super::outcome;
 use super::route::{Criteria, Route};
 use super::sink::{Progress, ResponseHead, ResponseSink};
 use super::transaction::{Memory, Step, Transaction};
@@ -55,7 +56,9 @@ impl Authentication {
             response: Collected::default(),
         });
         let Self { tx, forwarding, .. } = &mut *stage;
-        (tx.route, tx.timeout_max) = (Some(route), Some(TIMEOUT));
+        tx.route = Some(route);
+        tx.timeout_max = Some(TIMEOUT);
+        tx.is_subrequest = true;
         match ParsedRequest::parse(&protected.outgoing.head) {
             Ok(ParsedRequest { head, facts }) => {
                 (tx.head, tx.outgoing.head, tx.facts) = (head.to_vec(), head.to_vec(), facts);
@@ -68,6 +71,13 @@ impl Authentication {
         stage
     }
 
+    /// Ends the subrequest of a client that has left.
+    pub(super) fn abandon(&mut self, end: End, client: &impl ClientFacts, local: &WorkerLocal) {
+        self.tx.trace.end.get_or_insert(end);
+        self.forwarding.observe_departure(&mut self.tx, client, local);
+        outcome::record(&mut self.tx, client, local);
+    }
+
     pub(super) fn advance(
         &mut self,
         protected: &mut Transaction,
@@ -75,8 +85,11 @@ impl Authentication {
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Step {
-        let failure = match self.forwarding.advance(&mut self.tx, &mut self.response, client, buffers, local)
-        {
+        let step = self.forwarding.advance(&mut self.tx, &mut self.response, client, buffers, local);
+        if !matches!(step, Step::Yield(_)) {
+            outcome::record(&mut self.tx, client, local);
+        }
+        let failure = match step {
             _ if self.response.body.len() > BODY_MAX => {
                 format!("its response has more than {} KiB", BODY_MAX / 1024)
             }

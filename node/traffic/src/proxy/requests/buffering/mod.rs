@@ -9,6 +9,7 @@ use super::transaction::{Step, Transaction};
 use crate::ending::{By, End, Phase};
 use crate::http::Fault;
 use crate::http::message::BodyLength;
+use crate::outcome::Outcome;
 use crate::proxy::disk::spool::{Share, Spool};
 use crate::proxy::disk::{Reader, Task};
 use crate::proxy::io::buffers::Buffers;
@@ -63,7 +64,8 @@ impl Buffering {
             sink.interim(b"HTTP/1.1 100 Continue\r\n");
         }
         if let Err(error) = self.store(tx, local) {
-            return tx.fail(report(&error, tx, local), End::new(By::Exhausted, Phase::Request));
+            let fault = report(&error, tx, local);
+            return tx.fail(fault, End::new(By::Exhausted, Phase::Request));
         }
         if tx.signals.has_timed_out {
             return tx.fail(BODY_TIMED_OUT, End::new(By::ClientTimeout, Phase::Request));
@@ -192,13 +194,11 @@ fn no_response() -> io::Error {
     io::Error::other("the disk does not respond")
 }
 
-fn report(error: &io::Error, tx: &Transaction, local: &WorkerLocal) -> Fault {
+fn report(error: &io::Error, tx: &mut Transaction, local: &WorkerLocal) -> Fault {
     tx.report(
         &format!("its body cannot be buffered in {}: {error}", local.worker.spool.directory.display()),
         local,
     );
-    if let Some(route) = &tx.route {
-        route.site.state.refused_body.set(local.now);
-    }
+    tx.outcome = Some(Outcome::Spool);
     NO_ROOM
 }

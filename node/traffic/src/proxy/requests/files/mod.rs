@@ -13,8 +13,9 @@ use super::sink::{Progress, ResponseSink};
 use super::transaction::{Step, Transaction};
 use crate::ending::{By, End, Phase};
 use crate::http::Fault;
-use crate::http::files::{Selected, directory_redirect};
+use crate::http::files::{Selected, Wanted, directory_redirect};
 use crate::http::rules::FileRequest;
+use crate::outcome::Outcome;
 use crate::proxy::disk::{OpenFile, Reader, STALL_TIMEOUT, Task};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::worker_local::WorkerLocal;
@@ -66,7 +67,7 @@ impl Serving {
                 Some(Ok(Some(found))) => {
                     self.respond(found, tx, sink, local).map(|()| self.advance(tx, sink, buffers, local))
                 }
-                Some(Ok(None)) => Ok(self.lack(NOT_FOUND, By::LocalResponse, tx)),
+                Some(Ok(None)) => Ok(self.lack(NOT_FOUND, By::LocalResponse, Outcome::NotFound, tx)),
                 Some(Err(failure)) => Err(failure),
                 None if tx.signals.has_timed_out => Err(no_response()),
                 None => Ok(Step::Yield(Progress::Pending)),
@@ -123,6 +124,7 @@ impl Serving {
                 State::FromDisk(Reader::new(Arc::clone(&self.root), OpenFile::new(file, permit), body))
             }
         };
+        tx.outcome = Some(Outcome::File);
         Ok(())
     }
 
@@ -134,19 +136,28 @@ impl Serving {
             tx.report(&format!("cannot read the file for {path} in {}: {error}", self.root.display()), local);
         }
         match failure {
-            _ if tx.responder.has_begun() => tx.fail(UNAVAILABLE, End::new(By::Exhausted, Phase::Data)),
-            Failure::File(_) if error.kind() == ErrorKind::PermissionDenied => {
-                self.lack(FORBIDDEN, By::Proxy, tx)
+            _ if tx.responder.has_begun() => {
+                tx.outcome = Some(Outcome::Disk);
+                tx.fail(UNAVAILABLE, End::new(By::Exhausted, Phase::Data))
             }
-            Failure::File(_) if error.kind() == ErrorKind::NotFound => self.lack(NOT_FOUND, By::Proxy, tx),
-            _ => self.lack(UNAVAILABLE, By::Exhausted, tx),
+            Failure::File(_) if error.kind() == ErrorKind::PermissionDenied => {
+                self.lack(FORBIDDEN, By::Proxy, Outcome::Unreadable, tx)
+            }
+            Failure::File(_) if error.kind() == ErrorKind::NotFound => {
+                self.lack(NOT_FOUND, By::Proxy, Outcome::NotFound, tx)
+            }
+            _ => self.lack(UNAVAILABLE, By::Exhausted, Outcome::Disk, tx),
         }
     }
 
     /// Continues without a file. A broken directory must not take down an application that needs none.
-    fn lack(&self, fault: Fault, by: By, tx: &mut Transaction) -> Step {
+    fn lack(&self, fault: Fault, by: By, outcome: Outcome, tx: &mut Transaction) -> Step {
         tx.history.lacks_file = true;
-        if self.has_servers { Step::Decide } else { tx.fail(fault, End::new(by, Phase::Request)) }
+        if self.has_servers {
+            return Step::Decide;
+        }
+        tx.outcome = Some(outcome);
+        tx.fail(fault, End::new(by, Phase::Request))
     }
 }
 
@@ -174,13 +185,21 @@ fn send_block(
                 Ok(Step::Yield(Progress::Pending))
             };
         };
-        tx.responder.send_data(block, sink);
+        tx.send_own_data(block, sink, local);
     }
     if !reader.is_done() {
         return Ok(Step::Yield(Progress::Again));
     }
     tx.responder.send_end(b"", sink);
     Ok(Step::End(Progress::Complete))
+}
+
+/// Whether a request would get a file. Blocks on the disk.
+pub(crate) fn find_file(root: &Path, wanted: &Wanted) -> io::Result<bool> {
+    match lookup::find(root, wanted, None) {
+        Ok(found) => Ok(found.is_some()),
+        Err(Failure::Root(error) | Failure::File(error)) => Err(error),
+    }
 }
 
 fn no_response() -> Failure {

@@ -46,7 +46,12 @@ pub(super) fn after(
     };
     if let Some(observation) = observation {
         let position = duplex.server.position() as usize;
-        results::record(observation, &client.service, position, client.peer, &mut client.lifecycle, local);
+        let status = if let Observation::Response(status) = observation { status } else { 0 };
+        if let Some(outcome) =
+            results::record(observation, &client.service, position, &mut client.lifecycle, local)
+        {
+            client.record(outcome, status, local);
+        }
     }
 }
 
@@ -73,9 +78,9 @@ fn of_http(
 }
 
 fn of_stream(turn: Turn, duplex: &Duplex, client: &Client, waited: Duration) -> Option<Observation> {
-    let results = &client.service.state.results;
+    let state = &client.service.state;
     if client.bytes_out > 0 {
-        results.set_responded();
+        state.set_responded();
         return Some(Observation::Success);
     }
     if client.lifecycle.has_failed() {
@@ -85,7 +90,7 @@ fn of_stream(turn: Turn, duplex: &Duplex, client: &Client, waited: Duration) -> 
         // A client that keeps sending waits for no response.
         return (turn == Turn::SentMore && waited >= AT_ONCE).then_some(Observation::Success);
     };
-    let expects_response = client.bytes_in > 0 && results.has_responded();
+    let expects_response = client.bytes_in > 0 && state.has_responded();
     match by {
         By::Server if expects_response || (waited < AT_ONCE && !duplex.up.has_input_ended()) => {
             Some(Observation::Failure(RequestFailure::Closed))

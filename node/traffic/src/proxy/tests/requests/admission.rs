@@ -70,7 +70,7 @@ const OTHER_KEYS: [(&str, &str); 6] = [
     (
         "service.rule",
         "host path_is path_ends path_regex method header query unless ignore_case rewrite redirect status text file health \
-         servers files fallback buffer compress request_headers response_headers",
+         servers on_demand files fallback buffer compress request_headers response_headers",
     ),
     ("service.route", ""),
     ("site", "redirect_listen all_addresses"),

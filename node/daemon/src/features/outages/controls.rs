@@ -1,0 +1,54 @@
+//! Draws the conclusion from the results of control requests. Pure.
+
+use cygnet_traffic::health::control::ControlResult;
+use serde::{Deserialize, Serialize};
+
+use crate::types::baseline::ControlTest;
+
+/// The texts name the request, and what has become of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Conclusion {
+    /// The failures may well be the clients' own.
+    Unconfirmed,
+    Fails(String),
+    /// The home page is refused, but is not known to have ever worked. Only another node can show that it should.
+    Doubtful(String),
+    /// No request could be sent.
+    Untestable,
+}
+
+/// `results` are those of [`ControlTest::requests`]. `has_errors`: clients get errors, not only refusals such as 404.
+pub(super) fn conclude(test: &ControlTest, results: &[ControlResult], has_errors: bool) -> Conclusion {
+    if results.iter().all(|result| *result == ControlResult::Unknown) {
+        return Conclusion::Untestable;
+    }
+    let served = test.baseline.controls().count();
+    let has_pass = results.contains(&ControlResult::Passed);
+    for (position, (request, result)) in test.requests().zip(results).enumerate() {
+        let was_served = position < served;
+        let describe = |what: &str| format!("GET {}: {what}", request.path);
+        match result {
+            // A server may still deliver its assets while its application fails.
+            ControlResult::Failed(what) if has_errors && (was_served || !has_pass) => {
+                return Conclusion::Fails(describe(what));
+            }
+            _ if has_pass => {}
+            ControlResult::Missing(what) | ControlResult::Refused(what) if !was_served => {
+                return Conclusion::Doubtful(describe(what));
+            }
+            ControlResult::Missing(what) if request.is_page() => return Conclusion::Fails(describe(what)),
+            ControlResult::Refused(what) => return Conclusion::Fails(describe(what)),
+            _ => {}
+        }
+    }
+    Conclusion::Unconfirmed
+}
+
+/// Whether another node passes a request that fails here, and fails none that passes here.
+pub(super) fn is_better(theirs: &[ControlResult], own: &[ControlResult]) -> bool {
+    let passes = |result: &ControlResult| *result == ControlResult::Passed;
+    let pairs = || theirs.iter().zip(own).filter(|(_, own)| **own != ControlResult::Unknown);
+    pairs().any(|(theirs, own)| passes(theirs) && !passes(own))
+        && pairs().all(|(theirs, own)| passes(theirs) || !passes(own))
+}

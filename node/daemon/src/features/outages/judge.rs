@@ -1,0 +1,140 @@
+//! Follows the outcomes in one area of a service. Pure.
+//!
+//! ```text
+//!            a confirmed series             no client for a minute, and no control request
+//! Served --------------------------> Down <-----------------------------------------------> Unverified
+//!   ^                                 |                     a failure                           |
+//!   +----------- a success -----------+---------------------------------------------------------+  or no client for an hour
+//! ```
+//!
+//! Only a success shows that an outage is over. Clients may well stop coming because of it.
+
+use std::time::Duration;
+
+use cygnet_traffic::outcome::{Area, Class, Counts, Outcome};
+use cygnet_traffic::plan::Sample;
+use serde::{Deserialize, Serialize};
+
+use super::controls::Conclusion;
+use super::series::{STEP, Series};
+use crate::types::baseline::Baseline;
+
+/// Failures that are further apart than this do not add up, and an outage is no longer certain.
+const CERTAIN_FOR: Duration = Duration::from_secs(60);
+/// How long an outage without clients waits for a success.
+const UNVERIFIED_FOR: Duration = Duration::from_secs(3600);
+/// The same on a node that has lost the clients. Their new node needs this long to find the outage, if it goes on.
+const HANDED_OVER_FOR: Duration = Duration::from_secs(20);
+
+/// What has happened to a service in one step.
+#[derive(Debug, Default)]
+pub(super) struct Step {
+    pub(super) outcomes: Counts,
+    pub(super) samples: Vec<Sample>,
+    /// Whether open connections without HTTP have got data.
+    pub(super) has_data: bool,
+    /// A list or password file that has lost all its entries, and how long ago.
+    pub(super) emptied_file: Option<(String, Duration)>,
+}
+
+/// The circumstances of a service on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Situation {
+    Serving,
+    /// Another node has the service's addresses, so no success is to be expected here.
+    Standby,
+    /// The failures are expected, or another condition covers them, such as `no-server`.
+    Explained,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Judge {
+    pub(super) baseline: Baseline,
+    pub(super) series: Option<Box<Series>>,
+    /// Whether the evidence is recent enough to say that the service is down now.
+    pub(super) is_certain: bool,
+    since_success: Duration,
+}
+
+/// A client that gets a file or a response has been admitted too.
+fn is_success(outcome: Outcome, area: Area) -> bool {
+    outcome.class() == Class::Served
+        && outcome.area().is_some_and(|own| own == area || area == Area::Admission)
+}
+
+fn is_failure(outcome: Outcome, area: Area) -> bool {
+    outcome.class() != Class::Served && outcome.area() == Some(area)
+}
+
+impl Judge {
+    /// `situation` is only called while there are failures.
+    pub(super) fn step(&mut self, area: Area, step: &Step, situation: impl FnOnce() -> Situation) {
+        for sample in step.samples.iter().filter(|sample| is_success(sample.outcome, area)) {
+            // A control request has no handshake and no credentials, so it cannot test the admission.
+            let control = if area == Area::Admission { None } else { sample.control.clone() };
+            self.baseline.learn(Sample { control, ..*sample });
+        }
+        let outcomes = || Outcome::ALL.iter().copied().zip(step.outcomes).filter(|(_, count)| *count > 0);
+        if outcomes().any(|(outcome, _)| is_success(outcome, area))
+            || (step.has_data && area == Area::Servers)
+        {
+            self.series = None;
+            self.since_success = Duration::ZERO;
+            return;
+        }
+        self.since_success += STEP;
+        let failures: Vec<_> = outcomes().filter(|(outcome, _)| is_failure(*outcome, area)).collect();
+        if failures.is_empty() && self.series.is_none() {
+            return;
+        }
+        let sample = step.samples.iter().find(|sample| is_failure(sample.outcome, area));
+        let mut series = self.series.take().unwrap_or_default();
+        series.step(&failures, sample, &self.baseline);
+        if let Some(sample) = sample.filter(|sample| self.baseline.has_served(sample.client)) {
+            series.change = self.changed_file(sample, step);
+        }
+        let (is_certain, kept_for) = match situation() {
+            Situation::Explained => return,
+            // Clients may also use the node's own address. Their failures count for as long as they go on.
+            Situation::Standby => (series.quiet <= STEP, HANDED_OVER_FOR),
+            Situation::Serving => {
+                (series.quiet <= CERTAIN_FOR || series.failed_control().is_some(), UNVERIFIED_FOR)
+            }
+        };
+        self.is_certain = is_certain;
+        if is_certain || series.is_worse() || (series.is_outage(&self.baseline) && series.quiet <= kept_for) {
+            self.series = Some(series);
+        }
+    }
+
+    /// The change of this node's files, since the last success, that would explain a refusal.
+    fn changed_file(&self, refusal: &Sample, step: &Step) -> Option<String> {
+        match (refusal.outcome, &step.emptied_file) {
+            (Outcome::UnknownIssuer, _) if refusal.trust != self.baseline.trust => {
+                Some("the CAs have changed since that client was served".to_owned())
+            }
+            (Outcome::Denied, Some((path, age))) if *age <= self.since_success + 2 * STEP => {
+                Some(format!("{path} has become empty"))
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn finish_test(&mut self, conclusion: Conclusion, is_better_elsewhere: Option<bool>) {
+        if self.series.as_mut().is_some_and(|series| series.finish_test(conclusion, is_better_elsewhere)) {
+            self.series = None;
+        }
+    }
+
+    /// Takes the baseline of a node that has the clients, so that the verdict is the same after a move.
+    pub(super) fn adopt(&mut self, baseline: Baseline) {
+        if !baseline.is_empty() && (self.baseline.is_empty() || self.since_success > CERTAIN_FOR) {
+            self.baseline = baseline;
+        }
+    }
+
+    pub(super) fn outage(&self) -> Option<&Series> {
+        self.series.as_deref().filter(|series| series.is_outage(&self.baseline))
+    }
+}

@@ -1,0 +1,140 @@
+//! Finds the services whose clients all fail, from the outcomes that the workers record (docs/reference/outcomes.md).
+//!
+//! | module | job |
+//! |---|---|
+//! | `series` | the rule: when failures are an outage |
+//! | `judge` | applies it to one area of a service, and ends the outage |
+//! | `controls` | interprets control requests, on this node and on the others |
+//! | `driver` | reads the counters, and sends those requests; all other modules are pure |
+
+mod controls;
+pub(crate) mod driver;
+mod judge;
+mod series;
+pub(crate) mod status;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use cygnet_ha::time::milliseconds;
+use cygnet_traffic::outcome::Area;
+use cygnet_traffic::plan::{Admin, Admission, ServicePlan};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::shared::ability::{Inabilities, Inability};
+use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::lifecycle::{End, Lifecycle};
+use crate::types::obstacle::Obstacle;
+use crate::types::responses::Outage;
+use judge::Judge;
+
+/// Maximum number of services whose state an upgrade passes on. Its message has a limit.
+const HANDED_SERVICES_MAX: usize = 16;
+
+/// The judges of a service, in the order of [`Area::ALL`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Judges([Judge; Area::ALL.len()]);
+
+pub(crate) struct Outages {
+    node: Arc<NodeContext>,
+    traffic: Option<Arc<Traffic>>,
+    /// Only services that have had clients, here or on another node.
+    services: Mutex<BTreeMap<String, Judges>>,
+    /// The services that fail here and work on another node, with the reason.
+    only_here: watch::Sender<BTreeMap<String, String>>,
+}
+
+impl Outages {
+    pub(crate) fn new(node: Arc<NodeContext>, traffic: Option<Arc<Traffic>>) -> Self {
+        let services = Mutex::new(node.inherited.of::<Self>().unwrap_or_default());
+        let outages = Self { node, traffic, services, only_here: watch::Sender::default() };
+        outages.publish();
+        outages
+    }
+
+    fn services(&self) -> MutexGuard<'_, BTreeMap<String, Judges>> {
+        self.services.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn publish(&self) {
+        let mut only_here = BTreeMap::new();
+        for (service, Judges(judges)) in self.services().iter() {
+            let worse = judges.iter().filter_map(Judge::outage).find(|series| series.is_worse());
+            if let Some(what) = worse.and_then(|series| series.failed_control()) {
+                only_here.insert(service.clone(), format!("requests fail only on this node ({what})"));
+            }
+        }
+        if *self.only_here.borrow() != only_here {
+            self.only_here.send_replace(only_here);
+        }
+    }
+
+    /// Notifies of changes of [`Self::add_inabilities`].
+    pub(crate) fn changes(&self) -> watch::Receiver<BTreeMap<String, String>> {
+        self.only_here.subscribe()
+    }
+
+    /// Adds the services that fail only on this node, unless they have another inability.
+    pub(crate) fn add_inabilities(&self, inabilities: &mut Inabilities) {
+        for (service, why) in self.only_here.borrow().iter() {
+            inabilities
+                .entry(service.clone())
+                .or_insert(Inability { why: Obstacle::Other(why.clone()), is_here: true });
+        }
+    }
+
+    /// The other services none of whose clients this node has served lately, in the order of their names.
+    pub(crate) fn list(&self) -> Vec<Outage> {
+        let Some(plan) = self.traffic.as_ref().map(|traffic| traffic.workers.plan()) else {
+            return Vec::new();
+        };
+        let mut outages = Vec::new();
+        for (name, Judges(judges)) in self.services().iter() {
+            for (area, judge) in
+                Area::ALL.into_iter().zip(judges).filter(|(_, judge)| judge.outage().is_some())
+            {
+                outages.extend(plan.service(name).and_then(|service| self.describe(service, area, judge)));
+            }
+        }
+        outages
+    }
+
+    fn describe(&self, service: &ServicePlan, area: Area, judge: &Judge) -> Option<Outage> {
+        let series = judge.outage().filter(|series| !series.is_worse())?;
+        let (outcome, status) = series.commonest()?;
+        let servers = if area == Area::Servers { service.regular() } else { &[] };
+        let in_use = servers
+            .iter()
+            .filter(|server| server.admin == Admin::Ready && server.state.admission() != Admission::Closed);
+        Some(Outage {
+            service: service.name.to_string(),
+            servers: in_use.map(|server| server.address.to_string()).collect(),
+            failures: series.failures(),
+            cause: status::cause(outcome, status),
+            proof: series.proof(),
+            remedy: status::remedy(&self.node.config.name, outcome),
+            quiet_ms: (!judge.is_certain).then(|| milliseconds(series.quiet)),
+            only_files: area == Area::Files,
+        })
+    }
+}
+
+impl Lifecycle for Outages {
+    const NAME: &'static str = "outages";
+    type HandOver = BTreeMap<String, Judges>;
+
+    fn hand_over(&self) -> Self::HandOver {
+        let services = self.services();
+        let mut all = Vec::from_iter(services.iter());
+        all.sort_by_key(|(_, Judges(judges))| judges.iter().all(|judge| judge.outage().is_none()));
+        all.into_iter()
+            .take(HANDED_SERVICES_MAX)
+            .map(|(name, judges)| (name.clone(), judges.clone()))
+            .collect()
+    }
+
+    async fn close(self: Arc<Self>, _: End) {}
+}

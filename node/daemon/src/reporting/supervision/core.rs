@@ -1,0 +1,62 @@
+//! Decides whether an unconfirmed change is kept. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+/// A service must be down for this long, because a changed virtual address needs an election.
+const DOWN_FOR: Duration = Duration::from_secs(5);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    Wait,
+    Confirm,
+    /// With the reason.
+    RollBack(String),
+}
+
+pub(super) struct Core {
+    /// The services that were not down before the change.
+    working: BTreeSet<String>,
+    end: Time,
+    down_since: Option<Time>,
+}
+
+impl Core {
+    pub(super) fn new(working: BTreeSet<String>, end: Time) -> Self {
+        Self { working, end, down_since: None }
+    }
+
+    /// `down` has the services that are down now, each with the reason.
+    pub(super) fn decide(&mut self, down: &BTreeMap<&str, String>, now: Time) -> Decision {
+        let Some((service, why)) = down.iter().find(|(service, _)| self.working.contains(**service)) else {
+            self.down_since = None;
+            return if now >= self.end { Decision::Confirm } else { Decision::Wait };
+        };
+        if now.since(*self.down_since.get_or_insert(now)) < DOWN_FOR && now < self.end {
+            return Decision::Wait;
+        }
+        Decision::RollBack(format!("{service} is down: {why}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_service_that_has_worked_and_stays_down_undoes_the_change() {
+        let at = |seconds| Time::ZERO + Duration::from_secs(seconds);
+        let down = |service| BTreeMap::from([(service, "status 502".to_owned())]);
+        let undone = Decision::RollBack("web is down: status 502".to_owned());
+        let core = || Core::new(["web".to_owned()].into(), at(60));
+        let mut brief = core();
+        for (second, service) in [(1, "web"), (5, "web"), (6, "new"), (20, "new"), (21, "web")] {
+            assert_eq!(brief.decide(&down(service), at(second)), Decision::Wait);
+        }
+        assert_eq!(brief.decide(&down("web"), at(26)), undone);
+        assert_eq!(core().decide(&down("new"), at(60)), Decision::Confirm);
+        assert_eq!(core().decide(&down("web"), at(60)), undone);
+    }
+}

@@ -1,0 +1,178 @@
+//! `config apply --auto`: confirms an unconfirmed change or rolls it back, by the verdict.
+//!
+//! The node that got the command decides, also if the command is interrupted. If that node stops, the log's own deadline
+//! rolls the change back.
+
+mod core;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::get;
+use cygnet_ha::clock::unix_ms;
+use cygnet_ha::events::Severity;
+use cygnet_ha::names::FirstNames;
+use cygnet_ha::state::ReturnConfig;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use self::core::{Core, Decision};
+use super::stats::Statistics;
+use super::status::Status;
+use super::status::collect::StatusCollector;
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::api::{ApiResult, AuditEntry, Body, Command, command, respond};
+use crate::base::costly::aside;
+use crate::shared::context::NodeContext;
+use crate::types::configuration::{SUPERVISION_MARGIN, Supervise, Supervision, SupervisionState};
+use crate::types::facts::FactSource as _;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const AUTHOR: &str = "cygnet";
+const COMMENT_CHARS_MAX: usize = 200;
+
+pub(crate) struct Supervisor {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) status: Arc<StatusCollector>,
+    pub(crate) stats: Arc<Statistics>,
+    pub(crate) latest: watch::Sender<Supervision>,
+}
+
+pub(crate) fn routes(supervisor: Arc<Supervisor>) -> Router {
+    Router::new().route("/v1/config/supervision", get(show).post(begin)).with_state(supervisor)
+}
+
+async fn show(State(supervisor): State<Arc<Supervisor>>) -> Response {
+    respond(async { Ok(supervisor.latest.borrow().clone()) }).await
+}
+
+async fn begin(State(supervisor): State<Arc<Supervisor>>, request: Body<Supervise>) -> Response {
+    command(request, async |request| supervisor.begin(request)).await
+}
+
+impl Command for Supervise {
+    fn audit(&self) -> AuditEntry<'_> {
+        AuditEntry {
+            command_line: Some(format!("config apply --auto (v{})", self.version)),
+            author: &self.author,
+            comment: "",
+        }
+    }
+}
+
+impl Supervisor {
+    fn begin(self: Arc<Self>, Supervise { version, working, .. }: Supervise) -> ApiResult<Supervision> {
+        let Some(left) = self.time_left(version) else {
+            let error = format!("v{version} does not wait for a confirmation");
+            return Err(ApiError::new(ErrorCode::Refused, error, "see `cygnet config history`"));
+        };
+        let supervision = Supervision { version, state: SupervisionState::Running, ..Supervision::default() };
+        if self.latest.send_replace(supervision.clone()) != supervision {
+            let core = Core::new(working, self.node.now() + left.saturating_sub(SUPERVISION_MARGIN));
+            tokio::spawn(async move {
+                let result = self.run(version, core).await;
+                if self.latest.borrow().version == version {
+                    self.latest.send_replace(result);
+                }
+            });
+        }
+        Ok(supervision)
+    }
+
+    /// `None` unless this version waits for its confirmation.
+    fn time_left(&self, version: u64) -> Option<Duration> {
+        let waiting = self.node.log.status().confirmation.filter(|waiting| waiting.version == version)?;
+        Some(Duration::from_millis(waiting.left_ms))
+    }
+
+    async fn run(&self, version: u64, mut core: Core) -> Supervision {
+        let before = self.successes().await;
+        while self.time_left(version).is_some() {
+            let status = aside(|| Status::of(self.status.facts()));
+            // Without a quorum, the decision is made again.
+            let result = match core.decide(&services_down(&status), self.node.now()) {
+                Decision::Wait => None,
+                Decision::Confirm => self.confirm(version, &before, &status).await,
+                Decision::RollBack(why) => self.roll_back(version, why).await,
+            };
+            if let Some(result) = result {
+                return result;
+            }
+            sleep(INTERVAL).await;
+        }
+        let is_kept = self.node.replicated.borrow().version() == version;
+        let state = if is_kept { SupervisionState::Confirmed } else { SupervisionState::Replaced };
+        Supervision {
+            version,
+            state,
+            why: "the trial has ended without a decision of this node".to_owned(),
+            unverified: Vec::new(),
+        }
+    }
+
+    /// The requests or connections of each service that have not failed, in the whole cluster.
+    async fn successes(&self) -> BTreeMap<String, u64> {
+        let services = self.stats.stats(None).await.map(|(stats, _)| stats.services).unwrap_or_default();
+        let successes = services.into_iter().map(|service| {
+            let figures = service.figures;
+            let count = match figures.responses {
+                Some([switched, ok, redirected, ..]) => switched + ok + redirected,
+                None => figures.total.saturating_sub(figures.errors),
+            };
+            (service.name, count)
+        });
+        successes.collect()
+    }
+
+    async fn confirm(
+        &self,
+        version: u64,
+        before: &BTreeMap<String, u64>,
+        status: &Status,
+    ) -> Option<Supervision> {
+        self.node.log.confirm_config(version, AUTHOR).await.ok()?;
+        let after = self.successes().await;
+        let has_served =
+            |name: &String| after.get(name).zip(before.get(name)).is_some_and(|(now, then)| now > then);
+        let names = status.facts.services.iter().map(|service| service.name.clone());
+        let unverified: Vec<String> = names.filter(|name| !has_served(name)).collect();
+        let why = if unverified.is_empty() {
+            "all services have served clients".to_owned()
+        } else {
+            format!("not verified, because they have served no client: {}", FirstNames(&unverified))
+        };
+        self.node.events.record(
+            Severity::Info,
+            "config",
+            format!("v{version} has taken no service down"),
+            &why,
+        );
+        Some(Supervision { version, state: SupervisionState::Confirmed, why, unverified })
+    }
+
+    async fn roll_back(&self, version: u64, why: String) -> Option<Supervision> {
+        let comment = format!("v{version} undone: {why}").chars().take(COMMENT_CHARS_MAX).collect();
+        let back = ReturnConfig { version, author: AUTHOR.to_owned(), unix_ms: unix_ms(), comment };
+        let restored = self.node.log.return_config(back).await.ok()?.version;
+        self.node.events.record(Severity::Warning, "config", format!("v{version} was rolled back"), &why);
+        self.node.wait_until(|running| running.made_from.version() >= restored).await;
+        Some(Supervision { version, state: SupervisionState::RolledBack, why, unverified: Vec::new() })
+    }
+}
+
+fn services_down(status: &Status) -> BTreeMap<&str, String> {
+    let mut down = BTreeMap::new();
+    for incident in &status.incidents {
+        for service in &incident.services_down {
+            down.entry(service.as_str()).or_insert_with(|| match incident.details.first() {
+                Some(detail) => format!("{}: {detail}", incident.title),
+                None => incident.title.clone(),
+            });
+        }
+    }
+    down
+}

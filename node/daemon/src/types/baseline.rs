@@ -1,0 +1,99 @@
+//! What a service has served lately. Failures that clients can provoke are compared with it. Pure.
+
+use std::collections::VecDeque;
+
+use cygnet_traffic::outcome::Area;
+use cygnet_traffic::plan::{ControlRequest, Sample};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of remembered clients and requests.
+const KEYS_MAX: usize = 64;
+/// Maximum number of control requests, beside that for a page.
+const CONTROLS_MAX: usize = 2;
+/// A path may have been removed on purpose if this many later samples have not had it.
+const CONTROL_AGE_MAX: u32 = 300;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Baseline {
+    /// The hashes of the clients, and of the requests that the node cannot repeat; the newest first.
+    keys: VecDeque<u64>,
+    page: Option<Control>,
+    others: VecDeque<Control>,
+    /// The CAs and revocation lists under which the last client was served.
+    pub(crate) trust: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Control {
+    request: ControlRequest,
+    /// The number of samples since.
+    age: u32,
+}
+
+/// Requests another node to send the control requests that this node has sent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ControlTest {
+    pub(crate) service: String,
+    pub(crate) area: Area,
+    pub(crate) baseline: Baseline,
+    /// The home page of a failed request's host.
+    pub(crate) home: Option<ControlRequest>,
+}
+
+impl Baseline {
+    /// Adds the sample of a success.
+    pub(crate) fn learn(&mut self, sample: Sample) {
+        self.trust = sample.trust;
+        self.remember(sample.client);
+        for control in self.page.iter_mut().chain(&mut self.others) {
+            control.age += 1;
+        }
+        self.page.take_if(|control| control.age > CONTROL_AGE_MAX);
+        self.others.retain(|control| control.age <= CONTROL_AGE_MAX);
+        match (sample.control, sample.request) {
+            (Some(request), _) => self.add_control(request),
+            (None, Some(key)) => self.remember(key),
+            (None, None) => {}
+        }
+    }
+
+    fn remember(&mut self, key: u64) {
+        self.keys.retain(|known| *known != key);
+        self.keys.truncate(KEYS_MAX - 1);
+        self.keys.push_front(key);
+    }
+
+    /// The page with the shortest path is the least likely to be removed.
+    fn add_control(&mut self, request: ControlRequest) {
+        if request.is_page()
+            && self.page.as_ref().is_none_or(|page| request.path.len() <= page.request.path.len())
+        {
+            self.page = Some(Control { request, age: 0 });
+            return;
+        }
+        self.others.retain(|known| known.request.path != request.path);
+        self.others.truncate(CONTROLS_MAX - 1);
+        self.others.push_front(Control { request, age: 0 });
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    pub(crate) fn has_served(&self, client_or_request: u64) -> bool {
+        self.keys.contains(&client_or_request)
+    }
+
+    pub(crate) fn controls(&self) -> impl Iterator<Item = &ControlRequest> {
+        self.page.iter().chain(self.others.iter().take(CONTROLS_MAX)).map(|control| &control.request)
+    }
+}
+
+impl ControlTest {
+    /// Those that were served come first.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = &ControlRequest> {
+        let is_new = |home: &&ControlRequest| self.baseline.controls().all(|served| served.path != home.path);
+        self.baseline.controls().chain(self.home.iter().filter(is_new))
+    }
+}

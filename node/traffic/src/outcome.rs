@@ -1,0 +1,175 @@
+//! What a client has got. Each request has one outcome, and so has each connection or flow that carries no requests.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ending::By;
+
+/// The class of an [`Outcome`]: a success, or whose doing it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    Served,
+    /// Refused by the operator's rule, limit or command.
+    Refused,
+    Client,
+    Server,
+    Node,
+}
+
+impl Class {
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Served => "served",
+            Self::Refused => "refused",
+            Self::Client => "client",
+            Self::Server => "server",
+            Self::Node => "node",
+        }
+    }
+}
+
+macro_rules! outcomes {
+    ($($variant:ident = $class:ident, $cause:literal, $description:literal;)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum Outcome {
+            $(#[doc = $description] #[serde(rename = $cause)] $variant,)*
+        }
+
+        impl Outcome {
+            /// In the order of the variants.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            #[must_use]
+            pub fn class(self) -> Class {
+                match self { $(Self::$variant => Class::$class,)* }
+            }
+
+            /// The name in logs and metrics.
+            #[must_use]
+            pub fn cause(self) -> &'static str {
+                match self { $(Self::$variant => $cause,)* }
+            }
+
+            #[must_use]
+            pub fn description(self) -> &'static str {
+                match self { $(Self::$variant => $description,)* }
+            }
+        }
+    };
+}
+
+outcomes! {
+    Response = Served, "response", "a server responds";
+    File = Served, "file", "a static file is sent";
+    LocalResponse = Served, "local-response", "a rule redirects or responds";
+    Completed = Served, "completed", "a UDP flow, or a connection without a response, ends normally";
+
+    Denied = Refused, "denied", "a rule, an access list, a login or a rate limit refuses the client";
+    Full = Refused, "full", "the connection limit is reached";
+    Closed = Refused, "closed", "a command or a stop closes the connection";
+
+    Rejected = Client, "status-4xx", "a server responds with status 4xx";
+    NotFound = Client, "not-found", "the file does not exist";
+    Invalid = Client, "invalid", "the request is malformed or too large, or for an unknown host";
+    Left = Client, "left", "the client closes the connection, or is silent";
+    Handshake = Client, "handshake", "the TLS handshake with the client fails";
+    UnknownIssuer = Client, "unknown-issuer", "the client's certificate is from an unknown CA";
+
+    NoServer = Server, "no-server", "no server is usable";
+    Connect = Server, "connect", "the connect fails";
+    ServerTls = Server, "server-tls", "the TLS handshake with the server fails";
+    ServerName = Server, "server-name", "the TLS handshake with the server fails for the requested host";
+    NoResponse = Server, "no-response", "the connection ends without a valid response";
+    Timeout = Server, "timeout", "no response in time";
+    Abandoned = Server, "abandoned", "clients give up waiting for a response";
+    ServerError = Server, "status-5xx", "a server responds with status 5xx";
+    Interrupted = Server, "interrupted", "the server fails while no response is awaited";
+    Login = Server, "login", "the authentication service fails";
+
+    CannotConnect = Node, "cannot-connect", "the node cannot open connections";
+    Unreadable = Node, "unreadable", "the file is not readable";
+    Disk = Node, "disk", "the directory of the files is unavailable";
+    RuleFile = Node, "rule-file", "a file that the rules need is not loaded";
+    Spool = Node, "spool", "the request's body cannot be buffered";
+    Overloaded = Node, "overloaded", "the node lacks memory, descriptors or time";
+    Certificate = Node, "certificate", "the service has no usable certificate";
+    Revocations = Node, "revocations", "valid client certificates are refused, because no revocation list covers them";
+}
+
+/// A number for each outcome, indexed by its variant.
+pub type Counts = [u64; Outcome::ALL.len()];
+
+impl Outcome {
+    /// The outcome of a server's response. A server that demands a login, or limits a rate, works as intended.
+    #[must_use]
+    pub fn of_status(status: u16) -> Self {
+        match status {
+            ..400 | 401 | 407 | 429 => Self::Response,
+            400..500 => Self::Rejected,
+            500.. => Self::ServerError,
+        }
+    }
+
+    /// The outcome of an end about which no stage knows more.
+    #[must_use]
+    pub fn of_end(by: By) -> Self {
+        match by {
+            By::Completion => Self::Completed,
+            By::LocalResponse => Self::LocalResponse,
+            By::Client | By::ClientTimeout => Self::Left,
+            By::Proxy => Self::Invalid,
+            By::Operator => Self::Closed,
+            By::Server | By::ServerDown | By::ServerTimeout => Self::Interrupted,
+            By::Exhausted => Self::Overloaded,
+        }
+    }
+
+    /// The part of a service that the outcome says something about. Redirects say nothing: they work while all else fails.
+    #[must_use]
+    pub fn area(self) -> Option<Area> {
+        match self {
+            Self::Response
+            | Self::Rejected
+            | Self::Connect
+            | Self::ServerTls
+            | Self::ServerName
+            | Self::NoResponse
+            | Self::Timeout
+            | Self::Abandoned
+            | Self::ServerError
+            | Self::CannotConnect => Some(Area::Servers),
+            Self::File | Self::NotFound | Self::Unreadable | Self::Disk => Some(Area::Files),
+            Self::Denied
+            | Self::UnknownIssuer
+            | Self::Login
+            | Self::RuleFile
+            | Self::Spool
+            | Self::Certificate
+            | Self::Revocations => Some(Area::Admission),
+            Self::LocalResponse
+            | Self::Completed
+            | Self::Full
+            | Self::Closed
+            | Self::Invalid
+            | Self::Left
+            | Self::Handshake
+            | Self::NoServer
+            | Self::Interrupted
+            | Self::Overloaded => None,
+        }
+    }
+}
+
+/// The parts of a service that are judged separately, so that its working files cannot hide its failing servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Area {
+    /// All that precedes a file or a server: the handshake, guards, logins and the buffering of a body.
+    Admission,
+    Files,
+    Servers,
+}
+
+impl Area {
+    pub const ALL: [Self; 3] = [Self::Admission, Self::Files, Self::Servers];
+}
