@@ -36,7 +36,7 @@ impl Solo {
     /// # Errors
     /// If the node does not start.
     pub fn start_from(cluster: &str, sources: &[&str]) -> Result<Self> {
-        Self::start_with(cluster, FILES_MAX, sources)
+        Self::start_with(cluster, FILES_MAX, sources, &[])
     }
 
     /// Like `start`, with this limit of open files, from which the node derives its own limits.
@@ -44,10 +44,20 @@ impl Solo {
     /// # Errors
     /// If the node does not start.
     pub fn start_with_files(cluster: &str, files_max: u32) -> Result<Self> {
-        Self::start_with(cluster, files_max, &["127.0.0.1"])
+        Self::start_with(cluster, files_max, &["127.0.0.1"], &[])
     }
 
-    fn start_with(cluster: &str, files_max: u32, sources: &[&str]) -> Result<Self> {
+    /// Like `start`, without root's right to read every file.
+    ///
+    /// # Errors
+    /// If the node does not start.
+    pub fn start_bound_by_modes(cluster: &str) -> Result<Self> {
+        let dropped = "-dac_override,-dac_read_search";
+        let setpriv = ["setpriv", "--bounding-set", dropped, "--inh-caps", dropped];
+        Self::start_with(cluster, FILES_MAX, &["127.0.0.1"], &setpriv)
+    }
+
+    fn start_with(cluster: &str, files_max: u32, sources: &[&str], wrapper: &[&str]) -> Result<Self> {
         let folder = Path::new(enter::FILES);
         let (file, state, api) = (folder.join("solo.toml"), state_dir(), folder.join("solo.sock"));
         let text = format!(
@@ -58,7 +68,7 @@ impl Solo {
         let mut command = Command::new("sh");
         // A limit that may not be raised stays; the node says how many connections fit.
         command.args(["-c", &format!("ulimit -n {files_max} 2>/dev/null; exec \"$@\""), "sh"]);
-        command.arg(program()?).args(["run", "--config"]).arg(&file);
+        command.args(wrapper).arg(program()?).args(["run", "--config"]).arg(&file);
         let solo = Self { process: Process::start("solo", command)?, api };
         let mut last = String::new();
         let applied = wait::until(LIMIT, "the configuration to be committed", || {

@@ -43,6 +43,7 @@ mod many_sites;
 mod members;
 mod moves;
 mod names;
+mod outcomes;
 mod page;
 mod page_port;
 mod pen;

@@ -20,7 +20,7 @@ const HANG: u16 = 0;
 const CLOSE: u16 = 1;
 const BY_REQUEST: &str = "http = { balance = 'request' }";
 
-/// A server whose status can be changed.
+/// A server whose status can be changed. `/crash` always gets 500.
 struct Server(Arc<AtomicU16>);
 
 impl Server {
@@ -30,11 +30,13 @@ impl Server {
         spawn(move || {
             let mut hanging = Vec::new();
             for mut stream in listener.incoming().flatten() {
+                let mut head = [0; 4096];
                 // A connect test sends nothing.
-                match (stream.read(&mut [0; 4096]).unwrap_or(0), status.load(Ordering::Relaxed)) {
+                match (stream.read(&mut head).unwrap_or(0), status.load(Ordering::Relaxed)) {
                     (0, _) | (_, CLOSE) => {}
                     (_, HANG) => hanging.push(stream),
                     (_, status) => {
+                        let status = if head.starts_with(b"GET /crash") { 500 } else { status };
                         let response =
                             format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
                         let _ = stream.write_all(response.as_bytes());
@@ -52,9 +54,13 @@ impl Server {
 
 /// The status of one request; `None` if it gets none within `timeout`.
 fn request(port: u16, timeout: Duration) -> Option<u16> {
+    request_for("/", port, timeout)
+}
+
+fn request_for(path: &str, port: u16, timeout: Duration) -> Option<u16> {
     let (mut stream, mut head) = (TcpStream::connect(("127.0.0.1", port)).ok()?, [0; 12]);
     stream.set_read_timeout(Some(timeout)).ok()?;
-    stream.write_all(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").ok()?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n").as_bytes()).ok()?;
     stream.read_exact(&mut head).ok()?;
     std::str::from_utf8(&head[9..]).ok()?.parse().ok()
 }
@@ -190,13 +196,15 @@ fn a_service_whose_requests_all_fail_is_down_until_one_succeeds() -> Result<()> 
             .iter()
             .zip(8001..)
             .map(|((name, keys, server, _), port)| service(name, port, keys, &[*server]));
+        let _scanned = Server::start(9004, 200)?;
         let harmless = [
-            service("scanned", 8010, BY_REQUEST, &[(9001, "")]),
+            service("scanned", 8010, BY_REQUEST, &[(9004, "")]),
             service("polled", 8011, BY_REQUEST, &[(9003, "")]),
         ];
         let solo = Solo::start(&services.chain(harmless).chain([pager()]).collect::<String>())?;
 
-        let (mut rounds, mut polls) = (0, Vec::new());
+        ensure!(request(8010, LIMIT) == Some(200));
+        let mut polls = Vec::new();
         let alerts = failing.map(|(name, ..)| format!("requests-fail service {name}"));
         wait::until(LIMIT, "the alerts", || {
             scope(|threads| {
@@ -204,10 +212,7 @@ fn a_service_whose_requests_all_fail_is_down_until_one_succeeds() -> Result<()> 
                     threads.spawn(move || request(port, Duration::from_millis(700)));
                 }
             });
-            rounds += 1;
-            if rounds <= 15 {
-                ensure!(request(8010, LIMIT) == Some(500));
-            }
+            ensure!(request_for("/crash", 8010, LIMIT) == Some(500));
             let mut poll = TcpStream::connect("127.0.0.1:8011")?;
             poll.write_all(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")?;
             polls.push(poll);

@@ -113,3 +113,27 @@ fn each_port_of_a_name_is_reached_in_the_family_in_which_it_listens() -> Result<
         serves(&node, "shop", "moved")
     })
 }
+
+#[test]
+fn the_address_of_an_absent_container_gets_no_request_after_a_start() -> Result<()> {
+    enter::lab(|| {
+        let pair = Pair::build()?;
+        let mut blog = application(&pair, "blog", "172.18.0.1", 3000)?;
+        let mut dns = NameServer::start(WITNESS, DNS, "blog 600 A 172.18.0.1")?;
+        let sites = [("blog", "blog.lab.test:3000")];
+        let mut node = serve(&sites)?;
+        serves(&node, "blog", "blog")?;
+
+        node.stop(LIMIT)?;
+        blog.kill()?;
+        let _admin = application(&pair, "admin", "172.18.0.1", 3000)?;
+        dns.set_records("admin 600 A 172.18.0.1")?;
+        node = serve(&sites)?;
+        let response = get("blog")?;
+        ensure!(response.contains("503"), "{response}");
+
+        let _blog = application(&pair, "blog", "172.18.0.2", 3000)?;
+        dns.set_records("blog 600 A 172.18.0.2")?;
+        serves(&node, "blog", "blog")
+    })
+}

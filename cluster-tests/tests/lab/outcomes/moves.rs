@@ -1,0 +1,116 @@
+//! An address moves by the results of both nodes.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::thread::spawn;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use cygnet_lab::pair::{CLIENT, Pair, VIP};
+use cygnet_lab::peers::cygnet::{ClusterSettings, NodeSettings};
+use cygnet_lab::process::in_node;
+use cygnet_lab::scenario::CygnetPair;
+use cygnet_lab::{command, enter, inside, wait};
+
+use crate::probes::{status, wait_for};
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// In place of a status: the program accepts connections, and never responds.
+const HANG: u16 = 0;
+
+/// Starts a web server on a node's loopback interface, and returns its status.
+fn local_program(node: &str) -> Result<Arc<AtomicU16>> {
+    let listener = inside::call(node, || Ok(TcpListener::bind("127.0.0.1:7000")?))?;
+    let status = Arc::new(AtomicU16::new(200));
+    let shared = Arc::clone(&status);
+    spawn(move || {
+        let mut hanging = Vec::new();
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.read(&mut [0; 4096]);
+            match shared.load(Ordering::Relaxed) {
+                HANG => hanging.push(stream),
+                status => {
+                    let response =
+                        format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+                    let _ = stream.write_all(response.as_bytes());
+                }
+            }
+        }
+    });
+    Ok(status)
+}
+
+fn start(settings: &ClusterSettings) -> Result<(CygnetPair, [Arc<AtomicU16>; 2])> {
+    let pair = Pair::build()?;
+    let programs = [local_program("lb1")?, local_program("lb2")?];
+    Ok((CygnetPair::start_on(pair, &NodeSettings::pair(), settings)?, programs))
+}
+
+fn is_served() -> Result<bool> {
+    let url = format!("http://{VIP}:81/");
+    Ok(in_node(CLIENT, "curl").args(["-sf", "-m", "2", "--noproxy", "*", &url]).status()?.success())
+}
+
+#[test]
+fn a_failure_of_both_nodes_is_down_on_both_and_that_of_one_moves_the_address() -> Result<()> {
+    enter::lab(|| {
+        let more = format!(
+            "[[service]]\nname = 'app'\nlisten = ['{VIP}:81']\nhttp.balance = 'request'\nservers = ['127.0.0.1:7000']\n"
+        );
+        let (all, [first, second]) = start(&ClusterSettings { more, ..ClusterSettings::default() })?;
+        let (lb1, lb2) = (all.node("lb1")?, all.node("lb2")?);
+        wait::until(LIMIT, "a success", || Ok(is_served()?.then_some(())))?;
+
+        second.store(403, Ordering::Relaxed);
+        first.store(403, Ordering::Relaxed);
+        wait::until(LIMIT, "both nodes to say DOWN", || {
+            ensure!(!is_served()?);
+            Ok((status(lb1)?.starts_with("DOWN") && status(lb2)?.starts_with("DOWN")).then_some(()))
+        })?;
+        ensure!(all.pair.lab.holders(VIP)? == ["lb1"]);
+
+        second.store(200, Ordering::Relaxed);
+        wait::until(LIMIT, "lb2 to serve", || Ok(is_served()?.then_some(())))?;
+        wait_for(lb2, &["DEGRADED", "active=lb2", "lb1 cannot serve app"])?;
+        first.store(200, Ordering::Relaxed);
+        wait_for(lb2, &["OK "])
+    })
+}
+
+#[test]
+fn a_returning_node_preempts_only_once_its_program_has_passed_a_check() -> Result<()> {
+    enter::lab(|| {
+        let vip_lines = "check = { type = 'http', address = '127.0.0.1:7000' }\n";
+        let (mut all, [first, _second]) =
+            start(&ClusterSettings { vip_lines, ..ClusterSettings::default() })?;
+        all.node_mut("lb1")?.stop()?;
+        all.holder_is("lb2")?;
+        first.store(HANG, Ordering::Relaxed);
+        all.restart("lb1")?;
+        wait::holds_for(Duration::from_secs(10), "lb2 to keep the address", || {
+            Ok(all.pair.lab.holders(VIP)? == ["lb2"])
+        })?;
+        first.store(200, Ordering::Relaxed);
+        all.holder_is("lb1")?;
+        first.store(503, Ordering::Relaxed);
+        all.holder_is("lb2")
+    })
+}
+
+#[test]
+fn a_switch_that_drops_the_frames_for_the_virtual_mac_is_reported() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&ClusterSettings {
+            vip_lines: "virtual_mac = true\n",
+            ..ClusterSettings::default()
+        })?;
+        wait_for(all.node("lb1")?, &["OK ", "probes: verified lb1"])?;
+        let chain = "chain c { type filter hook forward priority 0; ether daddr 00:00:5e:00:01:33 drop; }";
+        command::run_with_input("nft", &["-f", "-"], &format!("table bridge host {{ {chain}; }}\n"))?;
+        wait_for(all.node("lb1")?, &["DOWN", "virtual MAC"])?;
+        command::run("nft", &["delete table bridge host"])?;
+        wait_for(all.node("lb1")?, &["OK "])
+    })
+}
