@@ -82,7 +82,10 @@ fn one_dead_service_is_named_within_two_seconds_and_listed_first() -> Result<()>
         tab.wait_for(".verdict.bad h1", SHOP_DOWN)?;
         let took = stopped.elapsed();
         figure("page: a dead service is shown after", &format!("{} ms", took.as_millis()));
-        has_one_card(&mut tab, &["2 servers of shop are down", "10.2.9.1, 10.2.9.2", "Start or repair"])?;
+        has_one_card(
+            &mut tab,
+            &["2 servers of shop are down", "10.2.9.1:8000, 10.2.9.2:8000", "Start or repair"],
+        )?;
         tab.wait_for("tbody:first-of-type .server", "shop2 10.2.9.2:8000 Down")?;
         ensure!(tab.browser.value("document.title")? == format!("{SHOP_DOWN} · lab"));
         tab.audit("service-down")?;

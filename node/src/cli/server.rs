@@ -343,6 +343,9 @@ fn describe_causes(servers: &[ServerView]) -> Vec<String> {
     }
     let line = |((host, _), lost): ((String, String), Vec<(&ServerView, String)>)| match &lost[..] {
         [(server, description)] => format!("{} {}: {description}", server.service, server.name),
+        [(first, description), rest @ ..] if rest.iter().all(|(it, _)| it.address == first.address) => {
+            format!("{}, {} servers: {description}", first.address, lost.len())
+        }
         [(_, description), ..] => format!("{host}, {} servers: {description}", lost.len()),
         [] => host,
     };

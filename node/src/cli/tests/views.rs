@@ -102,7 +102,7 @@ fn many_services_and_two_failed_machines_fit_on_a_screen_with_each_cause_once() 
     let served = Served::start();
     large(&served);
     let sick = |host: &str, out: &str| {
-        out.lines().filter(|line| line.contains(host) && !line.contains(":8080")).count()
+        out.lines().filter(|line| line.contains(host) && !line.contains(":8080 ")).count()
     };
     for (command, lines) in [(&["status"][..], 24), (&["vip"], 24), (&["server", "list"], 24)] {
         let out = run(&served, command).out;
@@ -110,7 +110,7 @@ fn many_services_and_two_failed_machines_fit_on_a_screen_with_each_cause_once() 
         assert!(out.lines().all(|line| line.chars().count() <= 80), "{out}");
         if command != ["vip"] {
             assert_eq!(
-                (sick("10.1.0.11 ", &out) + sick("10.1.0.11,", &out), sick("10.1.0.13", &out)),
+                (sick("10.1.0.11 ", &out) + sick("10.1.0.11:8080,", &out), sick("10.1.0.13", &out)),
                 (1, 0),
                 "{out}"
             );

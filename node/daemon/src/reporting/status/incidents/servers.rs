@@ -107,17 +107,36 @@ fn hosts<'f>(servers: &[&'f Trouble]) -> Vec<&'f str> {
     servers.iter().map(|server| server.host.as_str()).filter(|host| seen.insert(*host)).collect()
 }
 
+/// The addresses of the servers. A machine that has lost all of its several ports is named once, without them.
+fn locations<'f>(servers: &[&'f Trouble]) -> Vec<&'f str> {
+    let mut addresses: HashMap<&str, BTreeSet<&str>> = HashMap::new();
+    for server in servers {
+        addresses.entry(&server.host).or_default().insert(&server.address);
+    }
+    let mut seen = BTreeSet::new();
+    let mut locations = Vec::new();
+    for server in servers {
+        let is_machine = server.whole_host && addresses[server.host.as_str()].len() > 1;
+        let location = if is_machine || server.address.is_empty() { &server.host } else { &server.address };
+        if seen.insert(location) {
+            locations.push(location.as_str());
+        }
+    }
+    locations
+}
+
 fn title(losses: &[Loss<'_>], servers: &[&Trouble]) -> String {
     // A server without a health check is only blacklisted, where the others on its machine are down.
     let (state, count) = most_frequent(servers.iter().map(|server| server.state.as_str()));
     let state = if 2 * count > servers.len() { state } else { "failing" };
     let are_machines = servers.iter().all(|server| server.whole_host);
+    let location = FirstNames(&locations(servers)).to_string();
     match (losses, servers, &hosts(servers)[..]) {
         ([loss], [one], _) => format!("server {} of {} is {state}", one.label(), loss.service.name),
         ([loss], ..) => format!("{} servers of {} are {state}", servers.len(), loss.service.name),
-        (_, _, [host]) if are_machines => format!("all servers on {host} are {state}"),
+        (_, _, [_]) if are_machines => format!("all servers on {location} are {state}"),
         (_, _, hosts) if are_machines => format!("all servers on {} machines are {state}", hosts.len()),
-        (_, _, [host]) => format!("{} servers on {host} are {state}", servers.len()),
+        (_, _, [_]) => format!("{} servers on {location} are {state}", servers.len()),
         _ => format!("{} servers are {state}", servers.len()),
     }
 }
@@ -134,7 +153,10 @@ fn describe_errors(servers: &[&Trouble]) -> Vec<String> {
     let mut errors: Vec<_> = errors.into_iter().collect();
     errors.sort_by_key(|(_, servers)| Reverse(servers.len()));
     shorten(
-        errors.iter().map(|(error, servers)| format!("{}: {error}", FirstNames(&hosts(servers)))).collect(),
+        errors
+            .iter()
+            .map(|(error, servers)| format!("{}: {error}", FirstNames(&locations(servers))))
+            .collect(),
     )
 }
 
@@ -197,7 +219,7 @@ fn remedy(losses: &[Loss<'_>], servers: &[&Trouble]) -> String {
             "look for what they share: a switch, a rack, a deployment; `cygnet server list --failed` lists them".to_owned()
         }
         CHECK_THE_SERVER => {
-            let repair = format!("start or repair the {noun} on {}", FirstNames(&hosts));
+            let repair = format!("start or repair the {noun} on {}", FirstNames(&locations(servers)));
             if let Some(Loss { service, .. }) = losses.iter().find(|loss| loss.could_promote()) {
                 format!("{repair}, or promote a replica of {}, but not both", service.name)
             } else if let Some(Loss { service, .. }) = losses.iter().find(|loss| loss.has_primary()) {

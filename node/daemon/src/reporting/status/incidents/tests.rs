@@ -92,6 +92,28 @@ fn a_machine_that_several_services_share_is_one_incident() {
 }
 
 #[test]
+fn a_dead_process_is_named_with_its_port_and_a_dead_machine_without() {
+    for (ports, whole_host, extent, location) in [
+        ([80, 80, 80], false, "3", "10.1.0.11:80"),
+        ([80, 80, 80], true, "all", "10.1.0.11:80"),
+        ([80, 81, 80], false, "3", "10.1.0.11:80, 10.1.0.11:81"),
+        ([80, 81, 80], true, "all", "10.1.0.11"),
+    ] {
+        let found = incidents(|facts| {
+            many(facts, 3);
+            for (service, port) in facts.services.iter_mut().zip(ports) {
+                fail(service, &[11]);
+                service.troubles[0].address = format!("10.1.0.11:{port}");
+                service.troubles[0].whole_host = whole_host;
+            }
+        });
+        assert_eq!(found[0].title, format!("{extent} servers on {location} are down"));
+        assert_eq!(found[0].details[0], format!("{location}: it refuses connections"));
+        assert!(found[0].remedy.contains(&format!("on {location};")), "{}", found[0].remedy);
+    }
+}
+
+#[test]
 fn a_server_that_is_named_after_its_address_is_shown_by_that_address() {
     for (name, shown) in [("10.1.0.11-9", "10.1.0.11:9"), ("10.1.0.11-2", "10.1.0.11-2")] {
         let found = incidents(|facts| {
