@@ -227,7 +227,8 @@ fn server_table(servers: &[&ServerView]) -> Table {
     fn check_cell<T: ToString>(server: &ServerView, figure: impl Fn(&CheckView) -> T) -> Cell {
         Cell::from(or_dash(server.check.as_ref().map(figure)))
     }
-    let columns: [ColumnSpec<'_, &ServerView>; 15] = [
+    let has_5xx = servers.iter().any(|server| server.responses_5xx > 0);
+    let columns: [ColumnSpec<'_, &ServerView>; 16] = [
         ("SERVICE", &|server| Cell::from(&server.service)),
         ("SERVER", &|server| Cell::from(&server.name)),
         ("ADDRESS", &|server| Cell::from(&server.address)),
@@ -238,6 +239,7 @@ fn server_table(servers: &[&ServerView]) -> Table {
         ("+>MAX", &|server| Cell::from(or_dash((server.max > 0).then_some(server.max)))),
         (">TOTAL", &|server| Cell::from(server.total)),
         (">FAILED", &|server| Cell::from(server.failed)),
+        (if has_5xx { ">5XX" } else { "+>5XX" }, &|server| Cell::from(server.responses_5xx)),
         ("+SOURCE", &|server| Cell::from(or_dash(server.source))),
         ("+>CHECKED", &|server| check_cell(server, |check| check.passed + check.failed)),
         ("+>CHECKS FAILED", &|server| check_cell(server, |check| check.failed)),

@@ -262,6 +262,7 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
         connections: 6,
         total: 1728,
         failed: 0,
+        responses_5xx: 0,
         to_server: 2_000,
         to_client: 50_000,
         check: None,

@@ -170,6 +170,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
         connections: 1,
         total: 2,
         failed: 3,
+        responses_5xx: 0,
         to_server: 4,
         to_client: 5,
         check: None,

@@ -56,6 +56,9 @@ pub struct ServerView {
     pub total: u64,
     /// Failed connection attempts since start.
     pub failed: u64,
+    /// HTTP responses with 5xx since start, including the 502 and 504 that the server has caused.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub responses_5xx: u64,
     /// Bytes sent from clients to the server since start.
     #[serde(default)]
     pub to_server: u64,

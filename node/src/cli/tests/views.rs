@@ -222,6 +222,14 @@ fn vips_are_listed_with_and_without_the_verb() {
 }
 
 #[test]
+fn error_responses_are_listed_beside_failed_connects() {
+    let served = Served::start();
+    served.node.world().servers[0].responses_5xx = 24;
+    let list = unfolded(&run(&served, &["server", "list"]).out);
+    assert!(list.contains("FAILED 5XX web s1 10.1.0.11:8080 ready 6 1728 0 24 "), "{list}");
+}
+
+#[test]
 fn servers_are_listed_with_their_state() {
     let served = Served::start();
     served.node.world().servers[1].blacklisted_ms = Some(12_000);

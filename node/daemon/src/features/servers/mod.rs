@@ -100,6 +100,7 @@ impl Servers {
                     connections: u64::from(server.connections),
                     total: server.connected,
                     failed: server.failed,
+                    responses_5xx: server.responses[4],
                     to_server: server.to_server,
                     to_client: server.to_client,
                     check: self.health.cluster_view(&peers, &service.name, &server.name),
