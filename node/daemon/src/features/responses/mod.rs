@@ -63,10 +63,22 @@ impl ResponseMonitor {
         let mut before = std::mem::take(&mut *windows);
         for service in services.iter().filter(|service| service.settings.http.is_some()) {
             let mut window = before.remove(&service.state.serial).unwrap_or_default();
+            if !window.has_sampled(generation) {
+                self.forget_moved_servers(&mut window, service);
+            }
             let total = counters(service).flat_map(|(_, by_class)| by_class).sum();
             window.step((generation, total), || totals(service));
             windows.insert(service.state.serial, window);
         }
+    }
+
+    fn forget_moved_servers(&self, window: &mut Window, service: &ServicePlan) {
+        for server in service.servers.iter().filter(|it| !window.has_server(&it.name, &it.address)) {
+            self.stalls().forget(&service.name, &server.name);
+        }
+        window.set_addresses(
+            service.servers.iter().map(|it| (it.name.to_string(), it.address.clone())).collect(),
+        );
     }
 
     /// The responses since the start of this process, of all HTTP services and their servers.
@@ -105,7 +117,19 @@ impl ResponseMonitor {
         servers.sort_by(|one, other| (&one.service, &one.server).cmp(&(&other.service, &other.server)));
         servers.dedup_by(|one, other| (&one.service, &one.server) == (&other.service, &other.server));
         servers.retain(|it| self.health.decision(&it.service, &it.server).health.is_usable());
+        servers.retain(|it| self.is_at_sampled_address(it));
         servers
+    }
+
+    /// The samples lag behind a reload by up to a step.
+    fn is_at_sampled_address(&self, erring: &ErringServer) -> bool {
+        let Some(traffic) = &self.traffic else { return false };
+        let plan = traffic.workers.plan();
+        let Some(service) = plan.service(&erring.service) else { return false };
+        let Some(server) = service.servers.iter().find(|it| *it.name == *erring.server) else { return false };
+        self.windows()
+            .get(&service.state.serial)
+            .is_some_and(|it| it.has_server(&server.name, &server.address))
     }
 
     // A poisoned lock spoils half a minute at most.

@@ -47,6 +47,10 @@ impl Stalls {
         }
     }
 
+    pub(super) fn forget(&mut self, service: &str, server: &str) {
+        self.0.remove(&(service.to_owned(), server.to_owned()));
+    }
+
     pub(super) fn stalled_servers(&self) -> impl Iterator<Item = ErringServer> {
         let is_stalled =
             |it: &Stall| it.steps >= STEPS && it.abandonments.count_ones() as usize >= ERRING_STEPS_MIN;

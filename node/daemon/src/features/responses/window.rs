@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use cygnet_config::model::Endpoint;
+
 use crate::types::responses::{ErringServer, ResponseCount};
 
 /// The time between two samples.
@@ -21,6 +23,8 @@ pub(super) const ERRING_STEPS_MIN: usize = 5;
 #[derive(Debug, Default)]
 pub(super) struct Window {
     histories: BTreeMap<(String, Option<String>), History>,
+    /// The addresses that the histories are about, by server.
+    addresses: BTreeMap<String, Endpoint>,
     fingerprint: Fingerprint,
     /// The steps for which the fingerprint has stayed the same.
     quiet_steps: usize,
@@ -38,6 +42,23 @@ struct History {
 }
 
 impl Window {
+    /// Whether the last step was under the plan of this generation.
+    pub(super) fn has_sampled(&self, generation: u64) -> bool {
+        !self.addresses.is_empty() && self.fingerprint.0 == generation
+    }
+
+    /// Forgets the servers whose address has changed.
+    pub(super) fn set_addresses(&mut self, addresses: BTreeMap<String, Endpoint>) {
+        self.histories.retain(|(_, server), _| {
+            server.as_ref().is_none_or(|name| self.addresses.get(name) == addresses.get(name))
+        });
+        self.addresses = addresses;
+    }
+
+    pub(super) fn has_server(&self, name: &str, address: &Endpoint) -> bool {
+        self.addresses.get(name) == Some(address)
+    }
+
     /// Takes a sample, unless it would add an empty step to a window that has only such.
     pub(super) fn step(&mut self, fingerprint: Fingerprint, totals: impl FnOnce() -> Vec<ResponseCount>) {
         let is_same = std::mem::replace(&mut self.fingerprint, fingerprint) == fingerprint;
@@ -83,7 +104,7 @@ impl Window {
 
 impl History {
     fn record(&mut self, totals: [u64; 5]) {
-        // A server that gets another address has new counters.
+        // A server that is removed and added again between two samples has new counters.
         if totals.iter().zip(self.totals).any(|(now, before)| *now < before) {
             *self = Self::default();
         }
@@ -166,6 +187,20 @@ mod tests {
             }
         }
         resting.step((1, errors), || panic!("a needless sample"));
+    }
+
+    #[test]
+    fn a_new_address_does_not_inherit_the_errors_of_the_old_one() {
+        let old = Endpoint::Inet(([127, 0, 0, 1], 3000).into());
+        let new = Endpoint::Inet(([127, 0, 0, 1], 3001).into());
+        let mut window = window_of(&[(0, 100); 10]);
+        window.addresses.insert("s1".to_owned(), old.clone());
+        window.set_addresses([("s1".to_owned(), old)].into());
+        assert_eq!(window.erring_servers().count(), 1);
+        assert!(!window.has_server("s1", &new));
+        window.set_addresses([("s1".to_owned(), new)].into());
+        assert_eq!(window.erring_servers().count(), 0);
+        assert_eq!(window.counts().count(), 1, "the service keeps its history");
     }
 
     #[test]
