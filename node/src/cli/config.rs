@@ -48,11 +48,11 @@ pub(super) struct ConfigArgs {
 enum Verb {
     /// Check node files, a cluster file or directory, or both against each other
     ///
-    /// Needs no node. Notes name the files that this machine lacks, and whatever a running standalone node would refuse to reload.
+    /// With FILE, it needs no node. Notes name the files that this machine lacks, and whatever a running standalone node would refuse to reload.
     #[command(after_help = "Example: cygnet config check /etc/cygnet/node.toml cluster.toml")]
     Check {
-        /// The node files and the cluster file to check
-        #[arg(required = true, value_name = "FILE")]
+        /// The node files and the cluster file to check [default: what `cygnet reload` would read]
+        #[arg(value_name = "FILE")]
         files: Vec<PathBuf>,
     },
     /// Show the changes in a cluster file, or between two versions; exits with 3 if there are any
@@ -136,6 +136,7 @@ enum Verb {
 
 pub(super) fn run(args: &ConfigArgs, session: &mut Session<'_>) -> Outcome {
     match &args.verb {
+        Verb::Check { files } if files.is_empty() => check(&[standalone_source(session)?], session),
         Verb::Check { files } => check(files, session),
         Verb::Diff { from, to } => diff(from, *to, session),
         Verb::Explain(args) => explain::run(args, session),
@@ -228,6 +229,24 @@ struct CheckedFile {
 struct CheckedFiles {
     ok: bool,
     files: Vec<CheckedFile>,
+}
+
+/// The file or directory that the standalone node on this machine runs.
+fn standalone_source(session: &Session<'_>) -> Result<PathBuf, ApiError> {
+    let why = if session.client.is_remote() {
+        "the node's files are on another machine".to_owned()
+    } else {
+        match reload::setup(session) {
+            Ok(setup) if setup.standalone => return Ok(setup.source),
+            Ok(_) => "a member of a cluster reloads none".to_owned(),
+            Err(error) => error.error,
+        }
+    };
+    Err(ApiError::new(
+        ErrorCode::Usage,
+        format!("no file to check: {why}"),
+        "name one: cygnet config check FILE",
+    ))
 }
 
 fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {

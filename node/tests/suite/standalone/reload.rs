@@ -63,6 +63,16 @@ fn check_and_reload_name_the_file_and_line_of_whatever_is_refused() {
 }
 
 #[test]
+fn check_without_a_path_reads_what_a_reload_would() {
+    assert_fails(&User::ordinary().cygnet("config check"), 2, &["cygnet config check FILE"]);
+    let user = serve_directory();
+    let checked = user.cygnet("config check");
+    assert!(checked.ok() && checked.out.contains("services: 1"), "{checked:?}");
+    user.write("sites/zoo.toml", &(blog(&user) + "colour = 1"));
+    assert_fails(&user.cygnet("config check"), 1, &["sites/zoo.toml:6:"]);
+}
+
+#[test]
 fn without_a_node_check_takes_relative_paths_and_notes_missing_files_but_not_stored_ones() {
     let user = User::ordinary();
     for (certificate, is_noted) in [("www.pem", true), ("cluster:www", false)] {
