@@ -363,6 +363,27 @@ fn the_page_outlasts_an_upgrade_and_turns_grey_while_its_node_is_dead() -> Resul
 
 #[test]
 #[ignore = "make page-check"]
+fn a_static_site_shows_its_directory_and_its_traffic() -> Result<()> {
+    enter::lab(|| {
+        let root = format!("{}/htdocs", enter::FILES);
+        std::fs::create_dir_all(&root)?;
+        std::fs::write(format!("{root}/index.html"), "home")?;
+        let _stage = Stage::start(&format!(
+            "[[site]]\nname = 'www'\nnames = ['*.example.org']\ntls = false\nrule = [{{ files = '{root}' }}]\n"
+        ))?;
+        let mut tab = Tab::open("lb1")?;
+        tab.wait_for(".service", &format!("Static files {root}"))?;
+        tab.go("#/services/www")?;
+        tab.wait_for(".panel code", &root)?;
+        tab.wait_until("parseFloat(document.querySelector('.chart:last-child .key b')?.innerText) > 0")?;
+        ensure!(tab.texts(".chart h3")? == ["Requests", "Errors", "Traffic"]);
+        tab.audit("static-site")?;
+        tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
 fn the_page_works_below_a_path_of_a_proxy() -> Result<()> {
     enter::lab(|| {
         let _stage = start()?;

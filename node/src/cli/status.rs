@@ -9,7 +9,7 @@ use cygnet_ha::vip::Role;
 
 use super::counts::{self, WithCounts};
 use super::exit::{Exit, Outcome};
-use super::output::{Cell, Colour, ColumnSpec, Screen, Table, moment, or_dash};
+use super::output::{Cell, Colour, ColumnSpec, Screen, Table, all_or_dash, moment, or_dash};
 use super::{Session, vip};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::features::probes;
@@ -248,7 +248,7 @@ pub(super) fn services(status: &Status, wide: bool, (most, shown): (usize, usize
         }),
         (">TOTAL", &|service| Cell::from(service.total)),
         (">FAILED", &|service| Cell::from(service.failed)),
-        (">USABLE SERVERS", &|service| usable_cell(service)),
+        (">USABLE SERVERS", &|service| usable_cell(service, wide)),
         ("+>DRAINED", &|service| Cell::from(service.servers_drained)),
         ("+FAILED SERVERS", &|service| Cell::from(service.servers_failed.join(" "))),
         ("+CERTIFICATE ENDS", &|service| {
@@ -258,7 +258,13 @@ pub(super) fn services(status: &Status, wide: bool, (most, shown): (usize, usize
     (Table::of(&services, &columns), status.facts.services.len() - services.len())
 }
 
-fn usable_cell(service: &ServiceFacts) -> Cell {
+fn usable_cell(service: &ServiceFacts, wide: bool) -> Cell {
+    if service.servers == 0 {
+        return Cell::from(match &service.directories[..] {
+            [first, more @ ..] if !wide && !more.is_empty() => format!("{first} +{}", more.len()),
+            all => all_or_dash(all),
+        });
+    }
     let usable = format!("{}/{}", service.servers_usable, service.servers);
     match service.servers_usable {
         0 if service.servers > 0 => Cell::coloured(usable, Colour::Bad),

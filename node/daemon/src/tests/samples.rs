@@ -209,6 +209,7 @@ pub(crate) fn facts() -> Facts {
             waiting: 0,
             failed: 1,
             unlogged: 0,
+            directories: Vec::new(),
             servers: 2,
             servers_usable: 2,
             servers_drained: 0,

@@ -115,6 +115,13 @@ impl Facts {
     pub fn is_one_machine(&self) -> bool {
         self.members.len() == 1 && self.vips.is_empty()
     }
+
+    /// A public page must not show where the files of the sites are.
+    pub(crate) fn hide_directories(&mut self) {
+        for service in &mut self.services {
+            service.directories.clear();
+        }
+    }
 }
 
 /// Why a server with a host name gets no clients, after the name.
@@ -297,6 +304,9 @@ pub struct ServiceFacts {
     /// The number of access log lines that were dropped since the start, because the writer could not keep up.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unlogged: u64,
+    /// The directories that its rules serve. Empty on a public page.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub directories: Vec<String>,
     /// Number of servers.
     pub servers: usize,
     /// Number of servers that can get new clients.

@@ -181,6 +181,12 @@ pub struct ServiceStats {
     /// Its rules or routes, in order. Only in a response about one service, and not in a `public` one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<RuleSummary>,
+    /// Whether one of its rules serves a directory.
+    #[serde(default)]
+    pub serves_files: bool,
+    /// Those directories. Not in a `public` response.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub directories: Vec<String>,
     /// Whether its servers have a health check.
     #[serde(default)]
     pub has_check: bool,

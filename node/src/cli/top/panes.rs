@@ -14,6 +14,7 @@ use cygnet_daemon::types::responses::ResponseCount;
 use cygnet_daemon::types::servers::ServerView;
 use cygnet_daemon::types::stats::{Figures, Graph, Selection};
 use cygnet_ha::events::{Event, Severity};
+use cygnet_ha::names::FirstNames;
 
 use super::pane::{Kind, Pane};
 use super::source::Overview;
@@ -190,10 +191,14 @@ pub(super) fn services(overview: &Overview, only: Option<&str>, order: Order) ->
             responses: responses.get(name).copied(),
         }
     });
-    let servers: ColumnSpec<'_, ServiceFacts> =
-        (">SERVERS", &|it| Cell::from(format!("{}/{}", it.servers_usable, it.servers)));
+    let servers: ColumnSpec<'_, ServiceFacts> = (">SERVERS", &|it| match it.servers {
+        0 if it.directories.is_empty() => Cell::from("-"),
+        0 => Cell::from("files"),
+        all => Cell::from(format!("{}/{all}", it.servers_usable)),
+    });
     let listen: ColumnSpec<'_, ServiceFacts> = ("+LISTEN", &|it| Cell::from(it.listen.join(" ")));
     let note = |service: &ServiceFacts| match service.waiting {
+        0 if service.servers == 0 => FirstNames(&service.directories).to_string(),
         0 => String::new(),
         waiting => format!("{waiting} waiting"),
     };

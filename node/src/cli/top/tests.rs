@@ -170,6 +170,16 @@ fn a_fault_of_the_cluster_is_named_without_declaring_the_services_down() {
 }
 
 #[test]
+fn a_static_site_shows_its_directory() {
+    let mut overview = overview(&[]);
+    let site = &mut overview.status.facts.services[20];
+    site.servers = 0;
+    site.servers_usable = 0;
+    site.directories = vec!["/srv/docs".into()];
+    assert_shows(&State::new(overview, ViewArgs::default(), EVERY), &["files", "/srv/docs"]);
+}
+
+#[test]
 fn one_machine_shows_no_quorum() {
     assert_shows(&start(&[]), &["quorum 2/2"]);
     let mut alone = overview(&[]);

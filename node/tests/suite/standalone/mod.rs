@@ -238,6 +238,28 @@ fn the_public_page_shows_no_secret_and_no_way_past_a_guard() {
 }
 
 #[test]
+fn the_status_shows_the_directory_of_a_static_site_and_the_public_page_does_not() {
+    let mut user = User::ordinary();
+    assert!(user.run("mkdir htdocs").ok());
+    user.write("htdocs/index.html", "home");
+    let listen = user.listen;
+    user.serve(&format!(
+        "[[site]]\nnames = ['localhost']\nlisten = ['{listen}']\ntls = false\nrule = [{{ files = 'htdocs' }}]\n"
+    ));
+    serves(&user, "home");
+    let status = user.cygnet("status");
+    assert!(status.out.contains("/htdocs\n") && !status.out.contains(" 0/0"), "{status:?}");
+    let get = |path: &str| Client::connect(page(&user)).unwrap().get(path);
+    until("the statistics have started", || get("/v1/stats").is_ok());
+    let stats: Value = serde_json::from_str(&get("/v1/stats").unwrap()).unwrap();
+    assert_eq!(stats["services"][0]["serves_files"], true);
+    for path in ["/v1/status", "/v1/stats", "/v1/stats?service=localhost"] {
+        let body = get(path).unwrap();
+        assert!(!body.contains("htdocs"), "{path}: {body}");
+    }
+}
+
+#[test]
 fn after_upgrades_the_first_process_still_takes_the_signals() {
     let mut user = User::ordinary();
     user.serve(&user.site(server("one")));

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use cygnet_config::model::Role;
+use cygnet_config::model::{Role, Service};
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::{Admin, Plan, ServicePlan};
 use cygnet_traffic::proxy::{ServerStats, ServiceStats};
@@ -65,6 +65,7 @@ fn selected(
         if let Some(configured) = configured {
             service.listen_problems.splice(..0, running.listen_problems_of(configured));
             service.vips = vips_of(&running.cluster, &referrers, configured);
+            service.directories = directories(configured);
             let enough = configured.min_usable.and_then(|enough| usize::try_from(enough).ok());
             service.servers_enough = enough.unwrap_or(service.servers_enough);
         }
@@ -107,6 +108,13 @@ fn selected(
     services
 }
 
+/// The directories that the rules serve, each once.
+fn directories(service: &Service) -> Vec<String> {
+    let mut seen = HashSet::new();
+    let roots = service.rules.iter().filter_map(|rule| rule.files.as_deref());
+    roots.filter(|root| seen.insert(*root)).map(|root| root.display().to_string()).collect()
+}
+
 fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decision]) -> ServiceFacts {
     let direct = servers.dsr.facts(&service.name);
     let states: Vec<_> = service.servers.iter().zip(decisions.iter().map(|it| it.health)).collect();
@@ -135,6 +143,7 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
         waiting: u64::from(service.waiting),
         failed: service.refused,
         unlogged: service.unlogged,
+        directories: Vec::new(),
         servers: regular().count(),
         servers_usable,
         servers_drained: regular().filter(|(server, _)| server.drained).count(),

@@ -500,6 +500,8 @@ impl Statistics {
                 listen: service.listen.clone(),
                 leads_to: rules::targets(settings),
                 rules: if only.is_some() { rules::summaries(settings) } else { Vec::new() },
+                serves_files: !service.directories.is_empty(),
+                directories: service.directories.clone(),
                 has_check: settings.check.is_some(),
                 state: *state,
                 state_ms: records.states.age_ms(&subject, now),

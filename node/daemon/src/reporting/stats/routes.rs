@@ -37,7 +37,7 @@ async fn stats(
 ) -> Response {
     respond(async {
         let query = params(query)?;
-        let (mut stats, status) = match query.limit.filter(|_| statistics.is_large()) {
+        let (mut stats, mut status) = match query.limit.filter(|_| statistics.is_large()) {
             Some(limit) => {
                 statistics.select(&query, limit).await.map(|(stats, status)| (stats, Some(status)))?
             }
@@ -46,7 +46,13 @@ async fn stats(
         if public.is_some() {
             stats.public = true;
             // A path that is not linked anywhere can be a secret, too.
-            stats.services.iter_mut().for_each(|service| service.rules.clear());
+            for service in &mut stats.services {
+                service.rules.clear();
+                service.directories.clear();
+            }
+            if let Some(status) = &mut status {
+                status.facts.hide_directories();
+            }
         }
         Ok(StatsResponse { stats, status })
     })

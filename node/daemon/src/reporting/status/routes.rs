@@ -27,6 +27,8 @@ async fn show(State(collector): State<Arc<StatusCollector>>, public: Option<Exte
         let mut status = Status::of(collector.facts_with_counts().await);
         if public.is_none() {
             status.reasons.extend(private_notes(&collector));
+        } else {
+            status.facts.hide_directories();
         }
         Ok(status)
     })

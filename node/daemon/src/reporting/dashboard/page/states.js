@@ -216,3 +216,12 @@ export function measured({ kind }) {
 export function isHttp(service) {
   return service.kind === "site" || service.kind === "http";
 }
+
+/**
+ * Latency is the time to a server's first byte, so static sites have none. A selection may omit the other services.
+ * @param {Service[]} services
+ * @param {Rates[]} rates
+ */
+export function hasLatency(services, rates) {
+  return services.some(({ servers }) => servers.length > 0) || rates.some(({ latency_ms }) => latency_ms !== null);
+}

@@ -101,6 +101,9 @@ export interface Service {
   listen: string[];
   leads_to: string[];
   rules?: Rule[];
+  serves_files?: boolean;
+  /** Missing on a public page. */
+  directories?: string[];
   has_check: boolean;
   state: "up" | "degraded" | "down";
   state_ms: number;

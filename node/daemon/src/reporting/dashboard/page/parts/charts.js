@@ -6,7 +6,7 @@
 import { h, redraw } from "../dom.js";
 import { bytesPerSecond, latency, NONE, perSecond, time } from "../format.js";
 import { linkWith } from "../route.js";
-import { isHttp } from "../states.js";
+import { hasLatency, isHttp } from "../states.js";
 import { plot, withGaps } from "./plot.js";
 import { rateName } from "./tiles.js";
 import { choice, empty, panel } from "./widgets.js";
@@ -46,9 +46,10 @@ function moveCursor(unixMs) {
 
 /**
  * @param {Service[]} services
+ * @param {Point[]} points
  * @returns {Chart[]}
  */
-function chartsOf(services) {
+function chartsOf(services, points) {
   /** @type {(name: string, style: string, field: keyof Rates) => Series} */
   const series = (name, style, field) => ({ name, style, pick: (point) => point[field] });
   /** @type {Series[]} */
@@ -57,14 +58,15 @@ function chartsOf(services) {
     pick: (point) => point.response_rates?.[index] ?? null,
   }));
   const rates = [series("All", "first", "rate"), ...(services.some(isHttp) ? classes : [])];
+  const latencies = {
+    title: "Latency to the first byte",
+    format: latency,
+    series: [series("Mean", "first", "latency_ms"), series("p99", "second", "latency_p99_ms")],
+  };
   return [
     { title: rateName(services), format: perSecond, series: rates },
     { title: "Errors", format: perSecond, series: [series("5xx and failed connections", "errors", "error_rate")] },
-    {
-      title: "Latency to the first byte",
-      format: latency,
-      series: [series("Mean", "first", "latency_ms"), series("p99", "second", "latency_p99_ms")],
-    },
+    ...(hasLatency(services, points) ? [latencies] : []),
     {
       title: "Traffic",
       format: bytesPerSecond,
@@ -100,7 +102,7 @@ export function charts(route, services, history) {
       ? h(
           "div",
           { class: "charts" },
-          chartsOf(services).map((chart) => figure(chart, period)),
+          chartsOf(services, points).map((chart) => figure(chart, period)),
         )
       : !history?.incomplete && empty(history === null ? "Loading…" : "The first values come within a few seconds."),
     marks.length > 0 && markList(marks),

@@ -114,9 +114,17 @@ function serviceRow({ service, state }, stats) {
   return row(COLUMNS, { key: "", class: `service is-${state}` }, [
     twoLines(h("a", { href: serviceLink(name) }, name), describeService(service, stats)),
     twoLines(badge(SERVICE_STATES[state]), since),
-    servers.length === 0 ? h("small", {}, "No servers") : twoLines(h("span", { class: "dots" }, dots), usable),
+    servers.length === 0 ? describeFiles(service) : twoLines(h("span", { class: "dots" }, dots), usable),
     ...figureCells(service, measured(service)),
   ]);
+}
+
+/**
+ * What a service without servers shows in their place.
+ * @param {Service} service
+ */
+function describeFiles({ serves_files, directories = [] }) {
+  return serves_files ? twoLines("Static files", firstNames(directories)) : h("small", {}, "No servers");
 }
 
 /**

@@ -4,7 +4,7 @@
 
 import { h } from "../dom.js";
 import { amount, bytesPerSecond, firstNames, latency, NONE, p99, percent, perSecond } from "../format.js";
-import { ERRORS_WARN, errorShare, errorTone, isHttp, measured } from "../states.js";
+import { ERRORS_WARN, errorShare, errorTone, hasLatency, isHttp, measured } from "../states.js";
 import { sparkline, withGaps } from "./plot.js";
 import { notice } from "./widgets.js";
 
@@ -72,7 +72,7 @@ export function tiles(services, now, { stats, history }) {
     now.error_rate > 0 || known.some((it) => it.allErrors)
       ? tile("Errors", percent(errorShare(now)), `${amount(now.error_rate)} per second`, errorShare, errorTone(now))
       : tile("Errors", NONE, UNKNOWN, errorShare),
-    tile("Latency", latency(now.latency_ms), tail, (point) => point.latency_ms),
+    hasLatency(services, [now]) && tile("Latency", latency(now.latency_ms), tail, (point) => point.latency_ms),
     tile("Traffic out", sent, received, (point) => point.out_rate),
   );
 }

@@ -38,6 +38,7 @@ export function serviceView(data) {
     ),
     tiles([service], service.figures, data),
     missingNodes(stats),
+    service.serves_files && files(service),
     rulePanel(service, data),
     service.servers.length > 0 && servers(service, data),
     charts(route, [service], history),
@@ -94,4 +95,10 @@ function servers(service, { route }) {
     found.length > 0 ? serverTable(sortServers(found).slice(0, limit), service) : empty("No server matches."),
     showMore(route, limit, found.length),
   );
+}
+
+/** @param {Service} service */
+function files({ directories }) {
+  const paths = directories?.map((path, index) => [index > 0 && ", ", h("code", {}, path)]);
+  return panel("Static files", null, empty(paths ?? "A page without a password hides the directories."));
 }
