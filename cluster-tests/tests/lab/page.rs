@@ -372,6 +372,7 @@ fn a_static_site_shows_its_directory_and_its_traffic() -> Result<()> {
             "[[site]]\nname = 'www'\nnames = ['*.example.org']\ntls = false\nrule = [{{ files = '{root}' }}]\n"
         ))?;
         let mut tab = Tab::open("lb1")?;
+        tab.wait_for(".service", "www Site · :80 Up")?;
         tab.wait_for(".service", &format!("Static files {root}"))?;
         tab.go("#/services/www")?;
         tab.wait_for(".panel code", &root)?;

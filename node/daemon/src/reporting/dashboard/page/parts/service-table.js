@@ -45,15 +45,24 @@ const COLUMNS = [
  * The kind of a service, its addresses, and links to the services whose rules lead to it.
  * @param {Service} service
  * @param {Stats} stats
+ * @param {(addresses: string[]) => string} [describeAddresses]
  * @returns {Child}
  */
-export function describeService({ name, kind, listen }, stats) {
+export function describeService({ name, kind, listen }, stats, describeAddresses = (all) => all.join(", ")) {
   const addresses = listen.map((address) => address.replace(`${kind} `, ""));
   const sources = stats.services.filter(({ leads_to }) => leads_to.includes(name)).map((source) => source.name);
   return [
-    [KINDS[kind] ?? kind, firstNames(addresses)].filter(Boolean).join(" · "),
+    [KINDS[kind] ?? kind, describeAddresses(addresses)].filter(Boolean).join(" · "),
     sources.length > 0 && [" · via ", serviceLinks(sources)],
   ];
+}
+
+/**
+ * Sites share their addresses, so their rows have only the ports.
+ * @param {string[]} addresses
+ */
+function ports(addresses) {
+  return firstNames([...new Set(addresses.map((address) => /:\d+$/.exec(address)?.[0] ?? address))]);
 }
 
 /** The limit of the totals in the tables. */
@@ -112,7 +121,10 @@ function serviceRow({ service, state }, stats) {
   // The figures are polled less often than the verdict, and their time may belong to the state before.
   const since = service.state === state && `for ${duration(service.state_ms)}`;
   return row(COLUMNS, { key: "", class: `service is-${state}` }, [
-    twoLines(h("a", { href: serviceLink(name) }, name), describeService(service, stats)),
+    twoLines(
+      h("a", { href: serviceLink(name) }, name),
+      describeService(service, stats, service.kind === "site" ? ports : firstNames),
+    ),
     twoLines(badge(SERVICE_STATES[state]), since),
     servers.length === 0 ? describeFiles(service) : twoLines(h("span", { class: "dots" }, dots), usable),
     ...figureCells(service, measured(service)),
