@@ -385,6 +385,30 @@ fn a_static_site_shows_its_directory_and_its_traffic() -> Result<()> {
 
 #[test]
 #[ignore = "make page-check"]
+fn one_machine_is_not_called_a_cluster() -> Result<()> {
+    /// Gives each status the shape of an empty standalone node's.
+    const STANDALONE: &str = "{
+        const parse = Response.prototype.json;
+        Response.prototype.json = async function () {
+            const body = await parse.call(this);
+            if (!body.members) return body;
+            const members = body.members.slice(0, 1);
+            return { ...body, members, cluster: 'cygnet', vips: [], services: [] };
+        };
+        true
+    }";
+    enter::lab(|| {
+        let _stage = start()?;
+        let mut tab = open("lb1")?;
+        tab.browser.value(STANDALONE)?;
+        tab.wait_for("h1", "The machine is healthy")?;
+        ensure!(tab.texts(".brand")? == ["Cygnet"]);
+        tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
 fn the_page_works_below_a_path_of_a_proxy() -> Result<()> {
     enter::lab(|| {
         let _stage = start()?;

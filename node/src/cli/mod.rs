@@ -80,7 +80,7 @@ const IDENTITY_VARIABLE: &str = "CYGNET_IDENTITY";
                         for a pair:      cygnet cluster init, cygnet cluster join, cygnet config apply FILE, cygnet status\n\n\
                         Exit codes: 0 ok, 1 error, 2 usage, 3 differs or would change, 4 degraded, 5 no quorum, \
                         6 refused, 7 timed out; 78 `cygnet run`: an operator must correct its files.\n\n\
-                        Files: /etc/cygnet/node.toml, the node's own; a cluster file, given to `cygnet config apply`. \
+                        Files: one machine needs only FILE. A pair has /etc/cygnet/node.toml, the node's own, and a cluster file, given to `cygnet config apply`. \
                         Both are described in cygnet-config(5): man 5 cygnet-config.")]
 struct Cli {
     /// The node's API socket [env: CYGNET_API] [default: /run/cygnet/cygnet.sock, or else that of your `cygnet run FILE`]
@@ -115,11 +115,11 @@ enum Command {
     Run(RunArgs),
     /// Apply the edited files of a node that runs on one machine
     Reload(reload::ReloadArgs),
-    /// Show the state of the cluster, with a verdict
+    /// Show the state of the machine or cluster, with a verdict
     Status(status::StatusArgs),
     /// Show the virtual addresses, as this node sees them
     Vip(vip::VipArgs),
-    /// Show, compare and change the cluster's configuration
+    /// Show, compare and change the configuration
     Config(config::ConfigArgs),
     /// Create a cluster, and add, remove or recover its members
     Cluster(cluster::ClusterArgs),

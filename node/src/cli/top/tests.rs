@@ -180,12 +180,14 @@ fn a_static_site_shows_its_directory() {
 }
 
 #[test]
-fn one_machine_shows_no_quorum() {
-    assert_shows(&start(&[]), &["quorum 2/2"]);
+fn one_machine_shows_no_quorum_and_no_cluster_name() {
+    assert_shows(&start(&[]), &["quorum 2/2", ", from lb1"]);
     let mut alone = overview(&[]);
     alone.status.facts.members.truncate(1);
     alone.status.facts.vips.clear();
-    assert_shows(&State::new(alone, ViewArgs::default(), EVERY), &["lb1 ready · config v"]);
+    let state = State::new(alone, ViewArgs::default(), EVERY);
+    assert_shows(&state, &["lb1 ready · config v"]);
+    assert!(!screen(&state).contains(", from lb1"));
 }
 
 #[test]

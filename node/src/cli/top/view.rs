@@ -85,7 +85,11 @@ fn headline(state: &State, room: usize, palette: Palette) -> Line<'static> {
     }
     let text = cut(&printable(&text), room.saturating_sub(line.width() + 1));
     line.push_span(Span::styled(format!(" {text}"), Style::new().bold()));
-    let source = printable(&format!("{}, from {} ", status.facts.cluster, status.facts.node));
+    let source = if status.facts.is_one_machine() {
+        printable(&format!("{} ", status.facts.node))
+    } else {
+        printable(&format!("{}, from {} ", status.facts.cluster, status.facts.node))
+    };
     if let Some(gap @ 2..) = room.checked_sub(line.width() + width(&source)) {
         line.push_span(Span::styled(" ".repeat(gap) + &source, Style::new().dim()));
     }

@@ -11,6 +11,7 @@ import {
   errorTone,
   isFailing,
   isHttp,
+  isOneMachine,
   isWorse,
   SERVICE_STATES,
   serverState,
@@ -102,7 +103,8 @@ function describe(status) {
     return `${down.length} of ${total} services ${down.length === 1 ? "is" : "are"} down: ${firstNames(down)}`;
   }
   const problem = status.incidents.find((incident) => incident.verdict !== "OK");
-  if (problem === undefined) return total === 0 ? "The cluster is healthy" : `${all} up`;
+  const whole = isOneMachine(status) ? "machine" : "cluster";
+  if (problem === undefined) return total === 0 ? `The ${whole} is healthy` : `${all} up`;
   const failsClients = problem.verdict === "DOWN" || problem.kind === "server-errors";
   if (failsClients || total === 0) return capitalize(problem.title);
   return `${all} up, but ${problem.title.replace(/^services? /, "")}`;

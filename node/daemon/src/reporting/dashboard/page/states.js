@@ -225,3 +225,11 @@ export function isHttp(service) {
 export function hasLatency(services, rates) {
   return services.some(({ servers }) => servers.length > 0) || rates.some(({ latency_ms }) => latency_ms !== null);
 }
+
+/**
+ * As `Facts::is_one_machine`.
+ * @param {Status} status
+ */
+export function isOneMachine({ members, vips }) {
+  return members.length === 1 && vips.length === 0;
+}

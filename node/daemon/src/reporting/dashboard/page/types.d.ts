@@ -42,6 +42,7 @@ export interface Status {
   config: { running: number };
   quorum: { reached: boolean; connected: number; voters: number; needed: number };
   members: Member[];
+  vips: unknown[];
   services: { name: string }[];
   /** In a large configuration: the figures of the worst services, which came with the status. */
   worst?: Stats;

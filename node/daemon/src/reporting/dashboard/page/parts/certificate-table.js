@@ -8,7 +8,7 @@ import { serviceLink } from "../route.js";
 import { row, table, twoLines } from "./table.js";
 import { badge } from "./widgets.js";
 
-const SOURCES = { acme: "ACME", cluster: "Stored in the cluster", file: "File", local: "Issued by the cluster" };
+const SOURCES = { acme: "ACME", cluster: "Stored by Cygnet", file: "File", local: "Issued by the local CA" };
 /** The entry of `services` that stands for the port of this page. */
 const PAGE = "[page]";
 

@@ -15,6 +15,8 @@ const TABS = {
   certificates: "Certificates",
   events: "Events",
 };
+/** The cluster name of a standalone node. */
+const DEFAULT_CLUSTER = "cygnet";
 const TAB_COLORS = { good: "#1a9a5b", idle: "#64748b", warn: "#d98a00", bad: "#dc2f36" };
 
 /**
@@ -35,10 +37,18 @@ export function header(route, status, isOffline) {
       { class: "skip", type: "button", onclick: () => document.getElementById("main")?.focus() },
       "Skip to content",
     ),
-    h("a", { class: "brand", href: link("") }, logo, h("b", {}, "Cygnet"), h("span", {}, status?.cluster)),
+    h("a", { class: "brand", href: link("") }, logo, h("b", {}, "Cygnet"), h("span", {}, clusterName(status))),
     h("nav", { "aria-label": "Views" }, tabs),
     status && h("p", { class: `live ${isOffline ? "bad" : "good"}` }, isOffline ? "Offline" : describeSource(status)),
   );
+}
+
+/**
+ * The default name would only repeat that of the program.
+ * @param {Status | null} status
+ */
+function clusterName(status) {
+  return status === null || status.cluster === DEFAULT_CLUSTER ? null : status.cluster;
 }
 
 /** @param {Status} status */
@@ -60,7 +70,7 @@ export function footer(status) {
  * @param {Status | null} status
  */
 export function showInTab({ text, tone }, status) {
-  const title = `${text} · ${status?.cluster ?? "Cygnet"}`;
+  const title = `${text} · ${clusterName(status) ?? "Cygnet"}`;
   if (document.title !== title) document.title = title;
   const image =
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 32 32">` +

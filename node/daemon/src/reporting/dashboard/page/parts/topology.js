@@ -4,6 +4,7 @@
 
 import { h } from "../dom.js";
 import { amount, duration, perSecond } from "../format.js";
+import { isOneMachine } from "../states.js";
 import { icon } from "./icons.js";
 import { describeOpen } from "./tiles.js";
 import { badge, panel } from "./widgets.js";
@@ -20,15 +21,14 @@ export function topology(data) {
   const witnesses = members.filter((member) => member.witness);
   const width = document.querySelector(".nodes")?.clientWidth ?? innerWidth;
   const isStacked = balancers.length > 2 && balancers.length * NODE_WIDTH > width;
-  const isOneMachine = members.length === 1 && data.stats.addresses.length === 0;
   const facts = h(
     "p",
     { class: "facts" },
-    !isOneMachine && h("span", { class: quorum.reached ? null : "warn" }, describeQuorum(quorum)),
+    !isOneMachine(data.status) && h("span", { class: quorum.reached ? null : "warn" }, describeQuorum(quorum)),
     h("span", {}, `Config v${config.running}`),
   );
   return panel(
-    isOneMachine ? "Machine" : "Cluster",
+    isOneMachine(data.status) ? "Machine" : "Cluster",
     facts,
     h(
       "div",
