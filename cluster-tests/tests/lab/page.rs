@@ -375,7 +375,7 @@ fn a_static_site_shows_its_directory_and_its_traffic() -> Result<()> {
         tab.wait_for(".service", "www Site · :80 Up")?;
         tab.wait_for(".service", &format!("Static files {root}"))?;
         tab.go("#/services/www")?;
-        tab.wait_for(".panel code", &root)?;
+        tab.wait_for(".title code", &root)?;
         tab.wait_until("parseFloat(document.querySelector('.chart:last-child .key b')?.innerText) > 0")?;
         ensure!(tab.texts(".chart h3")? == ["Requests", "Errors", "Traffic"]);
         tab.audit("static-site")?;

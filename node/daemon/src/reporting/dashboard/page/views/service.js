@@ -38,7 +38,6 @@ export function serviceView(data) {
     ),
     tiles([service], service.figures, data),
     missingNodes(stats),
-    service.serves_files && files(service),
     rulePanel(service, data),
     service.servers.length > 0 && servers(service, data),
     charts(route, [service], history),
@@ -73,6 +72,7 @@ function heading(service, { status, stats }) {
         describeService(service, stats),
         [...aliases, ...since].map((text) => ` · ${text}`),
       ),
+      service.serves_files && files(service),
     ),
     responses && h("dl", { class: "responses" }, responses),
   );
@@ -100,5 +100,5 @@ function servers(service, { route }) {
 /** @param {Service} service */
 function files({ directories }) {
   const paths = directories?.map((path, index) => [index > 0 && ", ", h("code", {}, path)]);
-  return panel("Static files", null, empty(paths ?? "A page without a password hides the directories."));
+  return h("p", {}, "Static files", paths ? [" from ", paths] : " · a page without a password hides their directory");
 }
