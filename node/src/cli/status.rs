@@ -122,7 +122,7 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
         screen.line(&forward.describe(name))?;
     }
     if let Some(tickets) = status.facts.tickets.as_ref().filter(|tickets| tickets.wanted) {
-        screen.line(&describe_tickets(tickets))?;
+        screen.line(&describe_tickets(tickets, status.facts.is_one_machine()))?;
     }
     let queued =
         if soft.queued == 0 { String::new() } else { format!(" ({} not yet replicated)", soft.queued) };
@@ -137,7 +137,7 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
 
 /// `session tickets: key 7 of the cluster for 1h12m, next key 8, key 6 still opens`, or why the keys are the
 /// node's own.
-fn describe_tickets(tickets: &TicketStatus) -> String {
+fn describe_tickets(tickets: &TicketStatus, is_one_machine: bool) -> String {
     let TicketStatus { current, next, previous, own, .. } = tickets;
     let Some(key) = current.filter(|_| own.is_none()) else {
         let why = own.map(|own| format!(": {own}")).unwrap_or_default();
@@ -145,7 +145,8 @@ fn describe_tickets(tickets: &TicketStatus) -> String {
     };
     let next = next.map(|next| format!(", next key {}", next.number)).unwrap_or_default();
     let opens = previous.map(|number| format!(", key {number} still opens")).unwrap_or_default();
-    format!("session tickets: key {} of the cluster for {}{next}{opens}", key.number, age(key.age_ms))
+    let owner = if is_one_machine { "" } else { " of the cluster" };
+    format!("session tickets: key {}{owner} for {}{next}{opens}", key.number, age(key.age_ms))
 }
 
 fn member_table(status: &Status) -> Table {

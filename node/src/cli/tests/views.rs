@@ -168,6 +168,18 @@ fn a_degraded_pair_is_explained_and_only_check_makes_it_an_exit_code() {
 }
 
 #[test]
+fn the_ticket_key_of_one_machine_is_not_that_of_a_cluster() {
+    let served = Served::start();
+    let current = Some(TicketKeyAge { number: 1, age_ms: 46_000 });
+    served.node.world().facts.tickets =
+        Some(TicketStatus { wanted: true, current, own: None, ..TicketStatus::default() });
+    served.node.world().facts.members.truncate(1);
+    served.node.world().facts.vips.clear();
+    let out = run(&served, &["status"]).out;
+    assert!(out.contains("session tickets: key 1 for 46s"), "{out}");
+}
+
+#[test]
 fn status_shows_the_session_ticket_key_and_its_age() {
     let served = Served::start();
     let age = |number, age_ms| Some(TicketKeyAge { number, age_ms });
