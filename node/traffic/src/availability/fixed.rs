@@ -10,7 +10,7 @@ use cygnet_ha::time::Time;
 /// [`Time::ZERO`] as a stamp. The computed start of a blacklisting may lie before time zero.
 const STAMP_ZERO: u64 = 1 << 62;
 
-/// The start of the last blacklisting: nanoseconds of [`Time`] plus [`STAMP_ZERO`], or 0 if there is none.
+/// The start of the last blacklisting: nanoseconds of [`Time`] plus `STAMP_ZERO`, or 0 if there is none.
 #[derive(Debug, Default)]
 pub struct FixedBlacklist(AtomicU64);
 
