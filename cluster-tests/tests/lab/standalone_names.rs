@@ -130,7 +130,7 @@ fn the_address_of_an_absent_container_gets_no_request_after_a_start() -> Result<
         dns.set_records("admin 600 A 172.18.0.1")?;
         node = serve(&sites)?;
         let response = get("blog")?;
-        ensure!(response.contains("503"), "{response}");
+        ensure!(response.contains("no server is available"), "{response}");
 
         let _blog = application(&pair, "blog", "172.18.0.2", 3000)?;
         dns.set_records("blog 600 A 172.18.0.2")?;

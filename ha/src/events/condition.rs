@@ -54,7 +54,7 @@ kinds! {
     /// A service is unavailable because of its listener, its certificate, or the `[vip.check]` of its address. Or no connected node
     /// has an address in its `listen`.
     ServiceDown = "service-down", Some(Alert);
-    /// A service has usable servers, but all its requests fail. See docs/reference/health-checks.md.
+    /// All requests of a service fail, although no other condition explains it. See docs/reference/outcomes.md.
     RequestsFail = "requests-fail", Some(Alert);
     /// A node has as many connections as its limit on open files allows, so new clients wait. The verdict is `DOWN`.
     ConnectionLimit = "connection-limit", Some(Alert);

@@ -67,7 +67,7 @@ fn a_broken_release_is_down_until_its_repair_even_if_the_clients_stay_away() -> 
         let (_server, text) = sites()?;
         let solo = Solo::start_bound_by_modes(&text)?;
         let recovers = || wait::until(LIMIT, "OK", || Ok(summary(&solo)?.starts_with("OK").then_some(())));
-        request_until(&solo, "/app.1.js", &["OK"])?;
+        request_until(&solo, "/", &["OK"])?;
 
         fs::rename(file(""), format!("{FILES}/away"))?;
         request_until(&solo, "/app.1.js", &["DOWN", "service proxied: all requests", "status 404"])?;

@@ -10,7 +10,7 @@ use cygnet_ha::clock::unix_s;
 use cygnet_ha::vip::Role;
 use cygnet_traffic::health::control::{self, ControlResult};
 use cygnet_traffic::outcome::{Area, Counts};
-use cygnet_traffic::plan::{Plan, ServicePlan};
+use cygnet_traffic::plan::{Admin, Admission, Plan, ServicePlan};
 use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
@@ -99,7 +99,9 @@ impl Driver {
             let Some(Judges(judges)) = services.get_mut(&*service.name) else { continue };
             let last = before.remove(&service.state.serial).unwrap_or_default();
             let now = read(service);
+            let is_failing = judges[Area::Servers as usize].series.is_some();
             let step = Step {
+                servers: if is_failing { addresses_in_use(service) } else { Vec::new() },
                 outcomes: std::array::from_fn(|at| now.outcomes[at].saturating_sub(last.outcomes[at])),
                 samples: service.state.samples.take(),
                 has_data: now.bytes > last.bytes,
@@ -181,6 +183,13 @@ impl Handles {
             vips.is_empty() || own.any(|view| view.role == Role::Active || view.spread.is_some());
         if gets_clients { Situation::Serving } else { Situation::Standby }
     }
+}
+
+fn addresses_in_use(service: &ServicePlan) -> Vec<String> {
+    let servers = service.regular().iter();
+    let in_use = servers
+        .filter(|server| server.admin == Admin::Ready && server.state.admission() != Admission::Closed);
+    in_use.map(|server| server.address.to_string()).collect()
 }
 
 fn read(service: &ServicePlan) -> Reading {

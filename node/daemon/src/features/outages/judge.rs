@@ -31,6 +31,8 @@ const HANDED_OVER_FOR: Duration = Duration::from_secs(20);
 pub(super) struct Step {
     pub(super) outcomes: Counts,
     pub(super) samples: Vec<Sample>,
+    /// The addresses of the servers in use. They are only needed during a series of failures.
+    pub(super) servers: Vec<String>,
     /// Whether open connections without HTTP have got data.
     pub(super) has_data: bool,
     /// A list or password file that has lost all its entries, and how long ago.
@@ -94,13 +96,18 @@ impl Judge {
         if let Some(sample) = sample.filter(|sample| self.baseline.has_served(sample.client)) {
             series.change = self.changed_file(sample, step);
         }
+        if area == Area::Servers && !failures.is_empty() {
+            series.servers.clone_from(&step.servers);
+        }
+        // Failures say nothing about the servers that have replaced the failing ones.
+        let is_current =
+            series.servers.is_empty() || series.servers.iter().any(|it| step.servers.contains(it));
+        let is_recent = is_current && series.quiet <= CERTAIN_FOR;
         let (is_certain, kept_for) = match situation() {
             Situation::Explained => return,
             // Clients may also use the node's own address. Their failures count for as long as they go on.
             Situation::Standby => (series.quiet <= STEP, HANDED_OVER_FOR),
-            Situation::Serving => {
-                (series.quiet <= CERTAIN_FOR || series.failed_control().is_some(), UNVERIFIED_FOR)
-            }
+            Situation::Serving => (is_recent || series.failed_control().is_some(), UNVERIFIED_FOR),
         };
         self.is_certain = is_certain;
         if is_certain || series.is_worse() || (series.is_outage(&self.baseline) && series.quiet <= kept_for) {

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cygnet_ha::time::milliseconds;
 use cygnet_traffic::outcome::Area;
-use cygnet_traffic::plan::{Admin, Admission, ServicePlan};
+use cygnet_traffic::plan::ServicePlan;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -105,13 +105,9 @@ impl Outages {
     fn describe(&self, service: &ServicePlan, area: Area, judge: &Judge) -> Option<Outage> {
         let series = judge.outage().filter(|series| !series.is_worse())?;
         let (outcome, status) = series.commonest()?;
-        let servers = if area == Area::Servers { service.regular() } else { &[] };
-        let in_use = servers
-            .iter()
-            .filter(|server| server.admin == Admin::Ready && server.state.admission() != Admission::Closed);
         Some(Outage {
             service: service.name.to_string(),
-            servers: in_use.map(|server| server.address.to_string()).collect(),
+            servers: series.servers.clone(),
             failures: series.failures(),
             cause: status::cause(outcome, status),
             proof: series.proof(),

@@ -42,6 +42,8 @@ pub(super) struct Series {
     steps: u32,
     /// The time since the last failure.
     pub(super) quiet: Duration,
+    /// The addresses of the servers that were in use at the last failure.
+    pub(super) servers: Vec<String>,
     errors: Errors,
     /// The change of this node's files since which served clients are refused.
     pub(super) change: Option<String>,

@@ -23,6 +23,7 @@ struct Service {
     here: Server,
     peer: Option<Server>,
     emptied_file: Option<(String, Duration)>,
+    address: &'static str,
     tests: usize,
 }
 
@@ -51,6 +52,7 @@ impl Service {
             here: WORKS,
             peer: None,
             emptied_file: None,
+            address: "10.0.0.1:80",
             tests: 0,
         }
     }
@@ -73,6 +75,7 @@ impl Service {
     fn run(&mut self, steps: usize, count: u64, sample: &Sample) -> Option<bool> {
         for _ in 0..steps {
             let mut step = Step { emptied_file: self.emptied_file.clone(), ..Step::default() };
+            step.servers = vec![self.address.to_owned()];
             step.outcomes[sample.outcome as usize] = count;
             step.samples.extend((count > 0).then(|| sample.clone()));
             self.judge.step(self.area, &step, || self.situation);
@@ -253,4 +256,11 @@ fn while_the_control_requests_pass_only_the_errors_of_served_clients_add_up() {
         }
         assert_eq!(service.rest(1), expected);
     }
+}
+
+#[test]
+fn a_new_server_is_not_blamed_for_the_failures_of_the_former_one() {
+    let mut service = Service { address: "10.0.0.1:81", ..Service::down() };
+    assert_eq!(service.rest(1), Some(false));
+    assert_eq!(service.run(1, 1, &connection(Outcome::NoResponse, 1)), Some(true));
 }

@@ -333,6 +333,10 @@ fn check_servers(facts: &Facts, found: &mut Findings) {
             continue;
         }
         let whole = lost.iter().all(|(_, trouble)| trouble.whole_host);
+        // One process that several services use is named with its port.
+        let is_one_process =
+            !trouble.address.is_empty() && lost.iter().all(|(_, it)| it.address == trouble.address);
+        let host = if is_one_process { trouble.address.as_str() } else { host };
         let what = match (whole, here) {
             (true, true) => {
                 // A machine that reports to be full or starting is not down.
