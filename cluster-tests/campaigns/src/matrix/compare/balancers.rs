@@ -9,21 +9,26 @@ use cygnet_lab::pair::{BACK, BALANCERS, FRONT, VIP, back_address};
 use cygnet_lab::peers::keepalived::Keepalived;
 
 use super::claims::Claims;
-use super::servers::{FIRST, Machine, SECOND};
+use super::servers::{FIRST, Machine, SECOND, TRACKED, server_address};
 use super::services::{GATEWAY, Service};
 
 /// The virtual router identifier of keepalived.
 pub(super) const KEEPALIVED_ID: u8 = 60;
+/// Seconds in which a local server must respond to the check of the address. A node rejoins its pair sooner, so it
+/// could take the address before its first check has ended.
+pub(super) const TRACK_TIMEOUT: u8 = 3;
 
 /// A configuration, which each contender translates into its own files.
 pub(super) struct Setup {
     pub services: Vec<Service>,
-    /// The servers of each service: name and machine.
+    /// The servers of each service: name and machine. If each node has its own, this is the active node's.
     pub servers: Vec<(&'static str, Machine)>,
     /// The PEM file with the certificate and its key.
     pub certificate: PathBuf,
     /// Whether the files have the servers' host names instead of their addresses.
     pub uses_names: bool,
+    /// The machine whose name is still in the files, but no longer in DNS.
+    pub absent: Option<Machine>,
     pub sticky: &'static str,
     pub idle_timeout: Option<&'static str>,
     /// Whether a server takes only twice as many proxied TCP connections as it has sessions. Further ones are queued.
@@ -40,6 +45,7 @@ impl Setup {
             servers: vec![("s1", FIRST), ("s2", SECOND)],
             certificate,
             uses_names: false,
+            absent: None,
             sticky: "30m",
             idle_timeout: None,
             has_limits: false,
@@ -52,13 +58,19 @@ impl Setup {
     pub(super) fn hosts(&self) -> impl Iterator<Item = (&'static str, String)> {
         self.servers.iter().map(|&(name, machine)| match self.uses_names {
             true => (name, format!("{name}.{DOMAIN}")),
-            false => (name, back_address(machine).to_string()),
+            false => (name, server_address(machine).to_string()),
         })
     }
 
     /// The servers' records in DNS.
     pub(super) fn records(&self) -> String {
-        self.servers.iter().map(|(name, machine)| format!("{name} A {}\n", back_address(machine))).collect()
+        let present = self.servers.iter().filter(|(_, machine)| self.absent != Some(machine));
+        present.map(|(name, machine)| format!("{name} A {}\n", back_address(machine))).collect()
+    }
+
+    /// Whether each node has its own server, which the virtual address tracks.
+    pub(super) fn has_local_servers(&self) -> bool {
+        self.servers.iter().any(|(_, machine)| BALANCERS.contains(machine))
     }
 
     /// The virtual addresses in use.
@@ -90,6 +102,9 @@ pub(super) trait Balancers {
         Ok(())
     }
 
+    /// Selects the node whose status counts after a failover.
+    fn set_active(&mut self, _node: &'static str) {}
+
     /// Records the verdict, if the contender has one.
     fn sample(&mut self) -> Result<()> {
         Ok(())
@@ -101,12 +116,35 @@ pub(super) trait Balancers {
     }
 }
 
-/// Starts a keepalived that holds `addresses` only while the balancer has a TCP listener on `tracked`.
-pub(super) fn keepalived(node: &str, addresses: &[IpAddr], tracked: IpAddr) -> Result<Keepalived> {
+/// Starts a keepalived that holds `addresses` only while the balancer has a TCP listener on `tracked`,
+/// and the local server responds, if there is one.
+pub(super) fn keepalived(
+    setup: &Setup,
+    node: &str,
+    addresses: &[IpAddr],
+    tracked: IpAddr,
+) -> Result<Keepalived> {
     let priority = if node == BALANCERS[0] { 150 } else { 100 };
     let line =
         |address: &IpAddr| format!("{address}/32 dev {}\n", if *address == GATEWAY { BACK } else { FRONT });
     let addresses: String = addresses.iter().map(line).collect();
+    let mut server_script = String::new();
+    let mut scripts = "balancer";
+    if setup.has_local_servers() {
+        server_script = format!(
+            "vrrp_script server {{
+                script \"/usr/bin/curl -fs --noproxy {} http://{TRACKED}/\"
+                interval 1
+                timeout {TRACK_TIMEOUT}
+                fall 2
+                rise 2
+                init_fail
+                user root
+            }}",
+            TRACKED.ip()
+        );
+        scripts = "balancer\nserver";
+    }
     let text = format!(
         "global_defs {{
             vrrp_version 3
@@ -117,6 +155,7 @@ pub(super) fn keepalived(node: &str, addresses: &[IpAddr], tracked: IpAddr) -> R
             fall 2
             user root
         }}
+        {server_script}
         vrrp_instance www {{
             state BACKUP
             interface {FRONT}
@@ -126,7 +165,7 @@ pub(super) fn keepalived(node: &str, addresses: &[IpAddr], tracked: IpAddr) -> R
                 {addresses}
             }}
             track_script {{
-                balancer
+                {scripts}
             }}
         }}\n"
     );

@@ -12,9 +12,9 @@ use cygnet_lab::peers::keepalived::Keepalived;
 use cygnet_lab::peers::write_config;
 use serde_json::Value;
 
-use super::balancers::{Balancers, KEEPALIVED_ID, Setup, keepalived};
+use super::balancers::{Balancers, KEEPALIVED_ID, Setup, TRACK_TIMEOUT, keepalived};
 use super::claims::Claims;
-use super::servers::Machine;
+use super::servers::{Machine, TRACKED};
 use super::services::{GATEWAY, Protocol, SPREAD, Service, Tls, WATCHED};
 
 pub(super) struct CygnetNodes {
@@ -48,7 +48,7 @@ impl CygnetNodes {
 
     fn start_keepalived(&mut self, setup: &Setup, node: &'static str) -> Result<()> {
         if setup.addresses().contains(&WATCHED) {
-            self.keepaliveds.insert(node, keepalived(node, &[WATCHED], WATCHED)?);
+            self.keepaliveds.insert(node, keepalived(setup, node, &[WATCHED], WATCHED)?);
         }
         Ok(())
     }
@@ -107,6 +107,10 @@ impl Balancers for CygnetNodes {
         self.stop_keepalived(from)?;
         self.active = to;
         self.command(from, &["switchover", "--to", to, "--yes"])
+    }
+
+    fn set_active(&mut self, node: &'static str) {
+        self.active = node;
     }
 
     fn sample(&mut self) -> Result<()> {
@@ -169,6 +173,12 @@ fn cluster_file(setup: &Setup) -> String {
     ] {
         if setup.addresses().contains(&address) {
             text += &format!("[[vip]]\nname = '{name}'\naddress = '{address}'\nid = {id}\n{key}\n");
+        }
+        if address == VIP && setup.has_local_servers() {
+            text += &format!(
+                "[vip.check]\ntype = 'http'\naddress = '{TRACKED}'\n\
+                 interval = '1s'\ntimeout = '{TRACK_TIMEOUT}s'\nfall = 2\n"
+            );
         }
     }
     text.extend(setup.services.iter().map(|service| service_table(setup, *service)));

@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use cygnet_lab::pair::VIP;
 
 use super::balancers::Setup;
 use super::servers::{FIRST, SECOND, SPARE};
-use super::services::{SPREAD, Service};
+use super::services::{Protocol, SPREAD, Service};
 use super::stage::Stage;
 
 const BRIEFLY: Duration = Duration::from_millis(600);
@@ -49,6 +50,14 @@ const NOTHING: Event = Event {
 /// keepalived stays stopped on the former holder, so a watched address has no standby.
 const PLANNED_MOVE: Event =
     Event { is_move: true, leaves_fault: true, run: |stage| stage.balancers.hand_over(), ..NOTHING };
+
+/// Each node has its own server, which the virtual address tracks.
+const LOCAL_SERVERS: Event = Event {
+    is_move: true,
+    applies_to: suits_local_server,
+    prepare: |setup| setup.servers = vec![("local", "lb1")],
+    ..NOTHING
+};
 
 pub(super) const EVENTS: &[Event] = &[
     NOTHING,
@@ -147,6 +156,19 @@ pub(super) const EVENTS: &[Event] = &[
         },
         ..NOTHING
     },
+    // No balancer can help these clients, so the event tests the verdict.
+    Event {
+        name: "broken-release",
+        description: "a broken release responds with 403, but passes its checks (sites only)",
+        leaves_fault: true,
+        applies_to: |service| service.kind.protocol == Protocol::Http,
+        run: |stage| {
+            stage.servers.deploy_broken_release();
+            // With the observation that follows, the verdict has 15 s.
+            stage.wait(5)
+        },
+        ..NOTHING
+    },
     Event {
         name: "long-sessions",
         description: "sessions outlast the sticky time and the idle timeout",
@@ -172,6 +194,20 @@ pub(super) const EVENTS: &[Event] = &[
         run: |stage| {
             stage.servers.stop(FIRST);
             stage.change_dns(replace_first_machine)?;
+            stage.wait(4)
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "container-absent",
+        description: "a container and its name vanish, and another application gets its address",
+        leaves_fault: true,
+        prepare: use_names,
+        run: |stage| {
+            stage.servers.stop(FIRST);
+            stage.change_dns(|setup| setup.absent = Some(FIRST))?;
+            stage.wait(DETECTION)?;
+            stage.servers.start_wrong_application(FIRST)?;
             stage.wait(4)
         },
         ..NOTHING
@@ -261,6 +297,24 @@ pub(super) const EVENTS: &[Event] = &[
         ..NOTHING
     },
     Event {
+        name: "node-returns-early",
+        description: "the active node reboots, and returns 12 s before its server (local servers, without -checked)",
+        // A service's check would end first, and keep the address away for all services.
+        applies_to: |service| suits_local_server(service) && !service.has_check,
+        run: |stage| stage.reboot_with_slow_server("lb1", 12),
+        ..LOCAL_SERVERS
+    },
+    Event {
+        name: "tracked-program-fails",
+        description: "a tracked program stops on the active node (local servers)",
+        leaves_fault: true,
+        run: |stage| {
+            stage.stop_tracked_server();
+            stage.wait(4)
+        },
+        ..LOCAL_SERVERS
+    },
+    Event {
         name: "planned-move",
         description: "a planned move, with sessions older than the sticky time",
         prepare: shorten_timers,
@@ -289,6 +343,12 @@ pub(super) const EVENTS: &[Event] = &[
 /// `spread` does not work behind anti-spoofing, and its nodes report that.
 fn is_not_spread(service: &Service) -> bool {
     service.kind.address != SPREAD
+}
+
+/// Only an ordinary proxy reaches a server on loopback, and with one server nothing is sticky.
+fn suits_local_server(service: &Service) -> bool {
+    let kind = service.kind;
+    kind.address == VIP && kind.is_proxied && kind.name != "transparent" && !kind.is_sticky
 }
 
 fn replace_first_machine(setup: &mut Setup) {

@@ -1,6 +1,7 @@
 //! The page of the manual. Pure.
 
 use super::accepted::ACCEPTED;
+use super::balancers::TRACK_TIMEOUT;
 use super::clients::{TCP_TIMEOUT, UDP_TIMEOUT};
 use super::events::EVENTS;
 use super::grade::{Grade, MARGINS};
@@ -71,15 +72,17 @@ The [failure matrix](failure-matrix.md) covers crashes and network faults.
 ## Method
 
 - **Services:** {kinds}. Each has two servers, and runs with default settings and with a health check (*-checked*).
+- **Local servers:** in these events, each node has one server on loopback, for tcp, tls, tls-passthrough, site and udp.
+  `[vip.check]` and a `vrrp_script` with `init_fail` send it a request every second, wait {TRACK_TIMEOUT} s for the response, and change their state after two results.
 - **Clients:** in each service, 2 to 8 open a connection every {round} s, and as many send a request in a session or UDP flow.
-  They wait {tcp} s for a response, or {udp} s with UDP, and continue for {OBSERVATION} s after the event.
+  They wait {tcp} s for a response, or {udp} s with UDP, and continue for {OBSERVATION} s after the event. A response from the wrong application is a failure.
 - **Measures:** failed requests, the time until the last of them, sessions that are reset or hang, sticky clients that change their server,
   and working servers without a request in the last {ending} s. A TCP session that dies with its server does not count, nor does a client that leaves a dead one.
 - **Worse** means worse in any measure, in two runs out of two, or that Cygnet refuses a command of the event. **Better** means better in some measure and worse in none, in one run.
 - **Noise:** a difference counts if it exceeds {MARGINS}. A slower recovery also needs two more failed requests.
   A run is discarded if its clients were late for lack of CPU.
 - **Untrue** counts the verdicts, states of services and numbers of connections that contradict the clients or the servers. **Alerts** are those that a hook gets.
-- **HAProxy** has `redispatch`, `retries`, `peers`, `resolvers`, and seamless reloads with a state file. keepalived tracks it.
+- **HAProxy** has `redispatch`, `retries`, `peers`, `resolvers` with `hold nx 5s`, and seamless reloads with a state file. keepalived tracks it.
   It has a check only where Cygnet's file has one, and Cygnet's default timing. So some better results come from the connect check that Cygnet runs by default.
   Others arise because HAProxy retries a sticky client's dead server for longer than that client waits.
 - **nginx** has passive checks only. It expects a response within 1 s, except for sticky flows, which it hashes. It is reloaded 1 s after a change in DNS.

@@ -17,7 +17,7 @@ use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::wait;
 
 use super::balancers::{Balancers, Setup, keepalived};
-use super::servers::Machine;
+use super::servers::{Machine, server_address};
 use super::services::{Protocol, Service, Tls};
 
 pub(super) struct PeerNodes {
@@ -84,7 +84,7 @@ impl Balancers for PeerNodes {
         command.args(["-e", "stderr", "-c"]).arg(write_nginx_file(setup, node, None)?);
         let nginx = Process::start(&format!("nginx-{node}"), command)?;
         wait::until(LIMIT, "HAProxy to start", || Ok(haproxy_worker(node))).with_context(|| haproxy.log())?;
-        let keepalived = keepalived(node, &setup.addresses(), back_address(node))?;
+        let keepalived = keepalived(setup, node, &setup.addresses(), back_address(node))?;
         self.nodes.insert(node, Node { keepalived, haproxy, nginx });
         Ok(())
     }
@@ -161,6 +161,7 @@ fn write_haproxy_file(setup: &Setup, node: &str) -> Result<PathBuf> {
             server-state-file {FILES}/haproxy-{node}.state
         resolvers dns
             nameserver ns {name_server}:53
+            hold nx 5s
             hold timeout 1h
             hold refused 1h
             hold other 1h
@@ -229,8 +230,9 @@ fn write_nginx_file(setup: &Setup, node: &str, drained: Option<Machine>) -> Resu
         let name = service.name();
         text += &format!("upstream {name} {{ {}\n", service.kind.peer);
         for (_, machine) in &setup.servers {
-            let state = if drained == Some(machine) { " down" } else { "" };
-            text += &format!("server {}:{}{state};\n", back_address(machine), service.port());
+            let is_down = drained == Some(machine) || setup.absent == Some(machine);
+            let state = if is_down { " down" } else { "" };
+            text += &format!("server {}:{}{state};\n", server_address(machine), service.port());
         }
         // A sticky service stands for a VPN, whose flows must last. The others stand for DNS.
         let flows = match service.kind.is_sticky {

@@ -32,6 +32,10 @@ impl Row {
         let services = &Vec::from_iter(services.iter().copied().filter(event.applies_to));
         let cells = services.iter().map(|service| (*service, Vec::new())).collect();
         let mut row = Self { event, cells, claims: Claims::default(), untrue: Vec::new() };
+        // A trial without names of services would run them all.
+        if services.is_empty() {
+            return Ok(row);
+        }
         let first = row.run(services, &logs.join("first"))?;
         row.claims = first.claims;
         row.untrue = first.untrue;

@@ -1,7 +1,7 @@
 //! The servers. Each machine is one thread, which listens on the ports of all services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cygnet_lab::inside;
-use cygnet_lab::pair::{SERVERS, back_address};
+use cygnet_lab::pair::{BALANCERS, SERVERS, back_address};
 use openssl::ssl::{Ssl, SslContext, SslFiletype, SslMethod};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -19,7 +19,7 @@ use tokio::runtime::Runtime;
 use tokio_openssl::SslStream;
 
 use super::services::{Service, Tls};
-use super::wire::{SHORT, SLOW, Stream, UPGRADE, UPGRADE_HEADERS, read_head};
+use super::wire::{SHORT, SLOW, Stream, UPGRADE, UPGRADE_HEADERS, WRONG_APPLICATION, read_head};
 
 /// The name of a server's node.
 pub(super) type Machine = &'static str;
@@ -28,6 +28,13 @@ pub(super) const FIRST: Machine = SERVERS[0].0;
 pub(super) const SECOND: Machine = SERVERS[1].0;
 /// The machine that is in no service at first.
 pub(super) const SPARE: Machine = "new1";
+/// Where a server on a balancer's own node responds to the check of the virtual address.
+pub(super) const TRACKED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8999);
+
+/// The address of a machine's server. On a balancer's node, it serves only that balancer.
+pub(super) fn server_address(machine: Machine) -> IpAddr {
+    if BALANCERS.contains(&machine) { TRACKED.ip() } else { back_address(machine) }
+}
 
 /// The harm that an event has done to the machines, for which no balancer is to blame.
 #[derive(Debug, Default)]
@@ -42,11 +49,13 @@ pub(super) struct Harm {
 
 pub(super) struct Servers {
     /// A frozen thread waits for its sender to be dropped, which must happen before its runtime is.
-    frozen: Vec<SyncSender<()>>,
+    frozen: BTreeMap<Machine, SyncSender<()>>,
     running: BTreeMap<Machine, Runtime>,
+    wrong_applications: Vec<Runtime>,
     services: Vec<Service>,
     tls: SslContext,
     closes_reused: Arc<AtomicBool>,
+    is_broken: Arc<AtomicBool>,
     pub harm: Harm,
 }
 
@@ -56,22 +65,40 @@ impl Servers {
         tls.set_certificate_chain_file(certificate)?;
         tls.set_private_key_file(certificate, SslFiletype::PEM)?;
         Ok(Self {
-            frozen: Vec::new(),
+            frozen: BTreeMap::new(),
             running: BTreeMap::new(),
+            wrong_applications: Vec::new(),
             services: services.to_vec(),
             tls: tls.build(),
             closes_reused: Arc::default(),
+            is_broken: Arc::default(),
             harm: Harm::default(),
         })
     }
 
     pub(super) fn start(&mut self, machine: Machine) -> Result<()> {
-        let runtime = inside::runtime(machine)?;
-        let server =
-            Server { machine, tls: self.tls.clone(), closes_reused: Arc::clone(&self.closes_reused) };
-        runtime.block_on(runtime.spawn(server.listen(self.services.clone())))??;
+        let runtime = self.spawn(machine, machine)?;
         self.running.insert(machine, runtime);
         Ok(())
+    }
+
+    /// Starts another application on the address and ports of a stopped server. It passes all health checks.
+    pub(super) fn start_wrong_application(&mut self, machine: Machine) -> Result<()> {
+        let runtime = self.spawn(machine, WRONG_APPLICATION)?;
+        self.wrong_applications.push(runtime);
+        Ok(())
+    }
+
+    fn spawn(&self, machine: Machine, name: &'static str) -> Result<Runtime> {
+        let runtime = inside::runtime(machine)?;
+        let server = Server {
+            name,
+            tls: self.tls.clone(),
+            closes_reused: Arc::clone(&self.closes_reused),
+            is_broken: Arc::clone(&self.is_broken),
+        };
+        runtime.block_on(runtime.spawn(server.listen(machine, self.services.clone())))??;
+        Ok(runtime)
     }
 
     /// Stops a server for so long that its clients need another one. Its kernel refuses them.
@@ -89,15 +116,24 @@ impl Servers {
         machines.iter().try_for_each(|machine| self.start(machine))
     }
 
-    /// Blocks a server for the rest of the trial. Its kernel still accepts connections.
+    /// Blocks a server until it is thawed. Its kernel still accepts connections.
     pub(super) fn freeze(&mut self, machine: Machine) -> Result<()> {
         let (sender, receiver) = sync_channel(0);
         self.running.get(machine).context("the server does not run")?.spawn(async move { receiver.recv() });
-        self.frozen.push(sender);
+        self.frozen.insert(machine, sender);
         self.harm.interrupted.insert(machine);
         self.harm.silent.insert(machine);
         self.harm.down.insert(machine);
         Ok(())
+    }
+
+    pub(super) fn thaw(&mut self, machine: Machine) {
+        self.frozen.remove(machine);
+    }
+
+    /// Makes all servers respond to their page with 403. Health checks and open sessions still work.
+    pub(super) fn deploy_broken_release(&self) {
+        self.is_broken.store(true, Ordering::Relaxed);
     }
 
     /// Makes all servers close a pooled connection when its next request arrives, as if it had just timed out.
@@ -106,21 +142,26 @@ impl Servers {
     }
 
     pub(super) fn is_working(&self, machine: Machine) -> bool {
-        self.running.contains_key(machine) && !self.harm.silent.contains(machine)
+        self.running.contains_key(machine) && !self.frozen.contains_key(machine)
     }
 }
 
 #[derive(Clone)]
 struct Server {
-    machine: Machine,
+    /// The name in its responses.
+    name: &'static str,
     tls: SslContext,
     closes_reused: Arc<AtomicBool>,
+    is_broken: Arc<AtomicBool>,
 }
 
 impl Server {
-    async fn listen(self, services: Vec<Service>) -> Result<()> {
+    async fn listen(self, machine: Machine, services: Vec<Service>) -> Result<()> {
+        if BALANCERS.contains(&machine) {
+            tokio::spawn(self.clone().accept(TcpListener::bind(TRACKED).await?, Tls::Off));
+        }
         for service in services {
-            let address = SocketAddr::new(back_address(self.machine), service.port());
+            let address = SocketAddr::new(server_address(machine), service.port());
             if service.is_udp() {
                 tokio::spawn(self.clone().echo(UdpSocket::bind(address).await?));
             } else {
@@ -134,7 +175,7 @@ impl Server {
         let mut buffer = [0; 64];
         loop {
             let (length, client) = socket.recv_from(&mut buffer).await?;
-            socket.send_to(&[&buffer[..length], self.machine.as_bytes()].concat(), client).await?;
+            socket.send_to(&[&buffer[..length], self.name.as_bytes()].concat(), client).await?;
         }
     }
 
@@ -162,6 +203,10 @@ impl Server {
             if is_reused && request.starts_with(SHORT) && self.closes_reused.load(Ordering::Relaxed) {
                 return Ok(());
             }
+            if request.starts_with(SHORT) && self.is_broken.load(Ordering::Relaxed) {
+                stream.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await?;
+                continue;
+            }
             if request.starts_with(SLOW) {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
@@ -169,7 +214,7 @@ impl Server {
                 true => ("101 Switching Protocols", UPGRADE_HEADERS),
                 false => ("200 OK", "content-length: 0\r\n"),
             };
-            let response = format!("HTTP/1.1 {status}\r\nmachine: {}\r\n{headers}\r\n", self.machine);
+            let response = format!("HTTP/1.1 {status}\r\nmachine: {}\r\n{headers}\r\n", self.name);
             stream.write_all(response.as_bytes()).await?;
             // A health check waits for the server to close.
             if request.starts_with("GET / ") {

@@ -59,6 +59,9 @@ impl Stage {
         }
         for node in BALANCERS {
             add_transparent_rules(software, &lab, node)?;
+            if setup.has_local_servers() {
+                servers.start(node)?;
+            }
             if setup.filters_sources {
                 switch::filter_sources(node, &setup.addresses())?;
             }
@@ -115,14 +118,42 @@ impl Stage {
 
     /// Shuts a node down without a drain, and starts it again. Its kernel forgets everything.
     pub(super) fn reboot(&mut self, node: &'static str) -> Result<()> {
-        self.balancers.stop_node(node)?;
-        self.lab.remove_node(node)?;
-        self.wait(4)?;
-        add_balancer(&mut self.lab, node)?;
-        add_transparent_rules(self.software, &self.lab, node)?;
+        self.power_cycle(node)?;
         self.balancers.start_node(&self.setup, node)?;
         self.wait(6)?;
         wait_for_addresses(&self.lab, &self.setup)
+    }
+
+    /// Reboots a node whose local server opens its ports at once, but responds only after `seconds`.
+    pub(super) fn reboot_with_slow_server(&mut self, node: &'static str, seconds: u64) -> Result<()> {
+        self.power_cycle(node)?;
+        self.servers.start(node)?;
+        self.servers.freeze(node)?;
+        self.balancers.start_node(&self.setup, node)?;
+        self.wait(seconds)?;
+        self.servers.thaw(node);
+        self.wait(6)?;
+        wait_for_addresses(&self.lab, &self.setup)
+    }
+
+    /// Stops the local server of lb1, so that lb2 and its server must take over.
+    pub(super) fn stop_tracked_server(&mut self) {
+        let [active, standby] = BALANCERS;
+        self.servers.stop(active);
+        self.setup.servers[0].1 = standby;
+        self.balancers.set_active(standby);
+    }
+
+    /// Shuts a node down, and brings it back without its programs.
+    fn power_cycle(&mut self, node: &'static str) -> Result<()> {
+        self.balancers.stop_node(node)?;
+        if self.setup.has_local_servers() {
+            self.servers.stop(node);
+        }
+        self.lab.remove_node(node)?;
+        self.wait(4)?;
+        add_balancer(&mut self.lab, node)?;
+        add_transparent_rules(self.software, &self.lab, node)
     }
 }
 

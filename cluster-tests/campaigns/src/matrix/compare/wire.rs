@@ -25,6 +25,8 @@ pub(super) const UPGRADE: &str = "GET /upgrade ";
 /// A request within a session.
 pub(super) const PING: &str = "GET /ping ";
 pub(super) const UPGRADE_HEADERS: &str = "connection: upgrade\r\nupgrade: lab\r\n";
+/// Replaces the machine's name in the responses of an application that belongs to no service.
+pub(super) const WRONG_APPLICATION: &str = "wrong application";
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
@@ -95,13 +97,15 @@ pub(super) enum Connection {
 
 impl Connection {
     pub(super) async fn exchange(&mut self, request: &str, cookie: Option<&str>) -> Result<Response> {
-        match self {
-            Self::Stream(stream) => exchange_heads(stream, request, cookie).await,
+        let response = match self {
+            Self::Stream(stream) => exchange_heads(stream, request, cookie).await?,
             Self::Flow { socket, sent } => {
                 *sent += 1;
-                exchange_datagrams(socket, &format!("{sent} ")).await
+                exchange_datagrams(socket, &format!("{sent} ")).await?
             }
-        }
+        };
+        ensure!(response.machine != WRONG_APPLICATION, WRONG_APPLICATION);
+        Ok(response)
     }
 }
 
