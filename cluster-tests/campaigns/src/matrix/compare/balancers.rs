@@ -133,7 +133,7 @@ pub(super) fn keepalived(
     if setup.has_local_servers() {
         server_script = format!(
             "vrrp_script server {{
-                script \"/usr/bin/curl -fs --noproxy {} http://{TRACKED}/\"
+                script \"/usr/bin/curl -fs --noproxy {} http://{TRACKED}/health\"
                 interval 1
                 timeout {TRACK_TIMEOUT}
                 fall 2

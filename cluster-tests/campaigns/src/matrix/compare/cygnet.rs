@@ -176,7 +176,7 @@ fn cluster_file(setup: &Setup) -> String {
         }
         if address == VIP && setup.has_local_servers() {
             text += &format!(
-                "[vip.check]\ntype = 'http'\naddress = '{TRACKED}'\n\
+                "[vip.check]\ntype = 'http'\npath = '/health'\naddress = '{TRACKED}'\n\
                  interval = '1s'\ntimeout = '{TRACK_TIMEOUT}s'\nfall = 2\n"
             );
         }
@@ -206,7 +206,7 @@ fn service_table(setup: &Setup, service: Service) -> String {
         text += match (kind.protocol, kind.tls) {
             (Protocol::Udp, _) => "check = { type = 'udp', send = 'check' }\n",
             (_, Tls::PassedThrough) => "check = { type = 'tcp' }\n",
-            _ => "check = { type = 'http' }\n",
+            _ => "check = { type = 'http', path = '/health' }\n",
         };
     }
     if kind.is_proxied

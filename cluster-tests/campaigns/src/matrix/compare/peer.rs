@@ -202,7 +202,7 @@ fn haproxy_section(setup: &Setup, service: Service) -> String {
     }
     let check = if service.has_check { " check" } else { "" };
     if service.has_check && kind.tls != Tls::PassedThrough {
-        text += "option httpchk GET /\n";
+        text += "option httpchk GET /health\n";
     }
     for (server, host) in setup.hosts() {
         text += &format!("server {server} {host}:{}{check}", service.port());

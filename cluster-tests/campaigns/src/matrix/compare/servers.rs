@@ -19,7 +19,9 @@ use tokio::runtime::Runtime;
 use tokio_openssl::SslStream;
 
 use super::services::{Service, Tls};
-use super::wire::{SHORT, SLOW, Stream, UPGRADE, UPGRADE_HEADERS, WRONG_APPLICATION, read_head};
+use super::wire::{
+    HEALTH, PING, SHORT, SLOW, Stream, UPGRADE, UPGRADE_HEADERS, WRONG_APPLICATION, read_head,
+};
 
 /// The name of a server's node.
 pub(super) type Machine = &'static str;
@@ -131,7 +133,7 @@ impl Servers {
         self.frozen.remove(machine);
     }
 
-    /// Makes all servers respond to their page with 403. Health checks and open sessions still work.
+    /// Makes all servers respond to all pages with 403. Health checks and open sessions still work.
     pub(super) fn deploy_broken_release(&self) {
         self.is_broken.store(true, Ordering::Relaxed);
     }
@@ -203,7 +205,8 @@ impl Server {
             if is_reused && request.starts_with(SHORT) && self.closes_reused.load(Ordering::Relaxed) {
                 return Ok(());
             }
-            if request.starts_with(SHORT) && self.is_broken.load(Ordering::Relaxed) {
+            let is_page = !request.starts_with(HEALTH) && !request.starts_with(PING);
+            if is_page && self.is_broken.load(Ordering::Relaxed) {
                 stream.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await?;
                 continue;
             }
@@ -217,7 +220,7 @@ impl Server {
             let response = format!("HTTP/1.1 {status}\r\nmachine: {}\r\n{headers}\r\n", self.name);
             stream.write_all(response.as_bytes()).await?;
             // A health check waits for the server to close.
-            if request.starts_with("GET / ") {
+            if request.starts_with(HEALTH) {
                 return Ok(stream.shutdown().await?);
             }
             is_reused = true;

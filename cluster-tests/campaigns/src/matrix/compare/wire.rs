@@ -24,6 +24,8 @@ pub(super) const SLOW: &str = "GET /slow ";
 pub(super) const UPGRADE: &str = "GET /upgrade ";
 /// A request within a session.
 pub(super) const PING: &str = "GET /ping ";
+/// A health check.
+pub(super) const HEALTH: &str = "GET /health ";
 pub(super) const UPGRADE_HEADERS: &str = "connection: upgrade\r\nupgrade: lab\r\n";
 /// Replaces the machine's name in the responses of an application that belongs to no service.
 pub(super) const WRONG_APPLICATION: &str = "wrong application";
