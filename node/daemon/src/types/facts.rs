@@ -125,7 +125,7 @@ impl Facts {
 }
 
 /// Why a server with a host name gets no clients, after the name.
-pub const NO_ADDRESS: &str = "has no address yet";
+pub const NO_ADDRESS: &str = "has no known address";
 
 /// A host name that cannot be looked up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,11 +11,8 @@ use crate::types::findings::{Findings, note};
 pub(crate) fn reasons(node: &str, failing: &[NameFacts], found: &mut Findings) {
     let reason = |names: &[&str], failing: &NameFacts| {
         let (names, age) = (FirstNames(names), age(failing.for_ms));
-        let effect = if failing.withdrawn {
-            "and another machine may have the last address"
-        } else {
-            "the last good one counts"
-        };
+        let effect =
+            if failing.withdrawn { "so its last address is not used" } else { "the last good one counts" };
         let what = format!("no usable answer for {names} for {age}, {effect}: {}", failing.reason);
         note(what, format!("check the name, and the name servers of {node}"))
     };

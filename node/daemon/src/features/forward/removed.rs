@@ -16,7 +16,10 @@ use super::state::Services;
 use super::{Handles, SUBJECT};
 
 /// The servers for each UDP address of a service.
-type Servers = BTreeMap<SocketAddr, BTreeSet<SocketAddr>>;
+type Servers = BTreeMap<SocketAddr, Addresses>;
+
+/// `None` stands for a name without an address.
+type Addresses = BTreeSet<Option<SocketAddr>>;
 
 #[derive(Default)]
 pub(super) struct RemovedServers {
@@ -35,7 +38,7 @@ impl RemovedServers {
         }
         let servers = servers(&plan, &handles.state.services(), held);
         if servers != self.swept && !servers.is_empty() {
-            end_other_flows(handles, &servers)?;
+            end_other_flows(handles, &self.swept, &servers)?;
         }
         self.swept = servers;
         Ok(())
@@ -49,18 +52,27 @@ fn servers(plan: &Plan, services: &Services, held: &BTreeSet<IpAddr>) -> Servers
             continue;
         }
         let servers = plan.service(name).into_iter().flat_map(|service| &service.servers);
-        // An unresolved name may stand for any address.
-        if let Some(servers) = servers.map(|server| server.address.inet()).collect() {
-            all.insert(*address, servers);
-        }
+        all.insert(*address, servers.map(|server| server.address.inet()).collect());
     }
     all
 }
 
-fn end_other_flows(Handles { node, state, .. }: &Handles, servers: &Servers) -> io::Result<()> {
+/// An unresolved name may stand for any address, except for one that has just been withdrawn.
+fn is_removed(server: SocketAddr, before: Option<&Addresses>, now: &Addresses) -> bool {
+    let was_server = before.is_some_and(|before| before.contains(&Some(server)));
+    !now.contains(&Some(server)) && (was_server || !now.contains(&None))
+}
+
+fn end_other_flows(
+    Handles { node, state, .. }: &Handles,
+    before: &Servers,
+    servers: &Servers,
+) -> io::Result<()> {
     let is_stale = |flow: &Connection| {
         flow.transport == Transport::Udp
-            && servers.get(&flow.service).is_some_and(|all| !all.contains(&flow.server))
+            && servers
+                .get(&flow.service)
+                .is_some_and(|now| is_removed(flow.server, before.get(&flow.service), now))
     };
     let table = Table::open()?;
     let stale = table.counted(usize::MAX, is_stale)?;
@@ -71,4 +83,18 @@ fn end_other_flows(Handles { node, state, .. }: &Handles, servers: &Servers) -> 
         node.events.record(Severity::Info, SUBJECT, what, "a client's next datagram begins a new flow");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn beside_an_unresolved_name_only_a_former_server_counts_as_removed() {
+        let [kept, former, unknown] = [1, 2, 3].map(|host| SocketAddr::from(([10, 0, 0, host], 53)));
+        let before = Addresses::from([Some(kept), Some(former)]);
+        let removed = |now: Addresses| [kept, former, unknown].map(|it| is_removed(it, Some(&before), &now));
+        assert_eq!(removed([Some(kept)].into()), [false, true, true]);
+        assert_eq!(removed([Some(kept), None].into()), [false, true, false]);
+    }
 }
