@@ -12,6 +12,8 @@ const KEYS_MAX: usize = 64;
 const CONTROLS_MAX: usize = 2;
 /// A path may have been removed on purpose if this many later samples have not had it.
 const CONTROL_AGE_MAX: u32 = 300;
+/// A path that this many samples have had is in regular use, unlike a link that works only once.
+const REGULAR_SAMPLES_MIN: u32 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -29,6 +31,8 @@ struct Control {
     request: ControlRequest,
     /// The number of samples since.
     age: u32,
+    /// The number of samples with this path.
+    samples: u32,
 }
 
 /// Requests another node to send the control requests that this node has sent.
@@ -66,15 +70,17 @@ impl Baseline {
 
     /// The page with the shortest path is the least likely to be removed.
     fn add_control(&mut self, request: ControlRequest) {
+        let known = self.page.iter().chain(&self.others).find(|known| known.request.path == request.path);
+        let samples = known.map_or(1, |known| known.samples.saturating_add(1));
         if request.is_page()
             && self.page.as_ref().is_none_or(|page| request.path.len() <= page.request.path.len())
         {
-            self.page = Some(Control { request, age: 0 });
+            self.page = Some(Control { request, age: 0, samples });
             return;
         }
         self.others.retain(|known| known.request.path != request.path);
         self.others.truncate(CONTROLS_MAX - 1);
-        self.others.push_front(Control { request, age: 0 });
+        self.others.push_front(Control { request, age: 0, samples });
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -83,6 +89,10 @@ impl Baseline {
 
     pub(crate) fn has_served(&self, client_or_request: u64) -> bool {
         self.keys.contains(&client_or_request)
+    }
+
+    pub(crate) fn has_regular_path(&self) -> bool {
+        self.page.iter().chain(&self.others).any(|control| control.samples >= REGULAR_SAMPLES_MIN)
     }
 
     pub(crate) fn controls(&self) -> impl Iterator<Item = &ControlRequest> {

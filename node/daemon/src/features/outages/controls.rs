@@ -24,7 +24,9 @@ pub(super) fn conclude(test: &ControlTest, results: &[ControlResult], has_errors
         return Conclusion::Untestable;
     }
     let served = test.baseline.controls().count();
-    let has_pass = results.contains(&ControlResult::Passed);
+    // A home page that no client uses does not outweigh the paths that they use regularly.
+    let counted = if test.baseline.has_regular_path() { served } else { results.len() };
+    let has_pass = results.iter().take(counted).any(|result| *result == ControlResult::Passed);
     for (position, (request, result)) in test.requests().zip(results).enumerate() {
         let was_served = position < served;
         let describe = |what: &str| format!("GET {}: {what}", request.path);

@@ -152,6 +152,8 @@ fn control_requests_tell_a_broken_release_from_renamed_assets() {
         (assets, FORBIDS, Outcome::Rejected, true),
         (&[], FORBIDS, Outcome::Rejected, false),
         (&["/once/"], only_pages, Outcome::Rejected, false),
+        (&["/app/"; 3], only_pages, Outcome::Rejected, true),
+        (&["/a.js"; 3], only_pages, Outcome::Rejected, false),
         (site, only_assets, Outcome::ServerError, true),
         (assets, only_assets, Outcome::ServerError, false),
         (&[], ERRS, Outcome::ServerError, true),
@@ -167,14 +169,17 @@ fn control_requests_tell_a_broken_release_from_renamed_assets() {
 }
 
 #[test]
-fn errors_that_no_control_request_can_repeat_count_for_served_requests_and_for_several_clients() {
+fn errors_that_no_control_request_can_repeat_count_for_served_requests() {
     let mut logged_in = Service::having_served(&["/"], WORKS);
     logged_in.run(1, 1, &Sample { control: None, ..request(Outcome::Response, "/") });
     assert_eq!(logged_in.run(5, 4, &request(Outcome::ServerError, "/")), Some(true));
+}
 
-    let mut api = Service::having_served(&["/"], WORKS);
-    let results =
-        [1, 2, 3].map(|client| api.run(5, 1, &Sample { client, ..request(Outcome::ServerError, "/") }));
+#[test]
+fn without_control_requests_the_errors_of_several_clients_count() {
+    let mut tcp = Service::new(Area::Servers);
+    tcp.run(1, 1, &connection(Outcome::Response, 9));
+    let results = [1, 2, 3].map(|client| tcp.run(5, 1, &connection(Outcome::NoResponse, client)));
     assert_eq!(results, [None, None, Some(true)]);
 }
 
