@@ -207,3 +207,19 @@ fn a_switch_that_drops_the_packets_between_two_nodes_is_reported() -> Result<()>
         wait_for(holder, &["OK  serving="])
     })
 }
+
+#[test]
+fn a_reverse_path_rule_that_drops_the_tunnels_ipv6_on_all_nodes_is_reported() -> Result<()> {
+    enter::lab(|| {
+        let cluster = Cluster::start(Settings::new(Mode::Tunnel))?;
+        let (holder, load) = (cluster.node(NODES[0])?, Load::start(&cluster)?);
+        load.wait_until_served_by(&cluster.serving())?;
+        // The default of firewalld.
+        let rules =
+            "meta l4proto ipv6-icmp accept; meta nfproto ipv6 fib saddr . mark . iif oif missing drop";
+        NODES[..3].iter().try_for_each(|node| firewall(node, "prerouting", rules))?;
+        wait_for(holder, &["from the tunnel in its firewall (prerouting)"])?;
+        ensure!(!status(holder)?.starts_with("OK"));
+        Ok(())
+    })
+}

@@ -80,6 +80,15 @@ fn a_worse_holder_yields_after_a_delay_and_a_flapping_standby_does_not_return() 
 }
 
 #[test]
+fn a_confirmed_fault_moves_the_address_at_once_but_only_to_a_better_node() {
+    let mut damper = Damper::default();
+    damper.is_confirmed = true;
+    assert_eq!(run(&mut damper, (0, 9_000), true, beside(1, 1)), 150);
+    assert_eq!(run(&mut damper, (9_100, 9_100), true, beside(1, 0)), 99);
+    assert_eq!(damper.hand_over(ms(9_100), &beside(1, 0).0), Some(2));
+}
+
+#[test]
 fn handover_to_the_better_node_is_retried() {
     let mut damper = Damper::default();
     let (ranking, contact) = beside(1, 0);
