@@ -1,10 +1,9 @@
 //! The cluster's configuration and its versions.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
-
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use cygnet_config::diff::{Change, ChangeSize};
 pub use cygnet_ha::consensus::Confirmation;

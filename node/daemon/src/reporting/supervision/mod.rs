@@ -3,6 +3,7 @@
 //! The node that got the command decides, also if the command is interrupted. If that node stops, the log's own deadline
 //! rolls the change back.
 
+mod collapse;
 mod core;
 
 use std::collections::BTreeMap;
@@ -90,11 +91,13 @@ impl Supervisor {
     }
 
     async fn run(&self, version: u64, mut core: Core) -> Supervision {
-        let before = self.successes().await;
+        let (changed_ms, before) = (unix_ms(), self.successes().await);
         while self.time_left(version).is_some() {
             let status = aside(|| Status::of(self.status.facts()));
+            let mut down = self.collapsed(&before, changed_ms).await;
+            down.extend(services_down(&status));
             // Without a quorum, the decision is made again.
-            let result = match core.decide(&services_down(&status), self.node.now()) {
+            let result = match core.decide(&down, self.node.now()) {
                 Decision::Wait => None,
                 Decision::Confirm => self.confirm(version, &before, &status).await,
                 Decision::RollBack(why) => self.roll_back(version, why).await,
@@ -114,13 +117,28 @@ impl Supervisor {
         }
     }
 
+    async fn collapsed<'s>(
+        &self,
+        successes: &'s BTreeMap<String, u64>,
+        changed_ms: u64,
+    ) -> BTreeMap<&'s str, String> {
+        let mut collapsed = BTreeMap::new();
+        for (service, _) in successes.iter().filter(|(_, count)| **count > 0) {
+            let points = self.stats.own_points(Some(service)).await.unwrap_or_default();
+            collapsed.extend(collapse::find(&points, changed_ms).map(|why| (service.as_str(), why)));
+        }
+        collapsed
+    }
+
     /// The requests or connections of each service that have not failed, in the whole cluster.
     async fn successes(&self) -> BTreeMap<String, u64> {
         let services = self.stats.stats(None).await.map(|(stats, _)| stats.services).unwrap_or_default();
         let successes = services.into_iter().map(|service| {
             let figures = service.figures;
             let count = match figures.responses {
-                Some([switched, ok, redirected, ..]) => switched + ok + redirected,
+                // Beside other responses, redirects verify nothing: they may be a loop.
+                Some([0, 0, redirected, ..]) => redirected,
+                Some([switched, ok, ..]) => switched + ok,
                 None => figures.total.saturating_sub(figures.errors),
             };
             (service.name, count)
