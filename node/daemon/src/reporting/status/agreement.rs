@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::time::Time;
 
 use crate::types::facts::Facts;
@@ -11,6 +12,8 @@ use crate::types::findings::{Condition, Verdict};
 
 /// A shorter condition, as during a move or a start, would reach the other nodes only after its end.
 const REPORTED_AFTER: Duration = Duration::from_secs(5);
+/// These end when the link returns, so the first report over that link would be outdated.
+const OF_LOST_LINKS: [Kind; 3] = [Kind::NoQuorum, Kind::NodeLost, Kind::NoStandby];
 const TEXT_CHARS_MAX: usize = 300;
 
 /// Since when this node has had each verdict, or a worse one.
@@ -23,7 +26,12 @@ pub(crate) struct Worst {
 impl Worst {
     /// The condition to report. `conditions` are this node's own, the worst first.
     pub(crate) fn update(&mut self, conditions: &[Condition], now: Time) -> Option<Condition> {
-        let own = conditions.first().map_or(Verdict::Ok, |worst| worst.reason.verdict);
+        let shared = || {
+            conditions
+                .iter()
+                .filter(|condition| OF_LOST_LINKS.iter().all(|kind| kind.word() != condition.kind))
+        };
+        let own = shared().next().map_or(Verdict::Ok, |worst| worst.reason.verdict);
         self.degraded = (own >= Verdict::Degraded).then(|| self.degraded.unwrap_or(now));
         self.down = (own == Verdict::Down).then(|| self.down.unwrap_or(now));
         let lasts = |condition: &&Condition| {
@@ -34,7 +42,7 @@ impl Worst {
             };
             since.is_some_and(|since| now.since(since) >= REPORTED_AFTER)
         };
-        let mut worst = conditions.iter().find(lasts)?.clone();
+        let mut worst = shared().find(lasts)?.clone();
         for text in [&mut worst.reason.what, &mut worst.reason.remedy] {
             *text = text.chars().take(TEXT_CHARS_MAX).collect();
         }
