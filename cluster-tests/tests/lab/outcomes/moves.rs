@@ -59,7 +59,7 @@ fn a_failure_of_both_nodes_is_down_on_both_and_that_of_one_moves_the_address() -
         let more = format!(
             "[[service]]\nname = 'app'\nlisten = ['{VIP}:81']\nhttp.balance = 'request'\nservers = ['127.0.0.1:7000']\n"
         );
-        let (all, [first, second]) = start(&ClusterSettings { more, ..ClusterSettings::default() })?;
+        let (mut all, [first, second]) = start(&ClusterSettings { more, ..ClusterSettings::default() })?;
         let (lb1, lb2) = (all.node("lb1")?, all.node("lb2")?);
         wait::until(LIMIT, "a success", || Ok(is_served()?.then_some(())))?;
 
@@ -74,8 +74,14 @@ fn a_failure_of_both_nodes_is_down_on_both_and_that_of_one_moves_the_address() -
         second.store(200, Ordering::Relaxed);
         wait::until(LIMIT, "lb2 to serve", || Ok(is_served()?.then_some(())))?;
         wait_for(lb2, &["DEGRADED", "active=lb2", "lb1 cannot serve app"])?;
+
+        all.node_mut("lb1")?.stop()?;
+        all.restart("lb1")?;
+        wait::holds_for(Duration::from_secs(8), "lb2 to keep the address", || {
+            Ok(all.pair.lab.holders(VIP)? == ["lb2"])
+        })?;
         first.store(200, Ordering::Relaxed);
-        wait_for(lb2, &["OK "])
+        wait_for(all.node("lb2")?, &["OK "])
     })
 }
 

@@ -475,8 +475,11 @@ impl Node {
                 Ok(PeerResponse::Unreachable(connect_test::unreachable(&self.health, services).await))
             }
             PeerRequest::SendControls(test) => Ok(PeerResponse::ControlResults(
-                outages::driver::serve_peer(&self.servers.outages, *test).await,
+                outages::requests::serve_peer(&self.servers.outages, *test).await,
             )),
+            PeerRequest::ControlTests => {
+                Ok(PeerResponse::ControlTests(outages::start::tests_for_peer(&self.servers.outages)))
+            }
             PeerRequest::CheckPrograms(vips) => {
                 Ok(PeerResponse::ProgramsPassed(health::local::passing(&self.health, vips).await))
             }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use cygnet_traffic::outcome::Area;
+use cygnet_traffic::outcome::{Area, Outcome};
 use cygnet_traffic::plan::{ControlRequest, Sample};
 use serde::{Deserialize, Serialize};
 
@@ -10,16 +10,20 @@ use serde::{Deserialize, Serialize};
 const KEYS_MAX: usize = 64;
 /// Maximum number of control requests, beside that for a page.
 const CONTROLS_MAX: usize = 2;
+/// Maximum number of remembered paths that one sample has had.
+const CANDIDATES_MAX: usize = 64;
 /// A path may have been removed on purpose if this many later samples have not had it.
 const CONTROL_AGE_MAX: u32 = 300;
-/// A path that this many samples have had is in regular use, unlike a link that works only once.
-const REGULAR_SAMPLES_MIN: u32 = 3;
+/// A control request that this many samples have had is in regular use.
+const REGULAR_SAMPLES_MIN: u32 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Baseline {
     /// The hashes of the clients, and of the requests that the node cannot repeat; the newest first.
     keys: VecDeque<u64>,
+    /// The hashes of the requests that become control requests if they are served again; the newest first.
+    candidates: VecDeque<u64>,
     page: Option<Control>,
     others: VecDeque<Control>,
     /// The CAs and revocation lists under which the last client was served.
@@ -56,10 +60,23 @@ impl Baseline {
         self.page.take_if(|control| control.age > CONTROL_AGE_MAX);
         self.others.retain(|control| control.age <= CONTROL_AGE_MAX);
         match (sample.control, sample.request) {
+            (Some(request), Some(key))
+                if sample.outcome != Outcome::File && !self.is_repeatable(&request, key) =>
+            {
+                self.candidates.truncate(CANDIDATES_MAX - 1);
+                self.candidates.push_front(key);
+            }
             (Some(request), _) => self.add_control(request),
             (None, Some(key)) => self.remember(key),
             (None, None) => {}
         }
+    }
+
+    /// A link that was followed only once may have an effect, such as confirming an order.
+    fn is_repeatable(&self, request: &ControlRequest, key: u64) -> bool {
+        request.path == "/"
+            || self.candidates.contains(&key)
+            || self.controls().any(|known| known.path == request.path)
     }
 
     fn remember(&mut self, key: u64) {

@@ -14,6 +14,8 @@ pub(super) enum Conclusion {
     Fails(String),
     /// The home page is refused, but is not known to have ever worked. Only another node can show that it should.
     Doubtful(String),
+    /// The home page has an error, but is not known to have ever worked, unlike other requests.
+    HomeFails(String),
     /// No request could be sent.
     Untestable,
 }
@@ -32,10 +34,11 @@ pub(super) fn conclude(test: &ControlTest, results: &[ControlResult], has_errors
         let describe = |what: &str| format!("GET {}: {what}", request.path);
         match result {
             // A server may still deliver its assets while its application fails.
-            ControlResult::Failed(what) if has_errors && (was_served || !has_pass) => {
+            ControlResult::Failed(what) if has_errors && (was_served || test.baseline.is_empty()) => {
                 return Conclusion::Fails(describe(what));
             }
             _ if has_pass => {}
+            ControlResult::Failed(what) if has_errors => return Conclusion::HomeFails(describe(what)),
             ControlResult::Missing(what) | ControlResult::Refused(what) if !was_served => {
                 return Conclusion::Doubtful(describe(what));
             }

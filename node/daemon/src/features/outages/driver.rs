@@ -1,36 +1,29 @@
-//! Feeds the judges with the workers' counters and samples, and sends their control requests.
+//! Feeds the judges with the workers' counters and samples, and starts their control requests.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
 
 use cygnet_config::model::Transport;
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::vip::Role;
-use cygnet_traffic::health::control::{self, ControlResult};
 use cygnet_traffic::outcome::{Area, Counts};
 use cygnet_traffic::plan::{Admin, Admission, Plan, ServicePlan};
-use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::controls::{Conclusion, conclude, is_better};
 use super::judge::{Situation, Step};
+use super::requests::{TESTS_MAX, Tested, run_test};
 use super::series::STEP;
-use super::{Judges, Outages};
+use super::{Judges, Outages, start};
 use crate::base::costly::aside;
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::health::Monitor;
 use crate::shared::ability::vips_of;
 use crate::shared::peer::Peers;
-use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::baseline::ControlTest;
 
-/// Maximum number of tests in progress.
-const TESTS_MAX: usize = 32;
-const PEER_TIMEOUT: Duration = control::TIMEOUT.saturating_add(Duration::from_secs(1));
-
+#[derive(Clone)]
 pub(crate) struct Handles {
     pub(crate) outages: Arc<Outages>,
     pub(crate) health: Arc<Monitor>,
@@ -45,12 +38,6 @@ struct Reading {
     bytes: u64,
 }
 
-struct Tested {
-    test: ControlTest,
-    conclusion: Conclusion,
-    is_better_elsewhere: Option<bool>,
-}
-
 struct Driver {
     handles: Handles,
     /// By the serial numbers of the services.
@@ -61,6 +48,10 @@ struct Driver {
 
 /// Runs until it is dropped.
 pub(crate) async fn run(handles: Handles) {
+    tokio::join!(start::run(&handles), follow(handles.clone()));
+}
+
+async fn follow(handles: Handles) {
     let outages = Arc::clone(&handles.outages);
     let Some(traffic) = &outages.traffic else { return std::future::pending().await };
     let mut driver =
@@ -199,38 +190,4 @@ fn read(service: &ServicePlan) -> Reading {
         None => service.regular().iter().map(|server| server.state.sum(|shard| &shard.to_client)).sum(),
     };
     Reading { outcomes: service.state.outcomes(), bytes }
-}
-
-/// All nodes send the requests at the same time, so that a server that recovers meanwhile favours none.
-async fn run_test(outages: Arc<Outages>, peers: Arc<Peers>, test: ControlTest, has_errors: bool) -> Tested {
-    let body = |response| match response {
-        PeerResponse::ControlResults(results) => Some(results),
-        _ => None,
-    };
-    let request = PeerRequest::SendControls(Box::new(test.clone()));
-    let (own, others) =
-        tokio::join!(send_controls(&outages, &test), peers.broadcast(None, request, PEER_TIMEOUT, body));
-    Tested {
-        conclusion: conclude(&test, &own, has_errors),
-        is_better_elsewhere: others.iter().flatten().map(|response| is_better(&response.body, &own)).max(),
-        test,
-    }
-}
-
-async fn send_controls(outages: &Outages, test: &ControlTest) -> Vec<ControlResult> {
-    let Some(traffic) = &outages.traffic else { return Vec::new() };
-    let plan = traffic.workers.plan();
-    let now = traffic.workers.now();
-    join_all(test.requests().map(|request| control::send(&plan, request, &test.service, test.area, now)))
-        .await
-}
-
-/// Sends the control requests of another node.
-pub(crate) async fn serve_peer(outages: &Outages, test: ControlTest) -> Vec<ControlResult> {
-    let results = send_controls(outages, &test).await;
-    if outages.traffic.as_ref().is_some_and(|traffic| traffic.workers.plan().service(&test.service).is_some())
-    {
-        outages.services().entry(test.service).or_default().0[test.area as usize].adopt(test.baseline);
-    }
-    results
 }

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use cygnet_traffic::outcome::{Area, Class, Counts, Outcome};
-use cygnet_traffic::plan::Sample;
+use cygnet_traffic::plan::{ControlRequest, Sample};
 use serde::{Deserialize, Serialize};
 
 use super::controls::Conclusion;
@@ -25,6 +25,9 @@ const CERTAIN_FOR: Duration = Duration::from_secs(60);
 const UNVERIFIED_FOR: Duration = Duration::from_secs(3600);
 /// The same on a node that has lost the clients. Their new node needs this long to find the outage, if it goes on.
 const HANDED_OVER_FOR: Duration = Duration::from_secs(20);
+
+/// Traffic is steady if this many steps in a row have had a success.
+const STEADY_STEPS: u32 = 15;
 
 /// What has happened to a service in one step.
 #[derive(Debug, Default)]
@@ -56,7 +59,11 @@ pub(super) struct Judge {
     pub(super) series: Option<Box<Series>>,
     /// Whether the evidence is recent enough to say that the service is down now.
     pub(super) is_certain: bool,
+    /// The home page in the last test of a node whose clients have failed.
+    pub(super) home_of_peer: Option<ControlRequest>,
     since_success: Duration,
+    /// The steps in a row, up to the last success, that have had one.
+    served_steps: u32,
 }
 
 /// A client that gets a file or a response has been admitted too.
@@ -82,6 +89,8 @@ impl Judge {
             || (step.has_data && area == Area::Servers)
         {
             self.series = None;
+            self.served_steps =
+                if self.since_success.is_zero() { self.served_steps.saturating_add(1) } else { 1 };
             self.since_success = Duration::ZERO;
             return;
         }
@@ -92,6 +101,7 @@ impl Judge {
         }
         let sample = step.samples.iter().find(|sample| is_failure(sample.outcome, area));
         let mut series = self.series.take().unwrap_or_default();
+        series.ends_steady_traffic |= self.served_steps >= STEADY_STEPS && self.since_success <= CERTAIN_FOR;
         series.step(&failures, sample, &self.baseline);
         if let Some(sample) = sample.filter(|sample| self.baseline.has_served(sample.client)) {
             series.change = self.changed_file(sample, step);
@@ -106,7 +116,10 @@ impl Judge {
         let (is_certain, kept_for) = match situation() {
             Situation::Explained => return,
             // Clients may also use the node's own address. Their failures count for as long as they go on.
-            Situation::Standby => (series.quiet <= STEP, HANDED_OVER_FOR),
+            Situation::Standby => {
+                let fails_everywhere = series.failed_control().is_some() && !series.works_elsewhere();
+                (series.quiet <= if fails_everywhere { HANDED_OVER_FOR } else { STEP }, HANDED_OVER_FOR)
+            }
             Situation::Serving => (is_recent || series.failed_control().is_some(), UNVERIFIED_FOR),
         };
         self.is_certain = is_certain;

@@ -5,17 +5,22 @@
 //! | `series` | the rule: when failures are an outage |
 //! | `judge` | applies it to one area of a service, and ends the outage |
 //! | `controls` | interprets control requests, on this node and on the others |
-//! | `driver` | reads the counters, and sends those requests; all other modules are pure |
+//! | `requests` | sends them |
+//! | `driver` | reads the counters, and runs the above |
+//! | `start` | tests a node that has had no clients yet |
 
 mod controls;
 pub(crate) mod driver;
 mod judge;
+pub(crate) mod requests;
 mod series;
+pub(crate) mod start;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cygnet_ha::time::milliseconds;
@@ -27,6 +32,7 @@ use tokio::sync::watch;
 use crate::shared::ability::{Inabilities, Inability};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::{End, Lifecycle};
+use crate::types::baseline::ControlTest;
 use crate::types::obstacle::Obstacle;
 use crate::types::responses::Outage;
 use judge::Judge;
@@ -45,18 +51,36 @@ pub(crate) struct Outages {
     services: Mutex<BTreeMap<String, Judges>>,
     /// The services that fail here and work on another node, with the reason.
     only_here: watch::Sender<BTreeMap<String, String>>,
+    is_awaited: AtomicBool,
 }
 
 impl Outages {
     pub(crate) fn new(node: Arc<NodeContext>, traffic: Option<Arc<Traffic>>) -> Self {
         let services = Mutex::new(node.inherited.of::<Self>().unwrap_or_default());
-        let outages = Self { node, traffic, services, only_here: watch::Sender::default() };
+        let is_awaited = AtomicBool::new(traffic.is_some() && !node.is_upgrade());
+        let outages = Self { node, traffic, services, is_awaited, only_here: watch::Sender::default() };
         outages.publish();
         outages
     }
 
     fn services(&self) -> MutexGuard<'_, BTreeMap<String, Judges>> {
         self.services.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Does nothing unless this node has the test's service.
+    fn with_judge(&self, test: &ControlTest, change: impl FnOnce(&mut Judge)) {
+        if self
+            .traffic
+            .as_ref()
+            .is_some_and(|traffic| traffic.workers.plan().service(&test.service).is_some())
+        {
+            change(&mut self.services().entry(test.service.clone()).or_default().0[test.area as usize]);
+        }
+    }
+
+    /// Whether the tests of [`start`] have not ended yet.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.is_awaited.load(Ordering::SeqCst)
     }
 
     fn publish(&self) {

@@ -3,7 +3,7 @@
 //! | the clients get | it is an outage if |
 //! |---|---|
 //! | failures that they cannot provoke, such as a failed connect | they go on |
-//! | errors, such as status 500 | control requests fail too; or what was served before fails; or, without control requests, several clients fail |
+//! | errors, such as status 500 | control requests fail too; or what was served before fails; or several clients fail that are no mere strangers |
 //! | refusals, such as status 404 | control requests fail too; or served clients are refused since a file has changed |
 
 use std::collections::BTreeMap;
@@ -44,6 +44,8 @@ pub(super) struct Series {
     pub(super) quiet: Duration,
     /// The addresses of the servers that were in use at the last failure.
     pub(super) servers: Vec<String>,
+    /// Strangers can add failures, but cannot take the successes of steady traffic away.
+    pub(super) ends_steady_traffic: bool,
     errors: Errors,
     /// The change of this node's files since which served clients are refused.
     pub(super) change: Option<String>,
@@ -122,8 +124,9 @@ impl Series {
         self.counts.values().sum()
     }
 
+    /// Whether an error of a control request counts. It does not if clients get only refusals.
     pub(super) fn has_errors(&self) -> bool {
-        self.counts.keys().any(|outcome| !is_refusal(*outcome))
+        self.counts.is_empty() || self.counts.keys().any(|outcome| !is_refusal(*outcome))
     }
 
     /// The commonest outcome, with its status. Refusals count only where they are the proven fault.
@@ -137,8 +140,13 @@ impl Series {
     pub(super) fn is_outage(&self, baseline: &Baseline) -> bool {
         // Nothing could confirm the errors of a service that has never worked, and gets no control requests.
         let is_blind = baseline.is_empty() && self.conclusion == Some(Conclusion::Untestable);
-        let is_refuted = matches!(self.conclusion, Some(Conclusion::Unconfirmed | Conclusion::Doubtful(_)));
-        self.proof().is_some() || self.errors.are_outage(is_blind, is_refuted)
+        let is_refuted = !self.ends_steady_traffic
+            && matches!(
+                self.conclusion,
+                Some(Conclusion::Unconfirmed | Conclusion::Doubtful(_) | Conclusion::HomeFails(_))
+            );
+        let has_lost_its_client = self.ends_steady_traffic && !self.errors.served_clients.is_empty();
+        self.proof().is_some() || self.errors.are_outage(is_blind || has_lost_its_client, is_refuted)
     }
 
     /// The evidence of an outage that does not come from clients alone.
@@ -164,6 +172,11 @@ impl Series {
         self.passed_elsewhere >= TESTS_MIN
     }
 
+    /// Whether another node has passed the last test.
+    pub(super) fn works_elsewhere(&self) -> bool {
+        self.passed_elsewhere > 0
+    }
+
     pub(super) fn is_test_due(&self) -> bool {
         match self.conclusion {
             None => self.steps >= STEPS_BEFORE_TEST,
@@ -181,6 +194,11 @@ impl Series {
         let was_confirmed = self.failed_control().is_some();
         let conclusion = match conclusion {
             Conclusion::Doubtful(what) if was_confirmed || is_better_elsewhere == Some(true) => {
+                Conclusion::Fails(what)
+            }
+            Conclusion::HomeFails(what)
+                if was_confirmed || is_better_elsewhere == Some(true) || self.errors.has_regression =>
+            {
                 Conclusion::Fails(what)
             }
             other => other,
@@ -220,15 +238,15 @@ impl Errors {
         }
     }
 
-    /// `is_refuted`: the control requests get no error, so the failures of strangers say nothing.
-    fn are_outage(&self, is_blind: bool, is_refuted: bool) -> bool {
+    /// `is_refuted`: no control request that has worked fails, so the failures of strangers say nothing.
+    fn are_outage(&self, few_suffice: bool, is_refuted: bool) -> bool {
         let clients = if is_refuted { &self.served_clients } else { &self.clients };
         if self.steps < STEPS_MIN {
             false
         } else if self.has_unprovoked || clients.len() >= SEVERAL_CLIENTS {
             self.count >= FAILURES_MIN
         } else {
-            (self.has_regression || is_blind) && self.count >= FAILURES_OF_FEW_MIN
+            (self.has_regression || few_suffice) && self.count >= FAILURES_OF_FEW_MIN
         }
     }
 }

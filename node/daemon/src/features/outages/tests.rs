@@ -40,7 +40,11 @@ fn request(outcome: Outcome, path: &str) -> Sample {
         client: [192, 0, 2, 1].into(),
         is_https: false,
     };
-    Sample { request: Some(7), control: Some(control), ..connection(outcome, 1) }
+    Sample {
+        request: Some(path.bytes().map(u64::from).sum()),
+        control: Some(control),
+        ..connection(outcome, 1)
+    }
 }
 
 impl Service {
@@ -60,7 +64,7 @@ impl Service {
     fn having_served(paths: &[&str], here: Server) -> Self {
         let mut service = Self { here, ..Self::new(Area::Servers) };
         for path in paths {
-            service.run(1, 1, &request(Outcome::Response, path));
+            service.run(2, 1, &request(Outcome::Response, path));
         }
         service
     }
@@ -151,7 +155,7 @@ fn control_requests_tell_a_broken_release_from_renamed_assets() {
         (assets, LACKS_ALL, Outcome::Rejected, false),
         (assets, FORBIDS, Outcome::Rejected, true),
         (&[], FORBIDS, Outcome::Rejected, false),
-        (&["/once/"], only_pages, Outcome::Rejected, false),
+        (&["/rare/"], only_pages, Outcome::Rejected, false),
         (&["/app/"; 3], only_pages, Outcome::Rejected, true),
         (&["/a.js"; 3], only_pages, Outcome::Rejected, false),
         (site, only_assets, Outcome::ServerError, true),
@@ -268,4 +272,43 @@ fn a_new_server_is_not_blamed_for_the_failures_of_the_former_one() {
     let mut service = Service { address: "10.0.0.1:81", ..Service::down() };
     assert_eq!(service.rest(1), Some(false));
     assert_eq!(service.run(1, 1, &connection(Outcome::NoResponse, 1)), Some(true));
+}
+
+#[test]
+fn a_link_that_was_followed_once_is_not_repeated() {
+    let mut service = Service::new(Area::Servers);
+    for path in ["/confirm/1", "/news", "/", "/confirm/2", "/news"] {
+        service.run(1, 1, &request(Outcome::Response, path));
+    }
+    assert_eq!(Vec::from_iter(service.judge.baseline.controls().map(|it| &it.path)), ["/", "/news"]);
+}
+
+#[test]
+fn a_home_page_that_has_never_worked_confirms_only_the_errors_of_served_requests() {
+    for (failing, expected) in [(99, None), (7, Some(true))] {
+        let mut api = Service { here: ERRS, ..Service::new(Area::Servers) };
+        api.run(1, 1, &Sample { request: Some(7), ..connection(Outcome::Response, 1) });
+        let failure = Sample { request: Some(failing), ..request(Outcome::ServerError, "/") };
+        assert_eq!(api.run(9, 1, &failure), expected);
+    }
+}
+
+#[test]
+fn an_outage_of_all_nodes_stays_certain_until_the_new_active_node_can_know_it() {
+    let mut service = Service { peer: Some(FORBIDS), ..Service::having_served(&["/"], FORBIDS) };
+    service.run(5, 1, &request(Outcome::Rejected, "/"));
+    service.situation = Situation::Standby;
+    assert_eq!([10, 1].map(|steps| service.rest(steps)), [Some(true), None]);
+}
+
+#[test]
+fn errors_that_end_steady_traffic_count_although_no_request_is_repeated() {
+    for (clients, expected) in [([1, 1, 1], Some(true)), ([7, 8, 9], Some(true)), ([7, 7, 7], None)] {
+        let mut api = Service::new(Area::Servers);
+        api.run(15, 9, &Sample { client: 1, request: Some(50), ..connection(Outcome::Response, 1) });
+        for client in clients {
+            api.run(2, 9, &Sample { client, request: Some(51), ..request(Outcome::ServerError, "/") });
+        }
+        assert_eq!(api.rest(1), expected, "{clients:?}");
+    }
 }

@@ -31,17 +31,10 @@ pub(crate) const RANKING_LEVEL: u64 = 6;
 pub(crate) enum PeerRequest {
     /// Probe these listeners until [`PeerRequest::StopProbe`].
     #[serde(rename = "look")]
-    StartProbe {
-        drill: u64,
-        leg: Leg,
-        vantage: Vantage,
-        targets: Vec<SocketAddr>,
-    },
+    StartProbe { drill: u64, leg: Leg, vantage: Vantage, targets: Vec<SocketAddr> },
     /// End the probes of this drill.
     #[serde(rename = "enough")]
-    StopProbe {
-        drill: u64,
-    },
+    StopProbe { drill: u64 },
     /// Send these probes of the clients' path to the requesting node.
     SendProbes(ProbeRequest),
     /// Move addresses to another node, without checking how well that one serves.
@@ -70,7 +63,10 @@ pub(crate) enum PeerRequest {
     TestServices(Vec<String>),
     /// Apply a setting that cannot be committed now.
     PendingDrain(DrainSetting),
+    /// Send these control requests too.
     SendControls(Box<ControlTest>),
+    /// List the control requests for a node that starts.
+    ControlTests,
     /// Run the checks of these virtual addresses now.
     CheckPrograms(Vec<String>),
 }
@@ -88,7 +84,7 @@ impl PeerRequest {
             Self::RelayedSwitchOver(_) => RELAYED_SWITCHOVER_LEVEL,
             Self::SendProbes(_) | Self::TryChecksOf(_) | Self::StatsFrom(_) => 5,
             Self::TestServices(_) | Self::PendingDrain(_) => RANKING_LEVEL,
-            Self::SendControls(_) | Self::CheckPrograms(_) => 7,
+            Self::SendControls(_) | Self::ControlTests | Self::CheckPrograms(_) => 7,
         }
     }
 }
@@ -115,6 +111,7 @@ pub(crate) enum PeerResponse {
     Unreachable(Vec<String>),
     DrainApplied,
     ControlResults(Vec<ControlResult>),
+    ControlTests(Vec<ControlTest>),
     ProgramsPassed(Vec<String>),
 }
 

@@ -89,6 +89,7 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
 
 fn awaits_files_or_probes(servers: &Servers, running: &Running) -> bool {
     running.version == 0
+        || servers.outages.is_awaited()
         || servers.expiry.flaws.report(running.version).is_none()
         || servers.traffic.as_ref().is_some_and(|traffic| traffic.workers.plan().roots.is_awaited())
         || servers.probes.report().is_some_and(|report| report.is_testing)
