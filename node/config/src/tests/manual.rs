@@ -159,7 +159,10 @@ pub(super) fn cluster_contexts(table: &str) -> Vec<String> {
                 format!("{}@", by_request.replace("listen", "algorithm = 'header-hash'\nlisten")),
             ]
         }
-        "service.rule" => vec![format!("{by_request}[[service.rule]]\npath = '/x'\n@{api}")],
+        "service.rule" => vec![
+            format!("{by_request}[[service.rule]]\npath = '/x'\n@{api}"),
+            format!("{by_request}[[service.rule]]\npath = '/x'\nservers = ['10.1.0.10:80']\n@"),
+        ],
         "site" => {
             vec![format!("{vip}[[site]]\nnames = ['a.test']\nservers = ['10.1.0.10:80']\ntls = false\n@")]
         }

@@ -68,7 +68,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.emergency]\nweight = 2\naddress = \"10.1.0.9:80\"",
-        "c:15:1: service[web].emergency.weight: unknown key; known here: name, address, max, check_port, proxy_protocol, http2, tls",
+        "c:15:1: service[web].emergency.weight: unknown key; known here: name, address, max, check_port, on_demand, proxy_protocol, http2, tls",
     ),
     (
         "",

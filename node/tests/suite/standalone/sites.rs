@@ -61,14 +61,16 @@ fn a_root_must_exist_and_must_not_have_the_state() {
         )
     };
     fs::create_dir(user.path("www")).unwrap();
+    fs::write(user.path("www/index.html"), "home").unwrap();
     user.serve(&site("www"));
     assert!(user.cygnet("status --check").ok());
-    fs::remove_dir(user.path("www")).unwrap();
+    fs::remove_dir_all(user.path("www")).unwrap();
     until("the site is down", || {
         let status = user.cygnet("status").out;
         status.starts_with("DOWN") && status.contains("cannot open the directory")
     });
     fs::create_dir(user.path("www")).unwrap();
+    fs::write(user.path("www/index.html"), "home").unwrap();
     until("the site is back", || user.cygnet("status --check").ok());
     for (root, error) in [("missing", "cannot open the directory"), ("/", "state_dir")] {
         user.write("site.toml", &site(root));
