@@ -47,6 +47,8 @@ pub(crate) struct ControlTest {
     pub(crate) baseline: Baseline,
     /// The home page of a failed request's host.
     pub(crate) home: Option<ControlRequest>,
+    /// Whether the outage is confirmed already.
+    pub(crate) is_outage: bool,
 }
 
 impl Baseline {

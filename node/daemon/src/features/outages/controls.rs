@@ -16,6 +16,10 @@ pub(super) enum Conclusion {
     Doubtful(String),
     /// The home page has an error, but is not known to have ever worked, unlike other requests.
     HomeFails(String),
+    /// An asset that was served is missing. A deployment may have renamed it.
+    AssetMissing(String),
+    /// Such an asset is refused, or its whole directory is empty.
+    AssetRefused(String),
     /// No request could be sent.
     Untestable,
 }
@@ -29,6 +33,7 @@ pub(super) fn conclude(test: &ControlTest, results: &[ControlResult], has_errors
     // A home page that no client uses does not outweigh the paths that they use regularly.
     let counted = if test.baseline.has_regular_path() { served } else { results.len() };
     let has_pass = results.iter().take(counted).any(|result| *result == ControlResult::Passed);
+    let mut missing_asset = None;
     for (position, (request, result)) in test.requests().zip(results).enumerate() {
         let was_served = position < served;
         let describe = |what: &str| format!("GET {}: {what}", request.path);
@@ -40,14 +45,17 @@ pub(super) fn conclude(test: &ControlTest, results: &[ControlResult], has_errors
             _ if has_pass => {}
             ControlResult::Failed(what) if has_errors => return Conclusion::HomeFails(describe(what)),
             ControlResult::Missing(what) | ControlResult::Refused(what) if !was_served => {
-                return Conclusion::Doubtful(describe(what));
+                return missing_asset.unwrap_or(Conclusion::Doubtful(describe(what)));
             }
-            ControlResult::Missing(what) if request.is_page() => return Conclusion::Fails(describe(what)),
-            ControlResult::Refused(what) => return Conclusion::Fails(describe(what)),
+            ControlResult::Missing(what) | ControlResult::Refused(what) if request.is_page() => {
+                return Conclusion::Fails(describe(what));
+            }
+            ControlResult::Refused(what) => return Conclusion::AssetRefused(describe(what)),
+            ControlResult::Missing(what) => missing_asset = Some(Conclusion::AssetMissing(describe(what))),
             _ => {}
         }
     }
-    Conclusion::Unconfirmed
+    missing_asset.unwrap_or(Conclusion::Unconfirmed)
 }
 
 /// Whether another node passes a request that fails here, and fails none that passes here.

@@ -132,6 +132,7 @@ impl Driver {
                 area,
                 baseline: baseline.clone(),
                 home: series.home.clone(),
+                is_outage: series.is_outage(baseline),
             };
             self.in_test.insert((service.clone(), area));
             self.tests.spawn(run_test(Arc::clone(outages), Arc::clone(peers), test, series.has_errors()));

@@ -16,11 +16,9 @@ use cygnet_traffic::plan::{ControlRequest, Sample};
 use serde::{Deserialize, Serialize};
 
 use super::controls::Conclusion;
-use super::series::{STEP, Series};
-use crate::types::baseline::Baseline;
+use super::series::{CERTAIN_FOR, STEP, Series};
+use crate::types::baseline::{Baseline, ControlTest};
 
-/// Failures that are further apart than this do not add up, and an outage is no longer certain.
-const CERTAIN_FOR: Duration = Duration::from_secs(60);
 /// How long an outage without clients waits for a success.
 const UNVERIFIED_FOR: Duration = Duration::from_secs(3600);
 /// The same on a node that has lost the clients. Their new node needs this long to find the outage, if it goes on.
@@ -61,6 +59,8 @@ pub(super) struct Judge {
     pub(super) is_certain: bool,
     /// The home page in the last test of a node whose clients have failed.
     pub(super) home_of_peer: Option<ControlRequest>,
+    /// For how much longer a failure here continues the outage of another node.
+    continues_for: Duration,
     since_success: Duration,
     /// The steps in a row, up to the last success, that have had one.
     served_steps: u32,
@@ -92,15 +92,18 @@ impl Judge {
             self.served_steps =
                 if self.since_success.is_zero() { self.served_steps.saturating_add(1) } else { 1 };
             self.since_success = Duration::ZERO;
+            self.continues_for = Duration::ZERO;
             return;
         }
         self.since_success += STEP;
+        self.continues_for = self.continues_for.saturating_sub(STEP);
         let failures: Vec<_> = outcomes().filter(|(outcome, _)| is_failure(*outcome, area)).collect();
         if failures.is_empty() && self.series.is_none() {
             return;
         }
         let sample = step.samples.iter().find(|sample| is_failure(sample.outcome, area));
-        let mut series = self.series.take().unwrap_or_default();
+        let first = || if self.continues_for.is_zero() { Series::default() } else { Series::continued() };
+        let mut series = self.series.take().unwrap_or_else(|| Box::new(first()));
         series.ends_steady_traffic |= self.served_steps >= STEADY_STEPS && self.since_success <= CERTAIN_FOR;
         series.step(&failures, sample, &self.baseline);
         if let Some(sample) = sample.filter(|sample| self.baseline.has_served(sample.client)) {
@@ -147,11 +150,17 @@ impl Judge {
         }
     }
 
-    /// Takes the baseline of a node that has the clients, so that the verdict is the same after a move.
-    pub(super) fn adopt(&mut self, baseline: Baseline) {
+    /// Takes the knowledge of a node that has the clients, so that the verdict is the same after a move.
+    pub(super) fn adopt(&mut self, ControlTest { baseline, is_outage, .. }: &ControlTest) {
+        self.continues_for = if *is_outage { HANDED_OVER_FOR } else { Duration::ZERO };
         if !baseline.is_empty() && (self.baseline.is_empty() || self.since_success > CERTAIN_FOR) {
-            self.baseline = baseline;
+            self.baseline.clone_from(baseline);
         }
+    }
+
+    /// Whether this node or another one has an outage.
+    pub(super) fn knows_outage(&self) -> bool {
+        self.outage().is_some() || !self.continues_for.is_zero()
     }
 
     pub(super) fn outage(&self) -> Option<&Series> {

@@ -55,7 +55,7 @@ pub(super) async fn send_controls(outages: &Outages, test: &ControlTest) -> Vec<
 pub(crate) async fn serve_peer(outages: &Outages, test: ControlTest) -> Vec<ControlResult> {
     let results = send_controls(outages, &test).await;
     outages.with_judge(&test, |judge| {
-        judge.adopt(test.baseline.clone());
+        judge.adopt(&test);
         judge.home_of_peer.clone_from(&test.home);
     });
     results

@@ -18,6 +18,8 @@ use crate::types::baseline::Baseline;
 
 /// The time between two readings of the counters.
 pub(super) const STEP: Duration = Duration::from_secs(2);
+/// Failures that are further apart than this do not add up, and an outage is no longer certain.
+pub(super) const CERTAIN_FOR: Duration = Duration::from_secs(60);
 /// Without control requests, an outage needs failures in this many steps, unlike the burst of a restart,
 const STEPS_MIN: u32 = 5;
 /// and this many failures,
@@ -46,6 +48,7 @@ pub(super) struct Series {
     pub(super) servers: Vec<String>,
     /// Strangers can add failures, but cannot take the successes of steady traffic away.
     pub(super) ends_steady_traffic: bool,
+    has_served_client: bool,
     errors: Errors,
     /// The change of this node's files since which served clients are refused.
     pub(super) change: Option<String>,
@@ -97,6 +100,11 @@ fn is_unprovoked(outcome: Outcome) -> bool {
 }
 
 impl Series {
+    /// Continues the outage of another node: the first failure starts a test, and that one test decides.
+    pub(super) fn continued() -> Self {
+        Self { steps: STEPS_BEFORE_TEST, failed_tests: TESTS_MIN - 1, ..Self::default() }
+    }
+
     /// Adds the failures of one step, which may be none, and the sample of one of them.
     pub(super) fn step(&mut self, failures: &[(Outcome, u64)], sample: Option<&Sample>, baseline: &Baseline) {
         self.since_test += STEP;
@@ -115,6 +123,7 @@ impl Series {
             self.errors.add(failures, sample, baseline);
         }
         if let Some(sample) = sample {
+            self.has_served_client |= baseline.has_served(sample.client);
             self.statuses.insert(sample.outcome, sample.status);
             self.home = self.home.take().or_else(|| sample.control.clone());
         }
@@ -140,11 +149,8 @@ impl Series {
     pub(super) fn is_outage(&self, baseline: &Baseline) -> bool {
         // Nothing could confirm the errors of a service that has never worked, and gets no control requests.
         let is_blind = baseline.is_empty() && self.conclusion == Some(Conclusion::Untestable);
-        let is_refuted = !self.ends_steady_traffic
-            && matches!(
-                self.conclusion,
-                Some(Conclusion::Unconfirmed | Conclusion::Doubtful(_) | Conclusion::HomeFails(_))
-            );
+        let is_refuted =
+            !self.ends_steady_traffic && matches!(self.conclusion, Some(Conclusion::Unconfirmed));
         let has_lost_its_client = self.ends_steady_traffic && !self.errors.served_clients.is_empty();
         self.proof().is_some() || self.errors.are_outage(is_blind || has_lost_its_client, is_refuted)
     }
@@ -189,20 +195,30 @@ impl Series {
         self.since_test = Duration::ZERO;
     }
 
+    /// Turns a doubtful conclusion into `Fails` or `Unconfirmed`, by the other evidence.
+    fn weigh(&self, conclusion: Conclusion, is_better_elsewhere: Option<bool>) -> Conclusion {
+        let is_supported = self.failed_control().is_some() || is_better_elsewhere == Some(true);
+        let is_only_here = is_better_elsewhere.unwrap_or(self.is_worse());
+        // The test at a start has no failures, and is about the clients of another node.
+        let has_victims = self.has_served_client || self.ends_steady_traffic || self.counts.is_empty();
+        let (what, fails) = match conclusion {
+            Conclusion::Doubtful(what) => (what, is_supported),
+            Conclusion::HomeFails(what) => (what, is_supported || self.errors.has_regression),
+            Conclusion::AssetMissing(what) => (what, has_victims && is_only_here),
+            // A directory may have been emptied on purpose.
+            Conclusion::AssetRefused(what) if self.counts.keys().eq([&Outcome::NotFound]) => {
+                (what, has_victims && (is_only_here || self.quiet <= CERTAIN_FOR))
+            }
+            Conclusion::AssetRefused(what) => (what, true),
+            Conclusion::Unconfirmed | Conclusion::Fails(_) | Conclusion::Untestable => return conclusion,
+        };
+        if fails { Conclusion::Fails(what) } else { Conclusion::Unconfirmed }
+    }
+
     /// `is_better_elsewhere` is `None` if no other node has responded. Returns whether a confirmed outage has ended.
     pub(super) fn finish_test(&mut self, conclusion: Conclusion, is_better_elsewhere: Option<bool>) -> bool {
         let was_confirmed = self.failed_control().is_some();
-        let conclusion = match conclusion {
-            Conclusion::Doubtful(what) if was_confirmed || is_better_elsewhere == Some(true) => {
-                Conclusion::Fails(what)
-            }
-            Conclusion::HomeFails(what)
-                if was_confirmed || is_better_elsewhere == Some(true) || self.errors.has_regression =>
-            {
-                Conclusion::Fails(what)
-            }
-            other => other,
-        };
+        let conclusion = self.weigh(conclusion, is_better_elsewhere);
         let fails = matches!(conclusion, Conclusion::Fails(_));
         self.conclusion = Some(conclusion);
         self.failed_tests = if fails { self.failed_tests.saturating_add(1) } else { 0 };

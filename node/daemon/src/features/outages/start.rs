@@ -45,7 +45,7 @@ fn can_test(handles: &Handles) -> bool {
 }
 
 async fn compare(Handles { outages, peers, .. }: &Handles, test: ControlTest) {
-    outages.with_judge(&test, |judge| judge.adopt(test.baseline.clone()));
+    outages.with_judge(&test, |judge| judge.adopt(&test));
     let own = send_controls(outages, &test).await;
     if own.iter().all(|result| matches!(result, ControlResult::Passed | ControlResult::Unknown)) {
         return;
@@ -80,6 +80,7 @@ pub(crate) fn tests_for_peer(outages: &Outages) -> Vec<ControlTest> {
         area,
         baseline: judge.baseline.clone(),
         home: judge.home_of_peer.clone(),
+        is_outage: judge.knows_outage(),
     });
     tests.collect()
 }

@@ -93,8 +93,13 @@ impl Service {
         series.begin_test();
         self.tests += 1;
         let baseline = self.judge.baseline.clone();
-        let test =
-            ControlTest { service: "web".into(), area: self.area, baseline, home: series.home.clone() };
+        let test = ControlTest {
+            service: "web".into(),
+            area: self.area,
+            baseline,
+            home: series.home.clone(),
+            is_outage: false,
+        };
         let results =
             |server: Server| test.requests().map(|request| server(&request.path)).collect::<Vec<_>>();
         let own = results(self.here);
@@ -310,5 +315,41 @@ fn errors_that_end_steady_traffic_count_although_no_request_is_repeated() {
             api.run(2, 9, &Sample { client, request: Some(51), ..request(Outcome::ServerError, "/") });
         }
         assert_eq!(api.rest(1), expected, "{clients:?}");
+    }
+}
+
+#[test]
+fn a_missing_asset_counts_only_if_served_clients_fail_and_another_node_has_it() {
+    let failure = request(Outcome::Rejected, "/");
+    for (client, peer, is_worse) in
+        [(failure.client, WORKS, true), (failure.client, LACKS_ALL, false), (99, WORKS, false)]
+    {
+        let mut service = Service { peer: Some(peer), ..Service::having_served(&["/a.js"], LACKS_ALL) };
+        let outage = service.run(9, 9, &Sample { client, ..failure.clone() });
+        assert_eq!((outage.is_some(), service.is_worse()), (is_worse, is_worse));
+    }
+}
+
+#[test]
+fn an_emptied_directory_is_an_outage_only_while_served_clients_fail() {
+    let failure = request(Outcome::NotFound, "/");
+    for (client, expected) in [(failure.client, Some(true)), (99, None)] {
+        let mut service = Service { here: FORBIDS, ..Service::new(Area::Files) };
+        service.run(1, 1, &request(Outcome::File, "/exports/1.csv"));
+        assert_eq!(service.run(9, 9, &Sample { client, ..failure.clone() }), expected);
+        assert_eq!(service.rest(35), None);
+    }
+}
+
+#[test]
+fn the_first_failure_continues_the_recent_outage_of_another_node() {
+    let baseline = Service::having_served(&["/"], WORKS).judge.baseline;
+    let test =
+        ControlTest { service: "web".into(), area: Area::Servers, baseline, home: None, is_outage: true };
+    for (pause, here, expected) in [(2, FORBIDS, Some(true)), (2, WORKS, None), (20, FORBIDS, None)] {
+        let mut service = Service { here, ..Service::new(Area::Servers) };
+        service.judge.adopt(&test);
+        service.rest(pause);
+        assert_eq!(service.run(1, 1, &request(Outcome::Rejected, "/")), expected);
     }
 }
