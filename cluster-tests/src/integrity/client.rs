@@ -106,10 +106,18 @@ pub(super) async fn both(
     let (heard_end, end) = watch::channel(false);
     let script = way.script;
     let mut seen = Seen { received: 0, wrong_at: None, end: End::Broken };
-    let (breaks, mut told) = (way.breaks, false);
+    let (breaks, mut told, mut greeting_failed) = (way.breaks, false, false);
     {
         let reading = receive(script, other, expected, &mut read, &mut seen, heard_end);
-        let sending = send(way, &mut write, waits.then_some(end), greets);
+        let sending = async {
+            if greets {
+                write
+                    .write_all(&script.number.to_be_bytes())
+                    .await
+                    .inspect_err(|_| greeting_failed = true)?;
+            }
+            send(way, &mut write, waits.then_some(end)).await
+        };
         if breaks {
             // A side that aborts does not wait for the other direction.
             tokio::pin!(reading, sending);
@@ -123,7 +131,8 @@ pub(super) async fn both(
             told = !waits && sent.is_err();
         }
     }
-    if told {
+    // The greeting precedes the wait, so it can get the reset too.
+    if told || greeting_failed {
         seen.end = End::Broken;
     }
     (seen, (read, write))
@@ -133,11 +142,7 @@ async fn send(
     way: Way<'_>,
     write: &mut WriteHalf<Stream>,
     waits: Option<watch::Receiver<bool>>,
-    greets: bool,
 ) -> io::Result<()> {
-    if greets {
-        write.write_all(&way.script.number.to_be_bytes()).await?;
-    }
     if let Some(mut end) = waits {
         // The other side is gone.
         let _ = end.wait_for(|heard| *heard).await;
