@@ -1,4 +1,4 @@
-//! What a client has got. Each request has one outcome, and so has each connection or flow that carries no requests.
+//! The outcomes for clients. Each request has one outcome, and so has each connection or flow that carries no requests.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! What a service has served lately. Failures that clients can provoke are compared with it. Pure.
+//! Remembers the clients and requests that a service has served, as evidence about later failures. Pure.
 
 use std::collections::VecDeque;
 

@@ -7,7 +7,7 @@
 //!   +----------- a success -----------+---------------------------------------------------------+  or no client for an hour
 //! ```
 //!
-//! Only a success shows that an outage is over. Clients may well stop coming because of it.
+//! Silence does not show that an outage is over: clients may stop coming because of it.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ const HANDED_OVER_FOR: Duration = Duration::from_secs(20);
 /// Traffic is steady if this many steps in a row have had a success.
 const STEADY_STEPS: u32 = 15;
 
-/// What has happened to a service in one step.
+/// The outcomes and samples of a service in one step.
 #[derive(Debug, Default)]
 pub(super) struct Step {
     pub(super) outcomes: Counts,

@@ -60,7 +60,7 @@ pub(super) struct Series {
     pub(super) since_test: Duration,
 }
 
-/// The errors since the last refusal, which shows that the servers work at least in part.
+/// The errors since the last status 4xx of a server, which shows that the servers work at least in part.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Errors {
