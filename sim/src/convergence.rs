@@ -130,13 +130,17 @@ impl World {
         {
             return Some(format!("the voters are {voters:?}, not {admitted:?}"));
         }
-        // A lone node has no peers that need its address.
-        let alone = members.iter().count() == 1;
         let is_lost = |machine: &&Machine| {
-            !alone && members.get(machine.id).is_some_and(|member| !member.addresses().eq([machine.address]))
+            members.get(machine.id).is_some_and(|member| !member.addresses().eq([machine.address]))
         };
         if let Some(lost) = self.machines.iter().find(is_lost) {
             return Some(format!("node {} listens on {}, which the log lacks", lost.id, lost.address));
+        }
+        let lacks_profile = admitted.iter().find(|id| leading.state().profiles().get(**id).is_none());
+        if self.plan.has_turnover()
+            && let Some(id) = lacks_profile
+        {
+            return Some(format!("the log lacks the profile of node {id}"));
         }
         if let Some(waiting) = leading.state().configuration().unconfirmed() {
             return Some(format!("v{} still waits for its confirmation", waiting.version));

@@ -112,6 +112,8 @@ impl World {
             Class::Join => self.invite(),
             Class::Leave => self.expel(),
             Class::Recover => self.lose_all_but(node),
+            Class::Replace => self.replace(node),
+            Class::Restore => self.restore(node),
         }
     }
 

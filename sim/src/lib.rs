@@ -63,6 +63,7 @@ pub mod station;
 pub mod takeover;
 pub mod trace;
 pub mod truth;
+pub mod turnover;
 pub mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -71,7 +71,15 @@ impl World {
             settings.voters = machine.identity.iter().filter(votes).map(|member| member.id).collect();
         }
         machine.disk.begin(self.now);
-        match Process::start(settings, machine.disk.clone(), self.local(node), drawn, listed, self.mutation) {
+        match Process::start(
+            settings,
+            machine.disk.clone(),
+            self.local(node),
+            drawn,
+            listed,
+            machine.has_stored_removal,
+            self.mutation,
+        ) {
             Ok(process) => Ok(Some(process)),
             Err(error) => {
                 self.note(node, format_args!("does not start: {error}"));

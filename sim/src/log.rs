@@ -11,7 +11,7 @@ use cygnet_ha::state::{FEATURE_LEVEL, MemberRecord};
 use cygnet_ha::time::{Time, milliseconds};
 
 use crate::clock::unix_ms;
-use crate::disk::is_simulated_fault;
+use crate::disk::{Health, is_simulated_fault};
 use crate::faults::Ending;
 use crate::feature::ProcessId;
 use crate::ledger::{Violation, ensure};
@@ -75,7 +75,10 @@ impl World {
             peers.insert(id, Peer { name: name(id), takes_part, level, listens_on });
         }
         let listens_on = vec![self.node(node).address];
+        // Profiles add entries to the log, which would change the runs of the seeds that tests pin.
+        let own = self.plan.has_turnover().then(|| (node, vec![self.node(node).address.ip()]));
         NodeContext {
+            host_addresses: own.into_iter().collect(),
             unix_ms: unix_ms(local),
             level: FEATURE_LEVEL,
             listens_on,
@@ -170,6 +173,7 @@ impl World {
         let Some(process) = &mut machine.process else { return Ok(()) };
         let took_part = process.core().is_some();
         let effects = process.turn(local, context);
+        machine.has_stored_removal |= process.is_removed() && machine.disk.health() != Health::ReadOnly;
         let stopped = process.stopped().filter(|_| took_part).map(str::to_owned);
         // A real turn applies entries only after its writes have returned. Here the rules and features see them at once.
         if !process.applied.is_empty() {
@@ -340,6 +344,10 @@ impl World {
         self.pump(from, to);
         let Some(bytes) = arrived.filter(|_| self.machine(to).answers()) else { return };
         let Some(frame) = decode(&bytes) else { return };
+        if self.is_expelled(from, to) {
+            // The sender connects again, and learns of its removal.
+            return self.disconnect(from, to);
+        }
         self.trace.mix(to, &[from, bytes.len() as u64]);
         let epoch = self.machine(to).epoch.number;
         match (Input::of(from, epoch, frame), &mut self.machine(to).daemon) {

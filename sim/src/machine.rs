@@ -91,6 +91,8 @@ pub struct Machine {
     pub address: SocketAddr,
     /// The members in the node's identity file. Empty for an initial member until it has stored some.
     pub identity: Members,
+    /// The state directory has the marker of a removed node.
+    pub has_stored_removal: bool,
 }
 
 impl Machine {
@@ -127,6 +129,7 @@ impl Machine {
             admitted,
             address: record(id, false).address,
             identity: Members::default(),
+            has_stored_removal: false,
         }
     }
 

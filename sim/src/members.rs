@@ -11,7 +11,7 @@ use cygnet_ha::state::{
 };
 
 use crate::clock::unix_ms;
-use crate::process::{Requester, Response, change};
+use crate::process::{Process, Requester, Response, change};
 use crate::world::{Event, World};
 
 /// With fewer voters than this, only every fifth removal is tried: a cluster of one tests little.
@@ -58,7 +58,10 @@ impl World {
     /// The operator lets the next machine in.
     pub fn invite(&mut self) {
         let Some((node, members)) = self.asked() else { return };
-        let id = members.next_id();
+        self.invite_through(node, members.next_id());
+    }
+
+    pub(crate) fn invite_through(&mut self, node: u64, id: u64) {
         if id <= self.plan.nodes {
             let member = Some(WireMember::from(&record(id, false)));
             let add = AddMember { member, token: id, unix_ms: unix_ms(self.now) };
@@ -94,14 +97,20 @@ impl World {
                 self.after(pause, Event::Admit { node });
             }
             // The node gets time to learn of its removal.
-            Kind::RemoveMember(MemberId { id }) => self.after(pause * 5, Event::Retire { node: *id }),
+            Kind::RemoveMember(MemberId { id }) if !self.plan.has_turnover() => {
+                self.after(pause * 5, Event::Retire { node: *id })
+            }
             _ => {}
         }
     }
 
-    /// Whether a node was removed, and knows it.
+    /// Whether node `by` knows that `node` was removed.
     pub fn is_expelled(&self, node: u64, by: u64) -> bool {
-        self.core(by).is_some_and(|core| core.state().members().was_removed(node))
+        self.node(by)
+            .process
+            .as_ref()
+            .and_then(Process::state)
+            .is_some_and(|state| state.members().was_removed(node))
     }
 
     /// When all is well again, the operator compares the machines with the list of the leader: a command may have

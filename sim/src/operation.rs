@@ -407,7 +407,7 @@ impl World {
         machine.life += 1;
         machine.disk.begin(now);
         if let Some(process) = &mut machine.process {
-            process.resume(machine.disk.clone(), local);
+            process.resume(machine.disk.clone(), machine.has_stored_removal, local);
         }
         self.log_opened(node)?;
         self.give_up_upgrade(old);

@@ -76,6 +76,10 @@ pub enum Class {
     Leave,
     /// All nodes but one are gone for a while, and the operator recovers the cluster without them.
     Recover,
+    /// A machine is lost, and the operator replaces it. Later it boots again.
+    Replace,
+    /// All machines are lost. The operator restores one at a new address, and replaces the others.
+    Restore,
 }
 
 impl Class {
@@ -198,6 +202,8 @@ impl Plan {
         // Not drawn, so that the other seeds keep their runs.
         plan.is_independent = !plan.grouped && seed % 8 == 6;
         match random.below(100) {
+            // Not drawn, so that the other seeds keep their runs.
+            _ if matches!(seed % 25, 11 | 21) => plan.draw_turnover(random),
             0..10 => {
                 // Only operators act, so their moves must lose nothing.
                 plan.classes = vec![Class::Switchover, Class::Switchover, Class::Transfer, Class::Burst];
@@ -249,7 +255,23 @@ impl Plan {
 
     /// Whether no node joins or leaves, and the cluster is not recovered.
     pub fn has_fixed_members(&self) -> bool {
-        !self.classes.iter().any(|class| matches!(class, Class::Join | Class::Leave | Class::Recover))
+        !self.has_turnover()
+            && !self.classes.iter().any(|class| matches!(class, Class::Join | Class::Leave | Class::Recover))
+    }
+
+    /// Whether machines are replaced: see [`crate::turnover`].
+    pub fn has_turnover(&self) -> bool {
+        self.classes.iter().any(|class| matches!(class, Class::Replace | Class::Restore))
+    }
+
+    fn draw_turnover(&mut self, random: &mut Random) {
+        // As in `draw_members`, no disk is lost while the members change.
+        self.classes.retain(|class| *class != Class::LostDisk && random.per_mille(500));
+        let class = if random.per_mille(500) { Class::Replace } else { Class::Restore };
+        // Often enough to begin early in the run.
+        self.classes.extend([class; 3]);
+        self.nodes += 1;
+        self.priorities.push(u8::try_from(random.between(1, 254)).unwrap_or(1));
     }
 
     /// In a third of these runs the members change. A node whose disk is lost is removed there, and another one
@@ -270,7 +292,7 @@ impl Plan {
     }
 
     pub fn core(&self, node: u64) -> CoreSettings {
-        let begin = match self.classes.contains(&Class::Join) {
+        let begin = match self.classes.contains(&Class::Join) || self.has_turnover() {
             true => members::begin(node, self.first, self.nodes, self.witness),
             false => Begin::Voters,
         };

@@ -98,6 +98,7 @@ impl Process {
         local: Time,
         drawn: u64,
         listed: Vec<MemberRecord>,
+        is_removed: bool,
         mutation: Option<Mutation>,
     ) -> Result<Self, String> {
         let id = settings.id;
@@ -106,6 +107,7 @@ impl Process {
         let core = Core::open(core_settings.clone(), disk).map_err(|error| error.to_string())?;
         let heard = listed.iter().filter(|member| member.id != id).map(|member| (member.id, None)).collect();
         let settings = NodeSettings {
+            is_removed,
             records_max: RECORDS_WAITING,
             batch_records: BATCH,
             ticket_times: TICKET_TIMES,
@@ -161,13 +163,20 @@ impl Process {
     }
 
     /// Opens the log again after an upgrade that has failed.
-    pub fn resume(&mut self, disk: Disk, local: Time) {
+    pub fn resume(&mut self, disk: Disk, is_removed: bool, local: Time) {
         match Core::open(self.settings.clone(), disk) {
             Ok(core) => self.node.resume(core, local),
             Err(error) => self.node.stopped = Some(error.to_string()),
         }
+        if is_removed {
+            self.node.take(Input::Removed, local);
+        }
         self.node.take(Input::Active(false), local);
         self.turned = local;
+    }
+
+    pub fn is_removed(&self) -> bool {
+        self.node.is_removed()
     }
 
     /// Why the node has no core.

@@ -28,6 +28,7 @@ use crate::reports::Flight;
 use crate::station::{Station, StationEvent, TurnOutput};
 use crate::trace::Trace;
 use crate::truth::Troubles;
+use crate::turnover::Turnover;
 use crate::{Options, features};
 
 /// A scheduled event.
@@ -62,6 +63,8 @@ pub enum Event {
     Retire { node: u64 },
     /// The operator makes a node the only voter.
     Recover { node: u64 },
+    /// The operator takes the next step of a replacement or a restore.
+    Turnover,
     /// A turn of the features of a process.
     Step(ProcessId),
     /// A turn of the features' environments.
@@ -117,6 +120,7 @@ pub struct World {
     pub healed: bool,
     /// A node was made the only voter.
     pub recovered: bool,
+    pub(crate) turnover: Option<Turnover>,
     pub watch: HolderWatch,
     pub changes: u64,
     /// The text of the last change, once it was proposed.
@@ -156,6 +160,7 @@ impl World {
             mutation,
             healed: false,
             recovered: false,
+            turnover: None,
             watch: HolderWatch::default(),
             changes: 0,
             last_change: None,
@@ -274,6 +279,7 @@ impl World {
             Event::DeathNotice { to, seal } => self.on_death_notice(to, seal),
             Event::Guard { node, life } => self.guard(node, life),
             Event::Recover { node } => self.recover(node),
+            Event::Turnover => self.continue_turnover(),
             Event::Change => self.next_change(),
             Event::LastChange => self.propose_last_change(),
         }

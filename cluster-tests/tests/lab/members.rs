@@ -144,6 +144,46 @@ fn a_survivor_is_recovered_and_the_other_comes_back_into_the_new_epoch() -> Resu
     })
 }
 
+/// Waits until `node` has stored the profiles of all members.
+pub(crate) fn wait_for_profiles(node: &Cygnet) -> Result<()> {
+    wait::until(LIMIT, "the profiles", || {
+        let listed = node.get("/v1/cluster/members")?;
+        let members = listed["members"].as_array().context("no members")?;
+        Ok(members.iter().all(|member| member["feature_level"].is_u64()).then_some(()))
+    })
+}
+
+#[test]
+fn a_removed_node_that_takes_the_address_is_named_and_notified() -> Result<()> {
+    enter::lab(|| {
+        let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
+        wait_for_profiles(all.node("lb2")?)?;
+        all.node_mut("lb1")?.stop()?;
+        let survivor = all.node("lb2")?;
+        survivor.wait_status(LIMIT, "no quorum", |status| !status.quorum.reached)?;
+        done(&survivor.command(&["cluster", "recover", "--yes-cluster", "lab"])?)?;
+        done(&survivor.command(&["cluster", "remove", "lb1", "--yes"])?)?;
+        for name in BALANCERS {
+            nft(
+                name,
+                "table inet cut { chain c { type filter hook input priority 0; tcp dport 7300 drop; }; }",
+            )?;
+        }
+        all.node_mut("lb2")?.stop()?;
+        all.restart("lb1")?;
+        all.holder_is("lb1")?;
+        all.restart("lb2")?;
+        wait::until(LIMIT, "the removed node in the status", || {
+            let status = said(&all.node("lb2")?.command(&["status", "-o", "wide"])?);
+            Ok((status.contains("the removed node lb1") && !status.starts_with("OK")).then_some(()))
+        })?;
+        nft("lb1", "delete table inet cut")?;
+        all.holder_is("lb2")?;
+        ensure!(state_dir("lb1").join("removed").exists());
+        Ok(())
+    })
+}
+
 #[test]
 fn a_node_without_its_log_refuses_a_recovery_before_it_describes_one() -> Result<()> {
     enter::lab(|| {

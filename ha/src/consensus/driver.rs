@@ -23,7 +23,9 @@ use super::credentials;
 use super::handle::Applied;
 use super::keeper::remember_members;
 use super::node::{Effects, Node, NodeSettings, Notification, Outgoing, Response};
+use super::removal;
 use super::shared::{Input, Member, Order, Published, Reply, Shared};
+use super::status::CoreView;
 use super::store::redb::RedbStore;
 use crate::state::chronicle::BATCH_EVENTS_MAX;
 use crate::state::{MemberRecord, Outcome, Standing, State};
@@ -42,6 +44,7 @@ pub(super) struct Driver {
     effects: Effects<Reply>,
     applied: Box<dyn Applied>,
     secrets: Secrets,
+    is_removal_stored: bool,
 }
 
 /// Starts the thread. The receiver resolves when it has ended.
@@ -73,12 +76,23 @@ impl Driver {
         let listed = settings.members.iter().map(record).collect();
         let drawn = RandomState::new().hash_one(settings.id) >> 1;
         let directory = settings.state_dir.display().to_string();
+        let is_removed = removal::is_stored(&settings.state_dir);
+        // The elections and the connections start before the first turn.
+        shared.view.store(Arc::new(CoreView { removed: is_removed, ..CoreView::default() }));
         let settings = NodeSettings {
+            is_removed,
             directory,
             ..NodeSettings::new(settings.id, listed, drawn, settings.events.life())
         };
         let node = Node::new(settings, core, shared.now());
-        Self { node, effects: Effects::default(), applied, secrets: Secrets::new(&shared), shared }
+        Self {
+            node,
+            effects: Effects::default(),
+            applied,
+            secrets: Secrets::new(&shared),
+            is_removal_stored: is_removed,
+            shared,
+        }
     }
 
     fn run(&mut self, orders: &Receiver<(usize, Order)>) {
@@ -125,6 +139,10 @@ impl Driver {
             }
             Order::Resume { core, reply } => {
                 self.catch_panic(|driver| driver.node.resume(*core, driver.shared.now()));
+                // The other process may have learnt of it.
+                if removal::is_stored(&self.shared.settings.state_dir) {
+                    self.take(Input::Removed);
+                }
                 self.turn();
                 let _ = reply.send(());
             }
@@ -172,6 +190,9 @@ impl Driver {
         self.deliver_applied(&applied);
         if let Some(members) = self.effects.members.take() {
             self.shared.set_members(members.iter().map(Member::from).collect());
+        }
+        if self.node.is_removed() && !self.is_removal_stored {
+            self.is_removal_stored = removal::store(&self.shared);
         }
         if std::mem::take(&mut self.effects.stores_members) {
             remember_members(&self.shared);
@@ -276,6 +297,7 @@ fn publish(shared: &Shared, state: &State) {
         configuration: state.configuration().clone(),
         servers: state.servers().clone(),
         members: state.members().clone(),
+        profiles: state.profiles().clone(),
         chronicle: Arc::clone(state.chronicle()),
         certificates: Arc::clone(state.certificates()),
         newest_ticket_key: state.tickets().newest(),

@@ -88,6 +88,9 @@ pub struct Hello {
     /// All of the sender's listening addresses, `address` first; empty from older versions.
     #[prost(string, repeated, tag = "10")]
     pub addresses: Vec<String>,
+    /// The cluster has removed the receiver. Older versions ignore it.
+    #[prost(bool, tag = "14")]
+    pub is_removal_notice: bool,
 }
 
 /// The first frame of a node that has a token and wants to become a member.

@@ -343,11 +343,18 @@ impl Handle {
         let list = shared.members();
         let members = list.iter().map(|member| {
             let peer = peers.get(&member.id);
+            // This node listens where its file says, also before the log has that address.
+            let in_file = shared
+                .settings
+                .members
+                .iter()
+                .find(|own| own.id == member.id && own.id == shared.settings.id);
+            let listening = in_file.unwrap_or(member);
             MemberStatus {
                 id: member.id,
                 name: member.name.clone(),
-                address: member.address,
-                more: member.more.clone(),
+                address: listening.address,
+                more: listening.more.clone(),
                 via: peer.and_then(|peer| peer.paths.via()),
                 witness: member.witness,
                 voter: view.voters.contains(&member.id),

@@ -25,6 +25,7 @@ use super::frame::{Frame, JoinRequest, JoinResponse, PROTOCOL, decode_header};
 use super::handle::ProposeError;
 use super::limits::HANDSHAKE_TIMEOUT;
 use super::link::connect_pinned;
+use super::removal;
 use super::shared::Shared;
 use super::store::Identity;
 use super::store::redb::{FILE_NAME, RedbStore};
@@ -135,6 +136,7 @@ pub fn new_token(
     Ok((token, CreateToken { token: Some(kept), unix_ms: now }))
 }
 
+/// Checks that the directory belongs to no member. The removal of a former one must not stick to the new identity.
 fn check_not_a_member(directory: &Path) -> Result<(), JoinError> {
     if let Some(known) = IdentityFile::load(directory)? {
         let directory = directory.display().to_string();
@@ -143,7 +145,7 @@ fn check_not_a_member(directory: &Path) -> Result<(), JoinError> {
     if directory.join(FILE_NAME).exists() {
         return Err(JoinError::Log(directory.display().to_string()));
     }
-    Ok(())
+    Ok(removal::clear(directory)?)
 }
 
 /// Creates a cluster with this node: its authority, this node's certificate, the log, and a token for the second node

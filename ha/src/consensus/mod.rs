@@ -46,6 +46,7 @@ mod outgoing;
 mod paths;
 mod proposals;
 pub(crate) mod reads;
+mod removal;
 pub(crate) mod rotation;
 mod shared;
 pub mod soft;

@@ -32,13 +32,13 @@ const PROBATION: Duration = Duration::from_secs(2);
 /// A connection, and the peer's address that it uses.
 type PathLink = (Link, SocketAddr);
 
-/// Keeps a connection to one peer for ever.
+/// Keeps a connection to one peer, until this node is removed.
 pub(super) async fn connect_forever(shared: Arc<Shared>, peer: Arc<Peer>) {
     let id = peer.member.id;
     let mut pause = RECONNECT_FIRST;
     let (mut last_refusal, mut backoff) = (String::new(), Backoff::new());
     let mut waiting_since = Instant::now();
-    loop {
+    while !shared.view.load().removed {
         match connect_any(&shared, &peer).await {
             Ok(path) => {
                 peer.set_dialed(Dialed::Connected(Instant::now()));
@@ -138,7 +138,13 @@ async fn connect_any(shared: &Arc<Shared>, peer: &Arc<Peer>) -> io::Result<PathL
     }
 }
 
-async fn dial(shared: &Shared, peer: &Peer, target: SocketAddr) -> io::Result<Link> {
+/// Connects, sends a hello, and returns the response.
+pub(super) async fn greet(
+    shared: &Shared,
+    peer: &Peer,
+    target: SocketAddr,
+    hello: impl FnOnce() -> Hello,
+) -> io::Result<(Link, Option<Frame>)> {
     let socket = if target.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     let own = shared.listens_on();
     if let Some(own) = source(&own, target) {
@@ -152,11 +158,18 @@ async fn dial(shared: &Shared, peer: &Peer, target: SocketAddr) -> io::Result<Li
     }
     let mut link = timeout(HANDSHAKE_TIMEOUT, connect(shared.settings.security.as_deref(), stream)).await??;
     verify_identity(peer, link.who.take())?;
-    let hello = hello(shared, peer.member.id, &own);
+    let hello = hello();
     link.epoch = hello.epoch.unwrap_or_default().number;
     reply(&mut link, &Frame::Hello(Box::new(hello))).await?;
+    let response =
+        timeout(HANDSHAKE_TIMEOUT, read_frame(&mut link.bytes, decode_header, READ_IDLE_TIMEOUT)).await??;
+    Ok((link, response))
+}
+
+async fn dial(shared: &Shared, peer: &Peer, target: SocketAddr) -> io::Result<Link> {
+    let (link, response) = greet(shared, peer, target, || hello(shared, peer.member.id)).await?;
     let denied = |reason: &str| Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
-    match timeout(HANDSHAKE_TIMEOUT, read_frame(&mut link.bytes, decode_header, READ_IDLE_TIMEOUT)).await?? {
+    match response {
         Some(Frame::Welcome) => Ok(link),
         Some(Frame::Refused(reason)) => denied(&reason),
         Some(Frame::Behind(epoch)) => {
@@ -171,8 +184,8 @@ async fn dial(shared: &Shared, peer: &Peer, target: SocketAddr) -> io::Result<Li
     }
 }
 
-fn hello(shared: &Shared, to: u64, own: &[SocketAddr]) -> Hello {
-    let addresses: Vec<String> = own.iter().map(ToString::to_string).collect();
+pub(super) fn hello(shared: &Shared, to: u64) -> Hello {
+    let addresses: Vec<String> = shared.listens_on().iter().map(ToString::to_string).collect();
     Hello {
         protocol: PROTOCOL,
         cluster: shared.settings.cluster.clone(),
@@ -184,6 +197,7 @@ fn hello(shared: &Shared, to: u64, own: &[SocketAddr]) -> Hello {
         name: shared.own().map(|own| own.name).unwrap_or_default(),
         address: addresses.first().cloned().unwrap_or_default(),
         addresses,
+        is_removal_notice: false,
     }
 }
 

@@ -1,5 +1,9 @@
 //! Operators' changes. Each is one entry of the log, and the caller waits until it is applied here.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
 use super::handle::{Committed, Handle, ProposeError};
 use crate::state::{Admin, ConfirmConfig, Kind, PutConfig, ReturnConfig, SetMachine, SetNames, SetServer};
 
@@ -50,15 +54,28 @@ impl Handle {
         self.propose(Kind::SetMachine(set)).await
     }
 
-    /// The members that are not known to support feature `level`. One that has not connected yet counts too, unless
-    /// the log already needs that level.
+    /// The members that are not known to support feature `level`. One that has never connected to the cluster counts
+    /// too, unless the log already needs that level.
     #[must_use]
     pub fn older_than(&self, level: u32) -> Vec<String> {
-        if self.shared.published.load().level >= level {
+        let published = self.shared.published.load();
+        if published.level >= level {
             return Vec::new();
         }
         let peers = self.shared.node_context().peers;
-        peers.into_values().filter(|peer| peer.level < level).map(|peer| peer.name).collect()
+        let older = peers.into_iter().filter(|(id, peer)| published.profiles.level(*id, peer.level) < level);
+        older.map(|(_, peer)| peer.name).collect()
+    }
+
+    /// The feature level in a member's stored profile.
+    #[must_use]
+    pub fn stored_level(&self, id: u64) -> Option<u32> {
+        self.shared.published.load().profiles.get(id).map(|profile| profile.level)
+    }
+
+    /// Sets the real addresses of the members' machines by node ID, for their profiles.
+    pub fn set_host_addresses(&self, addresses: BTreeMap<u64, Vec<IpAddr>>) {
+        self.shared.host_addresses.store(Arc::new(addresses));
     }
 
     /// Commits the resolved addresses of servers' host names.

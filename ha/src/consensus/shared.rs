@@ -1,6 +1,6 @@
 //! The state shared by the raft thread, the connections and the handle.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -29,9 +29,10 @@ use super::store::Epoch;
 use super::store::redb::RedbStore;
 use crate::clock::unix_ms;
 use crate::events::EventLog;
+use crate::state::profiles::FORMER_MAX;
 use crate::state::{
     AcmeRecords, Certificates, Chronicle, ClientRecord, Configuration, FEATURE_LEVEL, Kind, MemberRecord,
-    Members, Servers,
+    Members, Profiles, Servers,
 };
 use crate::time::{Time, milliseconds};
 
@@ -175,6 +176,7 @@ pub(super) struct Published {
     pub(super) configuration: Configuration,
     pub(super) servers: Servers,
     pub(super) members: Members,
+    pub(super) profiles: Profiles,
     pub(super) chronicle: Arc<Chronicle>,
     pub(super) certificates: Arc<Certificates>,
     /// The number of the ticket key that was made last.
@@ -188,6 +190,10 @@ pub(super) struct Shared {
     peers: ArcSwap<BTreeMap<u64, Arc<Peer>>>,
     /// All members, this node included.
     members: ArcSwap<Vec<Member>>,
+    /// See [`NodeContext::host_addresses`].
+    pub(super) host_addresses: ArcSwap<BTreeMap<u64, Vec<IpAddr>>>,
+    /// The last nodes that were removed while they were connected. They reconnect, but have not been away.
+    pub(super) removed_while_connected: Mutex<BTreeSet<u64>>,
     /// Signals a change of the members or the epoch.
     pub(super) changed: Notify,
     epoch: Mutex<Epoch>,
@@ -242,6 +248,8 @@ impl Shared {
             settings,
             peers: ArcSwap::default(),
             members: ArcSwap::default(),
+            host_addresses: ArcSwap::default(),
+            removed_while_connected: Mutex::default(),
             changed: Notify::new(),
             epoch: Mutex::new(Epoch::default()),
             epoch_number: AtomicU64::new(0),
@@ -289,6 +297,15 @@ impl Shared {
     /// Replaces the members. Existing peers keep their connections.
     pub(super) fn set_members(&self, members: Vec<Member>) {
         let old = self.peers();
+        for (id, peer) in old.iter() {
+            if self.is_reachable(peer) && members.iter().all(|member| member.id != *id) {
+                let mut removed = self.removed_while_connected.lock().unwrap_or_else(PoisonError::into_inner);
+                if removed.len() >= FORMER_MAX {
+                    removed.pop_first();
+                }
+                removed.insert(*id);
+            }
+        }
         let others = members.iter().filter(|member| member.id != self.settings.id);
         // Without certificates the node's file may know a new address of another node before the log does.
         let listed = |member: &Member| {
@@ -502,6 +519,7 @@ impl Shared {
             unix_ms: unix_ms(),
             level: self.own_level(),
             listens_on: self.listens_on(),
+            host_addresses: BTreeMap::clone(&self.host_addresses.load()),
             wants_tickets: self.wants_tickets(),
             peers: peers.iter().map(seen).collect(),
         }
@@ -533,7 +551,7 @@ impl Shared {
 }
 
 impl Peer {
-    fn new(member: Member, listed: Option<&Member>) -> Self {
+    pub(super) fn new(member: Member, listed: Option<&Member>) -> Self {
         Self {
             paths: Paths::new(&member, listed),
             member,

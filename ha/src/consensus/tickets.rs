@@ -103,7 +103,9 @@ impl Shared {
         match used {
             true => None,
             false if !self.wants_tickets() => Some(OwnKeys::Unwanted),
-            false if self.node_context().common_level() < TICKETS_LEVEL => Some(OwnKeys::OlderMember),
+            false if self.node_context().common_level(&self.published.load().profiles) < TICKETS_LEVEL => {
+                Some(OwnKeys::OlderMember)
+            }
             false => Some(OwnKeys::NotYet),
         }
     }

@@ -152,7 +152,12 @@ fn report_refusal(shared: &Shared, hello: &Hello, from: SocketAddr, refusal: &Fr
             reason.as_str(),
         ),
         Frame::Removed => {
-            (format!("{} was removed and came back", hello.name), "it was notified of its removal")
+            let expected = shared.removed_while_connected.lock().unwrap_or_else(PoisonError::into_inner);
+            if expected.contains(&hello.node) {
+                return;
+            }
+            let why = "it was notified of its removal; disable Cygnet there, and clear its state directory";
+            (format!("{} was removed and came back", hello.name), why)
         }
         _ => return,
     };
@@ -205,6 +210,16 @@ fn accept_hello(
     }
     if shared.published.load().members.was_removed(hello.node) {
         return Err(Frame::Removed);
+    }
+    if hello.is_removal_notice {
+        shared.input(Input::Removed);
+    }
+    if hello.is_removal_notice || shared.view.load().removed {
+        let name = shared.own().map(|own| own.name).unwrap_or_default();
+        return refuse(format!(
+            "{name} was removed from the cluster; `cygnet cluster remove {name}` if it is still listed, then clear its \
+             state directory and join it again"
+        ));
     }
     let peer = find_or_add_peer(shared, hello, proved.is_some())?;
     peer.level.store(u64::from(hello.level), Ordering::Relaxed);

@@ -20,6 +20,7 @@ use super::keys::ENCRYPTED_KEY_MAX;
 use super::machines::SetMachine;
 use super::members::{ADDRESSES_MAX, HASH_BYTES, MEMBERS_MAX, Token, WireMember};
 use super::names::{self, SetNames};
+use super::profiles::Profile;
 use super::servers::Admin;
 
 /// The newest kind of command, or of request between nodes, that this version supports. Announced to the peers on
@@ -156,7 +157,7 @@ pub enum Kind {
     /// The limit of sticky clients is raised (level 8).
     #[prost(message, tag = "25")]
     MoreClients(ClientLimit),
-    /// A member listens on other addresses than before (level 9).
+    /// A member listens on other addresses than before, or has another profile (level 9).
     #[prost(message, tag = "26")]
     SetAddresses(MemberAddresses),
     /// Host names of servers have these addresses (level 10).
@@ -173,7 +174,7 @@ pub enum Kind {
     PutLargeAcme(PutAcme),
 }
 
-/// A member's new listening addresses.
+/// A member's listening addresses, and its profile.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MemberAddresses {
     /// The member's node ID.
@@ -182,6 +183,9 @@ pub struct MemberAddresses {
     /// Addresses with their ports as text, the first one first.
     #[prost(string, repeated, tag = "2")]
     pub addresses: Vec<String>,
+    /// `None` keeps the stored profile. It needs no feature level: see [`super::profiles`].
+    #[prost(message, optional, tag = "3")]
+    pub profile: Option<Profile>,
 }
 
 /// A new limit of sticky clients.

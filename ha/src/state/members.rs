@@ -321,7 +321,7 @@ impl Members {
         Ok(())
     }
 
-    pub(super) fn remove(&mut self, id: u64) -> Result<(), Refusal> {
+    pub(super) fn remove(&mut self, id: u64) -> Result<MemberRecord, Refusal> {
         let member = self.get(id).ok_or(Refusal::UnknownMember { id })?;
         if member.standing == Standing::Voter && self.voters().len() == 1 {
             return Err(Refusal::LastVoter);
@@ -330,8 +330,7 @@ impl Members {
         if self.members.values().filter(carries).all(|other| other.id == id) {
             return Err(Refusal::OnlyWitnessesLeft);
         }
-        self.members.remove(&id);
-        Ok(())
+        self.members.remove(&id).ok_or(Refusal::UnknownMember { id })
     }
 
     pub(super) fn promote(&mut self, id: u64) -> Result<(), Refusal> {
@@ -373,11 +372,11 @@ impl Members {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::state::{ADDRESSES_LEVEL, Command, Kind, State};
 
-    fn record(id: u64) -> MemberRecord {
+    pub(in crate::state) fn record(id: u64) -> MemberRecord {
         MemberRecord {
             id,
             name: format!("lb{id}"),
@@ -390,7 +389,11 @@ mod tests {
     }
 
     fn set(id: u64, addresses: &[&str]) -> MemberAddresses {
-        MemberAddresses { id, addresses: addresses.iter().map(|address| (*address).to_owned()).collect() }
+        MemberAddresses {
+            id,
+            addresses: addresses.iter().map(|address| (*address).to_owned()).collect(),
+            profile: None,
+        }
     }
 
     #[test]

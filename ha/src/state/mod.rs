@@ -13,6 +13,7 @@ pub mod keys;
 pub mod machines;
 pub mod members;
 pub mod names;
+pub mod profiles;
 pub mod servers;
 pub mod snapshot;
 #[cfg(test)]
@@ -38,6 +39,7 @@ pub use keys::{EncryptedKey, TicketKeyring};
 pub use machines::{DrainedMachine, Machines, SetMachine};
 pub use members::{MemberRecord, Members, Standing, Token, WireMember};
 pub use names::{Names, ResolvedAddress, ResolvedAddresses, SetNames, Slot};
+pub use profiles::{Profile, Profiles};
 pub use servers::{Admin, Servers};
 pub use snapshot::SnapshotError;
 
@@ -53,6 +55,7 @@ pub struct State {
     servers: Servers,
     clients: Clients,
     members: Members,
+    profiles: Profiles,
     tickets: TicketKeyring,
     /// Shared with its readers; only a batch of events copies it.
     chronicle: Arc<Chronicle>,
@@ -416,6 +419,12 @@ impl State {
         &self.members
     }
 
+    /// The profiles of present and former members.
+    #[must_use]
+    pub fn profiles(&self) -> &Profiles {
+        &self.profiles
+    }
+
     /// Keys of session tickets.
     #[must_use]
     pub fn tickets(&self) -> &TicketKeyring {
@@ -561,10 +570,17 @@ impl State {
             Kind::AdoptMembers(adopt) => self.members.adopt(&adopt.members).map(members),
             Kind::CreateToken(create) => self.members.create_token(create).map(members),
             Kind::AddMember(add) => self.members.add(add).map(members),
-            Kind::SetAddresses(set) => self.members.set_addresses(set).map(members),
+            Kind::SetAddresses(set) => {
+                self.members.set_addresses(set)?;
+                // An oversized profile is skipped and not refused, because older versions accept the entry.
+                if let Some(profile) = set.profile.as_ref().filter(|profile| profile.check().is_ok()) {
+                    self.profiles.set(set.id, profile.clone());
+                }
+                Ok(Outcome::Members { version })
+            }
             Kind::PromoteMember(which) => self.members.promote(which.id).map(members),
             Kind::RemoveMember(which) => {
-                self.members.remove(which.id)?;
+                self.profiles.add_former(self.members.remove(which.id)?);
                 Arc::make_mut(&mut self.chronicle).forget(which.id);
                 Ok(Outcome::Members { version })
             }

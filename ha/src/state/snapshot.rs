@@ -18,6 +18,7 @@ use super::keys::{EncryptedKey, TicketKeyring};
 use super::machines::SetMachine;
 use super::members::{Members, Token, WireMember};
 use super::names::{NameResolution, Names};
+use super::profiles::{Profiles, WireProfiles};
 use super::{Admin, Clients, LARGE_LEVEL, RESULTS_KEPT, Refusal, State, Unconfirmed, Version};
 
 const MAGIC: &[u8; 4] = b"CYGS";
@@ -91,6 +92,9 @@ struct Content {
     last_member: u64,
     #[prost(message, repeated, tag = "10")]
     tokens: Vec<Token>,
+    /// In any format: older versions may skip it.
+    #[prost(message, optional, tag = "21")]
+    profiles: Option<WireProfiles>,
     /// Since snapshot format 2.
     #[prost(message, optional, tag = "11")]
     unconfirmed: Option<WireUnconfirmed>,
@@ -264,6 +268,7 @@ impl State {
             members: self.members.iter().map(WireMember::from).collect(),
             last_member: self.members.last_id(),
             tokens: self.members.tokens().to_vec(),
+            profiles: self.profiles.to_wire(),
             unconfirmed: self.configuration.unconfirmed().map(WireUnconfirmed::from_unconfirmed),
             tickets: (!self.tickets.is_empty()).then(|| WireTickets::from_keyring(&self.tickets)),
             chronicle: (!self.chronicle.is_empty()).then(|| self.chronicle.to_wire()),
@@ -303,6 +308,10 @@ impl State {
         }
         state.members = Members::restore(&content.members, content.last_member, content.tokens)
             .ok_or_else(|| wrong("the members"))?;
+        if let Some(profiles) = content.profiles {
+            state.profiles =
+                Profiles::from_wire(profiles).ok_or_else(|| wrong("the profiles of the members"))?;
+        }
         if let Some(tickets) = content.tickets {
             state.tickets = tickets.into_keyring().ok_or_else(|| wrong("the keys of session tickets"))?;
         }

@@ -413,6 +413,7 @@ mod tests {
             here: false,
             connected: true,
             behind: None,
+            feature_level: None,
         };
         assert_eq!(format_addresses(&member), "10.0.0.2:7300");
         member.more = vec![at("192.0.2.2:7300")];

@@ -2,11 +2,12 @@
 //!
 //! 1. An unfit node does not keep the address while a fitter one could hold it.
 //! 2. An unfit node does not take the address from a holder that is as fit, or fitter. So fitness never flaps it.
+//! 3. A node that has stored its removal never stands for election again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cygnet_daemon::features::cluster::fitness::{backlogs, has_caught_up};
+use cygnet_daemon::features::cluster::fitness::{backlogs, exclusion, has_caught_up};
 use cygnet_daemon::shared::view::CHANGE_TIME;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::ranking::{BETTER_FOR, Backlogs, WORSE_FOR};
@@ -96,7 +97,12 @@ impl Feature for Fitness {
             let election_delay = host.world.plan.interval * 3;
             process.is_over = has_caught_up(host.now, host.view, process.is_confirmed, election_delay);
         }
-        host.set_readiness(self.readiness(process, host));
+        let readiness = self.readiness(process, host);
+        let machine = host.world.node(host.id.node);
+        ensure(!(readiness.ready && machine.has_stored_removal && machine.has_log(host.id)), || {
+            format!("node {} was removed, and stands for election", machine.id)
+        })?;
+        host.set_readiness(readiness);
         Ok(())
     }
 
@@ -122,8 +128,9 @@ impl Fitness {
         if self.flaw == Some(Flaw::YieldToAll) {
             backlogs.peers.clear();
         }
-        let reason = if process.is_over { "" } else { "it catches up" }.to_owned();
-        Readiness { ready: process.is_over, reason, backlogs, ..Readiness::default() }
+        let obstacle = exclusion(host.view).or((!process.is_over).then_some("it catches up"));
+        let reason = obstacle.unwrap_or_default().to_owned();
+        Readiness { ready: obstacle.is_none(), reason, backlogs, ..Readiness::default() }
     }
 
     fn observe(&mut self, world: &World) {

@@ -9,6 +9,7 @@ mod campaigns;
 mod clock;
 mod dns;
 mod fitness;
+mod members;
 mod mutations;
 mod operations;
 mod primary;

@@ -388,6 +388,7 @@ fn operator_origin(entry: &Entry) -> Option<Origin> {
         | Kind::AnnounceTicketKey(_)
         | Kind::UseTicketKey(_)
         | Kind::MoreClients(_)
+        | Kind::SetAddresses(_)
         | Kind::AdoptMembers(_) => None,
         _ => command.origin,
     }

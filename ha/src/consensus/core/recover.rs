@@ -90,8 +90,14 @@ impl<S: LogStore> Core<S> {
         for entry in store.log_after(common) {
             match Command::decode(&command_of(entry)).ok().and_then(|command| command.kind) {
                 Some(Kind::PutConfig(put)) => discarded.configurations.push(put),
-                // No loss: the nodes of the other epoch have clients and keys of their own.
-                Some(Kind::Clients(_) | Kind::AnnounceTicketKey(_) | Kind::UseTicketKey(_)) | None => {}
+                // No loss: the nodes of the other epoch have clients, keys and addresses of their own.
+                Some(
+                    Kind::Clients(_)
+                    | Kind::AnnounceTicketKey(_)
+                    | Kind::UseTicketKey(_)
+                    | Kind::SetAddresses(_),
+                )
+                | None => {}
                 Some(_) => discarded.changes += 1,
             }
         }

@@ -1,5 +1,7 @@
 //! The leader's maintenance of the members, and the choice of the leader.
 
+use std::net::SocketAddr;
+
 use super::{LogStore, Node};
 use crate::consensus::core::{Core, CoreError};
 use crate::consensus::frame::Frame;
@@ -25,7 +27,7 @@ impl<S: LogStore, R> Node<S, R> {
             if let Some(leader) = core.leader().filter(|_| self.active && core.last() == core.commit()) {
                 self.send_best_effort(leader, Frame::Lead);
             }
-            return;
+            return self.propose_profiles();
         }
         let due = self.countdown.due(now.ms(), self.context.unix_ms).or_else(|| self.change_of_members(core));
         let crowded = core.state().clients().is_crowded();
@@ -35,6 +37,7 @@ impl<S: LogStore, R> Node<S, R> {
             let (sequence, command) = self.command(kind);
             self.submit(sequence, command.encode(), false);
         }
+        self.propose_profiles();
     }
 
     fn change_of_members(&self, core: &Core<S>) -> Option<Kind> {
@@ -52,20 +55,26 @@ impl<S: LogStore, R> Node<S, R> {
 
     /// The command for a member that announces other addresses than the log has.
     fn new_addresses(&self, members: &Members) -> Option<Kind> {
-        // A lone node has no peers that need its address, and an older version may still join it. But one that
-        // was standalone has port 0 in the log, at which a joining node could not reach it.
-        if members.iter().count() < 2 && members.iter().all(|member| member.address.port() != 0) {
-            return None;
-        }
         members.iter().find_map(|member| {
-            let peer = self.context.peers.get(&member.id);
-            let said = peer.map_or(&self.context.listens_on, |peer| &peer.listens_on);
-            let set =
-                MemberAddresses { id: member.id, addresses: said.iter().map(ToString::to_string).collect() };
-            // Another member's address would be refused for ever.
-            let new = !said.is_empty() && !member.addresses().eq(said.iter().copied());
-            (new && members.clone().set_addresses(&set).is_ok()).then_some(Kind::SetAddresses(set))
+            if member.addresses().eq(self.listens_on(member.id).iter().copied()) {
+                return None;
+            }
+            self.announced_addresses(members, member.id).map(Kind::SetAddresses)
         })
+    }
+
+    fn listens_on(&self, id: u64) -> &[SocketAddr] {
+        if id == self.settings.id {
+            return &self.context.listens_on;
+        }
+        self.context.peers.get(&id).map(|peer| peer.listens_on.as_slice()).unwrap_or_default()
+    }
+
+    /// The addresses that a member announces; `None` if the log would refuse them, as it does another member's.
+    pub(super) fn announced_addresses(&self, members: &Members, id: u64) -> Option<MemberAddresses> {
+        let addresses = self.listens_on(id).iter().map(ToString::to_string).collect();
+        let set = MemberAddresses { id, addresses, profile: None };
+        members.clone().set_addresses(&set).is_ok().then_some(set)
     }
 
     /// Lets a node that holds an address lead, unless this node holds one too.

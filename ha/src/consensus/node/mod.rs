@@ -12,6 +12,7 @@ mod changes;
 mod chronicle;
 mod members;
 mod problems;
+mod profiles;
 mod reads;
 mod records;
 mod recovery;
@@ -128,7 +129,7 @@ impl<S: LogStore, R> Node<S, R> {
             slow_reported: None,
             discarded: None,
             stopped: None,
-            view: Arc::default(),
+            view: Arc::new(CoreView { removed: settings.is_removed, ..CoreView::default() }),
             out: Effects::default(),
             settings,
         }
@@ -140,11 +141,19 @@ impl<S: LogStore, R> Node<S, R> {
         self.out.restored = true;
         let begun = self.core.as_mut().map_or(Ok(Output::default()), Core::advance);
         self.follow_state(false, now);
+        if self.is_removed() {
+            return self.unless_failed(Err(CoreError::Removed));
+        }
         let begun = begun.and_then(|output| {
             self.send(output.messages);
             self.follow_members()
         });
         self.unless_failed(begun);
+    }
+
+    /// Whether the cluster has removed this node. The driver must store that for [`NodeSettings::is_removed`].
+    pub fn is_removed(&self) -> bool {
+        self.view.removed
     }
 
     /// Updates the node's view of its surroundings.
@@ -178,7 +187,7 @@ impl<S: LogStore, R> Node<S, R> {
             Input::Active(active) => self.active = active,
             Input::LeadershipRequest { from } => self.on_leadership_request(from),
             Input::Adopt { from, epoch } => return self.adopt(from, epoch, now),
-            Input::Removed if self.core.is_some() => return Err(CoreError::Removed),
+            Input::Removed if !self.is_removed() => return Err(CoreError::Removed),
             Input::Removed => {}
             Input::Clients { records, dropped } => self.records.offer(records, dropped),
             Input::ExpireClients(expiry) => self.propose_expiry(expiry),

@@ -102,8 +102,8 @@ impl<S: LogStore, R> Node<S, R> {
     /// The highest feature level that may be proposed: the one that every member has announced, or the one that the
     /// log already needs.
     pub(super) fn level(&self) -> u32 {
-        let in_log = self.core.as_ref().map_or(0, |core| core.state().level());
-        self.context.common_level().max(in_log.min(self.context.level))
+        let Some(state) = self.state() else { return 0 };
+        self.context.common_level(state.profiles()).max(state.level().min(self.context.level))
     }
 
     /// The replicated state, also after an error.
@@ -144,7 +144,7 @@ impl<S: LogStore, R> Node<S, R> {
                 matched: core.voters().iter().chain(core.learners()).filter_map(matched).collect(),
                 stopped: None,
                 fetching: core.is_waiting() || core.is_incomplete(),
-                removed: false,
+                removed: self.is_removed(),
                 last: core.last(),
                 contradictions: core.contradictions().iter().map(|found| self.named(found)).collect(),
                 unusable: unusable.collect(),

@@ -3,7 +3,7 @@
 #![allow(missing_docs, reason = "the names of most fields say it all")]
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use raft::eraftpb::Message;
@@ -16,7 +16,7 @@ use crate::consensus::soft::SOFT_MAX;
 use crate::consensus::store::Epoch;
 use crate::events::{Event, Severity};
 use crate::state::command::BATCH_RECORDS_MAX;
-use crate::state::{ClientExpiry, ClientRecord, Kind, MemberRecord, Members};
+use crate::state::{ClientExpiry, ClientRecord, Kind, MemberRecord, Members, Profiles};
 
 /// The settings of a node.
 #[derive(Clone, Debug)]
@@ -25,6 +25,8 @@ pub struct NodeSettings {
     pub id: u64,
     /// The members as its file lists them.
     pub listed: Vec<MemberRecord>,
+    /// An earlier process has learnt that the cluster has removed this node.
+    pub is_removed: bool,
     /// The state directory, for messages.
     pub directory: String,
     /// The sequence number before that of the first change. It must be random for each process: a number that the log
@@ -48,6 +50,7 @@ impl NodeSettings {
         Self {
             id,
             listed,
+            is_removed: false,
             directory: String::new(),
             first_sequence,
             life,
@@ -68,6 +71,8 @@ pub struct NodeContext {
     pub level: u32,
     /// This node's listening addresses.
     pub listens_on: Vec<SocketAddr>,
+    /// The real addresses of the machines by node ID, this one included. A member without an entry gets no new profile.
+    pub host_addresses: BTreeMap<u64, Vec<IpAddr>>,
     /// A service on this node terminates TLS.
     pub wants_tickets: bool,
     /// The other nodes.
@@ -91,10 +96,10 @@ impl NodeContext {
         (voters.iter().filter(speaks).filter(|id| !silent.contains(id)).count(), voters.len() / 2 + 1)
     }
 
-    /// The lowest feature level that any member has announced. A member that was never connected counts as the oldest
-    /// version.
-    pub fn common_level(&self) -> u32 {
-        self.peers.values().map(|peer| peer.level.max(1)).fold(self.level, u32::min)
+    /// The lowest feature level that any member has announced. A member that was never connected to the cluster counts as
+    /// the oldest version.
+    pub fn common_level(&self, profiles: &Profiles) -> u32 {
+        self.peers.iter().map(|(id, peer)| profiles.level(*id, peer.level).max(1)).fold(self.level, u32::min)
     }
 }
 

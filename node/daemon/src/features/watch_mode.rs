@@ -1,8 +1,9 @@
 //! Finds the faults of an address that keepalived or ucarp moves: a holder without a serving Cygnet, and a node whose daemon
-//! has ended.
+//! has ended. A holder outside of the cluster is tested in hold mode too.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use crate::features::cluster::former;
 use crate::features::node_mode::other_daemon::{self, OtherDaemon};
 use crate::features::probes::ports_of;
 use crate::shared::context::NodeContext;
@@ -38,19 +40,22 @@ pub(crate) async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<Stri
     loop {
         sleep(INTERVAL).await;
         let (cluster, view, views) = (node.running.borrow().cluster.clone(), node.view(), node.vip_views());
-        let watched: Vec<&Vip> = cluster.vips.iter().filter(|vip| vip.mode == Mode::Watch).collect();
+        let watches = cluster.vips.iter().any(|vip| vip.mode == Mode::Watch);
         let test = async |vip: &Vip| {
             let state = views.iter().find(|it| it.name == vip.name)?;
+            if vip.mode != Mode::Watch && !is_held_outside(&node, state, &view) {
+                return None;
+            }
             is_unserved(&cluster, vip, state, &view).await.then(|| vip.name.clone())
         };
         let mut failed: Vec<String> =
-            join_all(watched.iter().copied().map(test)).await.into_iter().flatten().collect();
+            join_all(cluster.vips.iter().map(test)).await.into_iter().flatten().collect();
         // A single failure may have met a move.
         let before = std::mem::replace(&mut suspects, failed.clone());
         failed.retain(|name| before.contains(name));
         unserved.send_replace(failed);
 
-        let ended = if watched.is_empty() { None } else { daemon.ended().await };
+        let ended = if watches { daemon.ended().await } else { None };
         node.events.set_fault(&DAEMON_GONE, ended.map(|daemon| format!("{daemon} has ended")));
     }
 }
@@ -80,6 +85,18 @@ impl DaemonWatch {
         }
         self.last_seen.as_ref()
     }
+}
+
+/// Whether the holder of an address that this node could hold is known to be no member.
+fn is_held_outside(node: &NodeContext, state: &VipView, view: &ClusterView) -> bool {
+    let Some(holder) = state.holder else { return false };
+    // Reports have no link-local addresses.
+    let is_link_local = matches!(holder, IpAddr::V6(address) if address.is_unicast_link_local());
+    let is_stranger = !is_link_local
+        && view.balancers().all(|peer| {
+            peer.last_report.iter().flat_map(|report| &report.addresses).any(|own| !own.contains(&holder))
+        });
+    state.mode == Mode::Hold && is_stranger || former::claimant(node, state).is_some()
 }
 
 /// A holder that sends no reports may only be cut off, or run another balancer, so its ports decide.

@@ -350,6 +350,7 @@ impl Node {
         tasks.spawn(why::move_costs::record(node(), self.status.clone()));
         tasks.spawn(reconciler::last_run::record(node()));
         tasks.spawn(self.when_in_charge(self.context.files.clone().keep_retrying()));
+        tasks.spawn(cluster::former::run(node()));
         tasks.spawn(cluster::catch_up::wait(node(), self.caught_up.clone()));
         tasks.spawn(access::serve(node(), self.security.clone(), self.router()));
         tasks.spawn(metrics::serve(node(), self.metrics.clone().routes()));

@@ -195,6 +195,8 @@ pub(crate) fn facts() -> Facts {
         contradictions: Vec::new(),
         unusable: Vec::new(),
         members: vec![member(1, true), member(2, false)],
+        removed: false,
+        removed_holders: Vec::new(),
         vips: vec![vip()],
         services: vec![ServiceFacts {
             primaries: Vec::new(),

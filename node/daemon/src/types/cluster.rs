@@ -1,6 +1,6 @@
 //! The JSON types of the routes about members and tokens.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use cygnet_ha::state::Standing;
 use serde::{Deserialize, Serialize};
@@ -50,6 +50,19 @@ pub struct MemberView {
     pub connected: bool,
     /// The number of log entries by which the member lags; only the leader knows it.
     pub behind: Option<u64>,
+    /// The feature level that the cluster has stored for the member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_level: Option<u32>,
+}
+
+/// A removed node whose machine advertises a virtual address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemovedHolder {
+    pub vip: String,
+    /// The name that the node had as a member.
+    pub node: String,
+    /// The source address of the advertisements.
+    pub source: IpAddr,
 }
 
 /// An action on a member.

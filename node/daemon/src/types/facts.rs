@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::acme::AcmeCertificate;
 use crate::types::certificates::CertificateFlaw;
+use crate::types::cluster::RemovedHolder;
 use crate::types::configuration::FileFacts;
 use crate::types::findings::VIP;
 use crate::types::forward::ForwardFacts;
@@ -69,6 +70,12 @@ pub struct Facts {
     pub unusable: Vec<Unusable>,
     /// All members in the order of the node file, including this node.
     pub members: Vec<MemberFacts>,
+    /// The cluster has removed this node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removed: bool,
+    /// The removed nodes that claim virtual addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_holders: Vec<RemovedHolder>,
     /// The virtual addresses from the view of this node; empty on a witness.
     pub vips: Vec<VipView>,
     pub services: Vec<ServiceFacts>,
@@ -505,7 +512,7 @@ pub struct TrafficFaults {
     /// The number of open connections, while the node can accept no more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection_limit: Option<usize>,
-    /// The watched addresses, by name, whose holder serves no client.
+    /// The addresses, by name, that are watched or held outside of the cluster, and whose holder serves no client.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unserved_vips: Vec<String>,
     /// The problem of the page's port.

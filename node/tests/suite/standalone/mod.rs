@@ -479,16 +479,11 @@ fn a_start_that_cannot_work_names_cause_and_remedy() {
 #[test]
 fn a_site_without_any_address_is_refused_while_a_member_may_be_older() {
     let lines = "source = \"127.0.0.1\"";
-    let [mut lb1, mut lb2, mut witness] = Node::cluster([("lb1", lines), ("lb2", lines), ("witness", "")]);
-    [&mut lb1, &mut lb2, &mut witness].into_iter().for_each(Node::spawn);
-    [&lb1, &lb2, &witness].into_iter().for_each(Node::decides);
+    // lb2 never starts, so its version is unknown.
+    let [mut lb1, _lb2, mut witness] = Node::cluster([("lb1", lines), ("lb2", lines), ("witness", "")]);
+    [&mut lb1, &mut witness].into_iter().for_each(Node::spawn);
+    [&lb1, &witness].into_iter().for_each(Node::decides);
     let site = format!("[[site]]\nnames = ['localhost']\ntls = false\nservers = ['{}']\n", server("one"));
-    until("a site is accepted", || lb1.try_apply(&format!("{site}listen = ['{}']\n", lb1.listen())).ok());
-    // After its restart, lb1 does not know the version of lb2.
-    lb2.kill();
-    lb1.kill();
-    lb1.start();
-    until("lb1 has the site", || lb1.cygnet(&["config", "show"]).out.contains("listen"));
     assert_fails(&lb1.try_apply(&site), 6, &["lb2 may be too old for a [[site]] without `listen`"]);
 }
 

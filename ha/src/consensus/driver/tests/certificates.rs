@@ -62,7 +62,7 @@ async fn certificate_is_refused_while_a_member_is_too_old() {
     two.stop().await;
     two.level = 6;
     two.start();
-    wait("the older node", || one.handle().shared.node_context().common_level() == 6).await;
+    wait("the older node", || one.handle().shared.node_context().peers[&2].level == 6).await;
     let put = async || one.handle().put_certificate("shop", &pem(SECRET), false, "anna").await;
     let refused = put().await.unwrap_err();
     assert_eq!(refused, ProposeError::TooOld { common: 6, needed: 7 });

@@ -276,11 +276,52 @@ async fn removed_member_is_notified_and_the_cluster_continues() {
     wait("the removed node to know", || two.handle().status().removed).await;
     let stopped = two.handle().status().stopped.unwrap();
     assert!(stopped.contains("removed from the cluster") && stopped.contains("join it again"), "{stopped}");
-    two.stop().await;
-    two.start();
-    wait("it is told again", || two.handle().status().removed).await;
+    assert!(!one.said("came back"), "it was never away");
     let last = one.handle().remove_member(1, false).await.unwrap_err();
     assert!(last.to_string().contains("the only voter"), "{last}");
+    one.stop().await;
+    two.stop().await;
+    std::fs::remove_file(two.dir.path().join(FILE_NAME)).unwrap();
+    two.start();
+    assert!(two.handle().status().removed, "it knows without a peer and without its log");
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn survivor_at_a_new_address_remembers_its_peer_and_notifies_it_of_its_removal() {
+    let (mut one, mut two) = pair().await;
+    let host = [192, 0, 2, 2].into();
+    two.handle().set_host_addresses([(2, vec![host])].into());
+    wait("the profile", || one.handle().stored_level(2).is_some()).await;
+    two.stop().await;
+    one.stop().await;
+
+    let address = own_address();
+    one.start_on(&[address]);
+    wait("the log", || one.voters() == 2).await;
+    assert_eq!(one.handle().status().members[0].address, address);
+    assert!(one.handle().older_than(FEATURE_LEVEL).is_empty());
+    one.handle().recover().await.unwrap();
+    let stored = || one.handle().shared.published.load().members.get(1).unwrap().address;
+    wait("the new address in the log", || stored() == address).await;
+    one.handle().remove_member(2, false).await.unwrap();
+
+    two.start();
+    wait("its old log", || two.voters() == 2).await;
+    assert!(!two.handle().status().removed, "it connects to the old address");
+    one.handle().notify_removed(one.handle().former_member_at(host).unwrap()).await;
+    wait("the notice", || two.handle().status().removed).await;
+    one.stop().await;
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn profile_of_an_older_leader_is_proposed_by_its_peer() {
+    let older = crate::state::profiles::PROFILES_LEVEL - 1;
+    let (mut one, mut two) = pair_at(older).await;
+    two.handle().raise_level();
+    two.handle().set_host_addresses([(1, Vec::new())].into());
+    wait("the profile", || two.handle().stored_level(1) == Some(older)).await;
     one.stop().await;
     two.stop().await;
 }

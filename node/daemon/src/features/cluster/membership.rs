@@ -20,7 +20,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The members as this node sees them.
-pub(crate) fn members(status: &Status) -> Members {
+pub(crate) fn members(log: &Handle) -> Members {
+    let status = log.status();
     let member = |member: &cygnet_ha::consensus::MemberStatus| MemberView {
         id: member.id,
         name: member.name.clone(),
@@ -34,6 +35,7 @@ pub(crate) fn members(status: &Status) -> Members {
         here: member.id == status.id,
         connected: member.connected,
         behind: member.matched.map(|matched| status.commit.saturating_sub(matched)),
+        feature_level: log.stored_level(member.id),
     };
     Members {
         members: status.members.iter().map(member).collect(),
@@ -83,7 +85,7 @@ pub(crate) async fn change(
                 format!("{name}, this node, is no member any more, and gives its virtual addresses up")
             } else {
                 removed?;
-                format!("{name} is no member any more; it stops when it hears of it")
+                format!("{name} is no member any more; disable Cygnet there, and clear its state directory")
             }
         }
         MemberAction::Promote => {

@@ -2,6 +2,7 @@
 
 pub(crate) mod catch_up;
 pub mod fitness;
+pub(crate) mod former;
 pub(crate) mod identity;
 pub(crate) mod membership;
 pub(crate) mod routes;

@@ -23,7 +23,7 @@ pub(crate) fn routes(node: Arc<NodeContext>) -> Router {
 }
 
 async fn members(State(node): State<Arc<NodeContext>>) -> Response {
-    respond(async { Ok(membership::members(&node.log.status())) }).await
+    respond(async { Ok(membership::members(&node.log)) }).await
 }
 
 async fn change_members(State(node): State<Arc<NodeContext>>, request: Body<MemberChange>) -> Response {

@@ -23,6 +23,11 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         let remedy = "keep them on a network of their own, or begin with `cygnet cluster init`".to_owned();
         found.add(Kind::InsecureLinks, CLUSTER, note(what, remedy));
     }
+    if facts.removed {
+        let what = format!("{} was removed from the cluster", facts.node);
+        let remedy = "stop it and clear its state directory; then disable it, or join it again";
+        return found.add(Kind::NoQuorum, CLUSTER, degraded(what, remedy));
+    }
     let quorum = &facts.quorum;
     if let Some(why) = &quorum.stopped {
         let what = format!("{} takes no part in the cluster any more: {why}", facts.node);
@@ -176,6 +181,10 @@ fn check_member(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
         format!("check `systemctl status cygnet` on {} and the way to {}", member.name, member.address);
     if member.heard_age_ms.is_none() {
         remedy += &format!("; firewalls must allow TCP port {}", member.address.port());
+        // Only a recovery or a join leaves one voter beside other members.
+        if facts.quorum.voters == 1 {
+            remedy += "; if both nodes have new addresses, remove it and join it again";
+        }
     }
     found.add(Kind::NodeLost, &node(&member.name), degraded(what, remedy));
 }

@@ -56,9 +56,9 @@ impl Elections {
         self.node.set_running_version(running.version);
         let view = self.node.view();
         running.drained = drained.is_some() && !view.is_removed;
-        let (ready, reason) = match (drained, running.readiness()) {
-            _ if view.is_removed => (false, "this node was removed from the cluster".to_owned()),
-            (Some(drained), _) => (false, drained.reason()),
+        let barred = fitness::exclusion(&view).map(str::to_owned).or_else(|| drained.map(Drained::reason));
+        let (ready, reason) = match (barred, running.readiness()) {
+            (Some(reason), _) => (false, reason),
             (None, (true, _)) if !caught_up => (false, CATCHING_UP.to_owned()),
             // Until the rules are installed, the kernel would reset the clients of a forwarded service.
             (None, (true, _)) if self.forward.is_starting() => {

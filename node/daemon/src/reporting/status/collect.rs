@@ -23,6 +23,7 @@ use crate::base::costly::{Throttle, aside};
 use crate::features::acme::Acme;
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::clients::rates;
+use crate::features::cluster::former;
 use crate::features::connections::OpenConnections;
 use crate::features::connections::routes::ConnectionsApi as _;
 use crate::features::dns::HostNames;
@@ -118,6 +119,8 @@ impl FactSource for StatusCollector {
             contradictions: status.contradictions.clone(),
             unusable: status.unusable.clone(),
             members: self.members(&status),
+            removed: status.removed,
+            removed_holders: former::facts(&self.node),
             vips: self.node.vip_views().to_vec(),
             services: Vec::new(),
             far_vips: running.address_check.far.clone(),

@@ -9,6 +9,7 @@ use cygnet_ha::vip::{Mode, Role, RouteView, VipView, shown};
 
 use crate::base::age::age;
 use crate::shared::network::address_check::interface_remedy;
+use crate::types::cluster::RemovedHolder;
 use crate::types::facts::{Facts, MemberFacts, has_standby};
 use crate::types::findings::{self, Findings, degraded, down, note};
 use crate::types::report::NodeReport;
@@ -154,10 +155,23 @@ fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
             degraded(format!("{name} has no standby that is ready"), explain_missing_standby(facts)),
         );
     }
-    if let Some(holder) = vip.holder.filter(|_| facts.faults.unserved_vips.contains(&vip.name)) {
+    let is_unserved = facts.faults.unserved_vips.contains(&vip.name);
+    if let Some(RemovedHolder { node, source, .. }) = removed_holder(facts, vip) {
+        let what = format!("{name} is claimed by {source}, the machine of the removed node {node}");
+        let remedy = "stop and disable Cygnet there, and clear its state directory";
+        let reason = if is_unserved {
+            down(format!("{what}, which refuses the clients"), remedy)
+        } else {
+            degraded(what, remedy)
+        };
+        found.add(Kind::AddressConflict, &subject, reason);
+    } else if is_unserved && let Some(holder) = vip.holder {
         let what = format!("{name} is on {holder}, where no Cygnet serves it");
-        let remedy =
-            "start Cygnet there, or stop keepalived or ucarp there; then let them run `cygnet vip check`";
+        let remedy = if vip.mode == Mode::Hold {
+            "that machine is no member: stop Cygnet, keepalived or ucarp there"
+        } else {
+            "start Cygnet there, or stop keepalived or ucarp there; then let them run `cygnet vip check`"
+        };
         found.add(Kind::ServiceDown, &subject, down(what, remedy));
     }
     if let Some(why) = vip.ranking.peers.iter().find_map(|peer| peer.no_path.as_ref()) {
@@ -182,6 +196,10 @@ fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
     }
     check_routes(facts, vip, found);
     check_foreign_routers(facts, vip, found);
+}
+
+fn removed_holder<'f>(facts: &'f Facts, vip: &VipView) -> Option<&'f RemovedHolder> {
+    facts.removed_holders.iter().find(|removed| removed.vip == vip.name)
 }
 
 /// The remedy if two nodes that are connected to each other both hold an address.
@@ -216,6 +234,7 @@ fn check_foreign_routers(facts: &Facts, vip: &VipView, found: &mut Findings) {
     let mut add_note =
         |what: String, remedy: &str| found.add(Kind::ForeignRouter, &subject(&vip.name), note(what, remedy));
     if let Some(holder) = vip.holder.filter(|holder| vip.role == Role::Standby && is_foreign(facts, *holder))
+        && removed_holder(facts, vip).is_none()
     {
         let what = format!("vip {}: {holder} holds it, and is no member of this cluster", vip.name);
         add_note(what, "if it should be one: `cygnet cluster join` there");
@@ -303,6 +322,19 @@ mod tests {
             status.reasons[0].what,
             "vip www (192.0.2.100) is on lb2, which is not ready: set to coexist"
         );
+    }
+
+    #[test]
+    fn a_removed_holder_is_named_and_is_an_outage_if_it_refuses_clients() {
+        let mut facts = facts();
+        let source = IpAddr::from([192, 0, 2, 9]);
+        facts.vips[0] = VipView { role: Role::Standby, holder: Some(source), ..vip() };
+        facts.removed_holders = vec![RemovedHolder { vip: "www".into(), node: "lb9".into(), source }];
+        let status = Status::of(facts.clone());
+        assert_eq!(status.verdict, Verdict::Degraded);
+        assert!(status.reasons[0].what.ends_with("the removed node lb9"), "{:?}", status.reasons);
+        facts.faults.unserved_vips = vec!["www".into()];
+        assert_eq!(Status::of(facts).verdict, Verdict::Down);
     }
 
     #[test]

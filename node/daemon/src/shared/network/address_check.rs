@@ -19,6 +19,8 @@ pub(crate) struct AddressCheck {
     /// The node's own addresses, without virtual ones; `None` if there are too many, or if they cannot be
     /// read.
     pub(crate) own: Option<Vec<IpAddr>>,
+    /// The real addresses on the interfaces of the advertisements, link-local ones included.
+    pub(crate) advert_sources: BTreeSet<IpAddr>,
     /// Services with listen addresses that are neither virtual nor on an interface of this node.
     pub(crate) missing: Vec<(String, IpAddr)>,
     /// Virtual addresses that are in no network of their interface.
@@ -64,7 +66,15 @@ impl AddressCheck {
             .iter()
             .filter(|own| is_reachable_address(own) && !known_virtual.contains(&own.address));
         let own: BTreeSet<IpAddr> = own.map(|own| own.address).collect();
+        let advertising: BTreeSet<String> =
+            cluster.vips.iter().filter_map(|vip| interface(vip, vip.all_addresses().next()?)).collect();
+        let advert_sources = snapshot.addresses.iter().filter(|own| {
+            !own.ours
+                && !known_virtual.contains(&own.address)
+                && snapshot.link_at(own.interface).is_some_and(|link| advertising.contains(&link.name))
+        });
         Self {
+            advert_sources: advert_sources.map(|own| own.address).collect(),
             missing: missing.collect(),
             far: far.collect(),
             own: (own.len() <= OWN_ADDRESSES_MAX).then(|| own.into_iter().collect()),

@@ -29,6 +29,12 @@ pub fn has_caught_up(now: Time, view: &ClusterView, is_confirmed: bool, election
         || now.since(Time::ZERO) >= CONNECT_TIME.saturating_sub(overlap)
 }
 
+/// Why this node must hold no address, not even as the last resort.
+#[must_use]
+pub fn exclusion(view: &ClusterView) -> Option<&'static str> {
+    view.is_removed.then_some("this node was removed from the cluster")
+}
+
 /// How far each balancer is behind the log.
 ///
 /// A new process knows only from the others' reports whether it is outdated. Until then it yields to none, and preempts none.

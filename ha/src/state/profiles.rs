@@ -1,0 +1,173 @@
+//! The profiles of present and former members: the facts that the cluster needs while a node is away.
+//!
+//! Profiles need no feature level, so they also work in a cluster of two versions, and prevent no downgrade. That is safe
+//! because the outcome of no entry depends on them. A version before [`PROFILES_LEVEL`] skips them, so its snapshots
+//! lack them, and the nodes then propose theirs again.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use prost::Message;
+
+use super::command::{CommandError, NAME_MAX, within};
+use super::members::{MEMBERS_MAX, MemberRecord, WireMember};
+
+/// From this level on a node proposes its own profile.
+pub const PROFILES_LEVEL: u32 = 18;
+
+/// Most host addresses in a profile.
+pub const HOST_ADDRESSES_MAX: usize = 32;
+
+/// Most former members that are remembered. The one that was removed first is forgotten first.
+pub const FORMER_MAX: usize = MEMBERS_MAX;
+
+/// The facts that a member has last announced about itself.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Profile {
+    /// The feature level of its program.
+    #[prost(uint32, tag = "1")]
+    pub level: u32,
+    /// The real addresses of its machine as text. Its advertisements come from one of them.
+    #[prost(string, repeated, tag = "2")]
+    pub host_addresses: Vec<String>,
+}
+
+impl Profile {
+    pub(super) fn check(&self) -> Result<(), CommandError> {
+        within("the list of host addresses", self.host_addresses.len(), HOST_ADDRESSES_MAX)?;
+        self.host_addresses.iter().try_for_each(|address| within("a host address", address.len(), NAME_MAX))
+    }
+}
+
+/// The profiles by node ID, and the former members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Profiles {
+    by_id: BTreeMap<u64, Profile>,
+    /// In the order of their removal.
+    former: Vec<MemberRecord>,
+}
+
+/// The profiles in a snapshot.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct WireProfiles {
+    #[prost(btree_map = "uint64, message", tag = "1")]
+    by_id: BTreeMap<u64, Profile>,
+    #[prost(message, repeated, tag = "2")]
+    former: Vec<WireMember>,
+}
+
+impl Profiles {
+    /// The profile of a present or former member.
+    #[must_use]
+    pub fn get(&self, id: u64) -> Option<&Profile> {
+        self.by_id.get(&id)
+    }
+
+    /// The feature level of a member: `announced` to this process, or the stored one if that is 0. 0 is unknown.
+    #[must_use]
+    pub fn level(&self, id: u64, announced: u32) -> u32 {
+        match announced {
+            0 => self.get(id).map_or(0, |profile| profile.level),
+            announced => announced,
+        }
+    }
+
+    /// The former member whose machine had `address`, unless one of `members` has it now.
+    pub fn former_at<'m>(
+        &self,
+        address: IpAddr,
+        mut members: impl Iterator<Item = &'m MemberRecord>,
+    ) -> Option<&MemberRecord> {
+        let former = self.former.iter().rev().find(|former| self.has_address(former, address))?;
+        (!members.any(|member| self.has_address(member, address))).then_some(former)
+    }
+
+    fn has_address(&self, member: &MemberRecord, address: IpAddr) -> bool {
+        member.addresses().any(|own| own.ip() == address)
+            || self.get(member.id).is_some_and(|it| it.host_addresses.contains(&address.to_string()))
+    }
+
+    pub(super) fn set(&mut self, id: u64, profile: Profile) {
+        self.by_id.insert(id, profile);
+    }
+
+    pub(super) fn add_former(&mut self, member: MemberRecord) {
+        if self.former.len() >= FORMER_MAX {
+            let oldest = self.former.remove(0);
+            self.by_id.remove(&oldest.id);
+        }
+        self.former.push(member);
+    }
+
+    pub(super) fn to_wire(&self) -> Option<WireProfiles> {
+        (*self != Self::default()).then(|| WireProfiles {
+            by_id: self.by_id.clone(),
+            former: self.former.iter().map(WireMember::from).collect(),
+        })
+    }
+
+    pub(super) fn from_wire(wire: WireProfiles) -> Option<Self> {
+        let former: Vec<MemberRecord> = wire.former.iter().map(WireMember::resolve).collect::<Option<_>>()?;
+        let fits = former.len() <= FORMER_MAX
+            && wire.by_id.len() <= MEMBERS_MAX + FORMER_MAX
+            && wire.by_id.values().all(|profile| profile.check().is_ok());
+        fits.then_some(Self { by_id: wire.by_id, former })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::members::tests::record;
+    use crate::state::{ADDRESSES_LEVEL, Command, Kind, MemberAddresses, MemberId, State};
+
+    fn describe(id: u64, host: &str) -> Kind {
+        let profile = Some(Profile { level: 17, host_addresses: vec![host.to_owned()] });
+        Kind::SetAddresses(MemberAddresses { id, addresses: vec![record(id).address.to_string()], profile })
+    }
+
+    fn apply(state: &mut State, kind: Kind) {
+        state.apply_bytes(state.index() + 1, &Command::new(kind).encode()).unwrap();
+    }
+
+    fn former_at(state: &State, address: &str) -> Option<u64> {
+        state.profiles().former_at(address.parse().unwrap(), state.members().iter()).map(|former| former.id)
+    }
+
+    #[test]
+    fn a_former_member_is_recognised_until_a_member_has_its_address() {
+        let mut state = State::begin([1, 2].map(record), &[]).unwrap();
+        apply(&mut state, describe(1, "fe80::1"));
+        assert_eq!(former_at(&state, "fe80::1"), None);
+        apply(&mut state, Kind::RemoveMember(MemberId { id: 1 }));
+        let mut state = State::restore(&state.snapshot()).unwrap();
+        assert_eq!(former_at(&state, "fe80::1"), Some(1));
+        assert_eq!(former_at(&state, "10.0.0.1"), Some(1));
+        assert_eq!(former_at(&state, "fe80::9"), None);
+        apply(&mut state, describe(2, "fe80::1"));
+        assert_eq!(former_at(&state, "fe80::1"), None);
+    }
+
+    #[test]
+    fn a_profile_locks_no_released_version_out_and_yields_to_a_hello() {
+        let mut state = State::begin([1, 2].map(record), &[]).unwrap();
+        let before = (state.level(), state.snapshot()[4]);
+        assert_eq!(describe(2, "192.0.2.2").level(), ADDRESSES_LEVEL);
+        apply(&mut state, describe(2, "192.0.2.2"));
+        assert_eq!((state.level(), state.snapshot()[4]), before);
+        assert_eq!(state.profiles().level(2, 0), 17);
+        assert_eq!(state.profiles().level(2, 14), 14);
+        assert_eq!(state.profiles().level(1, 0), 0);
+    }
+
+    #[test]
+    fn only_the_last_former_members_are_kept() {
+        let mut profiles = Profiles::default();
+        for id in 1..=100 {
+            profiles.set(id, Profile::default());
+            profiles.add_former(record(id));
+        }
+        assert_eq!((profiles.by_id.len(), profiles.former.len()), (FORMER_MAX, FORMER_MAX));
+        assert!(profiles.get(100).is_some());
+    }
+}
