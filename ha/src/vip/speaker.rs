@@ -340,7 +340,7 @@ impl Speaker {
         }
     }
 
-    /// Applies the settings that may change while the election runs. Ignores identifier and addresses, which define
+    /// Applies the settings that may change while the election runs. Ignores the identifier, which defines
     /// the election, and source and priority, which have their own setters.
     pub fn retune(&mut self, now: Time, new: ProtocolSettings) -> Vec<Action> {
         let mut actions = self.detect_stall(now);

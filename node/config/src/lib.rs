@@ -19,7 +19,7 @@ mod values;
 #[cfg(test)]
 mod tests;
 
-pub use change::{diff, losses, removal};
+pub use change::{diff, interruptions, losses, removal};
 pub use edit::grow;
 pub use edit::print::to_toml;
 pub use edit::resolved::{AddressLookup, host_names, numbered_name, resolved};

@@ -25,6 +25,8 @@ pub(super) struct Pending {
     pub(super) advert: Option<Message>,
     /// The addresses that the kernel has not confirmed yet.
     pub(super) waiting: Vec<IpAddr>,
+    /// The addresses that have entered the settings of an Active router.
+    pub(super) newly_configured: Vec<IpAddr>,
     /// The addresses that were there already.
     pub(super) adopted: Vec<IpAddr>,
     /// The first address that is newly left out, with the error.

@@ -82,6 +82,8 @@ impl Holder {
                 Some(Reason::Inherits(_) | Reason::Relieves { .. }) => self.is_blocked(address),
                 Some(Reason::Preempts { .. } | Reason::PreemptsRank { .. }) => false,
                 Some(Reason::Succeeds) => true,
+                // The ranking then hands all addresses to a better node, with their connections.
+                None if pending.newly_configured.contains(&address) => true,
                 _ => self.is_last_resort || is_unheld(address),
             }
     }

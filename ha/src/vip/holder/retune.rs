@@ -8,14 +8,16 @@ use super::slot::AddressSlot;
 use super::{Action, Holder, event};
 use crate::events::Severity;
 use crate::time::Time;
-use crate::vip::{Mode, Protocol, Role, VipSettings};
+use crate::vip::speaker::vrrp::PRIORITY_OWNER;
+use crate::vip::{Mode, Protocol, Role, VipSettings, families};
 
 /// Copies one key of the configuration.
 type Copy = fn(&mut VipSettings, &VipSettings);
 
 /// The configuration keys that may change while an election runs. Priority, mode and group have their own setters.
-const KEYS: [(&str, Copy); 16] = [
+const KEYS: [(&str, Copy); 17] = [
     ("name", |to, from| to.name.clone_from(&from.name)),
+    ("list of addresses", |to, from| to.addresses.clone_from(&from.addresses)),
     ("prefix length", |to, from| to.prefixes.clone_from(&from.prefixes)),
     ("unadvertised", |to, from| to.unadvertised.clone_from(&from.unadvertised)),
     ("routes", |to, from| to.routes.clone_from(&from.routes)),
@@ -33,12 +35,35 @@ const KEYS: [(&str, Copy); 16] = [
     ("at_deadline", |to, from| to.drain_policy.at_deadline = from.drain_policy.at_deadline),
 ];
 
+impl VipSettings {
+    /// The first changed setting with which the election cannot continue.
+    #[must_use]
+    pub fn restart_cause(&self, new: &Self) -> Option<&'static str> {
+        let causes = [
+            ("`protocol`", self.protocol != new.protocol),
+            ("`id`", self.id != new.id),
+            ("`virtual_mac`", self.virtual_mac != new.virtual_mac),
+            ("`routed`", self.routed != new.routed),
+            // The interval is a part of the rank.
+            ("the `interval` of CARP", new.protocol == Protocol::Carp && self.interval != new.interval),
+            ("the advertised address families", families(&self.addresses).ne(families(&new.addresses))),
+            ("all addresses", !self.all_addresses().any(|address| new.has_address(address))),
+            ("the owner (priority 255)", (self.priority == PRIORITY_OWNER) != (new.priority == PRIORITY_OWNER)),
+            (
+                "the interfaces in the node file",
+                self.interface != new.interface
+                    || self.interfaces != new.interfaces
+                    || self.track_interfaces != new.track_interfaces,
+            ),
+        ];
+        causes.into_iter().find(|(_, has_changed)| *has_changed).map(|(cause, _)| cause)
+    }
+}
+
 impl Holder {
-    /// Whether the election can continue with these settings: the router's identity and interface must be the same.
-    /// The interval of CARP is a part of the rank.
+    /// Whether the election can continue with these settings.
     #[must_use]
     pub fn can_retune(&self, new: &VipSettings) -> bool {
-        let same_rank = new.protocol != Protocol::Carp || new.interval == self.settings.interval;
         let mut as_new = VipSettings { priority: new.priority, mode: new.mode, ..self.settings.clone() };
         as_new.sync_group.clone_from(&new.sync_group);
         // This follows from the services, and is no key of the address.
@@ -46,7 +71,7 @@ impl Holder {
         // The election does not depend on these.
         (as_new.spread, as_new.ports) = (new.spread.clone(), new.ports.clone());
         KEYS.iter().for_each(|(_, copy)| copy(&mut as_new, new));
-        same_rank && as_new == *new
+        self.settings.restart_cause(new).is_none() && as_new == *new
     }
 
     /// Takes over all that [`Holder::can_retune`] allows, but priority, mode and group. The role stays as it is.
@@ -85,7 +110,9 @@ impl Holder {
         for address in self.settings.all_addresses() {
             let place = before.remove(&address);
             if holds && place.as_ref().is_none_or(|place| place.retired) {
-                self.adding.get_or_insert_default().waiting.push(address);
+                let pending = self.adding.get_or_insert_default();
+                pending.waiting.push(address);
+                pending.newly_configured.push(address);
                 actions.push(Action::AddAddress(address));
             }
             self.places.push(match place {

@@ -155,6 +155,28 @@ fn unadvertised_addresses_come_and_go_while_the_others_stay() {
 }
 
 #[test]
+fn an_added_address_is_advertised_once_the_kernel_has_it() {
+    let (mut holder, now) = active();
+    let more = VipSettings { addresses: vec![OTHER, VIP], ..settings(Mode::Hold) };
+    assert!(holder.can_retune(&more));
+    assert_eq!(holder.retune(now, &more)[1..], [Action::AddAddress(OTHER)]);
+    let actions = holder.added(now, OTHER, Ok(true));
+    let [Action::Announce, Action::SendAdvert(Message::Vrrp(advert))] = &actions[..] else {
+        panic!("{actions:?}");
+    };
+    assert_eq!(advert.addresses, [OTHER, VIP]);
+}
+
+#[test]
+fn an_added_address_that_the_kernel_refuses_does_not_cost_the_others() {
+    let (mut holder, now) = active();
+    holder.retune(now, &VipSettings { addresses: vec![VIP, OTHER], ..settings(Mode::Hold) });
+    assert!(!holder.added(now, OTHER, Err("no room".into())).contains(&Action::RemoveAddress(VIP)));
+    assert_eq!(holder.role(), Role::Active);
+    assert_eq!(holder.blocker().and_then(|blocker| blocker.address), Some(OTHER));
+}
+
+#[test]
 fn an_address_that_leaves_the_settings_while_it_is_added_is_removed() {
     let (mut holder, now) = active();
     holder.retune(now, &VipSettings { unadvertised: vec![OTHER], ..settings(Mode::Hold) });
@@ -656,7 +678,7 @@ fn retune_keeps_the_role_and_accepts_only_runtime_settings() {
         VipSettings { interface: "eth1".into(), ..new.clone() },
         VipSettings { id: 52, ..new.clone() },
         VipSettings { protocol: Protocol::Vrrp2, ..new.clone() },
-        VipSettings { addresses: vec![VIP, OTHER], ..new.clone() },
+        VipSettings { addresses: vec![OTHER], ..new.clone() },
     ] {
         assert!(!holder.can_retune(&other), "{other:?}");
     }

@@ -205,11 +205,12 @@ impl Speaker {
         self.advertise_rank(now)
     }
 
-    /// Applies new settings; true if the adverts change. The password may change in a running election. advbase may
-    /// not, because it is a part of the rank.
+    /// Applies new settings; true if the adverts change. The password and the addresses may change in a running
+    /// election. advbase may not, because it is a part of the rank.
     pub(super) fn retune_carp(&mut self, now: Time, new: Settings) -> bool {
         let Rules::Carp(rules) = &mut self.rules else { return false };
-        let signs_anew = new.password != rules.settings.password;
+        let signs_anew = new.password != rules.settings.password || new.addresses != rules.settings.addresses;
+        rules.settings.addresses = new.addresses;
         rules.settings.password = new.password;
         self.set_preemption(now, new.preempt, new.preempt_delay);
         signs_anew

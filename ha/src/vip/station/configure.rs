@@ -22,7 +22,7 @@ impl Station {
     pub(super) fn configure(&mut self, now: Time, wanted: &[VipSettings]) {
         let node = &mut self.node;
         for router in self.routers.iter_mut().filter(|router| !router.leaving) {
-            if let Some(settings) = wanted.iter().find(|wanted| is_same_election(wanted, &router.holder)) {
+            if let Some(settings) = wanted.iter().find(|wanted| router.holder.can_retune(wanted)) {
                 if std::mem::replace(&mut router.base_priority, settings.priority) != settings.priority {
                     router.holder.allow_preemption();
                 }
@@ -55,7 +55,7 @@ impl Station {
             router.end_transfer(now, why, node);
         }
         for settings in wanted {
-            if self.staying().any(|router| is_same_election(settings, &router.holder)) {
+            if self.staying().any(|router| router.holder.can_retune(settings)) {
                 continue;
             }
             // A router that failed to remove an address must not take it from its successor, which sees the mark and
@@ -145,10 +145,4 @@ impl Station {
         self.routers.iter_mut().for_each(|router| router.holder.set_grace(grace));
         self.status.due = now;
     }
-}
-
-/// Whether an election can go on under the new settings. A change of ownership (priority 255) restarts it.
-fn is_same_election(new: &VipSettings, running: &Holder) -> bool {
-    let ownership = (new.priority == PRIORITY_OWNER) == (running.settings().priority == PRIORITY_OWNER);
-    ownership && running.can_retune(new)
 }

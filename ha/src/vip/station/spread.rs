@@ -91,7 +91,7 @@ impl Spreads {
         let new_name = |settings: &VipSettings| {
             wanted
                 .iter()
-                .find(|it| it.addresses == settings.addresses)
+                .find(|it| it.addresses == settings.addresses || settings.restart_cause(it).is_none())
                 .map_or(&settings.name, |it| &it.name)
                 .clone()
         };

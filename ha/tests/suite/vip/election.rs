@@ -113,10 +113,9 @@ fn several_addresses_of_one_router_move_together_and_a_killed_node_leaves_none()
         lab.wait_for_holder("b");
         wait("both are there", || held(&lab, "b") == [true; 2]);
         wait("both are gone", || held(&lab, "a") == [false; 2]);
-        // Another list is another election, for speakers that check it (keepalived) discard the old one.
         lab.tell("b", "configure hold 100 300 preempt");
         wait("the second is gone", || held(&lab, "b") == [true, false]);
-        wait("b says so", || lab.says("b", "its settings have changed; a new election begins"));
+        wait("b says so", || lab.says("b", "the election continues with another list of addresses"));
         assert!(!lab.says("b", "earlier process"), "its own doing surprised it: {:?}", lab.events("b"));
     });
 }

@@ -35,21 +35,21 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Values: an IPv4 or IPv6 address, optionally with a prefix length; not a node's own address.
     ///
     /// The active node adds it to its interface as /32 or /128. With a prefix length (`"198.51.100.100/24"`), it also adds a route to
-    /// that network, unless it has an address of its own there (docs/reference/addresses.md). Changing only the prefix length keeps the
-    /// election.
+    /// that network, unless it has an address of its own there (docs/reference/addresses.md).
     ///
     ///     address = "192.0.2.100"
     address,
         show: |vip| if let [one] = &vip.written(&vip.addresses)[..] { one.show() } else { None },
         required: Some("\"192.0.2.100\""), default: Some("none; required unless `addresses` is set"),
-        in_diff: InDiff::Never, restarts: true;
+        in_diff: InDiff::Never;
 
     /// Several virtual IP addresses that share one election and move together, as an alternative to `address`.
     /// Values: a list of 1 to 255 addresses of one family, each as in `address`; CARP allows both families.
     ///
     /// The addresses are advertised in this order, and all routers in the election should have the same list
     /// (docs/reference/other-routers.md). In keepalived, an IPv6 list begins with a link-local address. An IPv6 list must fit into one
-    /// advertisement: 90 addresses with an MTU of 1500.
+    /// advertisement: 90 addresses with an MTU of 1500. You can change the list under load: the addresses that remain keep their
+    /// connections.
     ///
     /// With VRRP, the other family goes into `unadvertised`, or into a separate `[[vip]]`. With CARP, one vhid can have both, as on
     /// OpenBSD and FreeBSD:
@@ -64,7 +64,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     addresses = ["192.0.2.100", "192.0.2.101"]
     addresses,
         show: |vip| if vip.addresses.len() > 1 { vip.written(&vip.addresses).show() } else { None },
-        in_diff: InDiff::Never, restarts: true;
+        in_diff: InDiff::Never;
 
     /// Further addresses that move with the others but are in no advertisement, like keepalived's `virtual_ipaddress_excluded`.
     /// Values: a list of at most 512 addresses of either family, each as in `address`.
@@ -112,7 +112,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///   survive when the other daemon moves it (docs/reference/moves.md).
     ///
     ///     mode = "hold"
-    mode = word::<Mode>, in_diff: InDiff::Always, restarts: true, shape: Some(Shape::of::<Mode>());
+    mode = word::<Mode>, in_diff: InDiff::Always, shape: Some(Shape::of::<Mode>());
 
     /// The time between two advertisements of the active node.
     /// Values: 10 ms to 40.95 s in steps of 10 ms (`vrrp3`); whole seconds from 1 s to 255 s (`vrrp2`) or to 254 s (`carp`).

@@ -296,7 +296,7 @@ pub(crate) fn is_witness(node: &NodeConfig) -> bool {
 }
 
 /// The settings of a virtual address that place it on this node's interfaces; `None` if it has no interface here.
-fn placement(node: &NodeConfig, vip: &Vip) -> Option<VipSettings> {
+pub(crate) fn placement(node: &NodeConfig, vip: &Vip) -> Option<VipSettings> {
     let overrides = node.per_vip.get(&vip.name).cloned().unwrap_or_default();
     Some(VipSettings {
         unadvertised: vip.unadvertised.clone(),

@@ -156,9 +156,9 @@ fn question(action: &str, difference: &ConfigDiff) -> String {
     }
 }
 
-/// The JSON of a committed change has no differences, so its losses go to standard error.
+/// The JSON of a committed change has no differences, so its warnings go to standard error.
 fn warn_beside_json(difference: &ConfigDiff, session: &mut Session<'_>) -> Result<(), Stop> {
-    if session.screen.is_json() && !difference.losses.is_empty() {
+    if session.screen.is_json() {
         for warning in &difference.warnings {
             writeln!(session.screen.err, "warning: {}", printable(warning))?;
         }

@@ -81,7 +81,9 @@ impl RuleWorker {
                 steer.share_upstreams(address, links.copied().collect()).map_err(text)?;
             }
         }
-        if wanted.loopback && !there.loopback {
+        let starts_forwarding = wanted.forward && !there.forward;
+        // The loopback of an earlier move lacks the addresses that were configured since.
+        if wanted.loopback && (!there.loopback || starts_forwarding) {
             for (address, path) in paths.clone() {
                 let own = path.own.ok_or("this node has no address on the link")?;
                 steer.suppress_arp(address, own).map_err(text)?;
@@ -96,7 +98,7 @@ impl RuleWorker {
                 steer.respond_through(address, path.taker.or(path.giver).ok().as_ref()).map_err(text)?;
             }
         }
-        if wanted.forward && !there.forward {
+        if starts_forwarding {
             return paths.try_for_each(|(address, path)| steer.forward(address, &path.giver?).map_err(text));
         }
         if wanted.hand == there.hand || wanted.hand == Hand::None {

@@ -6,7 +6,7 @@
 //!   adverts at the old one. In version 2 each router goes by its own interval, and discards adverts with another one
 //!   (RFC 3768 section 7.1): all routers must change within three intervals, as the nodes of a cluster do, and a
 //!   Backup waits afresh.
-//! - **Authentication and checksum** are of each advert. Nodes that differ for a moment miss one or two.
+//! - **Addresses, authentication and checksum** are of each advert. Nodes that differ for a moment miss one or two.
 
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ impl Speaker {
         let new = new.clamped();
         let (before, own) = (rules.interval(), &mut rules.settings);
         let interval = new.interval_cs != own.interval_cs;
-        let other_advert = interval || new.auth != own.auth || new.checksum != own.checksum;
+        let other_advert = interval || new.auth != own.auth || new.checksum != own.checksum || new.addresses != own.addresses;
+        own.addresses = new.addresses;
         rules.checksum = new.checksum.unwrap_or(rules.checksum);
         (own.interval_cs, own.auth, own.checksum) = (new.interval_cs, new.auth, new.checksum);
         self.set_preemption(now, new.preempt, new.preempt_delay);

@@ -39,6 +39,7 @@ use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::acme::Acme;
 use crate::features::dns::{self, HostNames};
 use crate::features::forward::ForwardState;
+use crate::shared::peer::message::LASTING_MOVES_LEVEL;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::peer::Peers;
 use crate::shared::{drained_machines, parsed};
@@ -75,7 +76,10 @@ impl ConfigApi for ConfigManager {
 
     fn warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
         let replicated = Arc::clone(&self.node.replicated.borrow());
-        drains::returning(old, new, &replicated.servers)
+        let older = self.node.view().balancer_below(LASTING_MOVES_LEVEL);
+        let mut warnings = cygnet_config::interruptions::warnings(&self.node.config, old, new, older.as_deref());
+        warnings.extend(drains::returning(old, new, &replicated.servers));
+        warnings
     }
 
     async fn addresses_in_use(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {

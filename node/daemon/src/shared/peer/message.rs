@@ -24,6 +24,8 @@ pub(crate) const LEVEL: u64 = 7;
 pub(crate) const RELAYED_SWITCHOVER_LEVEL: u64 = 4;
 /// The level that has [`PeerRequest::TestServices`], and probes from a virtual address.
 pub(crate) const RANKING_LEVEL: u64 = 6;
+/// The level from which connections outlast a change of the addresses, and those of a move an upgrade.
+pub(crate) const LASTING_MOVES_LEVEL: u64 = 7;
 
 /// A request to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]

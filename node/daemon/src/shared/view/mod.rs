@@ -76,6 +76,13 @@ pub struct Peer {
 }
 
 impl ClusterView {
+    /// The name of another balancer whose last report has a lower level of requests.
+    pub(crate) fn balancer_below(&self, level: u64) -> Option<String> {
+        self.balancers()
+            .find(|peer| peer.last_report.as_ref().is_some_and(|report| report.request_level < level))
+            .map(|peer| peer.name.clone())
+    }
+
     #[must_use]
     pub fn peer(&self, id: u64) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.id == id)
