@@ -25,6 +25,15 @@ pub fn filter_sources(node: &str, permitted: &[IpAddr]) -> Result<()> {
     ))
 }
 
+/// Drops all segments but a SYN that a node sends to `address`, as a stateful port does that sees only one direction.
+///
+/// # Errors
+/// If `nft` fails.
+pub fn pass_only_syn(node: &str, address: IpAddr) -> Result<()> {
+    let port = port(node, FRONT);
+    load(&format!("add rule bridge ports entry iifname {port} ip daddr {address} tcp flags & syn == 0 drop\n"))
+}
+
 /// Tracks the connections of each balancer's port apart, and drops invalid packets, as security groups do.
 ///
 /// # Errors

@@ -75,6 +75,21 @@ fn a_switchover_that_finds_a_new_filter_waits_for_the_tunnel() -> Result<()> {
 }
 
 #[test]
+fn a_port_that_passes_only_a_syn_needs_the_tunnel_and_its_fragments() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let mut session = Session::open()?;
+        wait_for(all.node("lb1")?, &["probes: verified lb1", "ago, lb2"])?;
+        BALANCERS.iter().try_for_each(|node| switch::pass_only_syn(node, VIP))?;
+        all.node("lb1")?.json(&["switchover", "--yes"])?;
+        session.goes_on()?;
+        firewall("lb1", "input", "udp dport 7301 udp length > 1480 drop")?;
+        wait_for(all.node("lb2")?, &["a move would reset its connections"])?;
+        Ok(())
+    })
+}
+
+#[test]
 fn without_any_path_sessions_are_reset_and_the_command_says_so_beforehand() -> Result<()> {
     enter::lab(|| {
         let all = behind_anti_spoofing(&ClusterSettings::default())?;

@@ -1,4 +1,4 @@
-//! The probe: a SYN or a datagram whose payload has the inputs of the rules.
+//! The probe: a TCP segment or a datagram whose payload has the inputs of the rules.
 //!
 //! ```text
 //! 0                     24      32     34   36     40
@@ -45,6 +45,8 @@ pub enum Kind {
     Walk,
     /// Drops it at once.
     Hop,
+    /// Drops it at once too. Over TCP it is no SYN, but a segment of an established connection.
+    Segment,
 }
 
 /// An address in the payload.
@@ -114,7 +116,7 @@ impl Packet {
     }
 
     fn write_tcp_header(&self, bytes: &mut [u8]) {
-        let header = tcp::Header {
+        let mut header = tcp::Header {
             source: SOURCE_PORT,
             destination: self.destination.port(),
             sequence: (u32::from(sequence_prefix(self.token)) << 16) | (u32::from(self.id % IDS) << ID_SHIFT),
@@ -122,6 +124,12 @@ impl Packet {
             flags: tcp::flag::SYN,
             window: 64_240,
         };
+        if self.kind == Kind::Segment {
+            header.flags = tcp::flag::ACK;
+            header.acknowledgment = 1;
+            header.emit(self.source, self.destination.ip(), &[], bytes);
+            return;
+        }
         // Some firewalls drop a SYN without a usual MSS.
         header.emit(self.source, self.destination.ip(), &[TcpOption::mss(1440)], bytes);
     }

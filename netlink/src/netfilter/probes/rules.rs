@@ -124,6 +124,7 @@ impl Writer<'_> {
             self.on_kind(chain, Kind::Walk, duplicate);
         }
         self.on_kind(chain, Kind::Hop, discard);
+        self.on_kind(chain, Kind::Segment, discard);
         self.sample(chain, Sign::Beacon, ports, |rule| {
             has_token(rule, 0, BEACON_TOKEN);
             rule.meta(META_IIF).compare(Is::NotEqual, &LOOPBACK.to_ne_bytes());

@@ -103,6 +103,7 @@ fn a_probe_passes_a_standby_as_its_client_would_and_leaves_no_trace() {
             });
             assert_eq!(forwarded.last(), Some(&accepted));
             assert_trace(&monitor, &Packet { kind: Kind::Walk, route_as, ..probe }, &[Arrived, Leaving]);
+            assert_trace(&monitor, &Packet { kind: Kind::Segment, ..probe }, &[Arrived]);
             assert_trace(&monitor, &Packet { kind: Kind::Hop, ..probe }, &[Arrived]);
             assert_trace(&monitor, &Packet { kind: Kind::Hop, length: 1500, ..probe }, &[Arrived]);
         }

@@ -10,13 +10,16 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use super::{Member, Overlay, Tunnel};
+use super::{MOVES, Member, Overlay, Tunnel};
 use crate::base::sys;
 use crate::process::descriptors;
 use crate::wire::{Mac, arp, ethernet};
 
 /// Maximum replies that one round reads: several for each member of the largest cluster.
 const REPLIES_MAX: usize = 256;
+
+/// The frame of a client's largest packet.
+const FULL_FRAME: usize = ethernet::HEADER + 1500;
 
 /// Sends probes through the tunnel, and counts those without a reply.
 #[derive(Debug, Default)]
@@ -81,7 +84,7 @@ fn open(index: u32) -> io::Result<Socket> {
 }
 
 /// A request without a sender address (RFC 5227 section 2.1.1), to which a host replies without a route back.
-fn request(overlay: Overlay, own: Member, other: Member) -> [u8; arp::FRAME_LENGTH] {
+fn request(overlay: Overlay, own: Member, other: Member) -> Vec<u8> {
     let packet = arp::Packet {
         operation: arp::Operation::Request,
         sender_mac: overlay.mac(own.number),
@@ -89,5 +92,10 @@ fn request(overlay: Overlay, own: Member, other: Member) -> [u8; arp::FRAME_LENG
         target_mac: Mac::default(),
         target_ip: overlay.ipv4_hop(other.number),
     };
-    packet.frame(overlay.mac(other.number))
+    let mut frame = packet.frame(overlay.mac(other.number)).to_vec();
+    if overlay == MOVES {
+        // The connections of a move have agreed on their segment size without the tunnel, so they need its fragments.
+        frame.resize(FULL_FRAME, 0);
+    }
+    frame
 }

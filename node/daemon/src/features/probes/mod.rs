@@ -253,6 +253,7 @@ fn complete(token: u64, wanted: &ProbePacket, way: &Way) -> Option<Packet> {
         Purpose::Proxied => (Kind::Proxied, way.own?),
         Purpose::Forwarded => (Kind::Forwarded, way.own?),
         Purpose::Walk => (Kind::Walk, way.own?),
+        Purpose::Hop if wanted.is_established => (Kind::Segment, client),
         Purpose::Hop | Purpose::Direct => (Kind::Hop, client),
     };
     if purpose == Purpose::Direct {

@@ -4,14 +4,14 @@
 //! failed, and the virtual address only before a planned move.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 
 use super::core::sends_probes;
-use super::target::{Outcome, Probe, Round, Target, Test};
+use super::target::{Outcome, Probe, Round, Target, Test, neutral, segment};
 use crate::shared::peer::message::RANKING_LEVEL;
 use crate::shared::view::ClusterView;
 use crate::types::probes::Port;
@@ -20,9 +20,6 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// Each probe is sent this often, so that packet loss does not look like a filter.
 const COPIES: usize = 3;
 const ROUND_PORTS: usize = 8;
-/// From the ranges for benchmarks (RFC 2544, RFC 5180).
-const NEUTRAL: (Ipv4Addr, Ipv6Addr) =
-    (Ipv4Addr::new(198, 19, 255, 254), Ipv6Addr::new(0x2001, 2, 0, 0, 0, 0, 0, 0xfffe));
 
 #[derive(Debug, Default)]
 pub(super) struct MovePaths {
@@ -44,10 +41,11 @@ struct MovePath {
 }
 
 impl MovePaths {
-    /// Selects one port of each virtual router and family. One that has clients is not closed in the network.
+    /// Selects one port of each virtual router and family. Moves keep only TCP connections, and a port that has
+    /// clients is not closed in the network.
     pub(super) fn configure(&mut self, targets: &[Target], client_of: impl Fn(Port) -> Option<IpAddr>) {
         let mut candidates: Vec<&Target> = targets.iter().filter(|target| target.tests_moves).collect();
-        candidates.sort_by_key(|it| (client_of(it.port).is_none(), !self.targets.contains_key(&it.port)));
+        candidates.sort_by_key(|it| (it.port.udp, client_of(it.port).is_none(), !self.targets.contains_key(&it.port)));
         let mut seen = BTreeSet::new();
         candidates.retain(|target| seen.insert((target.vip.clone(), target.port.address.is_ipv4())));
         self.targets = candidates.into_iter().map(|target| (target.port, target.clone())).collect();
@@ -96,7 +94,7 @@ impl MovePaths {
                     None if now >= path.due => neutral(port),
                     None => continue,
                 };
-                let mut tests = vec![Test::Hop(None), Test::Hop(Some(source))];
+                let mut tests = vec![Test::Hop(None), Test::Hop(Some(source)), segment(port, source)];
                 if path.tests_source && target.tests_source && !path.is_sender_older {
                     tests.extend([false, true].map(|is_virtual| Test::Source { is_virtual }));
                 }
@@ -124,15 +122,16 @@ impl MovePaths {
                     .filter(|(probe, outcome)| probe.test == test && **outcome == Outcome::Passed)
                     .count()
             };
-            let Some(hop) =
+            let Some(hop @ Test::Hop(Some(source))) =
                 results().map(|(probe, _)| probe.test).find(|test| matches!(test, Test::Hop(Some(_))))
             else {
                 continue;
             };
-            let is_neutral = hop == Test::Hop(Some(neutral(*port)));
+            let is_neutral = source == neutral(*port);
+            let carries_clients = passed(hop) > 0 && passed(segment(*port, source)) > 0;
             path.due = now + INTERVAL;
-            path.needs_client = is_neutral && passed(hop) == 0;
-            if passed(hop) > 0 {
+            path.needs_client = is_neutral && !carries_clients;
+            if carries_clients {
                 path.is_filtered = false;
             } else if passed(Test::Hop(None)) == COPIES || !(is_neutral || path.is_sender_older) {
                 path.is_filtered = true;
@@ -162,15 +161,13 @@ impl MovePaths {
     }
 }
 
-fn neutral(port: Port) -> IpAddr {
-    if port.address.is_ipv4() { NEUTRAL.0.into() } else { NEUTRAL.1.into() }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
     use std::sync::Arc;
 
     use super::*;
+    use crate::features::probes::target::NEUTRAL;
     use crate::shared::view::{Observation, PeerObservation, ViewTracker};
     use crate::types::probes::ProbeReport;
     use crate::types::report::NodeReport;
@@ -218,6 +215,7 @@ mod tests {
         assert_eq!(findings(RANKING_LEVEL, |test| !matches!(test, Test::Hop(Some(_)))), (true, false));
         assert_eq!(findings(RANKING_LEVEL, |test| test != Test::Hop(Some(NEUTRAL.0.into()))), (false, false));
         assert_eq!(findings(RANKING_LEVEL, |test| test != Test::Source { is_virtual: true }), (false, true));
+        assert_eq!(findings(RANKING_LEVEL, |test| !matches!(test, Test::Segment(_))), (true, false));
         assert_eq!(findings(RANKING_LEVEL, |_| false), (true, false));
         assert_eq!(findings(RANKING_LEVEL - 1, |_| false), (false, false));
     }

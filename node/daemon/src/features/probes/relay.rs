@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
-use super::target::{Hops, Outcome, Target, Test, sibling};
+use super::target::{Hops, Outcome, Target, Test, neutral, segment, sibling};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The failed rounds in a row after which a way is blocked.
@@ -20,6 +20,7 @@ pub(super) struct Relay {
     failed_walks: u32,
     failed_hops: u32,
     lost_hops: u32,
+    failed_segments: u32,
 }
 
 impl Relay {
@@ -30,6 +31,7 @@ impl Relay {
         }
         if target.hops == Hops::None {
             self.failed_hops = 0;
+            self.failed_segments = 0;
         }
         if target.hops == Hops::None || !target.serves {
             self.lost_hops = 0;
@@ -39,6 +41,11 @@ impl Relay {
     /// A real client has arrived, which outranks the probes.
     pub(super) fn on_request(&mut self) {
         self.lost_hops = 0;
+    }
+
+    /// A real client has completed a handshake, so its later segments pass.
+    pub(super) fn on_ack(&mut self) {
+        self.failed_segments = 0;
     }
 
     pub(super) fn due(
@@ -57,12 +64,14 @@ impl Relay {
             // Three of each, so that packet loss does not look like a filter.
             let pair = |client| [Test::Hop(None), Test::Hop(Some(client))];
             tests.extend([newest, oldest, sibling(newest)].into_iter().flat_map(pair));
+            tests.extend([newest, oldest, neutral(target.port)].map(|source| segment(target.port, source)));
         }
         tests
     }
 
     pub(super) fn record(&mut self, now: Time, results: &[(Test, Outcome)]) {
         let (mut controls_arrive, mut clients_arrive) = (None, false);
+        let mut segments_arrive = false;
         for &(test, outcome) in results {
             let has_passed = outcome == Outcome::Passed;
             match test {
@@ -76,6 +85,7 @@ impl Relay {
                 }
                 Test::Hop(None) => controls_arrive = Some(controls_arrive.unwrap_or(true) && has_passed),
                 Test::Hop(Some(_)) => clients_arrive |= has_passed,
+                Test::Segment(_) => segments_arrive |= has_passed,
                 Test::Peer | Test::Client(_) | Test::Size { .. } | Test::Mac { .. } | Test::Source { .. } => {
                 }
             }
@@ -84,6 +94,11 @@ impl Relay {
         if hops.peek().is_some() {
             let is_lost = hops.all(|(_, outcome)| *outcome == Outcome::Lost);
             self.lost_hops = if is_lost { self.lost_hops.saturating_add(1) } else { 0 };
+        }
+        if segments_arrive {
+            self.failed_segments = 0;
+        } else if clients_arrive && controls_arrive == Some(true) {
+            self.failed_segments = self.failed_segments.saturating_add(1);
         }
         if clients_arrive {
             self.failed_hops = 0;
@@ -97,7 +112,7 @@ impl Relay {
     }
 
     pub(super) fn is_hop_blocked(&self) -> bool {
-        self.failed_hops >= HOP_ROUNDS
+        self.failed_hops >= HOP_ROUNDS || self.failed_segments >= HOP_ROUNDS
     }
 
     /// Whether not even the controls arrive. The fault may be the sender's, so it moves nothing.

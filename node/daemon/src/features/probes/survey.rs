@@ -116,6 +116,7 @@ impl Way {
             Test::Client(client) => (service, Some(client), self.route_as),
             Test::Walk(client) => (Purpose::Walk, client, next_hop),
             Test::Hop(client) => (Purpose::Hop, client, next_hop),
+            Test::Segment(client) => (Purpose::Hop, Some(client), next_hop),
             Test::Size { .. } | Test::Mac { .. } => (Purpose::Hop, None, next_hop),
             Test::Source { is_virtual } => {
                 (Purpose::Direct, is_virtual.then(|| probe.port.address.ip()), next_hop)
@@ -135,6 +136,7 @@ impl Way {
             route_as,
             deliver_as: self.own.filter(|_| purpose == Purpose::Direct).unwrap_or(self.deliver_as),
             length: if probe.test == (Test::Size { is_full: true }) { self.full_length() } else { 0 },
+            is_established: matches!(probe.test, Test::Segment(_)),
         }
     }
 }

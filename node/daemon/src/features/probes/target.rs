@@ -1,6 +1,6 @@
 //! The inputs and outputs of the core: the ports to test, the probes, and their outcomes.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use cygnet_netlink::netfilter::probes::Selection;
 
@@ -128,6 +128,8 @@ pub enum Test {
     Walk(Option<IpAddr>),
     /// The way from the sender. A probe with its own address is the control for those with a client's.
     Hop(Option<IpAddr>),
+    /// The same for a later segment of a connection, which a stateful switch port may drop although it passes a SYN.
+    Segment(IpAddr),
     /// The way from the sender for a packet of the interface's MTU, or for a small one as its control.
     Size { is_full: bool },
     /// The way from the sender to the virtual MAC, or to the interface's own as its control.
@@ -143,6 +145,20 @@ pub enum Outcome {
     Stopped(Stage),
     /// The probe has not arrived, or a move has diverted it. That may be the sender's fault, and proves nothing.
     Lost,
+}
+
+/// Sources from the ranges for benchmarks (RFC 2544, RFC 5180).
+pub(super) const NEUTRAL: (Ipv4Addr, Ipv6Addr) =
+    (Ipv4Addr::new(198, 19, 255, 254), Ipv6Addr::new(0x2001, 2, 0, 0, 0, 0, 0, 0xfffe));
+
+/// The segment that goes with a SYN from `source`. A port sees no SYN of the connections that a move keeps, so the neutral
+/// segment has an address of its own.
+pub(super) fn segment(port: Port, source: IpAddr) -> Test {
+    Test::Segment(if source == neutral(port) { sibling(source) } else { source })
+}
+
+pub(super) fn neutral(port: Port) -> IpAddr {
+    if port.address.is_ipv4() { NEUTRAL.0.into() } else { NEUTRAL.1.into() }
 }
 
 /// An address beside a client's. It has the same route, but a ban of that client does not apply to it.

@@ -413,6 +413,16 @@ fn a_switch_that_drops_the_addresses_of_clients_costs_the_share() {
 }
 
 #[test]
+fn a_switch_that_passes_only_a_syn_costs_the_share() {
+    let mut pair = Pair::with_client();
+    pair.targets[1].walks = true;
+    pair.targets[1].hops = Hops::FromHolder;
+    pair.firewalls[1] = |test| if matches!(test, Test::Segment(_)) { Outcome::Lost } else { Outcome::Passed };
+    pair.run(7, &[]);
+    assert_eq!(pair.closed(), [None, Some(true)]);
+}
+
+#[test]
 fn a_switch_that_drops_every_hop_is_reported_unless_clients_arrive() {
     let mut pair = Pair::with_client();
     (pair.targets[0].walks, pair.targets[0].hops) = (true, Hops::FromAll);

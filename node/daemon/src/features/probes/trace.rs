@@ -63,6 +63,7 @@ mod tests {
             route_as: address,
             deliver_as: address.ip(),
             length: 0,
+            is_established: false,
         };
         let translated_to = |to: SocketAddr| {
             let points =

@@ -210,6 +210,7 @@ impl Path {
             (Sign::Response, _) => self.demand.on_syn_ack(now, client, &self.served.clients),
             (Sign::Ack, _) => {
                 self.demand.on_ack(now);
+                self.relay.on_ack();
                 self.takeover.on_served();
             }
             (Sign::Admitted | Sign::Data, true) => self.demand = Demand::default(),
