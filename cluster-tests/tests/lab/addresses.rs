@@ -454,3 +454,21 @@ fn the_kernel_forwards_between_two_interfaces_of_one_virtual_router() -> Result<
         wait_for_routes(&all.pair, "lb1", &[])
     })
 }
+
+#[test]
+fn a_former_holder_keeps_its_routes_only_for_the_remaining_connections() -> Result<()> {
+    enter::lab(|| {
+        let all = start(KEYS)?;
+        let lab = &all.pair.lab;
+        lab.ip("lb1", "route add default via 10.2.0.10")?;
+        lab.ip(ISLAND, &format!("route add {ON_ISLAND} dev eth0 src 203.0.113.10"))?;
+        wait_for_holder(&all.pair, "lb1")?;
+        let probes = start_probes(&CLIENTS)?;
+        switch(&all, "lb1", "lb2")?;
+        until(LIMIT, "lb1 to use its own gateway", || {
+            Ok(lab.ip("lb1", "route get 203.0.113.10")?.contains("via 10.2.0.10").then_some(()))
+        })?;
+        finish_probes(probes)?;
+        until(LIMIT, "the rules to go", || Ok((!lab.ip("lb1", "rule")?.contains(ON_ISLAND)).then_some(())))
+    })
+}

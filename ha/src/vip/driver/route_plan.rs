@@ -8,7 +8,7 @@
 use std::net::IpAddr;
 
 use cygnet_netlink::network::kernel::{Address, Snapshot};
-use cygnet_netlink::network::routes::Route;
+use cygnet_netlink::network::routes::{MAIN_TABLE, Route, kept};
 use ipnet::IpNet;
 
 use super::kernel_state::is_link_local;
@@ -64,6 +64,29 @@ pub(super) fn plan(settings: &VipSettings, snapshot: &Snapshot, mac_link: Option
     let mut routes: Vec<Planned> = settings.routes.iter().filter_map(configured).collect();
     routes.sort_by_key(|planned| planned.route.via.is_some());
     [networks, routes].concat()
+}
+
+/// Confines a plan to the connections of a move: its routes leave the main table. The operator's rules select the packets
+/// for any other table.
+pub(super) fn confine(plan: &[Planned]) -> Vec<Planned> {
+    let mut confined = Vec::new();
+    for planned in plan {
+        let route = planned.route;
+        if route.table == MAIN_TABLE {
+            confined.push(Planned { route: Route { table: kept::TABLE, source: None, ..route }, ..*planned });
+            continue;
+        }
+        // The kernel looks for a gateway only in the route's table and in the main one.
+        let mut on_link = plan.iter().map(|it| it.route).filter(|it| it.table == MAIN_TABLE && it.via.is_none());
+        if let Some(via) = route.via
+            && let Some(network) = on_link.find(|network| network.to.contains(&via))
+        {
+            let shown = VirtualRoute { table: route.table, ..VirtualRoute::new(via.into()) };
+            confined.push(Planned { shown, route: in_kernel(&shown, network.interface) });
+        }
+        confined.push(*planned);
+    }
+    confined
 }
 
 /// Whether the node has an address of its own on the interface whose network includes all of `network`.

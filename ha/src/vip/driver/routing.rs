@@ -1,21 +1,24 @@
 //! Keeps the kernel's routes equal to those that the virtual routers need ([`super::route_plan`]).
 //!
 //! A router needs its routes while its addresses are on this node, also on the loopback during a move: the connections
-//! that remain here need the way back to their clients. The routes are first added together with the addresses, so that
+//! that remain here need the way back to their clients, and only they get it ([`kept`]).
+//!
+//! The routes are first added together with the addresses, so that
 //! no packet meets one without the other. After each change in the kernel a task compares all of them, restores what is
 //! missing, and removes the rest, including those of an earlier process.
 
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
+use std::net::IpAddr;
 
-use cygnet_netlink::network::routes::{self, Route};
+use cygnet_netlink::network::routes::{self, Route, kept};
 use cygnet_netlink::process::privilege::Privilege;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use super::addresses::KERNEL_TIMEOUT;
-use super::route_plan::{Planned, plan};
+use super::route_plan::{Planned, confine, plan};
 use super::run::Driver;
 use crate::events::{Fault, Severity};
 use crate::time::Time;
@@ -24,7 +27,7 @@ use crate::vip::{Mode, Role, RouteView};
 
 const NOT_COMPARED: Fault = Fault::warning(
     "vip",
-    "this node cannot read or remove the routes of virtual addresses",
+    "this node cannot read or change the routes of virtual addresses",
     "it is retried; see `ip route`",
 );
 
@@ -42,6 +45,25 @@ enum Need {
     Holds,
     /// The addresses are arriving or leaving.
     Moves,
+    /// Only the connections of a move need them.
+    Keeps,
+}
+
+/// The routes for the connections of all moves, and the addresses of those connections.
+#[derive(Default)]
+pub(super) struct KeptRoutes {
+    sources: Vec<IpAddr>,
+    routes: Vec<Route>,
+}
+
+impl KeptRoutes {
+    /// Adds the routes. Blocks. The next comparison reports a failure.
+    pub(super) fn add(&self) {
+        if !self.routes.is_empty() {
+            routes::add(&self.routes);
+            let _ = kept::select(&self.sources, &self.routes);
+        }
+    }
 }
 
 /// A running comparison.
@@ -94,7 +116,7 @@ fn need(router: &Router) -> Option<Need> {
     match (settings.mode, holder.role()) {
         (Mode::Hold, Role::Active) if holder.is_present() => Some(Need::Holds),
         (Mode::Hold, Role::Active) => Some(Need::Moves),
-        _ => (holder.is_ours() || router.has_loopback()).then_some(Need::Moves),
+        _ => (holder.is_ours() || (router.has_loopback() && !router.is_kept_by_move())).then_some(Need::Moves),
     }
 }
 
@@ -120,6 +142,29 @@ impl Driver {
         if self.station.is_to_succeed() { Vec::new() } else { routes }
     }
 
+    /// The routers whose routes the connections of a move need. A member of a sync group may rely on those of another.
+    fn keeping_routers(&self) -> Vec<RouterId> {
+        let routers = self.station.routers();
+        let moved = routers.iter().filter(|router| router.is_kept_by_move());
+        let groups: Vec<&String> = moved.filter_map(|router| router.settings().sync_group.as_ref()).collect();
+        let keeping = routers.iter().filter(|router| {
+            router.is_kept_by_move() || router.settings().sync_group.as_ref().is_some_and(|it| groups.contains(&it))
+        });
+        keeping.map(Router::id).collect()
+    }
+
+    fn kept_sources(&self) -> Vec<IpAddr> {
+        let routers = self.keeping_routers().into_iter().filter_map(|id| self.station.router(id));
+        routers.flat_map(|router| router.settings().all_addresses()).collect()
+    }
+
+    /// The routes to add together with addresses on the loopback.
+    pub(super) fn kept_routes(&mut self) -> KeptRoutes {
+        let plans = self.keeping_routers().into_iter().flat_map(|id| confine(&self.plan_routes(id)));
+        let routes = plans.map(|planned| planned.route).collect();
+        KeptRoutes { sources: self.kept_sources(), routes }
+    }
+
     /// Starts a comparison if one is due.
     pub(super) fn poll_routes(&mut self) {
         let is_early = self.station.is_to_succeed() || self.snapshot.is_none();
@@ -128,11 +173,16 @@ impl Driver {
         }
         let now = self.now();
         let routers = self.station.routers().iter();
-        let needs: Vec<_> = routers.filter_map(|router| Some((router.id(), need(router)?))).collect();
+        let mut needs: Vec<_> = self.keeping_routers().into_iter().map(|id| (id, Need::Keeps)).collect();
+        needs.extend(routers.filter_map(|router| Some((router.id(), need(router)?))));
         if needs == self.routing.needs && !(self.routing.is_stale && self.routing.not_before <= now) {
             return;
         }
-        let plans: Vec<_> = needs.iter().map(|&(id, need)| (id, need, self.plan_routes(id))).collect();
+        let mut plans = Vec::new();
+        for &(id, need) in &needs {
+            let plan = self.plan_routes(id);
+            plans.push((id, need, if need == Need::Keeps { confine(&plan) } else { plan }));
+        }
         (self.routing.needs, self.routing.is_stale) = (needs, false);
         if self.routing.is_clear {
             return;
@@ -140,7 +190,12 @@ impl Driver {
         let wanted: Vec<Route> =
             plans.iter().flat_map(|(.., plan)| plan).map(|planned| planned.route).collect();
         self.routing.is_clear = wanted.is_empty();
-        let task = spawn_blocking(move || routes::replace(&wanted));
+        let sources = self.kept_sources();
+        let task = spawn_blocking(move || {
+            let refused = routes::replace(&kept::without_overridden(wanted.clone())?)?;
+            kept::select(&sources, &wanted)?;
+            Ok(refused)
+        });
         self.routing.running = Some(Comparison { began: now, plans, task });
     }
 
@@ -167,7 +222,7 @@ impl Driver {
             match need {
                 Need::Holds => self.report_routes(id, before.get(&id).map_or(&[], Vec::as_slice), &views),
                 // A source address may be missing for the moment.
-                Need::Moves => views.retain(|view| view.error.is_none()),
+                Need::Moves | Need::Keeps => views.retain(|view| view.error.is_none()),
             }
             self.routing.views.insert(id, views);
         }

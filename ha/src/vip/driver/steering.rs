@@ -24,6 +24,7 @@ use tokio::time::timeout;
 
 use super::addresses::KERNEL_TIMEOUT;
 use super::paths::{self, Path, arp_source, next_hop};
+use super::routing::KeptRoutes;
 use super::run::Driver;
 use crate::events::{Fault, Severity};
 use crate::time::Time;
@@ -194,7 +195,7 @@ impl Driver {
             worker.paths = self.paths(router, rules);
             worker.peer_links = self.peer_links(rules, &worker.paths);
             if rules.wanted.loopback {
-                worker.routes = self.routes_to_add(id);
+                worker.routes = self.kept_routes();
             }
         }
         self.notify_guard(&worker.addresses, &change);
@@ -219,7 +220,7 @@ impl Driver {
             spread,
             paths: BTreeMap::new(),
             peer_links: Vec::new(),
-            routes: Vec::new(),
+            routes: KeptRoutes::default(),
             kernel,
             thread,
         }

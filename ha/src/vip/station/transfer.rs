@@ -170,6 +170,11 @@ impl Router {
         self.transfers.has_loopback() || self.spread == Some(true)
     }
 
+    /// Whether its addresses are on the loopback only for the connections of a move.
+    pub fn is_kept_by_move(&self) -> bool {
+        self.transfers.has_loopback() && self.spread != Some(true)
+    }
+
     /// Begins to move the address so that its connections go on.
     pub(super) fn begin_transfer(&mut self, now: Time, to: u64, unasked: bool, node: &mut Node) {
         let (mut machine, given) =

@@ -5,6 +5,7 @@
 //!
 //! All functions here wait for the kernel and its rtnl lock. Do not call them from a thread that must not block.
 
+pub mod kept;
 mod rehearsal;
 #[cfg(test)]
 mod tests;
@@ -164,12 +165,13 @@ pub fn replace(wanted: &[Route]) -> io::Result<Vec<(Route, String)>> {
     Ok(refused)
 }
 
-/// Removes all our routes.
+/// Removes all our routes, and the rules of [`kept`].
 ///
 /// # Errors
 /// As in [`replace`].
 pub fn clear() -> io::Result<()> {
-    replace(&[]).map(drop)
+    replace(&[])?;
+    kept::select(&[], &[])
 }
 
 /// An IPv4 route goes before others with the same destination and metric, which apply again when it is removed. In

@@ -21,7 +21,7 @@ use crate::network::source::{RouteError, resolve_route};
 pub fn rehearse(wanted: &[Route], is_local: impl Fn(IpAddr) -> bool) -> io::Result<Vec<(Route, Fault)>> {
     let is_doubtful = |route: &Route| route.via.is_some_and(|via| !is_on_link(route, via, wanted));
     let needs_table = |route: &&Route| route.to.addr().is_ipv6() || is_doubtful(route);
-    let installed = related(&wanted.iter().filter(needs_table).copied().collect::<Vec<_>>())?;
+    let installed = related(&wanted.iter().filter(needs_table).copied().collect::<Vec<_>>(), |route, other| collides(route, other) || leads_to_gateway(other, route))?;
     let fault = |route: &Route| {
         if let Some(source) = route.source.filter(|source| !is_local(*source)) {
             return Some(Fault::new(
@@ -76,8 +76,8 @@ fn collides(route: &Route, other: &Route) -> bool {
     (route.to, route.metric, route.table) == (other.to, other.metric, other.table)
 }
 
-/// The kernel's routes that collide with one of `routes`, or lead to its gateway; each with whether it is ours.
-fn related(routes: &[Route]) -> io::Result<Vec<(Route, bool)>> {
+/// The kernel's routes that are related to one of `routes`, each with whether it is ours.
+pub(super) fn related(routes: &[Route], is_related: fn(&Route, &Route) -> bool) -> io::Result<Vec<(Route, bool)>> {
     let mut found = Vec::new();
     for is_ipv4 in [true, false] {
         let Some(first) = routes.iter().find(|route| route.to.addr().is_ipv4() == is_ipv4) else { continue };
@@ -86,7 +86,7 @@ fn related(routes: &[Route]) -> io::Result<Vec<(Route, bool)>> {
         Rtnetlink::open()?.dump(RouteNetlinkMessage::GetRoute(request), |response| {
             if let RouteNetlinkMessage::NewRoute(message) = response
                 && let Some(other) = Route::parse_any(&message)
-                && routes.iter().any(|route| collides(route, &other) || leads_to_gateway(&other, route))
+                && routes.iter().any(|route| is_related(route, &other))
             {
                 found.push((other, u8::from(message.header.protocol) == ADDED_BY_CYGNET));
             }

@@ -85,3 +85,43 @@ fn an_unreachable_gateway_is_reported_and_the_other_routes_are_added() {
         assert_eq!(shown(), ["10.6.0.0/16 via 10.9.0.9 dev eth0"]);
     });
 }
+
+#[test]
+fn kept_routes_serve_only_their_sources_and_rank_as_in_the_main_table() {
+    in_namespace(|| {
+        interface();
+        ip("address add 192.0.2.100/32 dev lo");
+        ip("address add 2001:db8::100/128 dev lo");
+        ip("route add default via fd00::2 metric 2000");
+        for to in ["default", "10.0.0.0/8", "10.7.7.0/24", "10.6.0.0/16"] {
+            ip(&format!("route add {to} via 10.9.0.2 metric 100"));
+        }
+        let rules = || ip("-4 rule") + &ip("-6 rule");
+        let before = rules();
+        let worse = Route { metric: 200, ..via("10.6.0.0/16", "10.9.0.9") };
+        let routes = [via("0.0.0.0/0", "10.9.0.9"), via("10.7.0.0/16", "10.9.0.9"), worse, via("::/0", "fd00::9")];
+        let routes = routes.map(|route| Route { table: kept::TABLE, ..route });
+        let routes = kept::without_overridden(routes.to_vec()).expect("compared");
+        assert_eq!(replace(&routes).expect("replaced"), []);
+        let sources = ["192.0.2.100", "2001:db8::100"].map(|text| text.parse::<IpAddr>().expect("an address"));
+        for selected in [&routes[..1], &routes[..], &routes[..]] {
+            kept::select(&sources, selected).expect("selected");
+        }
+        assert_eq!(rules().lines().count(), before.lines().count() + 6);
+        for (packet, gateway) in [
+            ("203.0.113.1", "10.9.0.2"),
+            ("203.0.113.1 from 192.0.2.100", "10.9.0.9"),
+            ("10.1.0.1 from 192.0.2.100", "10.9.0.2"),
+            ("10.7.0.1 from 192.0.2.100", "10.9.0.9"),
+            ("10.7.7.1 from 192.0.2.100", "10.9.0.2"),
+            ("10.6.0.1 from 192.0.2.100", "10.9.0.2"),
+            ("2001:db8:1::1", "fd00::2"),
+            ("2001:db8:1::1 from 2001:db8::100", "fd00::9"),
+        ] {
+            let route = ip(&format!("route get {packet}"));
+            assert!(route.contains(&format!("via {gateway} ")), "{route}");
+        }
+        clear().expect("cleared");
+        assert_eq!(rules(), before);
+    });
+}

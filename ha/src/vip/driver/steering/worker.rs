@@ -6,12 +6,12 @@ use std::net::IpAddr;
 
 use cygnet_netlink::netfilter::steer::{FLOWS_MAX, Handing, Neighbour, Steer};
 use cygnet_netlink::network::kernel::{Kernel, LOOPBACK};
-use cygnet_netlink::network::routes::{self, Route};
 use cygnet_netlink::sockets::flows::{self, Flow};
 use tokio::runtime::Handle;
 
 use super::Outcome;
 use crate::vip::driver::paths::Path;
+use crate::vip::driver::routing::KeptRoutes;
 use crate::vip::station::{Change, Rules as Desired};
 use crate::vip::transfer::{Hand, Wanted};
 
@@ -25,7 +25,7 @@ pub(super) struct RuleWorker {
     /// The other node on each link; only for [`Change::Wanted`].
     pub(super) peer_links: Vec<Neighbour>,
     /// The routes that the addresses need on the loopback.
-    pub(super) routes: Vec<Route>,
+    pub(super) routes: KeptRoutes,
     pub(super) kernel: Kernel,
     pub(super) thread: Handle,
 }
@@ -90,7 +90,7 @@ impl RuleWorker {
             }
             let add = |address| self.thread.block_on(self.kernel.add_address(LOOPBACK, address)).map(drop);
             self.paths.keys().copied().try_for_each(add).map_err(text)?;
-            routes::add(&self.routes);
+            self.routes.add();
         }
         if wanted.loopback {
             for (address, path) in paths.clone() {
