@@ -31,7 +31,9 @@ pub fn filter_sources(node: &str, permitted: &[IpAddr]) -> Result<()> {
 /// If `nft` fails.
 pub fn pass_only_syn(node: &str, address: IpAddr) -> Result<()> {
     let port = port(node, FRONT);
-    load(&format!("add rule bridge ports entry iifname {port} ip daddr {address} tcp flags & syn == 0 drop\n"))
+    load(&format!(
+        "add rule bridge ports entry iifname {port} ip daddr {address} tcp flags & syn == 0 drop\n"
+    ))
 }
 
 /// Tracks the connections of each balancer's port apart, and drops invalid packets, as security groups do.

@@ -218,9 +218,8 @@ impl World {
                 Stage::Prepares
             }
             Stage::Prepares if lasted >= upgrade.prepares => {
-                let moves = |vip: &VipView| vip.moved.connections().is_some();
                 let refuses = upgrade.failure == Some(Failure::Refuses);
-                if !operation.dialogue.prepare(local, refuses) || self.vips_of(old).iter().any(moves) {
+                if !operation.dialogue.prepare(local, refuses) {
                     self.give_up_upgrade(old);
                     return Ok(None);
                 }
@@ -364,8 +363,11 @@ impl World {
         self.note(node, format_args!("is upgraded"));
         self.end_features(old, End::Retire)?;
         let machine = self.machine(node);
-        machine.predecessor = None;
+        let old_station = machine.predecessor.take().and_then(|old| old.station);
         if let Some(station) = &mut machine.station {
+            if let Some(old_station) = old_station {
+                station.input(local, old_station.cede(local));
+            }
             station.settle(local, &mut machine.kernel);
         }
         if !machine.holds() {

@@ -179,6 +179,11 @@ impl Station {
         seal
     }
 
+    /// The input with which the new process of an upgrade continues this one's moves.
+    pub fn cede(&self, local: Time) -> Input {
+        Input::Inherit(self.core.save_moves(local))
+    }
+
     /// Handles the end of the old process of an upgrade.
     pub fn settle(&mut self, local: Time, kernel: &mut Kernel) {
         (kernel.last_word, kernel.seen) = (self.seal(), None);

@@ -90,6 +90,19 @@ fn a_port_that_passes_only_a_syn_needs_the_tunnel_and_its_fragments() -> Result<
 }
 
 #[test]
+fn a_tunnelled_session_outlasts_the_upgrades_of_both_nodes() -> Result<()> {
+    enter::lab(|| {
+        let all = behind_anti_spoofing(&ClusterSettings { preempt: false, ..ClusterSettings::default() })?;
+        let mut session = Session::open()?;
+        all.node("lb1")?.json(&["switchover", "--yes"])?;
+        for node in BALANCERS {
+            all.node(node)?.json(&["upgrade"])?;
+        }
+        session.goes_on()
+    })
+}
+
+#[test]
 fn without_any_path_sessions_are_reset_and_the_command_says_so_beforehand() -> Result<()> {
     enter::lab(|| {
         let all = behind_anti_spoofing(&ClusterSettings::default())?;

@@ -4,11 +4,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use cygnet_lab::enter;
+use cygnet_lab::net::nft;
 use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, command_against};
 use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::scenario::{CygnetPair, address_monitor, has_its_role_since, print_report};
+use cygnet_lab::{enter, wait};
 
 /// Applies the settings, and waits until both nodes run them.
 fn apply(all: &CygnetPair, version: u64, settings: &ClusterSettings) -> Result<()> {
@@ -107,9 +108,7 @@ fn an_upgrade_applies_a_new_priority_without_moving_the_address() -> Result<()> 
             all.node(name)?.json(&["upgrade"])?;
             let shown = |node: &Cygnet| Ok(node.json(&["vip"])?["vips"][0]["priority"] == priority);
             let what = format!("{name} to have priority {priority}");
-            cygnet_lab::wait::until(LIMIT, &what, || {
-                shown(all.node(name)?).map(|is_it| is_it.then_some(()))
-            })?;
+            wait::until(LIMIT, &what, || shown(all.node(name)?).map(|is_it| is_it.then_some(())))?;
             all.holder_is("lb1")?;
             probe.settled(since, Duration::from_millis(500), LIMIT)?;
         }
@@ -118,6 +117,36 @@ fn an_upgrade_applies_a_new_priority_without_moving_the_address() -> Result<()> 
         ensure!(report.failures() == 0, "{:?}", report.failed);
         let said = monitor.log();
         ensure!(!said.contains(&VIP.to_string()), "the address was on lb2: {said}");
+        Ok(())
+    })
+}
+
+#[test]
+fn the_sessions_of_a_move_outlast_an_added_address_and_upgrades() -> Result<()> {
+    enter::lab(|| {
+        let settings = ClusterSettings { preempt: false, interval_ms: 250, ..ClusterSettings::default() };
+        let all = CygnetPair::start(&settings)?;
+        let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
+        all.node("lb1")?.json(&["switchover", "--yes"])?;
+        let both = format!("addresses = ['192.0.2.101', '{VIP}']");
+        all.node("lb1")?.apply(&settings.text().replace(&format!("address = \"{VIP}\""), &both))?;
+        wait::until(LIMIT, "the new address", || {
+            Ok((all.pair.lab.holders([192, 0, 2, 101].into())? == ["lb2"]).then_some(()))
+        })?;
+        for node in BALANCERS {
+            all.node(node)?.json(&["upgrade"])?;
+            all.redundant()?;
+            probe.settled(probe::unix_ms(), Duration::from_millis(500), LIMIT)?;
+        }
+        let report = probe.finish()?;
+        ensure!(report.failures() == 0 && report.fates() == "up 5", "{:?} {}", report.failed, report.fates());
+        for node in BALANCERS {
+            wait::until(LIMIT, "the new process to end the move", || {
+                let has_rules = nft(node, "list tables")?.contains(" cygnet\n");
+                let has_address = all.pair.lab.ip(node, "address show lo")?.contains("192.0.2.");
+                Ok((!has_rules && !has_address).then_some(()))
+            })?;
+        }
         Ok(())
     })
 }

@@ -7,10 +7,9 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::figures::may_fail;
-use cygnet_lab::pair::{BACK, CLIENT, SERVERS, SERVICE, VIP, WITNESS};
+use cygnet_lab::pair::{BACK, SERVERS, VIP, WITNESS};
 use cygnet_lab::peers::cygnet::{self, ClusterSettings, LIMIT};
 use cygnet_lab::pen::said;
-use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::process::in_node;
 use cygnet_lab::scenario::{CygnetPair, STEADY};
 use cygnet_lab::wait::{holds_for, until};
@@ -157,28 +156,5 @@ fn a_holder_that_cannot_be_reached_is_named() -> Result<()> {
         all.pair.lab.link_down(WITNESS, BACK)?;
         ensure!(switch(&all, WITNESS, "-y", 6)?.contains("run the command on lb1"));
         all.holder_is("lb1")
-    })
-}
-
-#[test]
-fn the_connections_of_a_move_block_only_a_reload_that_needs_a_new_process() -> Result<()> {
-    enter::lab(|| {
-        let all = CygnetPair::start(&ClusterSettings::default())?;
-        let _sessions = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
-        wait_movable(&all, "lb2", "")?;
-        switch(&all, "lb2", "-y", 0)?;
-        for node in ["lb1", "lb2"] {
-            let kept = all.node(node)?.command(&["reload", "--upgrade"])?;
-            ensure!(kept.status.success() && said(&kept).contains("was kept"), "{}", said(&kept));
-            let file = cygnet::config_file(node);
-            std::fs::write(&file, format!("weight = 50\n{}", std::fs::read_to_string(&file)?))?;
-            let refused = all.node(node)?.command(&["reload", "--upgrade"])?;
-            ensure!(
-                refused.status.code() == Some(6) && said(&refused).contains("of a move"),
-                "{}",
-                said(&refused)
-            );
-        }
-        Ok(())
     })
 }

@@ -50,7 +50,7 @@ use cygnet_netlink::wire::carp;
 use cygnet_netlink::wire::vrrp::{Version, addresses_within};
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub use super::station::{HandOver, HandOverReply, Kept, Leftover, Moved};
+pub use super::station::{HandOver, HandOverReply, Kept, Leftover, Moved, SavedMove};
 pub use cluster::{Cluster, SendMessage};
 pub use new_addresses::find_conflicts;
 
@@ -99,7 +99,7 @@ enum Request {
     HandOver { what: HandOver, reply: oneshot::Sender<HandOverReply> },
     Left { limit: usize, reply: oneshot::Sender<Vec<Leftover>> },
     Arm { reply: oneshot::Sender<()> },
-    Settle,
+    Settle(Vec<SavedMove>),
     Announce,
     Pause(bool),
     ConnectionsReset,
@@ -118,6 +118,7 @@ pub struct VipHandle {
     rules_ended: watch::Receiver<()>,
     /// Set when a stop is about to remove the addresses.
     resets_due: watch::Receiver<bool>,
+    ceded_moves: watch::Receiver<Vec<SavedMove>>,
 }
 
 struct Inputs {
@@ -152,6 +153,7 @@ struct Outputs {
     known: Arc<ArcSwap<BTreeSet<IpAddr>>>,
     has_rules: watch::Sender<()>,
     resets_due: watch::Sender<bool>,
+    ceded_moves: watch::Sender<Vec<SavedMove>>,
 }
 
 impl VipHandle {
@@ -193,6 +195,7 @@ impl VipHandle {
         let (alive, ended) = watch::channel(());
         let (has_rules, rules_ended) = watch::channel(());
         let (order_resets, resets_due) = watch::channel(false);
+        let (cede_moves, ceded_moves) = watch::channel(Vec::new());
         let known = Arc::new(ArcSwap::from_pointee(BTreeSet::new()));
         let outputs = Outputs {
             settings: vips_seen,
@@ -206,9 +209,14 @@ impl VipHandle {
             known: Arc::clone(&known),
             has_rules,
             resets_due: order_resets,
+            ceded_moves: cede_moves,
         };
         let inputs = Inputs { settings: vips, ready, stop, cluster, words, asked, lost };
-        (Self { inputs: Arc::new(inputs), views, known, ended, rules_ended, resets_due }, outputs, alive)
+        (
+            Self { inputs: Arc::new(inputs), views, known, ended, rules_ended, resets_due, ceded_moves },
+            outputs,
+            alive,
+        )
     }
 
     /// Replaces the set of virtual addresses. Elections with unchanged settings continue, and so do those whose
@@ -360,6 +368,12 @@ impl VipHandle {
         self.end(End::Cedes).await;
     }
 
+    /// The moves whose rules [`VipHandle::cede`] has left in the kernel.
+    #[must_use]
+    pub fn ceded_moves(&self) -> Vec<SavedMove> {
+        self.ceded_moves.borrow().clone()
+    }
+
     /// Waits until the process that has taken over ([`VipHandle::cede`]) has its own rules for the spread addresses.
     /// Ours end with this process.
     pub async fn wait_for_successor_rules(&self) {
@@ -385,10 +399,10 @@ impl VipHandle {
     }
 
     /// Notifies the driver that the predecessor process ([`DriverSettings::succeeds`]) has released its addresses, or
-    /// has died.
-    pub async fn settle(&self) {
+    /// has died. `moves`: its [`VipHandle::ceded_moves`].
+    pub async fn settle(&self, moves: Vec<SavedMove>) {
         // The thread may have ended.
-        let _ = self.inputs.asked.send(Request::Settle).await;
+        let _ = self.inputs.asked.send(Request::Settle(moves)).await;
     }
 
     async fn end(&self, how: End) {

@@ -77,7 +77,8 @@ pub(super) fn confine(plan: &[Planned]) -> Vec<Planned> {
             continue;
         }
         // The kernel looks for a gateway only in the route's table and in the main one.
-        let mut on_link = plan.iter().map(|it| it.route).filter(|it| it.table == MAIN_TABLE && it.via.is_none());
+        let mut on_link =
+            plan.iter().map(|it| it.route).filter(|it| it.table == MAIN_TABLE && it.via.is_none());
         if let Some(via) = route.via
             && let Some(network) = on_link.find(|network| network.to.contains(&via))
         {

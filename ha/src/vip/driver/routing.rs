@@ -116,7 +116,9 @@ fn need(router: &Router) -> Option<Need> {
     match (settings.mode, holder.role()) {
         (Mode::Hold, Role::Active) if holder.is_present() => Some(Need::Holds),
         (Mode::Hold, Role::Active) => Some(Need::Moves),
-        _ => (holder.is_ours() || (router.has_loopback() && !router.is_kept_by_move())).then_some(Need::Moves),
+        _ => {
+            (holder.is_ours() || (router.has_loopback() && !router.is_kept_by_move())).then_some(Need::Moves)
+        }
     }
 }
 
@@ -148,7 +150,8 @@ impl Driver {
         let moved = routers.iter().filter(|router| router.is_kept_by_move());
         let groups: Vec<&String> = moved.filter_map(|router| router.settings().sync_group.as_ref()).collect();
         let keeping = routers.iter().filter(|router| {
-            router.is_kept_by_move() || router.settings().sync_group.as_ref().is_some_and(|it| groups.contains(&it))
+            router.is_kept_by_move()
+                || router.settings().sync_group.as_ref().is_some_and(|it| groups.contains(&it))
         });
         keeping.map(Router::id).collect()
     }

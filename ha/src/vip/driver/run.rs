@@ -33,7 +33,9 @@ use crate::clock::utc;
 use crate::events::EventLog;
 use crate::time::Time;
 use crate::vip::auth::Stamps;
-use crate::vip::station::{HandOverReply, Input, Order, POLL_INTERVAL, RouterId, Sent, Station, WireState};
+use crate::vip::station::{
+    HandOverReply, Input, Order, POLL_INTERVAL, RouterId, SavedMove, Sent, Station, WireState,
+};
 use crate::vip::{VipSettings, VipView};
 
 /// Frames that wait for the loop, of all interfaces together: at most 2 MB.
@@ -175,6 +177,8 @@ impl Driver {
         self.outputs.cluster.mark_changed();
         while self.turn(false).await.is_continue() {}
         if *self.outputs.stop.borrow() == Some(End::Cedes) {
+            self.outputs.ceded_moves.send_replace(self.station.save_moves(self.now()));
+            self.steering.finish_job().await;
             // The guard stays for as long as the rules do: an address without them resets other nodes' connections.
             return self.spreading.cede((self.guardian.cede(), self.outputs.has_rules)).await;
         }
@@ -352,7 +356,7 @@ impl Driver {
             }
             Request::Pause(is_paused) => self.input(Input::Paused(is_paused)),
             Request::ConnectionsReset => self.input(Input::ConnectionsReset),
-            Request::Settle => self.settle(),
+            Request::Settle(moves) => self.settle(moves),
             Request::Announce => self.input(Input::Announce),
         }
     }
@@ -360,16 +364,18 @@ impl Driver {
     /// Handles the end of the predecessor process. Until then this process sends no election messages: its guard has
     /// no death notice that could be sent by mistake, and the port for notices is not free yet. Nor does its guard
     /// know the addresses: if this process fails earlier, they still belong to the predecessor.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn settle(&mut self, moves: Vec<SavedMove>) {
         if !self.station.is_to_succeed() {
             return;
         }
         self.guardian.arm();
+        let moved = moves.iter().flat_map(|saved| &saved.addresses).copied().collect();
+        self.input(Input::Inherit(moves));
+        self.open_rules(moved);
         self.input(Input::Settled);
         self.set_peers();
         // From now on an address that we have not added counts as stale.
         self.monitor_control.again.notify_one();
-        self.open_rules();
     }
 
     fn readiness(&mut self) {

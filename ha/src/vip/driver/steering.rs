@@ -75,7 +75,11 @@ pub(super) enum Rules {
 
 impl Rules {
     fn open() -> Self {
-        Steer::open()
+        Self::of(Steer::open())
+    }
+
+    fn of(opened: io::Result<Steer>) -> Self {
+        opened
             .map(Box::new)
             .map_or_else(|error| Self::None(format!("nf_tables cannot be used: {error}")), Self::Here)
     }
@@ -85,6 +89,12 @@ impl Rules {
 enum Job {
     /// Opens the table, which may have rules of an earlier process.
     Open,
+    /// Opens the table, and adopts the predecessor's rules for the `kept` addresses.
+    Inherit {
+        kept: Vec<IpAddr>,
+        others: Vec<IpAddr>,
+        tunnel: Option<Tunnel>,
+    },
     /// Restores the rules that another program has deleted, and deletes stale copies.
     Mend,
     /// Opens and probes the tunnel, or closes it.
@@ -167,6 +177,13 @@ impl Steering {
             && let Ok(Err(error)) = spawn_blocking(move || steer.keep_tunnel(None)).await
         {
             tracing::warn!(%error, "cannot close the tunnel for planned moves");
+        }
+    }
+
+    /// Waits for the running task, so that it changes nothing after the next process has read the rules.
+    pub(super) async fn finish_job(&mut self) {
+        if let Some(doing) = self.doing.take() {
+            let _ = timeout(KERNEL_TIMEOUT, doing.task).await;
         }
     }
 
@@ -310,6 +327,13 @@ impl Driver {
                 (Rules::Here(steer), Outcome { tunnel, ..Outcome::of(Ok(Vec::new())) })
             }
             (Job::Open, _) => (Rules::open(), Outcome::of(Ok(Vec::new()))),
+            (Job::Inherit { kept, others, tunnel }, _) => {
+                let steer = Steer::inherit(&kept, &others, tunnel.as_ref()).or_else(|error| {
+                    tracing::warn!(%error, "cannot adopt the rules of a move, whose connections may break");
+                    Steer::open()
+                });
+                (Rules::of(steer), Outcome::of(Ok(Vec::new())))
+            }
             (_, rules) => {
                 let why = if let Rules::None(why) = &rules { why } else { "they are lost" };
                 let outcome = Outcome::of(Err(io::Error::other(why)));
@@ -348,11 +372,31 @@ impl Driver {
         self.input(answer);
     }
 
-    /// Opens the rules, once no predecessor process can have any in the kernel.
-    pub(super) fn open_rules(&mut self) {
+    /// Opens the rules once the predecessor process changes them no more. `moved`: the addresses of its moves.
+    pub(super) fn open_rules(&mut self, moved: BTreeSet<IpAddr>) {
         if std::mem::take(&mut self.steering.waits) {
-            self.steering.waiting.push_back(Job::Open);
+            let job = if moved.is_empty() { Job::Open } else { self.inherit_rules(&moved) };
+            self.steering.waiting.push_back(job);
             self.begin_rules();
+        }
+    }
+
+    /// Registers the inherited rules and addresses with the guard, and returns the job that adopts the rules.
+    fn inherit_rules(&mut self, moved: &BTreeSet<IpAddr>) -> Job {
+        self.guard_rules();
+        let mut configured = BTreeSet::new();
+        for router in self.station.routers() {
+            configured.extend(router.settings().all_addresses());
+            if router.is_kept_by_move() {
+                router.settings().all_addresses().for_each(|address| self.guardian.hold(LOOPBACK, address));
+            }
+        }
+        // The next round closes an inherited tunnel that is not needed.
+        self.steering.tunnel_due = Some(self.now());
+        Job::Inherit {
+            kept: configured.intersection(moved).copied().collect(),
+            others: configured.symmetric_difference(moved).copied().collect(),
+            tunnel: self.outputs.cluster.borrow().as_deref().and_then(paths::tunnel),
         }
     }
 

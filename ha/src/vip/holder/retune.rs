@@ -48,7 +48,10 @@ impl VipSettings {
             ("the `interval` of CARP", new.protocol == Protocol::Carp && self.interval != new.interval),
             ("the advertised address families", families(&self.addresses).ne(families(&new.addresses))),
             ("all addresses", !self.all_addresses().any(|address| new.has_address(address))),
-            ("the owner (priority 255)", (self.priority == PRIORITY_OWNER) != (new.priority == PRIORITY_OWNER)),
+            (
+                "the owner (priority 255)",
+                (self.priority == PRIORITY_OWNER) != (new.priority == PRIORITY_OWNER),
+            ),
             (
                 "the interfaces in the node file",
                 self.interface != new.interface

@@ -80,6 +80,9 @@ pub struct PeerStatus {
     /// The key of the sender's heartbeats ([`crate::spread::Heartbeat`]); empty if it sends none.
     #[prost(bytes = "vec", tag = "16")]
     pub heartbeat_key: Vec<u8>,
+    /// The sender is about to fall silent for an upgrade, which its transfers outlast.
+    #[prost(bool, tag = "20")]
+    pub is_upgrading: bool,
 }
 
 /// Whether a node can take part in a transfer.
@@ -302,6 +305,7 @@ mod tests {
             shortfall: Some(0),
             macs: vec![2, 0, 0, 0, 0, 1],
             heartbeat_key: vec![9; 32],
+            is_upgrading: true,
             spread: vec![Report {
                 vip: "www".into(),
                 walk: vec![2, 3],

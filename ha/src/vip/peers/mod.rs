@@ -323,7 +323,8 @@ impl Peers {
         statuses.filter(move |(_, status)| status.router(vip).is_some()).map(|(heard, _)| *heard)
     }
 
-    fn age(&self, now: Time, id: u64) -> Option<Duration> {
+    /// The age of a node's last status.
+    pub(super) fn age(&self, now: Time, id: u64) -> Option<Duration> {
         let (heard, _) = self.known.get(&id)?.heard.as_ref()?;
         Some(now.since(*heard))
     }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::preferred::GRACE;
+use super::transfer::upgrade::Upgrade;
 use super::types::{Order, Readiness};
 use super::{Router, Station};
 use crate::time::Time;
@@ -99,7 +100,9 @@ impl Station {
     }
 
     /// Begins or ends an upgrade in the old process. The new one may win an election meanwhile, and add the address.
-    pub(super) fn pause(&mut self, is_paused: bool) {
+    pub(super) fn pause(&mut self, now: Time, is_paused: bool) {
+        self.node.upgrade = if is_paused { Upgrade::UnderWay } else { Upgrade::Ended(now) };
+        self.node.changed = true;
         self.spreads.is_paused = is_paused;
         if is_paused {
             self.routers.iter_mut().for_each(|router| router.holder.run_beside_sibling());

@@ -87,10 +87,11 @@ impl Router {
     }
 
     fn left_view(&self, now: Time, left: &Left<'_>, node: &Node) -> LeftView {
-        let until = left.drain_policy.deadline.map(|deadline| (left.since + deadline).since(now));
+        let age = left.inherited_age + now.since(left.since);
+        let until = left.drain_policy.deadline.map(|deadline| deadline.saturating_sub(age));
         LeftView {
             through: self.through(node),
-            since_ms: milliseconds(now.since(left.since)),
+            since_ms: milliseconds(age),
             of: left.of,
             left: left.flows.len(),
             deadline_ms: until.map(milliseconds),
@@ -110,7 +111,7 @@ impl Station {
         }
         let sends_on = transfers.taker.as_ref().and_then(|part| {
             let connections = TransferTarget::sends_on(&part.machine)?;
-            let since_ms = milliseconds(now.since(part.since));
+            let since_ms = milliseconds(part.age(now));
             Some(SendsOnView { to: self.node.peers.name(part.peer), connections, since_ms })
         });
         let giver = transfers.giver.as_ref().map(|part| &part.machine);

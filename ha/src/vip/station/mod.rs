@@ -40,6 +40,7 @@ use cygnet_netlink::wire::Mac;
 pub use handover::{HandOver, HandOverReply, Kept, Moved};
 pub use left::Leftover;
 pub use router::Router;
+pub use transfer::upgrade::SavedMove;
 pub use types::{Change, Ground, Input, Listed, Neighbour, Order, Readiness, RouterId, Rules};
 pub use views::{Sent, WireState};
 
@@ -48,6 +49,7 @@ use handover::HandOvers;
 use ranker::Ranker;
 use spread::Spreads;
 use status::StatusSender;
+use transfer::upgrade::Upgrade;
 
 use super::group::Group;
 use super::peers::Peers;
@@ -81,6 +83,7 @@ struct Node {
     ending: Option<Ending>,
     /// The routers that the predecessor process still holds; `None` without one.
     succeeds: Option<BTreeSet<String>>,
+    upgrade: Upgrade,
     /// The orders for the driver.
     orders: Vec<Order>,
     /// The published state of the routers (`VipView`) is out of date.
@@ -204,6 +207,7 @@ impl Station {
             Input::DeathNotice(seal) => self.on_death_notice(now, &seal),
             Input::HandOver { ticket, what } => self.on_hand_over_request(now, ticket, &what),
             Input::NotSent { router, why } => self.not_sent(now, router, &why),
+            Input::Inherit(moves) => self.inherit_moves(now, moves),
             Input::Settled => {
                 node.succeeds = None;
                 self.spreads.on_settled(now);
@@ -216,7 +220,7 @@ impl Station {
             Input::Heartbeat { from, report } => self.spreads.receive_heartbeat(now, from, &report),
             Input::Echo(node) => self.spreads.on_echo(now, node),
             Input::Unreachable(nodes) => self.spreads.unreachable = nodes,
-            Input::Paused(is_paused) => self.pause(is_paused),
+            Input::Paused(is_paused) => self.pause(now, is_paused),
             Input::Stop => self.stop(now),
             Input::ConnectionsReset => self.on_connections_reset(now),
             Input::Advert { router, source, message } => self.advert(now, router, source, &message),

@@ -2,6 +2,7 @@
 
 use super::ranker::worst_blocker;
 use super::spread::Spreads;
+use super::transfer::upgrade::Upgrade;
 use super::{Node, Router};
 use crate::spread::REPORT_INTERVAL;
 use crate::time::Time;
@@ -39,6 +40,7 @@ impl StatusSender {
             lost: lost.all.iter().take(LOST_MAX).cloned().collect(),
             keeps: Some(Keeps { why_not: node.why_not_kept.clone() }),
             transfers: routers.iter().flat_map(|router| router.transfers.ids()).collect(),
+            is_upgrading: node.upgrade == Upgrade::UnderWay,
             // The driver fills in these two when it sends the message.
             utc_ms: 0,
             heartbeat_key: Vec::new(),

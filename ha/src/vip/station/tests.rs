@@ -1,6 +1,7 @@
 //! The order of address, announcement and advertisement, however long the kernel takes.
 
 mod takeover;
+mod upgrade;
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,6 +1,8 @@
 //! Moves that keep connections ([`crate::vip::transfer`]): turns the state machines' actions into orders, and feeds
 //! the results back.
 
+pub(super) mod upgrade;
+
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -36,6 +38,8 @@ pub(super) struct Part<M> {
     pub(super) peer: u64,
     /// When the transfer began. The status of a peer that has just come back may arrive slightly later.
     pub(super) since: Time,
+    /// The time that the transfer has lasted in earlier processes.
+    inherited_age: Duration,
     /// The peer's address and MAC on the link, once it has sent them.
     neighbour: Option<(IpAddr, Mac)>,
     /// The peer on the other links.
@@ -45,6 +49,10 @@ pub(super) struct Part<M> {
 }
 
 impl<M> Part<M> {
+    pub(super) fn age(&self, now: Time) -> Duration {
+        self.inherited_age + now.since(self.since)
+    }
+
     fn neighbour(&self, vip: &str, node: &Node) -> Option<Neighbour> {
         let (address, mac) = self.neighbour?;
         Some(Neighbour {
@@ -87,6 +95,8 @@ pub(super) struct Transfers {
     applied: Wanted,
     /// `applied` may be incomplete: a change has failed, or is still pending.
     unsure: bool,
+    /// The state for which the previous process has left its rules, until this one has written its own.
+    inherited: Option<Wanted>,
     /// When to retry a failed removal.
     again: Option<Time>,
     /// The pending changes, in the order of their results.
@@ -185,6 +195,7 @@ impl Router {
             id: node.draw() | 1,
             peer: to,
             since: now,
+            inherited_age: Duration::ZERO,
             neighbour: None,
             hops: Vec::new(),
             is_tunnelled: node.is_filtered(self.name(), to),
@@ -264,7 +275,10 @@ impl Router {
             0 => Ok(list),
             _ => Err(format!("{beyond} more than {FLOWS_MAX}")),
         });
-        if self.transfers.giver.as_ref().is_some_and(|part| part.id == transfer) {
+        if let Some(part) = self.transfers.giver.as_ref().filter(|part| part.id == transfer) {
+            // The peer would miss the message about the connections that have ended, so a later list counts instead.
+            let is_postponed = !part.machine.is_under_way() && node.is_interrupted_by_upgrade(now, part.peer);
+            let list = if is_postponed { Err("a node is being upgraded".to_owned()) } else { list };
             self.closed(closed, node);
             let given = self.giver(|giver| giver.listed(now, list));
             self.apply_source(now, given, node);
@@ -333,6 +347,7 @@ impl Router {
             id: message.id,
             peer: from,
             since: now,
+            inherited_age: Duration::ZERO,
             neighbour,
             hops: message.decode_hops(),
             is_tunnelled: message.tunnel,
@@ -417,6 +432,10 @@ impl Router {
 
     /// Orders the required state from the kernel, unless a change is pending: its result calls this again.
     fn apply(&mut self, now: Time, node: &mut Node) {
+        if self.keeps_inherited_rules(node) {
+            return;
+        }
+        self.transfers.inherited = None;
         let wanted = self.wanted();
         let Transfers { giver, taker, applied, unsure, .. } = &self.transfers;
         if self.transfers.is_applying() {
@@ -550,11 +569,16 @@ impl Router {
         let giver = self.transfers.giver.iter().map(|part| (part.peer, part.since));
         let taker = self.transfers.taker.iter().map(|part| (part.peer, part.since));
         let is_gone = |(peer, since): &(u64, Time)| {
-            !node.peers.is_fresh(now, *peer) && now.since(*since) > STATUS_MAX_AGE
+            !node.peers.is_fresh(now, *peer)
+                && now.since(*since) > STATUS_MAX_AGE
+                && !node.is_interrupted_by_upgrade(now, *peer)
         };
         let lost: Vec<u64> = giver.chain(taker).filter(is_gone).map(|(peer, _)| peer).collect();
         if !lost.is_empty() {
             self.forget(now, "it is no longer reachable", |_, peer| lost.contains(&peer), node);
+        }
+        if self.transfers.inherited.is_some() {
+            self.follow(now, node);
         }
         if due {
             if !self.transfers.is_applying() {

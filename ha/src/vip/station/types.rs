@@ -11,6 +11,7 @@ use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::{Mac, Message};
 
 use super::handover::{HandOver, HandOverReply};
+use super::transfer::upgrade::SavedMove;
 use crate::events::Severity;
 use crate::spread::report::Report;
 use crate::spread::{Heartbeat, Layout, Location};
@@ -117,6 +118,8 @@ pub enum Input {
     DeathNotice(Seal),
     /// A request to hand addresses over. The reply is [`Order::Reply`].
     HandOver { ticket: u64, what: HandOver },
+    /// The transfers that the predecessor process has left. Send it just before [`Input::Settled`].
+    Inherit(Vec<SavedMove>),
     /// The predecessor process has released its addresses, or has died.
     Settled,
     /// This program is being stopped.

@@ -30,9 +30,11 @@
 //! Each node lists its transfers in every status message. A node ends its own part when the partner no longer lists
 //! the transfer, or falls silent. So cleanup does not depend on any message.
 
+mod saved;
 mod source;
 mod target;
 
+pub use saved::{SavedSource, SavedTarget};
 pub use source::{DrainEvent, Left, SourceAction, TransferSource};
 pub use target::{TargetAction, TransferTarget};
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cygnet_netlink::sockets::flows::Flow;
 
+use super::saved::{Outcome, SavedSource};
 use super::{
     AtDeadline, DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, POLL_INTERVAL, PREPARE_MAX,
     PREPARE_RETRY, SETTLE, STRAGGLERS, TAKE_MAX, TransferMessage, Wanted,
@@ -51,8 +52,10 @@ pub enum DrainEvent {
 /// Connections that go on here although the address has moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Left<'g> {
-    /// When the address moved.
+    /// When the address moved, or this process inherited the transfer.
     pub since: Time,
+    /// The time from the move to `since`.
+    pub inherited_age: Duration,
     /// The number of connections at the move.
     pub of: usize,
     /// The remaining connections as last listed, sorted.
@@ -93,6 +96,8 @@ pub struct TransferSource {
     /// The neighbours have learnt the new holder's MAC.
     heard_of: bool,
     begun: Time,
+    /// The time since the move that has passed in earlier processes. The clock of this one begins later.
+    inherited_age: Duration,
     /// The flows that the new holder forwards, or will; sorted.
     flows: Vec<Flow>,
     /// A list is being made.
@@ -138,6 +143,7 @@ impl TransferSource {
             unasked,
             heard_of: false,
             begun: now,
+            inherited_age: Duration::ZERO,
             flows: Vec::new(),
             listing: true,
             next_look: now,
@@ -154,6 +160,50 @@ impl TransferSource {
             closing: false,
         };
         (giver, vec![SourceAction::SendMessage(first), SourceAction::List])
+    }
+
+    /// The state for the next process; `None` while the move is under way, and after the end.
+    #[must_use]
+    pub fn save(&self, now: Time) -> Option<SavedSource> {
+        let outcome = match self.step {
+            Step::Kept { since } => Outcome::Moved { age: self.inherited_age + now.since(since) },
+            Step::Back => Outcome::Returned,
+            Step::Failed => Outcome::Aborted,
+            _ => return None,
+        };
+        Some(SavedSource {
+            outcome,
+            is_external: self.unasked,
+            hands_over: self.hands,
+            flows: self.flows.iter().map(|flow| (flow.client, flow.service)).collect(),
+            moved: self.moved,
+            closed: self.closed,
+            is_overdue: self.overdue,
+        })
+    }
+
+    /// Continues the transfer of the previous process.
+    #[must_use]
+    pub fn restore(now: Time, saved: SavedSource, drain_policy: DrainPolicy) -> Self {
+        let (step, inherited_age) = match saved.outcome {
+            Outcome::Moved { age } => (Step::Kept { since: now }, age),
+            Outcome::Returned => (Step::Back, Duration::ZERO),
+            Outcome::Aborted => (Step::Failed, Duration::ZERO),
+        };
+        Self {
+            step,
+            inherited_age,
+            unasked: saved.is_external,
+            heard_of: true,
+            flows: saved.flows.into_iter().map(|(client, service)| Flow { client, service }).collect(),
+            listing: false,
+            hands: saved.hands_over,
+            drain_policy,
+            moved: saved.moved,
+            overdue: saved.is_overdue,
+            closed: saved.closed,
+            ..Self::begin(now).0
+        }
     }
 
     /// The required state of the kernel.
@@ -215,7 +265,7 @@ impl TransferSource {
     pub fn left(&self) -> Option<Left<'_>> {
         let Step::Kept { since } = self.step else { return None };
         let Self { moved: of, drain_policy, closed, .. } = *self;
-        Some(Left { since, of, flows: &self.flows, drain_policy, closed })
+        Some(Left { since, inherited_age: self.inherited_age, of, flows: &self.flows, drain_policy, closed })
     }
 
     /// How many connections are here, by the last list.
@@ -451,7 +501,11 @@ impl TransferSource {
         match self.step {
             Step::Kept { since } if now >= since + STRAGGLERS => {
                 self.step = Step::Ended;
-                let told = DrainEvent::Ended { of: self.moved, after: now.since(since), closed: self.closed };
+                let told = DrainEvent::Ended {
+                    of: self.moved,
+                    after: self.inherited_age + now.since(since),
+                    closed: self.closed,
+                };
                 (self.moved > 0).then_some(SourceAction::Report(told))
             }
             Step::Back => {
@@ -467,7 +521,7 @@ impl TransferSource {
         let (Step::Kept { since }, Some(deadline)) = (self.step, self.drain_policy.deadline) else {
             return Vec::new();
         };
-        if now < since + deadline || self.flows.is_empty() {
+        if now + self.inherited_age < since + deadline || self.flows.is_empty() {
             return Vec::new();
         }
         let mut given = Vec::new();

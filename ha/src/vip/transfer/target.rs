@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use super::saved::SavedTarget;
 use super::{POLL_INTERVAL, TAKE_MAX, TransferMessage, Wanted};
 use crate::time::Time;
 
@@ -73,6 +74,30 @@ impl TransferTarget {
     #[must_use]
     pub fn begin_external(now: Time) -> Self {
         Self { unasked: true, next_look: Some(now + TAKE_MAX), ..Self::begin() }
+    }
+
+    /// The state for the next process; `None` while the move is under way, and after the end.
+    #[must_use]
+    pub fn save(&self) -> Option<SavedTarget> {
+        let is_aborted = match self.step {
+            Step::Taken => false,
+            Step::Straggling => true,
+            Step::Prepared | Step::Ended => return None,
+        };
+        Some(SavedTarget { is_aborted, is_external: self.unasked, flows: self.flows })
+    }
+
+    /// Continues the transfer of the previous process.
+    #[must_use]
+    pub fn restore(now: Time, saved: &SavedTarget) -> Self {
+        Self {
+            step: if saved.is_aborted { Step::Straggling } else { Step::Taken },
+            next_look: Some(now + POLL_INTERVAL),
+            flows: saved.flows,
+            unasked: saved.is_external,
+            lists: LISTS,
+            ..Self::begin()
+        }
     }
 
     /// The required state of the kernel.

@@ -15,9 +15,9 @@ use crate::netfilter::nft::audit::generation;
 use crate::netfilter::nft::message::{SUBSYSTEM, request};
 use crate::netfilter::nft::rule::{Base, octets};
 use crate::netfilter::nft::{Family, Kernel, MessageType, Table};
-use crate::network::routes::kept;
 use crate::network::kernel::blocking::Rtnetlink;
 use crate::network::policy;
+use crate::network::routes::kept;
 use crate::wire::transit::{TCP, UDP};
 
 const NFT_MSG_GETRULE: u16 = 7;
@@ -180,7 +180,9 @@ pub fn has_policy_routing() -> io::Result<bool> {
     Rtnetlink::open()?.dump(RouteNetlinkMessage::GetRule(RuleMessage::default()), |response| {
         if let RouteNetlinkMessage::NewRule(rule) = response {
             // A rule that drops or refuses names no table.
-            found |= (1..RT_TABLE_DEFAULT).contains(&rule.header.table) && !policy::is_ours(&rule) && !kept::is_ours(&rule);
+            found |= (1..RT_TABLE_DEFAULT).contains(&rule.header.table)
+                && !policy::is_ours(&rule)
+                && !kept::is_ours(&rule);
         }
     })?;
     Ok(found)

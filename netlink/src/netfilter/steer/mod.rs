@@ -29,6 +29,7 @@
 //! Two nodes that forward a packet to each other would never stop, so packets from the neighbour's MAC are
 //! never forwarded.
 
+mod inherit;
 mod objects;
 mod part;
 mod rule;
@@ -55,7 +56,7 @@ use crate::wire::Mac;
 use objects::{element, flows, list_flows};
 use part::{Part, arp_request_chain, reconnected_set};
 use tunnel::MoveTunnel;
-use upkeep::Installed;
+use upkeep::{Installed, Sets};
 
 /// The name of our tables.
 pub const TABLE: &str = "cygnet";
@@ -188,8 +189,19 @@ impl Steer {
     /// # Errors
     /// The kernel refuses, in which case nothing has changed. The same holds for the methods below.
     pub fn forward(&mut self, address: IpAddr, to: &Neighbour) -> io::Result<()> {
-        let to = *to;
-        self.install(Part::Keep, address, move |batch| {
+        self.install_forwarding(address, *to, Sets::Emptied)
+    }
+
+    /// Writes the rules of [`Steer::forward`] again, and keeps their flows.
+    ///
+    /// # Errors
+    /// The kernel's.
+    pub fn continue_forwarding(&mut self, address: IpAddr, to: &Neighbour) -> io::Result<()> {
+        self.install_forwarding(address, *to, Sets::Kept)
+    }
+
+    fn install_forwarding(&mut self, address: IpAddr, to: Neighbour, sets: Sets) -> io::Result<()> {
+        self.install_with(Part::Keep, address, sets, move |batch| {
             let (family, name, anew) =
                 (Family::from(address), Part::Keep.name(address), reconnected_set(address));
             new_dynamic(batch, family, &name, Type::Flow, (FLOWS_MAX as u32, None));
@@ -312,7 +324,10 @@ impl Steer {
     /// # Errors
     /// The kernel's.
     pub fn share_upstreams(&mut self, address: IpAddr, links: Vec<Neighbour>) -> io::Result<()> {
-        if links.is_empty() || !transparent::IS_INSTALLED.load(Ordering::Relaxed) {
+        // Inherited rules serve the connections of an old process.
+        let is_needed = transparent::IS_INSTALLED.load(Ordering::Relaxed)
+            || self.parts.contains_key(&(Part::Upstream, address));
+        if links.is_empty() || !is_needed {
             return self.remove(Part::Upstream, address);
         }
         self.install(Part::Upstream, address, move |batch| {

@@ -23,6 +23,20 @@ pub(super) struct Installed {
     pub(super) flows: BTreeSet<Flow>,
 }
 
+impl Installed {
+    /// A part of the previous process. It cannot be restored until it is installed again.
+    pub(super) fn inherited() -> Self {
+        Self { rules: Box::new(|_| {}), flows: BTreeSet::new() }
+    }
+}
+
+/// The fate of the sets of a part that is replaced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sets {
+    Kept,
+    Emptied,
+}
+
 impl fmt::Debug for Installed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Installed").field("flows", &self.flows.len()).finish_non_exhaustive()
@@ -106,11 +120,21 @@ impl Steer {
         Ok(())
     }
 
-    /// Installs a part, and replaces an earlier one.
+    /// Installs a part, and replaces the chains of an earlier one.
     pub(super) fn install(
         &mut self,
         part: Part,
         address: IpAddr,
+        rules: impl Fn(&mut Batch) + Send + 'static,
+    ) -> io::Result<()> {
+        self.install_with(part, address, Sets::Kept, rules)
+    }
+
+    pub(super) fn install_with(
+        &mut self,
+        part: Part,
+        address: IpAddr,
+        sets: Sets,
         rules: impl Fn(&mut Batch) + Send + 'static,
     ) -> io::Result<()> {
         let (family, mut batch) = (part.family(address), Batch::new(OURS));
@@ -122,14 +146,17 @@ impl Steer {
         }
         if self.parts.contains_key(&(part, address)) {
             delete_chains(&mut batch, part, address);
-            // Connections that were handed over stay so.
-            if part != Part::Hand {
+            if sets == Sets::Emptied {
                 delete_sets(&mut batch, part, address);
             }
         }
         rules(&mut batch);
         self.commit(batch)?;
-        self.parts.insert((part, address), Installed { rules: Box::new(rules), flows: BTreeSet::new() });
+        let flows = match self.parts.remove(&(part, address)) {
+            Some(earlier) if sets == Sets::Kept => earlier.flows,
+            _ => BTreeSet::new(),
+        };
+        self.parts.insert((part, address), Installed { rules: Box::new(rules), flows });
         if is_first { self.record_handle(family) } else { Ok(()) }
     }
 
@@ -150,7 +177,7 @@ impl Steer {
     }
 
     /// Whether there is a part of this family other than `but`.
-    fn has_any(&self, family: Family, but: Option<(Part, IpAddr)>) -> bool {
+    pub(super) fn has_any(&self, family: Family, but: Option<(Part, IpAddr)>) -> bool {
         self.parts.keys().any(|key| key.0.family(key.1) == family && Some(*key) != but)
     }
 

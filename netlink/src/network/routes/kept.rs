@@ -66,7 +66,8 @@ pub fn select(sources: &[IpAddr], routes: &[Route]) -> io::Result<()> {
 /// # Errors
 /// The routing tables cannot be read.
 pub fn without_overridden(mut routes: Vec<Route>) -> io::Result<Vec<Route>> {
-    let candidates: Vec<Route> = routes.iter().filter(|it| it.table == TABLE && it.metric > 0).copied().collect();
+    let candidates: Vec<Route> =
+        routes.iter().filter(|it| it.table == TABLE && it.metric > 0).copied().collect();
     let better = related(&candidates, is_overridden_by)?;
     routes.retain(|route| !better.iter().any(|(other, is_ours)| !is_ours && is_overridden_by(route, other)));
     Ok(routes)
@@ -85,7 +86,11 @@ pub(crate) fn is_ours(rule: &RuleMessage) -> bool {
 fn lookups(source: IpAddr, routes: &[Route]) -> Vec<Lookup> {
     let usable = routes.iter().filter(|it| it.table == TABLE && it.to.addr().is_ipv4() == source.is_ipv4());
     let lengths: BTreeSet<u32> = usable.map(|route| route.to.prefix_len().into()).collect();
-    lengths.into_iter().rev().flat_map(|length| [(MAIN_TABLE, Some(length)), (TABLE, length.checked_sub(1))]).collect()
+    lengths
+        .into_iter()
+        .rev()
+        .flat_map(|length| [(MAIN_TABLE, Some(length)), (TABLE, length.checked_sub(1))])
+        .collect()
 }
 
 /// Our rules by their source, in the kernel's order.

@@ -21,7 +21,10 @@ use crate::network::source::{RouteError, resolve_route};
 pub fn rehearse(wanted: &[Route], is_local: impl Fn(IpAddr) -> bool) -> io::Result<Vec<(Route, Fault)>> {
     let is_doubtful = |route: &Route| route.via.is_some_and(|via| !is_on_link(route, via, wanted));
     let needs_table = |route: &&Route| route.to.addr().is_ipv6() || is_doubtful(route);
-    let installed = related(&wanted.iter().filter(needs_table).copied().collect::<Vec<_>>(), |route, other| collides(route, other) || leads_to_gateway(other, route))?;
+    let installed =
+        related(&wanted.iter().filter(needs_table).copied().collect::<Vec<_>>(), |route, other| {
+            collides(route, other) || leads_to_gateway(other, route)
+        })?;
     let fault = |route: &Route| {
         if let Some(source) = route.source.filter(|source| !is_local(*source)) {
             return Some(Fault::new(
@@ -77,7 +80,10 @@ fn collides(route: &Route, other: &Route) -> bool {
 }
 
 /// The kernel's routes that are related to one of `routes`, each with whether it is ours.
-pub(super) fn related(routes: &[Route], is_related: fn(&Route, &Route) -> bool) -> io::Result<Vec<(Route, bool)>> {
+pub(super) fn related(
+    routes: &[Route],
+    is_related: fn(&Route, &Route) -> bool,
+) -> io::Result<Vec<(Route, bool)>> {
     let mut found = Vec::new();
     for is_ipv4 in [true, false] {
         let Some(first) = routes.iter().find(|route| route.to.addr().is_ipv4() == is_ipv4) else { continue };

@@ -99,11 +99,13 @@ fn kept_routes_serve_only_their_sources_and_rank_as_in_the_main_table() {
         let rules = || ip("-4 rule") + &ip("-6 rule");
         let before = rules();
         let worse = Route { metric: 200, ..via("10.6.0.0/16", "10.9.0.9") };
-        let routes = [via("0.0.0.0/0", "10.9.0.9"), via("10.7.0.0/16", "10.9.0.9"), worse, via("::/0", "fd00::9")];
+        let routes =
+            [via("0.0.0.0/0", "10.9.0.9"), via("10.7.0.0/16", "10.9.0.9"), worse, via("::/0", "fd00::9")];
         let routes = routes.map(|route| Route { table: kept::TABLE, ..route });
         let routes = kept::without_overridden(routes.to_vec()).expect("compared");
         assert_eq!(replace(&routes).expect("replaced"), []);
-        let sources = ["192.0.2.100", "2001:db8::100"].map(|text| text.parse::<IpAddr>().expect("an address"));
+        let sources =
+            ["192.0.2.100", "2001:db8::100"].map(|text| text.parse::<IpAddr>().expect("an address"));
         for selected in [&routes[..1], &routes[..], &routes[..]] {
             kept::select(&sources, selected).expect("selected");
         }

@@ -70,7 +70,8 @@ fn restart(node: &NodeConfig, old: &Vip, new: &Vip, older_node: Option<&str>) ->
         Some(cause) if old.name == new.name => Some(format!("the change of {cause} restarts the election")),
         Some(cause) => Some(format!("vip {} differs in {cause}, and so has another election", new.name)),
         None if old.addresses == new.addresses => None,
-        None => older_node.map(|name| format!("until {name} is upgraded, a change of the addresses restarts its election")),
+        None => older_node
+            .map(|name| format!("until {name} is upgraded, a change of the addresses restarts its election")),
     }
 }
 
@@ -113,7 +114,10 @@ fn removed_routes(old: &Vip, new: &Vip) -> Option<String> {
     let mut networks: Vec<String> = removed.iter().map(|(to, _)| to.to_string()).collect();
     networks.dedup();
     (!networks.is_empty()).then(|| {
-        format!("it no longer adds a route to {}; connections break unless the nodes have their own", FirstNames(&networks))
+        format!(
+            "it no longer adds a route to {}; connections break unless the nodes have their own",
+            FirstNames(&networks)
+        )
     })
 }
 
@@ -127,7 +131,10 @@ fn destinations(vip: &Vip) -> Vec<(IpNet, u32)> {
 fn earlier_deadline(old: &Vip, new: &Vip) -> Option<String> {
     let deadline = closing_deadline(new)?;
     closing_deadline(old).is_none_or(|before| deadline < before).then(|| {
-        format!("any connections that remain from a move more than {} s ago will be reset", deadline.as_secs())
+        format!(
+            "any connections that remain from a move more than {} s ago will be reset",
+            deadline.as_secs()
+        )
     })
 }
 

@@ -127,7 +127,7 @@ fn upgrade(turn: &Turn<'_>) -> Result<()> {
         }
         refusal = String::from_utf8_lossy(&output.stderr).into_owned();
         has_leftovers |= BALANCERS.into_iter().any(|node| keeps_moved_address(turn, node));
-        // An upgrade is refused while sessions go through a former holder, so their clients leave. Those of the site take seconds.
+        // An older version refuses while sessions go through a former holder, so their clients leave. Those of the site take seconds.
         let standby = other_balancer(turn.holder());
         turn.world.clients.close(|session| session.proxy() == Some(standby));
         sleep(Duration::from_millis(1_500));

@@ -73,7 +73,7 @@ fn a_process_that_takes_over_does_not_wait_while_another_program_changes_rules()
     runtime.block_on(async {
         let mut driver = driver(&kernel, Some(BTreeSet::new()));
         driver.steering = Steering::open(true, true, tokio::sync::mpsc::channel(1).0);
-        driver.settle();
+        driver.settle(Vec::new());
         assert!(driver.steering.rules([VIP].into_iter()).is_none(), "the rules are to be opened");
         let opened = timeout(Duration::from_millis(20), driver.steering.next()).await;
         assert!(opened.is_err(), "the rules were opened by the thread of the elections");

@@ -101,6 +101,11 @@ impl RuleWorker {
         if starts_forwarding {
             return paths.try_for_each(|(address, path)| steer.forward(address, &path.giver?).map_err(text));
         }
+        if wanted.forward && rules.unsure {
+            for (address, path) in paths.clone() {
+                steer.continue_forwarding(address, &path.giver?).map_err(text)?;
+            }
+        }
         if wanted.hand == there.hand || wanted.hand == Hand::None {
             return Ok(());
         }
@@ -108,7 +113,10 @@ impl RuleWorker {
             let to = path.taker?;
             let changed = match wanted.hand {
                 Hand::New => steer.hand_over(address, &to, Handing::New),
-                Hand::Silent => steer.suppress_syn_acks(address),
+                Hand::Silent if there.hand == Hand::New => steer.suppress_syn_acks(address),
+                Hand::Silent => steer
+                    .hand_over(address, &to, Handing::New)
+                    .and_then(|()| steer.suppress_syn_acks(address)),
                 Hand::Known => {
                     steer.allow_syn_acks(address).and_then(|()| steer.hand_over(address, &to, Handing::Known))
                 }

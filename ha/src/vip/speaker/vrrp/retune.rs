@@ -27,7 +27,10 @@ impl Speaker {
         let new = new.clamped();
         let (before, own) = (rules.interval(), &mut rules.settings);
         let interval = new.interval_cs != own.interval_cs;
-        let other_advert = interval || new.auth != own.auth || new.checksum != own.checksum || new.addresses != own.addresses;
+        let other_advert = interval
+            || new.auth != own.auth
+            || new.checksum != own.checksum
+            || new.addresses != own.addresses;
         own.addresses = new.addresses;
         rules.checksum = new.checksum.unwrap_or(rules.checksum);
         (own.interval_cs, own.auth, own.checksum) = (new.interval_cs, new.auth, new.checksum);

@@ -62,7 +62,8 @@ fn cluster(lines: &str) -> ClusterConfig {
         }
     }
     for (name, id) in [("db", 60), ("mail", 61)] {
-        text += &format!("[[vip]]\nname = '{name}'\nid = {id}\naddress = '192.0.2.{id}'\nsync_group = 'edge'\n");
+        text +=
+            &format!("[[vip]]\nname = '{name}'\nid = {id}\naddress = '192.0.2.{id}'\nsync_group = 'edge'\n");
     }
     parse_cluster(&text, "cluster.toml").unwrap()
 }
@@ -76,7 +77,12 @@ fn each_key_of_a_vip_keeps_its_connections_or_warns() {
     for key in VIP {
         let rows: Vec<_> = CHANGES.iter().filter(|row| row.0 == key.name).collect();
         assert!(!rows.is_empty(), "add a row for `{}`: what does its change do to connections?", key.name);
-        assert_eq!(key.restarts, rows.iter().all(|row| row.4 == Some(RESTARTS)), "the manual of {}", key.name);
+        assert_eq!(
+            key.restarts,
+            rows.iter().all(|row| row.4 == Some(RESTARTS)),
+            "the manual of {}",
+            key.name
+        );
         for row @ (_, common, before, after, expected) in rows {
             let before = cluster(&format!("{common}\n{before}"));
             let after = cluster(&format!("{common}\n{after}"));

@@ -45,7 +45,9 @@ impl MovePaths {
     /// clients is not closed in the network.
     pub(super) fn configure(&mut self, targets: &[Target], client_of: impl Fn(Port) -> Option<IpAddr>) {
         let mut candidates: Vec<&Target> = targets.iter().filter(|target| target.tests_moves).collect();
-        candidates.sort_by_key(|it| (it.port.udp, client_of(it.port).is_none(), !self.targets.contains_key(&it.port)));
+        candidates.sort_by_key(|it| {
+            (it.port.udp, client_of(it.port).is_none(), !self.targets.contains_key(&it.port))
+        });
         let mut seen = BTreeSet::new();
         candidates.retain(|target| seen.insert((target.vip.clone(), target.port.address.is_ipv4())));
         self.targets = candidates.into_iter().map(|target| (target.port, target.clone())).collect();

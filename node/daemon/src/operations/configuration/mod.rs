@@ -39,9 +39,9 @@ use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::acme::Acme;
 use crate::features::dns::{self, HostNames};
 use crate::features::forward::ForwardState;
-use crate::shared::peer::message::LASTING_MOVES_LEVEL;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::peer::Peers;
+use crate::shared::peer::message::LASTING_MOVES_LEVEL;
 use crate::shared::{drained_machines, parsed};
 use crate::types::configuration::{Applied, ApplyConfig, ConfigEntry, ConfigVersion, PeerCheck, Trial};
 use crate::types::connections::SilentNode;
@@ -77,7 +77,8 @@ impl ConfigApi for ConfigManager {
     fn warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
         let replicated = Arc::clone(&self.node.replicated.borrow());
         let older = self.node.view().balancer_below(LASTING_MOVES_LEVEL);
-        let mut warnings = cygnet_config::interruptions::warnings(&self.node.config, old, new, older.as_deref());
+        let mut warnings =
+            cygnet_config::interruptions::warnings(&self.node.config, old, new, older.as_deref());
         warnings.extend(drains::returning(old, new, &replicated.servers));
         warnings
     }

@@ -16,6 +16,7 @@
 
 mod adoption;
 mod binary;
+mod moves;
 mod orphan;
 pub(crate) mod predecessor;
 mod retire;

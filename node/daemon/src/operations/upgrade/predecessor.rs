@@ -25,9 +25,12 @@ use crate::features::certificates::lifecycle::CertificatesInUse;
 use crate::features::old_processes::OLD_PROCESSES_MAX;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::handover::channel::{Channel, Received};
-use crate::shared::handover::message::{Go, Held, LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State};
+use crate::shared::handover::message::{
+    Go, Held, LEVEL, MOVES_LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State,
+};
 use crate::shared::handover::predecessor_machine::{PredecessorMachine, Step};
 use crate::shared::lifecycle::Lifecycle as _;
+use crate::shared::peer::message::LASTING_MOVES_LEVEL;
 use crate::types::findings::named;
 use crate::types::report::Phase;
 use crate::types::upgrade::{Upgrade, Upgraded};
@@ -92,6 +95,7 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         child,
         child_ended: false,
         other: None,
+        continues_moves: false,
         machine,
         began,
         held,
@@ -173,12 +177,11 @@ async fn wait_for_moves(node: &NodeContext) {
         let moves: Vec<usize> = views.iter().filter_map(moved_connections).collect();
         moves.is_empty() || moves.iter().any(|connections| *connections > 0)
     };
-    // If a move is still in progress, [`check_can_hand_over`] reports it.
+    // A move that is still in progress is passed on, or [`check_can_hand_over`] reports it.
     let _ = tokio::time::timeout(MOVE_TIMEOUT, views.wait_for(is_calm)).await;
 }
 
-/// The connections that depend on rules which the new process would not have. It takes over those of a spread address,
-/// unless `spread` has left the configuration.
+/// The connections that depend on the rules of a move, or on those of `spread` after it has left the configuration.
 fn moved_connections(view: &VipView) -> Option<usize> {
     match &view.spread {
         Some(spread) if spread.is_ending() => {
@@ -190,11 +193,23 @@ fn moved_connections(view: &VipView) -> Option<usize> {
     }
 }
 
-/// A move whose connections pass through this node.
+/// A move whose connections any upgrade would break. An older node ends its part while this one is silent.
 pub(crate) fn describe_move(node: &NodeContext) -> Option<String> {
+    find_blocking_move(node, node.view().balancer_below(LASTING_MOVES_LEVEL).as_deref())
+}
+
+/// `older`: a node or a program with which no move outlasts an upgrade.
+fn find_blocking_move(node: &NodeContext, older: Option<&str>) -> Option<String> {
     node.vip_views().iter().find_map(|view| {
-        let (connections, name) = (moved_connections(view)?, &view.name);
-        Some(format!("{connections} connections of a move of {name} still go through this node"))
+        let connections = moved_connections(view)?;
+        let cause = match &view.spread {
+            Some(spread) if spread.is_ending() => "they need the rules of `spread`".to_owned(),
+            _ => format!("{} is too old to keep them", older?),
+        };
+        Some(format!(
+            "{connections} connections of a move of {} still go through this node, and {cause}",
+            view.name
+        ))
     })
 }
 
@@ -235,6 +250,8 @@ struct Predecessor {
     child_ended: bool,
     /// The new process.
     other: Option<OtherProcess>,
+    /// The new process understands [`Message::Moves`].
+    continues_moves: bool,
     machine: PredecessorMachine,
     began: Instant,
     held: Vec<Held>,
@@ -273,6 +290,9 @@ impl Predecessor {
         tokio::select! {
             received = self.channel.receive() => match received {
                 Ok(Some(Received { message, .. })) => {
+                    if let Message::Here { level, .. } = &message {
+                        self.continues_moves = *level >= MOVES_LEVEL;
+                    }
                     let step = self.machine.received(self.now(), &message);
                     if let (None, Some(successor)) = (&self.other, self.machine.successor()) {
                         self.other = OtherProcess::open(successor.pid).ok();
@@ -312,7 +332,19 @@ impl Predecessor {
         }
     }
 
+    /// A move whose connections an upgrade to this program would break.
+    fn blocking_move(&self) -> Option<String> {
+        if self.continues_moves {
+            describe_move(&self.node)
+        } else {
+            find_blocking_move(&self.node, Some("the new program"))
+        }
+    }
+
     async fn send_state(&mut self) -> Step {
+        if let Some(moving) = self.blocking_move() {
+            return self.machine.failed(moving);
+        }
         let running = self.node.running.borrow().clone();
         let state = State {
             level: LEVEL,
@@ -343,8 +375,8 @@ impl Predecessor {
 
     /// Sends the sockets, then closes the log for the new process.
     async fn hand_over(&mut self) -> Step {
-        // A move may have begun while the new program started, and its connections would be lost.
-        if let Some(moving) = describe_move(&self.node) {
+        // A move may have begun while the new program started.
+        if let Some(moving) = self.blocking_move() {
             return self.machine.failed(moving);
         }
         let sockets = match self.all_sockets().await {
@@ -428,8 +460,13 @@ impl Predecessor {
         self.node.events.record(Severity::Info, "node", what, format!("requested by {}", request.author));
         let (done, released) = oneshot::channel();
         let deadline = request.deadline_ms.map(Duration::from_millis);
-        let retirement =
-            Retirement { channel: self.channel, successor: report.to.clone(), deadline, done: Some(done) };
+        let retirement = Retirement {
+            channel: self.channel,
+            successor: report.to.clone(),
+            continues_moves: self.continues_moves,
+            deadline,
+            done: Some(done),
+        };
         if self.upgrader.state.retire(retirement).await {
             // The API stops after the response to this request.
             let _ = tokio::time::timeout(RELEASE_TIMEOUT, released).await;

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::adoption::Listener;
-use super::orphan;
+use super::{moves, orphan};
 use crate::base::process::signals::Signals;
 use crate::base::process::systemd;
 use crate::features::old_processes::names::ServiceNames;
@@ -29,6 +29,8 @@ const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 pub(crate) struct Retirement {
     pub(super) channel: Channel,
     pub(super) successor: Program,
+    /// The new process understands [`Message::Moves`].
+    pub(super) continues_moves: bool,
     /// Connections that have not ended by then are cut.
     pub(super) deadline: Option<Duration>,
     /// Signals that the new process is on its own from now on.
@@ -44,6 +46,11 @@ impl Retirement {
     /// Notifies the service manager and the new process that the node belongs to that one now.
     pub(crate) async fn release(&mut self, node: &NodeContext, traffic: Option<&Arc<Traffic>>) {
         systemd::main_process(self.successor.pid);
+        if self.continues_moves
+            && let Err(error) = moves::send(node, &self.channel).await
+        {
+            tracing::warn!(%error, "cannot pass the connections of a move on to the new process");
+        }
         let released =
             Message::Released { connections: open_connections(traffic), unwritten: node.files.hand_over() };
         if let Err(error) = self.channel.send(&released, &[]).await {

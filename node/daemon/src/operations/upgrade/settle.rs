@@ -7,11 +7,11 @@ use cygnet_ha::events::Severity;
 use cygnet_ha::vip::{Role, VipView};
 use tokio::time::sleep;
 
-use super::Upgrader;
 use super::successor::Succession;
+use super::{Upgrader, moves};
 use crate::features::old_processes::{self, HandedProcess};
 use crate::shared::context::NodeContext;
-use crate::shared::handover::channel::Channel;
+use crate::shared::handover::channel::{Channel, Received};
 use crate::shared::handover::message::{Go, Message, State};
 use crate::shared::handover::successor_machine::{Step, SuccessorMachine};
 use crate::shared::state_files::StateFiles;
@@ -35,6 +35,7 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
     let node = &upgrader.node;
     let Succession { mut channel, mut machine, state, go, earlier, sockets, .. } = succession;
     let mut is_reported = false;
+    let mut inherited_moves = Vec::new();
     let left = loop {
         if !is_reported && let Some(has_taken_over) = has_taken_over(node, &state, &go) {
             is_reported = true;
@@ -52,6 +53,10 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
         }
         let step = tokio::select! {
             received = channel.receive() => match received {
+                Ok(Some(Received { message: Message::Moves, sockets })) => {
+                    inherited_moves.extend(sockets.into_iter().flat_map(|file| moves::read(node, file)));
+                    Step::Wait
+                }
                 Ok(Some(received)) => {
                     if let Message::Released { unwritten, .. } = &received.message {
                         node.files.inherit(&node.inherited.of::<StateFiles>().unwrap_or_default(), unwritten);
@@ -82,7 +87,7 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
     // No older program has to read this node's log any more.
     node.log.raise_level();
     if let Some(vips) = &node.vips {
-        vips.settle().await;
+        vips.settle(inherited_moves).await;
     }
     let what = format!("the new process took over from {}", state.program);
     let why = match left {

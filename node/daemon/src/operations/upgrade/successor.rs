@@ -21,7 +21,7 @@ use crate::base::process::systemd;
 use crate::features::old_processes::HandedProcess;
 use crate::operations::configuration::preflight::check_upgrade;
 use crate::shared::handover::channel::{Channel, Received};
-use crate::shared::handover::message::{Go, LEVEL, Message, Name, State};
+use crate::shared::handover::message::{Go, LEVEL, MOVES_LEVEL, Message, Name, State};
 use crate::shared::handover::successor_machine::{Step, SuccessorMachine};
 use crate::shared::lifecycle::Inherited;
 use crate::shared::running::check;
@@ -76,7 +76,7 @@ impl Succession {
         let socket = take_standard_input().context("there is no socket to a process that runs")?;
         let mut channel = Channel::of(socket).context("standard input is no socket")?;
         let mut machine = SuccessorMachine::new(systemd::is_managed());
-        channel.send(&Message::Here { level: LEVEL, program: own_program() }, &[]).await?;
+        channel.send(&Message::Here { level: MOVES_LEVEL, program: own_program() }, &[]).await?;
         let Some((Step::Check(state), _)) = next(&mut channel, &mut machine).await? else { return Ok(None) };
         let config = match prepare(read, &state).await {
             Ok(config) => config,

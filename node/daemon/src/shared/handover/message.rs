@@ -6,6 +6,7 @@
 //!   new: prepared ----------------> old
 //!   old: sockets, ..., go --------> new        descriptors; with `go` the log is free
 //!   new: took --------------------> old        serves, and holds what the old one holds
+//!   old: moves -------------------> new        the moves of addresses that still have connections, if any
 //!   old: released ----------------> new        has released everything but its connections
 //!   old: left, left, ... ---------> new        how many of them are left
 //!   new: attach ------------------> old        a socket for queries about them (`query.rs`)
@@ -30,6 +31,8 @@ pub use crate::types::upgrade::Program;
 /// The level of these messages. Raised when a message changes its meaning, or when a new one must be
 /// understood. New fields do not need a new level.
 pub const LEVEL: u32 = 1;
+/// The level of a new process that also understands [`Message::Moves`]. Only an upgrade after a move needs it.
+pub const MOVES_LEVEL: u32 = 2;
 /// Maximum size of a message in bytes: a configuration as JSON, including escapes, and some thousand names.
 pub const MESSAGE_MAX: usize = 4 * TEXT_BYTES_MAX + 64 * 1024;
 /// Maximum number of descriptors in one message. The kernel allows 253, and the message must fit any buffer.
@@ -170,6 +173,8 @@ pub enum Message {
     Go(Go),
     /// The new process is serving, and holds the same addresses as the old one.
     Took,
+    /// Carries a file with the moves that the new process is to continue.
+    Moves,
     /// The old process has released everything.
     Released {
         /// The number of connections that the old process keeps.
@@ -200,7 +205,7 @@ impl Message {
     pub fn sockets(&self) -> usize {
         match self {
             Self::Sockets(names) => names.len(),
-            Self::Attach | Self::Go(Go { has_clients: true, .. }) => 1,
+            Self::Attach | Self::Moves | Self::Go(Go { has_clients: true, .. }) => 1,
             _ => 0,
         }
     }
