@@ -10,7 +10,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
 
 use openssl::pkey::{PKey, Private};
@@ -105,6 +105,28 @@ fn read(directory: &Path, name: &str) -> Result<Option<Vec<u8>>, CredentialsErro
     }
 }
 
+/// Creates the missing directories of a path. Root gives each to the owner of its parent, as whom the node will run.
+fn create_directory(directory: &Path) -> io::Result<()> {
+    if directory.is_dir() {
+        return Ok(());
+    }
+    let Some(parent) = directory.parent().filter(|parent| !parent.as_os_str().is_empty()) else {
+        return fs::create_dir_all(directory);
+    };
+    create_directory(parent)?;
+    fs::create_dir_all(directory)?;
+    let owner = fs::metadata(parent)?;
+    match lchown(directory, Some(owner.uid()), Some(owner.gid())) {
+        // Another user keeps the directory, and so does root in a namespace that lacks the owner.
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput) =>
+        {
+            Ok(())
+        }
+        result => result,
+    }
+}
+
 /// Gives the files to the owner of the directory: `init` and `join` run as root, the node as its own user.
 ///
 /// # Errors
@@ -116,7 +138,7 @@ pub fn give_to_owner(directory: &Path) -> Result<(), CredentialsError> {
             let entry = entry?;
             let now = entry.metadata()?;
             if now.is_file() && (now.uid(), now.gid()) != (owner.uid(), owner.gid()) {
-                chown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
+                lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
             }
         }
         Ok(())
@@ -140,7 +162,7 @@ impl IdentityFile {
     /// # Errors
     /// The disk fails.
     pub fn save(&self, directory: &Path) -> Result<(), CredentialsError> {
-        fs::create_dir_all(directory)
+        create_directory(directory)
             .map_err(|error| CredentialsError::File { file: directory.to_owned(), error })?;
         write(directory, IDENTITY, &serde_json::to_vec_pretty(self).unwrap_or_default())
     }
@@ -184,7 +206,7 @@ impl Credentials {
     /// A file cannot be written.
     pub fn save(&self, directory: &Path) -> Result<(), CredentialsError> {
         let internal = |error: openssl::error::ErrorStack| content(directory.to_owned(), error);
-        fs::create_dir_all(directory)
+        create_directory(directory)
             .map_err(|error| CredentialsError::File { file: directory.to_owned(), error })?;
         write(directory, AUTHORITY_CERTIFICATE, &self.authority.to_pem().map_err(internal)?)?;
         if let Some(signer) = &self.signer {
@@ -205,7 +227,7 @@ impl Credentials {
         {
             return Ok(key);
         }
-        fs::create_dir_all(directory)
+        create_directory(directory)
             .map_err(|error| CredentialsError::File { file: directory.to_owned(), error })?;
         let internal = |error: openssl::error::ErrorStack| content(directory.join(NODE_KEY), error);
         let key = super::authority::new_key().map_err(internal)?;
@@ -246,5 +268,18 @@ mod tests {
         fs::write(dir.path().join(NODE_KEY), other).unwrap();
         let error = Credentials::load(dir.path()).err().unwrap().to_string();
         assert!(error.contains("not the key of node.crt") && error.contains("join it again"), "{error}");
+    }
+
+    #[test]
+    fn a_new_state_directory_and_its_files_belong_to_the_owner_of_its_parent() {
+        let parent = tempfile::tempdir().unwrap();
+        // Only root can give it away.
+        let _ = lchown(parent.path(), Some(65534), Some(65534));
+        let state = parent.path().join("cygnet/node");
+        Credentials::key_for_joining(&state).unwrap();
+        give_to_owner(&state).unwrap();
+        for path in state.join(NODE_KEY).ancestors().take(3) {
+            assert_eq!(path.metadata().unwrap().uid(), parent.path().metadata().unwrap().uid(), "{path:?}");
+        }
     }
 }
