@@ -198,3 +198,27 @@ fn a_pending_drain_that_the_log_refuses_shows_its_reason_and_blocks_no_other() -
         )
     })
 }
+
+#[test]
+fn a_restored_node_does_not_repeat_a_drain_that_has_ended() -> Result<()> {
+    enter::once(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        all.node_mut("lb2")?.kill()?;
+        all.node("lb1")?.json(&["server", "drain", "backend1"])?;
+        let state = cygnet_lab::peers::cygnet::state_dir("lb1");
+        let backup = std::fs::read(state.join("pending-drains"))?;
+        all.restart("lb2")?;
+        all.node("lb1")?.wait_event("all nodes know now that")?;
+        all.node("lb2")?.json(&["server", "ready", "backend1"])?;
+        all.node("lb2")?.json(&["server", "drain", "backend2"])?;
+
+        all.node_mut("lb1")?.stop()?;
+        std::fs::write(state.join("pending-drains"), backup)?;
+        std::fs::remove_file(state.join("raft.redb"))?;
+        all.restart("lb1")?;
+        all.node("lb1")?.wait_event("is drained is dropped")?;
+        all.redundant()?;
+        ensure!(cygnet_lab::probe::ask(CLIENT, SERVICE, None)?.0 == "backend1");
+        Ok(())
+    })
+}

@@ -31,6 +31,7 @@ mod clock;
 pub mod core;
 pub(crate) mod countdown;
 pub mod credentials;
+mod drains;
 mod driver;
 mod encryption;
 pub mod frame;

@@ -16,6 +16,7 @@ use super::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
 use super::chronicle::{BATCH_EVENTS_MAX, TEXT_MAX, WireEvent};
 use super::clients::{ClientExpiry, ClientRecord};
 use super::configuration::CONFIRM_WITHIN_MAX_MS;
+use super::drain_order::{DRAIN_ORDER_LEVEL, DrainChange, SetDrain};
 use super::keys::ENCRYPTED_KEY_MAX;
 use super::machines::SetMachine;
 use super::members::{ADDRESSES_MAX, HASH_BYTES, MEMBERS_MAX, Token, WireMember};
@@ -90,7 +91,7 @@ pub struct Command {
     /// The command itself.
     #[prost(
         oneof = "Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 38"
     )]
     pub kind: Option<Kind>,
 }
@@ -166,6 +167,9 @@ pub enum Kind {
     /// A machine is drained in all services, or made ready (level 11).
     #[prost(message, tag = "28")]
     SetMachine(SetMachine),
+    /// Drains a server or a machine, or makes it ready, unless a newer write has come first.
+    #[prost(message, tag = "38")]
+    SetDrain(SetDrain),
     /// A record of ACME is written or deleted (level 13).
     #[prost(message, tag = "29")]
     PutAcme(PutAcme),
@@ -533,6 +537,7 @@ impl Command {
             }
             Some(Kind::SetAddresses(set)) => check_addresses(&set.addresses),
             Some(Kind::SetNames(set)) => set.check(),
+            Some(Kind::SetDrain(set)) => set.change.as_ref().map_or(Ok(()), DrainChange::check),
             Some(Kind::SetMachine(set)) => set.check(),
             Some(Kind::PutAcme(put) | Kind::PutLargeAcme(put)) => put.check(),
             Some(
@@ -549,6 +554,15 @@ impl Command {
     }
 }
 
+impl From<DrainChange> for Kind {
+    fn from(change: DrainChange) -> Self {
+        match change {
+            DrainChange::Server(set) => Self::SetServer(set),
+            DrainChange::Machine(set) => Self::SetMachine(set),
+        }
+    }
+}
+
 impl Kind {
     /// The feature level that a node needs to understand it.
     #[must_use]
@@ -557,6 +571,7 @@ impl Kind {
             Self::PutLargeAcme(_) => LARGE_LEVEL,
             Self::PutConfig(put) if put.text.len() > SMALL_CONFIG_TEXT_MAX => LARGE_LEVEL,
             Self::PutAcme(_) => ACME_LEVEL,
+            Self::SetDrain(_) => DRAIN_ORDER_LEVEL,
             Self::SetMachine(_) => MACHINES_LEVEL,
             Self::SetNames(set) => set.level(),
             Self::PutConfig(put) if !put.names.is_empty() => NAMES_LEVEL,

@@ -84,7 +84,7 @@ impl SetMachine {
         within("the comment", comment.len(), NAME_MAX)
     }
 
-    fn address(&self) -> IpAddr {
+    pub(super) fn address(&self) -> IpAddr {
         IpAddr::V6(Ipv6Addr::from_bits(u128::from(self.high) << 64 | u128::from(self.low))).to_canonical()
     }
 }

@@ -9,6 +9,7 @@ pub mod chronicle;
 pub mod clients;
 pub mod command;
 pub mod configuration;
+pub mod drain_order;
 pub mod keys;
 pub mod machines;
 pub mod members;
@@ -35,6 +36,7 @@ pub use command::{
     NAMES_LEVEL, Origin, PutCertificate, PutConfig, RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
 };
 pub use configuration::{Configuration, Unconfirmed, Version};
+pub use drain_order::{DRAIN_ORDER_LEVEL, DrainChange, DrainStamps, SetDrain};
 pub use keys::{EncryptedKey, TicketKeyring};
 pub use machines::{DrainedMachine, Machines, SetMachine};
 pub use members::{MemberRecord, Members, Standing, Token, WireMember};
@@ -66,6 +68,7 @@ pub struct State {
     /// Shared with readers, and copied on write.
     acme: Arc<AcmeRecords>,
     machines: Machines,
+    drain_stamps: DrainStamps,
     results: VecDeque<(Origin, Result<u64, Refusal>)>,
 }
 
@@ -372,6 +375,7 @@ impl State {
     #[must_use]
     pub fn level(&self) -> u32 {
         match (self.configuration.unconfirmed(), self.members.is_empty()) {
+            _ if !self.drain_stamps.is_empty() => DRAIN_ORDER_LEVEL,
             _ if self.configuration.is_large() || self.acme.is_large() => LARGE_LEVEL,
             _ if self.acme.revision() > 0 => ACME_LEVEL,
             _ if self.chronicle.has_gaps() => HISTORY_LEVEL,
@@ -405,6 +409,12 @@ impl State {
     #[must_use]
     pub fn machines(&self) -> &Machines {
         &self.machines
+    }
+
+    /// The order of the drains.
+    #[must_use]
+    pub fn drain_stamps(&self) -> &DrainStamps {
+        &self.drain_stamps
     }
 
     /// Sticky clients.
@@ -563,6 +573,7 @@ impl State {
                 let done = self.servers.set(&set.service, &set.server, admin);
                 if done { Ok(Outcome::Server { version }) } else { Err(Refusal::TooManyDrained) }
             }
+            Kind::SetDrain(set) => self.set_drain(set),
             Kind::SetMachine(set) => match self.machines.set(set) {
                 true => Ok(Outcome::Server { version }),
                 false => Err(Refusal::TooManyMachines),
@@ -614,6 +625,16 @@ impl State {
             // Soft commands are handled earlier.
             Kind::Clients(_) | Kind::Events(_) => Ok(Outcome::Clients(Vec::new())),
         }
+    }
+
+    fn set_drain(&mut self, set: &SetDrain) -> Result<Outcome, Refusal> {
+        if let Some(change) = &set.change
+            && !(set.is_deferred && self.drain_stamps.covers(change, set.stamp))
+        {
+            self.apply_hard(&Kind::from(change.clone()))?;
+            self.drain_stamps.record(change, set.stamp);
+        }
+        Ok(Outcome::Server { version: self.version() })
     }
 
     fn result_of(&self, origin: Option<Origin>) -> Option<Result<u64, Refusal>> {

@@ -14,6 +14,7 @@ use super::acme::{AcmeRecords, WireAcme};
 use super::certificates::{Certificates, WireCertificates};
 use super::chronicle::{Chronicle, WireHistory};
 use super::command::{Dictionary, Origin, WireClientRecord};
+use super::drain_order::{DRAIN_ORDER_LEVEL, DrainStamps};
 use super::keys::{EncryptedKey, TicketKeyring};
 use super::machines::SetMachine;
 use super::members::{Members, Token, WireMember};
@@ -42,7 +43,9 @@ const FORMAT_MACHINES: u32 = 8;
 /// Adds the records of ACME.
 const FORMAT_ACME: u32 = 9;
 /// Has longer configurations or more ACME records than earlier versions keep.
-const FORMAT: u32 = 10;
+const FORMAT_LARGE: u32 = 10;
+/// Adds the state of feature level 18.
+const FORMAT: u32 = 11;
 const HEADER: usize = 24;
 
 /// Why bytes are not a snapshot.
@@ -113,6 +116,8 @@ struct Content {
     /// Since snapshot format 8.
     #[prost(message, repeated, tag = "16")]
     machines: Vec<SetMachine>,
+    #[prost(message, optional, tag = "25")]
+    drain_stamps: Option<DrainStamps>,
     /// Since snapshot format 9.
     #[prost(message, optional, tag = "17")]
     acme: Option<WireAcme>,
@@ -208,7 +213,8 @@ impl State {
         let sum = checksum(&bytes[HEADER..]);
         bytes[0..4].copy_from_slice(MAGIC);
         let format = match (&content.tickets, &content.unconfirmed) {
-            _ if self.level() >= LARGE_LEVEL => FORMAT,
+            _ if self.level() >= DRAIN_ORDER_LEVEL => FORMAT,
+            _ if self.level() >= LARGE_LEVEL => FORMAT_LARGE,
             _ if content.acme.is_some() => FORMAT_ACME,
             _ if !content.machines.is_empty() => FORMAT_MACHINES,
             _ if self.has_names() => FORMAT_NAMES,
@@ -274,6 +280,7 @@ impl State {
             chronicle: (!self.chronicle.is_empty()).then(|| self.chronicle.to_wire()),
             certificates: (!self.certificates.is_empty()).then(|| self.certificates.to_wire()),
             host_names: self.names.to_wire(),
+            drain_stamps: (!self.drain_stamps.is_empty()).then(|| self.drain_stamps.clone()),
             machines: self.machines.to_wire(),
             acme: (self.acme.revision() > 0).then(|| self.acme.to_wire()),
         }
@@ -327,6 +334,7 @@ impl State {
         if !content.machines.iter().all(|machine| state.machines.set(machine)) {
             return Err(wrong("too many drained machines"));
         }
+        state.drain_stamps = content.drain_stamps.unwrap_or_default();
         if let Some(acme) = content.acme {
             state.acme = Arc::new(AcmeRecords::from_wire(acme).ok_or_else(|| wrong("the ACME records"))?);
         }

@@ -1,11 +1,10 @@
 //! The node's copy of the replicated state, updated by the log.
 
-use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use cygnet_ha::consensus::{Applied, CertificateSet, TicketSet};
 use cygnet_ha::state::{
-    Admin, ClientExpiry, ClientRecord, Configuration, DrainedMachine, Machines, Names, Servers, SetMachine,
+    Admin, ClientExpiry, ClientRecord, Configuration, DrainChange, DrainStamps, Machines, Names, Servers,
     State,
 };
 use cygnet_traffic::clients::ClientTable;
@@ -26,21 +25,22 @@ pub(crate) struct Replicated {
     pub(crate) machines: Machines,
     /// The addresses of servers' host names.
     pub(crate) names: Arc<Names>,
-    /// The settings that wait for a quorum. `servers` and `machines` include them.
+    /// The settings that wait for a quorum. `servers` and `machines` include those that are newer than the log.
     pub(crate) pending: Vec<DrainSetting>,
     /// Those two without them.
     committed: Arc<(Servers, Machines)>,
+    /// The stamps of the committed settings.
+    pub(crate) stamps: Arc<DrainStamps>,
 }
 
 impl Replicated {
     fn with_pending(mut self, pending: Vec<DrainSetting>) -> Arc<Self> {
         (self.servers, self.machines) = (*self.committed).clone();
         for setting in &pending {
-            match setting {
-                DrainSetting::Server { service, server, admin } => self.servers.set(service, server, *admin),
-                DrainSetting::Machine { address, drain } => {
-                    self.machines.set(&machine_entry(*address, drain.clone()))
-                }
+            match setting.change() {
+                change if self.stamps.covers(&change, setting.stamp()) => continue,
+                DrainChange::Server(set) => self.servers.set(&set.service, &set.server, set.state()),
+                DrainChange::Machine(set) => self.machines.set(&set),
             };
         }
         Arc::new(Self { pending, ..self })
@@ -48,9 +48,22 @@ impl Replicated {
 
     pub(crate) fn has(&self, setting: &DrainSetting) -> bool {
         match setting {
-            DrainSetting::Server { service, server, admin } => self.servers.get(service, server) == *admin,
-            DrainSetting::Machine { address, drain } => self.machines.get(*address) == drain.as_ref(),
+            DrainSetting::Server { service, server, admin, .. } => {
+                self.servers.get(service, server) == *admin
+            }
+            DrainSetting::Machine { address, drain, .. } => self.machines.get(*address) == drain.as_ref(),
         }
+    }
+
+    /// The highest stamp for the same server or machine, committed or pending.
+    pub(crate) fn last_stamp(&self, setting: &DrainSetting) -> u64 {
+        let pending = self.pending.iter().filter(|known| setting.replaces(known)).map(DrainSetting::stamp);
+        pending.chain(self.stamps.last(&setting.change())).max().unwrap_or(0)
+    }
+
+    /// Whether a newer setting contradicts this one.
+    pub(crate) fn overrides(&self, setting: &DrainSetting) -> bool {
+        self.last_stamp(setting) > setting.stamp() && !self.has(setting)
     }
 
     /// The version that was committed last; 0 before the first.
@@ -70,10 +83,6 @@ impl Replicated {
             Admin::Drain => plan::Admin::Drain,
         }
     }
-}
-
-pub(crate) fn machine_entry(address: IpAddr, drain: Option<DrainedMachine>) -> SetMachine {
-    drain.map_or_else(|| SetMachine::ready(address), |drain| SetMachine::drain(address, drain))
 }
 
 /// Sets [`Replicated::pending`]. It is weak, because receivers learn of the log's end by that of its sender.
@@ -115,6 +124,7 @@ impl Replica {
         let replicated = Replicated {
             configuration: state.configuration().clone(),
             committed: Arc::new((state.servers().clone(), state.machines().clone())),
+            stamps: Arc::new(state.drain_stamps().clone()),
             names: Arc::clone(state.names()),
             ..Replicated::default()
         };

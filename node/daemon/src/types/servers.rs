@@ -153,14 +153,53 @@ pub struct SetServer {
 }
 
 /// An operator's setting. It is stored and sent in this form while it cannot be committed.
+///
+/// Its stamp orders it among the others (`cygnet_ha::state::drain_order`). Older versions have none, which reads as 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum DrainSetting {
-    Server { service: String, server: String, admin: state::Admin },
-    Machine { address: IpAddr, drain: Option<DrainedMachine> },
+    Server {
+        service: String,
+        server: String,
+        admin: state::Admin,
+        #[serde(default)]
+        stamp: u64,
+    },
+    Machine {
+        address: IpAddr,
+        drain: Option<DrainedMachine>,
+        #[serde(default)]
+        stamp: u64,
+    },
 }
 
 impl DrainSetting {
+    pub(crate) fn stamp(&self) -> u64 {
+        let (Self::Server { stamp, .. } | Self::Machine { stamp, .. }) = self;
+        *stamp
+    }
+
+    pub(crate) fn with_stamp(mut self, new: u64) -> Self {
+        let (Self::Server { stamp, .. } | Self::Machine { stamp, .. }) = &mut self;
+        *stamp = new;
+        self
+    }
+
+    /// The setting in the form of the log.
+    pub(crate) fn change(&self) -> state::DrainChange {
+        match self.clone() {
+            Self::Server { service, server, admin, .. } => {
+                state::DrainChange::Server(state::SetServer { service, server, state: admin as i32 })
+            }
+            Self::Machine { address, drain: Some(drain), .. } => {
+                state::DrainChange::Machine(state::SetMachine::drain(address, drain))
+            }
+            Self::Machine { address, drain: None, .. } => {
+                state::DrainChange::Machine(state::SetMachine::ready(address))
+            }
+        }
+    }
+
     pub(crate) fn replaces(&self, other: &Self) -> bool {
         match (self, other) {
             (
@@ -177,10 +216,10 @@ impl fmt::Display for DrainSetting {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let word = |is_drained: bool| if is_drained { "drained" } else { "ready" };
         match self {
-            Self::Server { service, server, admin } => {
+            Self::Server { service, server, admin, .. } => {
                 write!(out, "{service}/{server} is {}", word(*admin == state::Admin::Drain))
             }
-            Self::Machine { address, drain } => write!(out, "{address} is {}", word(drain.is_some())),
+            Self::Machine { address, drain, .. } => write!(out, "{address} is {}", word(drain.is_some())),
         }
     }
 }

@@ -1,13 +1,15 @@
 //! Commits the drains of servers and machines.
 //!
 //! Deployments must go on while one node of a pair is dead. So without a quorum, the nodes that can be reached apply and store a
-//! setting, and commit it later.
+//! setting, and commit it later. The log ignores it then if it has a newer one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::events::{Fault, Severity};
+use cygnet_ha::state::SetDrain;
 use cygnet_ha::state::command::MACHINES_LEVEL;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
@@ -18,7 +20,7 @@ use crate::base::api::types::{ApiError, ErrorCode};
 use crate::shared::context::{APPLY_TIMEOUT, NodeContext};
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::PeerRequest;
-use crate::shared::replica::{Overlay, machine_entry};
+use crate::shared::replica::Overlay;
 use crate::types::servers::DrainSetting;
 
 /// The file with the pending settings, in the state directory.
@@ -36,7 +38,7 @@ const REFUSED: Fault = Fault::warning(
 pub(crate) struct Drains {
     node: Arc<NodeContext>,
     peers: Arc<Peers>,
-    /// Locked during a change, so that an older setting is never committed after a newer one.
+    /// Locked during a change, so that each gets its own stamp.
     overlay: Mutex<Overlay>,
 }
 
@@ -56,9 +58,10 @@ impl Drains {
             && self.node.reaches_all_holders()
     }
 
-    /// Waits until this node runs with the setting.
+    /// Stamps the setting, and waits until this node runs with it.
     pub(super) async fn set(&self, setting: DrainSetting) -> ApiResult<()> {
         let overlay = self.overlay.lock().await;
+        let setting = self.stamped(setting);
         if !self.is_deferring() {
             match self.commit(&overlay, &setting).await {
                 Err(error) if error.code == ErrorCode::NoQuorum && self.is_deferring() => {}
@@ -74,7 +77,12 @@ impl Drains {
 
     /// Applies the pending setting of another node.
     pub(crate) async fn receive(&self, setting: DrainSetting) -> ApiResult<()> {
-        self.defer(&*self.overlay.lock().await, &setting).await
+        let overlay = self.overlay.lock().await;
+        let setting = if setting.stamp() == 0 { self.stamped(setting) } else { setting };
+        if self.node.replicated.borrow().last_stamp(&setting) > setting.stamp() {
+            return Ok(());
+        }
+        self.defer(&overlay, &setting).await
     }
 
     /// Runs until it is dropped.
@@ -106,6 +114,11 @@ impl Drains {
         let mut refusal = None;
         for setting in pending {
             match self.commit(&overlay, &setting).await {
+                Ok(()) if self.node.replicated.borrow().overrides(&setting) => {
+                    let what = format!("the setting that {setting} is dropped");
+                    let why = "it was made without a quorum, and the cluster has a newer one";
+                    self.node.events.record(Severity::Info, "cluster", what, why);
+                }
                 Ok(()) => {
                     let what = format!("all nodes know now that {setting}");
                     self.node.events.record(Severity::Info, "cluster", what, "it was set without a quorum");
@@ -120,26 +133,27 @@ impl Drains {
         refusal
     }
 
+    /// Gives a new setting a stamp above all that this node knows for its server or machine.
+    fn stamped(&self, setting: DrainSetting) -> DrainSetting {
+        let last = self.node.replicated.borrow().last_stamp(&setting);
+        setting.with_stamp(unix_ms().max(last.saturating_add(1)))
+    }
+
     async fn commit(&self, overlay: &Overlay, setting: &DrainSetting) -> ApiResult<()> {
-        match setting {
-            DrainSetting::Server { service, server, admin } => {
-                self.node.log.set_server(service, server, *admin).await?
-            }
-            DrainSetting::Machine { address, drain } => {
-                if drain.is_some() {
-                    self.check_machines_level().await?;
-                }
-                self.node.log.set_machine(machine_entry(*address, drain.clone())).await?
-            }
-        };
+        if let DrainSetting::Machine { drain: Some(_), .. } = setting {
+            self.check_machines_level().await?;
+        }
+        let is_deferred = self.node.replicated.borrow().pending.contains(setting);
+        self.node
+            .log
+            .set_drain(SetDrain { change: Some(setting.change()), stamp: setting.stamp(), is_deferred })
+            .await?;
         self.apply(overlay, setting, false).await;
         Ok(())
     }
 
     async fn defer(&self, overlay: &Overlay, setting: &DrainSetting) -> ApiResult<()> {
-        if let DrainSetting::Machine { address, drain } = setting {
-            machine_entry(*address, drain.clone()).check().map_err(ProposeError::from)?;
-        }
+        setting.change().check().map_err(ProposeError::from)?;
         self.apply(overlay, setting, true).await;
         Ok(())
     }
@@ -158,7 +172,10 @@ impl Drains {
             overlay.set(pending.clone());
         }
         self.node
-            .wait_until(|running| running.made_from.has(setting) && running.made_from.pending == pending)
+            .wait_until(|running| {
+                let state = &running.made_from;
+                (state.has(setting) || state.overrides(setting)) && state.pending == pending
+            })
             .await;
     }
 

@@ -215,7 +215,8 @@ impl ServersApi for Servers {
             Admin::Ready => state::Admin::Ready,
             Admin::Drain => state::Admin::Drain,
         };
-        let setting = DrainSetting::Server { service: change.service, server: change.server, admin };
+        let setting =
+            DrainSetting::Server { service: change.service, server: change.server, admin, stamp: 0 };
         // Without a quorum, this node's state may be outdated.
         if self.drains.is_deferring() || !self.node.running.borrow().made_from.has(&setting) {
             self.drains.set(setting).await?;
@@ -233,7 +234,7 @@ impl ServersApi for Servers {
             unix_ms: unix_ms(),
             moves,
         });
-        self.drains.set(DrainSetting::Machine { address, drain }).await?;
+        self.drains.set(DrainSetting::Machine { address, drain, stamp: 0 }).await?;
         self.forward.wait_for_rules(&self.node).await;
         Ok(())
     }
