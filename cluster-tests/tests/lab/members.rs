@@ -105,6 +105,18 @@ fn a_learner_does_not_vote_until_it_is_promoted() -> Result<()> {
         done(&promoted)?;
         first.wait_voters(2)?;
         second.wait_voters(2)?;
+        wait::until(LIMIT, "lb2 to be drained", || {
+            Ok(second.command(&["node", "drain", "--yes"])?.status.success().then_some(()))
+        })?;
+        super::probes::wait_for(&first, &["active=lb1", "drained"])?;
+        for node in [&first, &second] {
+            refused(
+                &node.command(&["cluster", "remove", "lb1", "--yes"])?,
+                "no other node is ready to hold www",
+            )?;
+        }
+        done(&second.command(&["node", "ready"])?)?;
+        super::probes::wait_for(&first, &["standby=lb2(ready)"])?;
         // A node can also remove itself, although it never sees the commit.
         let removed = first.command(&["cluster", "remove", "lb1", "--yes"])?;
         done(&removed)?;

@@ -77,7 +77,7 @@ enum Verb {
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
-        /// Even if the remaining nodes have no quorum
+        /// Even if the remaining nodes have no quorum, or cannot serve its clients
         #[arg(long)]
         force: bool,
     },

@@ -295,7 +295,7 @@ impl Node {
             })),
             acme::routes::routes(self.acme.clone()),
             clients::routes::routes(self.traffic.as_ref().map(|traffic| traffic.clients.clone())),
-            cluster::routes::routes(node.clone()),
+            cluster::routes::routes(node.clone(), self.drain.clone()),
             configuration::routes::routes(self.configuration.clone()),
             connections::routes::routes(self.connections.clone()),
             dashboard::routes(),
@@ -484,6 +484,7 @@ impl Node {
             PeerRequest::CheckPrograms(vips) => {
                 Ok(PeerResponse::ProgramsPassed(health::local::passing(&self.health, vips).await))
             }
+            PeerRequest::CheckDrain => Ok(PeerResponse::DrainObjection(self.drain.objection())),
             PeerRequest::PendingDrain(drain) => {
                 self.servers.drains.receive(drain).await.map(|()| PeerResponse::DrainApplied)
             }

@@ -88,7 +88,7 @@ pub struct MemberChange {
     pub action: MemberAction,
     /// The name of the member. For a recovery, the name of the cluster as a confirmation.
     pub name: String,
-    /// Remove the member even if the remaining ones have no quorum.
+    /// Remove the member even if the remaining ones have no quorum, or cannot serve its clients.
     #[serde(default)]
     pub force: bool,
     /// The author of the change.

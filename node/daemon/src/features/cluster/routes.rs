@@ -14,9 +14,17 @@ use crate::base::api::{ApiResult, AuditEntry, Body, Command, command, respond};
 use crate::shared::context::NodeContext;
 use crate::types::cluster::{MemberAction, MemberChange, NewToken, TOKEN_SECONDS_MAX};
 
-pub(crate) fn routes(node: Arc<NodeContext>) -> Router {
+pub(crate) trait RemovalCheck: Send + Sync + 'static {
+    /// Refuses the removal of a member that clients still need.
+    fn check_removal(&self, name: &str) -> impl Future<Output = ApiResult<()>> + Send;
+}
+
+pub(crate) fn routes<R: RemovalCheck>(node: Arc<NodeContext>, removal: Arc<R>) -> Router {
     Router::new()
-        .route("/v1/cluster/members", get(members).post(change_members))
+        .route(
+            "/v1/cluster/members",
+            post(change_members::<R>).with_state((node.clone(), removal)).get(members),
+        )
         .route("/v1/cluster/tokens", post(create_token))
         .route("/v1/cluster/recovery", get(recovery))
         .with_state(node)
@@ -26,8 +34,17 @@ async fn members(State(node): State<Arc<NodeContext>>) -> Response {
     respond(async { Ok(membership::members(&node.log)) }).await
 }
 
-async fn change_members(State(node): State<Arc<NodeContext>>, request: Body<MemberChange>) -> Response {
-    command(request, async |change| membership::change(&node.log, &node.events, change).await).await
+async fn change_members<R: RemovalCheck>(
+    State((node, removal)): State<(Arc<NodeContext>, Arc<R>)>,
+    request: Body<MemberChange>,
+) -> Response {
+    command(request, async |change: MemberChange| {
+        if change.action == MemberAction::Remove && !change.force {
+            removal.check_removal(&change.name).await?;
+        }
+        membership::change(&node.log, &node.events, change).await
+    })
+    .await
 }
 
 async fn create_token(State(node): State<Arc<NodeContext>>, request: Body<NewToken>) -> Response {

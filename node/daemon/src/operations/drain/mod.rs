@@ -4,6 +4,7 @@
 mod consequences;
 pub(crate) mod reconnect;
 mod remaining;
+mod removal;
 pub(crate) mod routes;
 
 use std::sync::Arc;

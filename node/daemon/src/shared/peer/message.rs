@@ -63,6 +63,8 @@ pub(crate) enum PeerRequest {
     History(Option<String>),
     /// Run the connect tests of these services now.
     TestServices(Vec<String>),
+    /// Run the checks of a drain of that node, and change nothing.
+    CheckDrain,
     /// Apply a setting that cannot be committed now.
     PendingDrain(DrainSetting),
     /// Send these control requests too.
@@ -86,7 +88,7 @@ impl PeerRequest {
             Self::RelayedSwitchOver(_) => RELAYED_SWITCHOVER_LEVEL,
             Self::SendProbes(_) | Self::TryChecksOf(_) | Self::StatsFrom(_) => 5,
             Self::TestServices(_) | Self::PendingDrain(_) => RANKING_LEVEL,
-            Self::SendControls(_) | Self::ControlTests | Self::CheckPrograms(_) => 7,
+            Self::SendControls(_) | Self::ControlTests | Self::CheckPrograms(_) | Self::CheckDrain => 7,
         }
     }
 }
@@ -111,6 +113,7 @@ pub(crate) enum PeerResponse {
     Stats(Reading),
     History(Vec<Point>),
     Unreachable(Vec<String>),
+    DrainObjection(Option<String>),
     DrainApplied,
     ControlResults(Vec<ControlResult>),
     ControlTests(Vec<ControlTest>),
