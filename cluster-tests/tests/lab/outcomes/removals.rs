@@ -71,6 +71,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("state_dir", "a node key; the tests of storage faults have it"),
     ("vip.auth.keys.file", "only advertisements use it"),
     ("vip.check.address", "its failure moves the address, see moves.rs"),
+    ("vip.check.command", "its failure moves the address, see node_checks.rs"),
 ];
 
 /// The fixture that is a server on a Unix socket.

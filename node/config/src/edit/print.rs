@@ -11,8 +11,9 @@ use crate::keys::{
     SERVICE, SITE, TLS, VIP, Words, default_service, default_vip,
 };
 use crate::model::{
-    Acl, Authority, Check, ClusterConfig, Conditions, DataPath, Dns, Hook, Http, KeySource, LocalCheck, Page,
-    Route, Rule, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
+    Acl, Authority, Check, CheckKind, ClusterConfig, Conditions, DataPath, Dns, Hook, Http, KeySource,
+    LocalCheck, Page, Route, Rule, SendExpect, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip,
+    VipAuth, VipKey,
 };
 use crate::parse::check::default_check;
 use crate::parse::dsr::default_dsr;
@@ -83,7 +84,8 @@ impl Toml {
             self.auth(auth, vip.interval);
         }
         if let Some(local) = &vip.check {
-            self.keys("[vip.check]", LOCAL_CHECK, local, &LocalCheck::new(local.check.clone()));
+            let default = LocalCheck::new(Check::new(CheckKind::Tcp(SendExpect::default())));
+            self.keys("[vip.check]", LOCAL_CHECK, local, &default);
             self.check(
                 &local.check,
                 &default_check(&local.check, (Transport::Tcp, DataPath::Proxy)),
@@ -179,7 +181,9 @@ impl Toml {
 
     /// Prints the common keys of a check. The caller has printed the table's header.
     fn check(&mut self, check: &Check, default: &Check, tls_head: &str) {
-        self.key("type", quoted(check.kind.word()));
+        if check.command().is_none() {
+            self.key("type", quoted(check.kind.word()));
+        }
         self.values(CHECK, check, default);
         self.server_tls(tls_head, check.tls.as_ref());
     }

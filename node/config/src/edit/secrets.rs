@@ -10,7 +10,7 @@ use crate::text::bounded;
 use crate::values::quoted;
 use toml::{Spanned, Value};
 
-use crate::keys::{ACME, AUTH_KEY, CHECK, CONDITIONS, HOOK, HTTP, Key, PAGE, RULE, VIP};
+use crate::keys::{ACME, AUTH_KEY, CHECK, CONDITIONS, HOOK, HTTP, Key, LOCAL_CHECK, PAGE, RULE, VIP};
 
 /// Replaces a secret. It has the 8 bytes that the shortest kind of password may have.
 const HIDDEN: &str = "(hidden)";
@@ -140,7 +140,7 @@ fn collect(name: &str, table: &DeTable<'_>, edits: &mut Edits) {
         let mask = match name {
             "vip" => of(VIP, key),
             "keys" => of(AUTH_KEY, key),
-            "check" => of(CHECK, key),
+            "check" => of(CHECK, key).or_else(|| of(LOCAL_CHECK, key)),
             "acme" => of(ACME, key),
             "hook" => of(HOOK, key),
             "http" => of(HTTP, key),

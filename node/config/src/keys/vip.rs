@@ -12,12 +12,13 @@ use cygnet_netlink::wire::vrrp::ChecksumForm;
 use toml::Value;
 use toml::de::DeValue;
 
+use super::hook::{arguments, command_like};
 use super::shape::keywords;
 use super::show::{Show, words};
 use super::{InDiff, Key, Shape, keys, put, table, word};
 use crate::edit::secrets::Mask;
-use crate::lint::features::SITES_LEVEL;
-use crate::model::{Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
+use crate::lint::features::{RELEASE_0_4_LEVEL, SITES_LEVEL};
+use crate::model::{CheckKind, Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
 use crate::parse::auth::ANTI_REPLAY;
 use crate::parse::vip::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
 use crate::parse::vip_route::default_route;
@@ -299,7 +300,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
 
     /// Checks a program that runs on the nodes themselves, such as a name server, and moves the address to a node where it works.
     ///
-    /// Besides the two keys of this section, the table takes all keys of `[service.check]` except `on_down`.
+    /// The table has either `address` or `command`. With `address`, it takes all keys of `[service.check]` except `on_down`.
     ///
     /// A node on which the check fails is treated like a node that cannot serve a service. It hands this address and its
     /// `sync_group` to a node that can serve more, and does not get them back while the check fails and that node is available.
@@ -381,7 +382,21 @@ pub(crate) const LOCAL_CHECK: &[Key<LocalCheck>] = keys! {
     /// Values: a loopback address with a port, or a Unix socket as `"unix:/PATH"`.
     ///
     ///     address = "127.0.0.1:53"
-    address = local_address, required: Some("\"127.0.0.1:53\""), in_diff: InDiff::Always;
+    address, read: Some(|local, v| put(&mut local.address, v, local_address)), in_diff: InDiff::IfPresent,
+        show: |local| if local.check.command().is_some() { None } else { local.address.show() },
+        default: Some("none; required unless `command` is set");
+
+    /// A program that each node runs as the check, with its arguments. The check passes if it exits with 0.
+    /// Values: a list of at most 64 strings, of which the first is the absolute path of the program.
+    ///
+    /// It runs like the command of a hook: without a shell, as the node's user, and in the unit's sandbox. It must exist on each node,
+    /// and can only be set on a node itself. After `timeout` it is killed, and the check fails. `config diff` hides the arguments.
+    /// The only other keys of such a check are `interval`, `fast_interval`, `timeout`, `rise` and `fall`.
+    ///
+    ///     command = ["/usr/bin/pgrep", "-x", "named"]
+    command, read: Some(|local, v| put(&mut local.check.kind, v, check_command)),
+        show: |local| arguments(local.check.command()?), in_diff: InDiff::IfPresent, default: Some("none"),
+        mask: Some(Mask::Arguments), shape: Some(Shape::List(&Shape::Text)), since: RELEASE_0_4_LEVEL;
 
     /// The transport protocol over which the local program is checked.
     /// Values: `"tcp"` or `"udp"`.
@@ -390,6 +405,10 @@ pub(crate) const LOCAL_CHECK: &[Key<LocalCheck>] = keys! {
     ///     transport = "udp"
     transport = word::<Transport>, shape: Some(Shape::of::<Transport>());
 };
+
+fn check_command(value: &DeValue<'_>) -> Result<CheckKind, Fault> {
+    command_like(value, "write command = [\"/etc/cygnet/check.sh\", \"ARGUMENT\"]").map(CheckKind::Command)
+}
 
 /// Parses a loopback address or a Unix socket. With any other address, all nodes would check the same program.
 fn local_address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {

@@ -75,6 +75,15 @@ impl Check {
         all.into_iter().filter_map(|(key, source)| Some((key, source.as_ref()?)))
     }
 
+    /// The program that the check runs, with its arguments.
+    #[must_use]
+    pub fn command(&self) -> Option<&[String]> {
+        match &self.kind {
+            CheckKind::Command(command) => Some(command),
+            _ => None,
+        }
+    }
+
     /// The Redis Sentinels that the check queries.
     #[must_use]
     pub fn sentinels(&self) -> &[Endpoint] {
@@ -131,6 +140,8 @@ pub enum CheckKind {
     Grpc(Option<String>),
     /// Patroni's REST API reports the state and the role of its PostgreSQL.
     Patroni(PatroniCheck),
+    /// A program with its arguments, which must exit with 0. Only for `[vip.check]`.
+    Command(Vec<String>),
 }
 
 impl CheckKind {
@@ -146,6 +157,7 @@ impl CheckKind {
             Self::Protocol(protocol_check) => protocol_check.protocol.word(),
             Self::Grpc(_) => "grpc",
             Self::Patroni(_) => "patroni",
+            Self::Command(_) => "command",
         }
     }
 }

@@ -99,7 +99,7 @@ impl Vip {
 /// The health check of a program that runs on each node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalCheck {
-    /// Where the program listens: on the loopback interface, or a Unix socket.
+    /// Where the program listens: on the loopback interface, or a Unix socket. A command has none.
     pub address: Endpoint,
     /// The transport protocol of the check.
     pub transport: Transport,

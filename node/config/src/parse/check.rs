@@ -26,6 +26,9 @@ pub const CHECK_BYTES_MAX: usize = 512;
 /// Longest `path` in bytes.
 pub const CHECK_PATH_MAX: usize = 1024;
 
+/// The keys of a `[vip.check]` that runs a command.
+const COMMAND_KEYS: [&str; 6] = ["command", "interval", "fast_interval", "timeout", "rise", "fall"];
+
 /// `[service.check]`.
 pub(crate) fn check(
     service: &Section<'_>,
@@ -50,8 +53,25 @@ pub(crate) fn local(
     let known = keys::names(CHECK).into_iter().chain(keys::names(LOCAL_CHECK));
     section.refuse_unknown(report, &known.filter(|key| *key != EXCLUDED_KEY).collect::<Vec<_>>());
     let mut local = LocalCheck::new(Check::new(CheckKind::Tcp(SendExpect::default())));
-    let is_valid = keys::read_values(LOCAL_CHECK, &section, report, &mut local);
-    let check = settings(&section, report, (local.transport, DataPath::Proxy), defaults)?;
+    let mut is_valid = keys::read_values(LOCAL_CHECK, &section, report, &mut local);
+    if section.has("command") {
+        let mut all = keys::names(LOCAL_CHECK).into_iter().chain(keys::names(CHECK));
+        if let Some(key) = all.find(|key| section.has(key) && !COMMAND_KEYS.contains(key)) {
+            section.fault(
+                report,
+                key,
+                Fault::new("it does not apply to a command", "remove it, or remove `command`"),
+            );
+            return None;
+        }
+    } else {
+        is_valid &= section.required(report, "address", "\"127.0.0.1:53\"", |_| Ok(())).is_some();
+    }
+    let mut check = settings(&section, report, (local.transport, DataPath::Proxy), defaults)?;
+    if local.check.command().is_some() {
+        check.kind = local.check.kind.clone();
+        check.standby_interval = None;
+    }
     if let CheckKind::Udp(exchange) = &check.kind
         && exchange.send.is_empty()
     {

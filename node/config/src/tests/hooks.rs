@@ -168,3 +168,23 @@ fn a_vip_check_must_target_a_local_program() {
         assert!(wrong(&check(lines)).contains(told), "{lines}\n{}", wrong(&check(lines)));
     }
 }
+
+#[test]
+fn a_vip_check_can_run_a_command_whose_arguments_are_secret() {
+    let check = |lines: &str| with(CLUSTER, "[[service]]\n", &format!("[vip.check]\n{lines}\n[[service]]\n"));
+    let text = check("command = ['/usr/bin/mysqladmin', '-ps3cret']\nfall = 1");
+    let cluster = parse_cluster(&text, "c").unwrap();
+    let local = cluster.vips[0].check.as_ref().unwrap();
+    assert_eq!(local.check.command().unwrap(), ["/usr/bin/mysqladmin", "-ps3cret"]);
+    assert_eq!(parse_cluster(&to_toml(&cluster), "c").unwrap(), cluster);
+    assert!(!without_secrets(&text).contains("s3cret"));
+    assert_eq!(newest_key(&text), Some((18, "command".to_owned())));
+    for (lines, expected) in [
+        ("command = ['pgrep']", ".check.command: "),
+        ("command = '/usr/bin/pgrep named'", "write command = ["),
+        ("command = ['/bin/true']\naddress = '127.0.0.1:53'", ".check.address: it does not apply"),
+        ("command = ['/bin/true']\ntype = 'http'", ".check.type: it does not apply"),
+    ] {
+        assert!(wrong(&check(lines)).contains(expected), "{}", wrong(&check(lines)));
+    }
+}

@@ -141,7 +141,9 @@ pub(super) fn cluster_contexts(table: &str) -> Vec<String> {
             vec![format!("{vip}[vip.auth]\nkeys = [{{ id = 1, file = '/key' }}]\n@")]
         }
         "vip.routes" => vec![format!("{vip}[[vip.routes]]\nto = '10.0.0.0/8'\n@")],
-        "vip.check" => vec![format!("{vip}[vip.check]\naddress = '127.0.0.1:53'\n@")],
+        "vip.check" => {
+            vec![format!("{vip}[vip.check]\naddress = '127.0.0.1:53'\n@"), format!("{vip}[vip.check]\n@")]
+        }
         "service" => vec![
             format!("{service}@{SERVER}{mail}"),
             format!("{no_listener}@{SERVER}"),

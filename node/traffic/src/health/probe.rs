@@ -262,6 +262,7 @@ async fn run_check(target: &Target, stage: &AtomicU8) -> Result<Healthy, Failure
         CheckKind::Patroni(check) => {
             http::check_patroni(reach(target, start, stage).await?.0, check, target).await?;
         }
+        CheckKind::Command(_) => return Err(Failure::Local("a command is no network check".to_owned())),
         CheckKind::Grpc(service) => {
             grpc::run_check(reach(target, start, stage).await?.0, service.as_deref(), target).await?;
         }

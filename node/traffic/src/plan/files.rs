@@ -329,7 +329,7 @@ pub fn tls_of_check(check: &Check) -> Option<TlsConnect> {
         CheckKind::Http(HttpCheck { tls, host, .. }) => (*tls, host.as_deref()),
         CheckKind::Tls(_) => (true, None),
         CheckKind::Protocol(_) | CheckKind::Grpc(_) | CheckKind::Patroni(_) => (false, None),
-        CheckKind::Tcp(_) | CheckKind::Udp(_) => return None,
+        CheckKind::Tcp(_) | CheckKind::Udp(_) | CheckKind::Command(_) => return None,
     };
     // Some servers respond only to requests for one of their names.
     let name = host.map(without_port).map(str::to_owned);

@@ -17,7 +17,7 @@ use super::history::History;
 use super::peers::Duty;
 use super::saved::{Claims, FILE};
 use super::service::Upstream;
-use super::{Key, Monitor, events, port_test};
+use super::{Key, Monitor, events, local, port_test};
 use crate::base::secrets::passwords::Passwords;
 use crate::features::sessions::Sessions;
 use crate::shared::context::{NodeContext, Traffic};
@@ -146,7 +146,10 @@ impl Driver {
                 // Without it the Sentinels fail, and the server is still checked.
                 Arc::make_mut(&mut target).sentinels.password = password.await.ok();
             }
-            probe(&target).await
+            match target.check.command() {
+                Some(command) => local::run_command(command, target.check.timeout).await,
+                None => probe(&target).await,
+            }
         }
     }
 

@@ -34,7 +34,7 @@ pub(super) fn flipped(
         .service(service)
         .and_then(|service| service.plan.servers.iter().find(|plan| plan.name == *server));
     let Some(plan) = plan else {
-        let (severity, kind, what) = local::event(to.serves(), &target.address);
+        let (severity, kind, what) = local::event(to.serves(), target);
         return events.record_kind(severity, service, kind, what, why);
     };
     let (severity, kind, what) = match to {

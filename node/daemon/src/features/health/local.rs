@@ -3,15 +3,19 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use cygnet_config::model::{Endpoint, LocalCheck, TlsConnect, Vip};
+use cygnet_config::model::{ClusterConfig, LocalCheck, TlsConnect, Vip};
+use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::events::Severity;
+use cygnet_traffic::health::Outcome;
 use cygnet_traffic::health::probe::{Target, probe};
 use cygnet_traffic::plan::{Ready, SourceAddress, tls_of_check};
 use cygnet_traffic::tls::ClientContext;
 use futures_util::future::join_all;
 
 use super::{Key, Monitor};
+use crate::features::hooks::command;
 use crate::types::findings::VIP;
 use crate::types::health::CheckView;
 
@@ -22,13 +26,42 @@ const PROGRAM: &str = "program";
 pub(crate) fn problem(health: &Monitor, vip: &Vip) -> Option<String> {
     let check = vip.check.as_ref()?;
     let view = health.view(&format!("{VIP}{}", vip.name), PROGRAM).filter(CheckView::is_down)?;
-    Some(format!("{} fails its health check: {}", check.address, view.reason.unwrap_or_default()))
+    let subject = check
+        .check
+        .command()
+        .and_then(<[String]>::first)
+        .cloned()
+        .unwrap_or_else(|| check.address.to_string());
+    Some(format!("{subject} fails its health check: {}", view.reason.unwrap_or_default()))
+}
+
+/// Runs the command of a check. Its output is only logged, because it may have a secret, and readers see the reason.
+pub(super) async fn run_command(words: &[String], timeout: Duration) -> Outcome {
+    let began = Instant::now();
+    let finished = command::run(words, Vec::new(), b"", timeout).await;
+    let Some(error) = finished.error else { return Outcome::Passed(began.elapsed()) };
+    tracing::debug!(output = finished.output, "the command of a check has failed");
+    Outcome::Failed(error)
+}
+
+/// The commands of checks that this node cannot run. Blocks on the file system.
+pub(crate) fn missing_programs(cluster: &ClusterConfig) -> Vec<Problem> {
+    let problems = cluster.vips.iter().filter_map(|vip| {
+        let what = command::why_not_executable(vip.check.as_ref()?.check.command()?.first()?)?;
+        let remedy = "install it on each node, executable for the user that Cygnet runs as";
+        Some(Problem::new(CLUSTER_FILE, format!("vip[{}].check.command", vip.name), what, remedy))
+    });
+    problems.collect()
 }
 
 /// Runs the checks of these addresses out of turn, and returns those that pass. Their names begin with [`VIP`].
 pub(crate) async fn passing(health: &Monitor, vips: Vec<String>) -> Vec<String> {
     let check = async |vip: String| {
         let target = health.core().targets.get(&(Arc::from(&*vip), Arc::from(PROGRAM))).cloned()?;
+        // A script may rely on never running twice at once.
+        if target.check.command().is_some() {
+            return None;
+        }
         // Only the regular checks have the password, and a failed login may lock its user.
         (target.check.password.is_none() && probe(&target).await.has_passed()).then_some(vip)
     };
@@ -64,13 +97,15 @@ impl Contexts {
 }
 
 /// The event for a program that goes up or down.
-pub(super) fn event(up: bool, address: &Endpoint) -> (Severity, &'static str, String) {
+pub(super) fn event(up: bool, target: &Target) -> (Severity, &'static str, String) {
+    let program = match target.check.command() {
+        Some([program, ..]) => program.clone(),
+        _ => format!("at {}", target.address),
+    };
     match up {
         true => {
-            (Severity::Info, "program-up", format!("the program at {address} passes its health check again"))
+            (Severity::Info, "program-up", format!("the program {program} passes its health check again"))
         }
-        false => {
-            (Severity::Warning, "program-down", format!("the program at {address} fails its health check"))
-        }
+        false => (Severity::Warning, "program-down", format!("the program {program} fails its health check")),
     }
 }

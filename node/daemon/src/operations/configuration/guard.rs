@@ -100,6 +100,7 @@ enum Privilege<'c> {
     HookCommand(&'c [String]),
     /// The command for dns-01, which gets further arguments.
     DnsCommand(&'c [String]),
+    CheckCommand(&'c [String]),
     /// The secret of a hook or of an external ACME account, and where it is sent.
     Secret(&'c SecretSource, Option<&'c str>, Option<&'c TlsConnect>),
     /// The password of a check, and where it is sent.
@@ -139,7 +140,9 @@ pub(crate) fn check_remote_change(
         return roots::unconfined(running, new).map_or(Ok(()), |what| Err(only_on_a_node(&what)));
     };
     let what = match privilege {
-        Privilege::HookCommand(_) | Privilege::DnsCommand(_) => format!("the command of {of}"),
+        Privilege::HookCommand(_) | Privilege::DnsCommand(_) | Privilege::CheckCommand(_) => {
+            format!("the command of {of}")
+        }
         Privilege::Secret(..) => format!("the recipient of the secret of {of}"),
         Privilege::Password(_, to) if !to.sentinels.is_empty() => {
             format!("{} or a Sentinel as a recipient of the password of {of}", to.address)
@@ -236,6 +239,7 @@ fn resources(cluster: &ClusterConfig) -> Vec<Resource<'_>> {
         .map(Resource::File)
         .chain(http_files.map(|(_, kind, path)| Resource::HttpFile(kind, path)))
         .chain(commands.filter_map(|command| Some(Resource::Program(command.first()?))))
+        .chain(cluster.checks().filter_map(|(_, check)| Some(Resource::Program(check.command()?.first()?))))
         .chain(names.map(|host| Resource::HostName(&host.name, &cluster.dns.nameservers)))
         .collect()
 }
@@ -291,7 +295,8 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
     for vip in &cluster.vips {
         let passwords = vip.check.iter().flat_map(|local| password(&local.check, &local.address, None, None));
         let files = key_files(vip).chain(vip.check.iter().flat_map(|local| tls_files(&local.check.tls)));
-        add(format!("vip {}", vip.name), passwords.collect(), files.collect());
+        let command = vip.check.as_ref().and_then(|local| local.check.command()).map(Privilege::CheckCommand);
+        add(format!("vip {}", vip.name), passwords.chain(command).collect(), files.collect());
     }
     for service in &cluster.services {
         let passwords = service.check.iter().flat_map(|check| {

@@ -25,7 +25,7 @@ use super::network_needs::NetworkNeeds;
 use crate::base::secrets::passwords;
 use crate::features::forward::preflight::Preflight;
 use crate::features::node_mode::other_daemon;
-use crate::features::{acme, certificates, hooks, spread};
+use crate::features::{acme, certificates, health, hooks, spread};
 use crate::shared::running::{Checked, FILE, check, problem_lines};
 use crate::types::configuration::ConfigText;
 
@@ -121,6 +121,7 @@ fn file_problems(
     problems.extend(check_rule_files(&new, running));
     problems.extend(passwords::missing(&new, kept));
     problems.extend(hooks::missing(&new));
+    problems.extend(health::local::missing_programs(&new));
     problems.extend(new.page.iter().flat_map(|it| certificates::page::problems(it, kept)));
     problems.extend(log::check_files(&new, running));
     problems
@@ -139,6 +140,7 @@ pub fn unusable_files(cluster: &ClusterConfig) -> Vec<Problem> {
     problems.extend(check_rule_files(&cluster, &nothing));
     problems.extend(passwords::missing_files(&cluster));
     problems.extend(hooks::missing(&cluster));
+    problems.extend(health::local::missing_programs(&cluster));
     problems.extend(cluster.page.iter().flat_map(|page| certificates::page::problems(page, &kept)));
     problems.extend(log::check_files(&cluster, &nothing));
     problems
