@@ -113,8 +113,10 @@ def compare(lab: Lab, _program: str, seed: int, tally: Tally) -> Iterator[Findin
     imported = lab.translate("keepalived.conf")
     check = tomllib.loads(imported.cluster)["vip"][0].get("check")
     is_lost = any(note.verdict == "lost" for note in imported.notes)
-    tally.count_import(imported, 0 if is_lost else len(AGENTS) + 1)
-    if is_lost:
+    # A check that runs the script itself has nothing to be compared with.
+    is_skipped = is_lost or (check is not None and "command" in check)
+    tally.count_import(imported, 0 if is_skipped else len(AGENTS) + 1)
+    if is_skipped:
         return
     if check is None:
         yield Finding("no check and no loss", seed, script, [], imported)

@@ -1,4 +1,4 @@
-//! A tracked script is understood whole, or lost.
+//! A tracked script is understood whole, kept as a command, or lost.
 
 use super::keepalived::instance;
 use crate::{File, Sources, Verdict};
@@ -59,7 +59,7 @@ fn a_script_that_probes_another_local_port_becomes_the_check_that_agrees_with_it
 }
 
 #[test]
-fn a_script_with_any_other_part_is_lost() {
+fn a_script_with_any_other_part_becomes_a_command() {
     for script in [
         "! curl -sf localhost:8008",
         "curl -sf localhost:8008 || echo down",
@@ -67,13 +67,35 @@ fn a_script_with_any_other_part_is_lost() {
         "curl -s localhost:8008 | grep -v replica",
         "test -f /etc/maintenance && exit 1\ncurl -sf localhost:8008",
         "echo PING | nc localhost 6379",
+        &"$(".repeat(1000),
+        "f() { f; }\nf\nnc -z localhost 53",
+        "test ! -f /etc/keepalived/maintenance",
+    ] {
+        assert_eq!(result(script), r#"command = ["/check.sh"]"#, "{script}");
+    }
+}
+
+#[test]
+fn a_signal_that_tests_for_a_process_becomes_a_command_that_needs_no_root() {
+    let text =
+        "vrrp_script s {\nscript \"killall -0 named\"\n}\n".to_owned() + &instance("track_script {\ns\n}");
+    let outcome = super::import_texts(&[("lb1.conf", &text)]).unwrap();
+    assert!(
+        outcome.text("cluster.toml").unwrap().contains(r#"command = ["/usr/bin/env", "pidof", "named"]"#)
+    );
+}
+
+#[test]
+fn a_script_that_needs_root_or_the_old_pair_is_lost() {
+    for script in [
+        "pidof named || systemctl restart named",
+        "sudo -u postgres pg_isready",
+        "curl -k https://localhost:8443/ && test -f /run/ok",
         "curl -sf 192.0.2.9:8008",
         "killall -0 haproxy && test ! -f /etc/haproxy/maintenance",
         "pidof haproxy && ping -c 1 192.0.2.1",
         "systemctl is-active haproxy mysql",
         "#!/usr/bin/python3\npidof haproxy",
-        &"$(".repeat(1000),
-        "f() { f; }\nf\nnc -z localhost 53",
     ] {
         assert_eq!(result(script), "lost", "{script}");
     }

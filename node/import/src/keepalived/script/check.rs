@@ -52,13 +52,18 @@ pub(super) fn derive(
         check.set("expect", status_ranges(&statuses), None);
     }
     text.filter(|_| needs_text).map(|text| check.set("contains", text, None));
+    let timeouts = requests().filter_map(|(request, _)| request.timeout).filter(|timeout| !timeout.is_zero());
+    set_timing(&mut check, script, timeouts.min());
+    Some((check, if requests().any(|(it, _)| it.follows_redirects) { WITHOUT_REDIRECTS } else { REPLACES }))
+}
+
+/// Copies the script's timing, with keepalived's defaults. `own_timeout`: the script gives up by itself after this time.
+pub(super) fn set_timing(check: &mut Table, script: &Statement, own_timeout: Option<Duration>) {
     let argument = |keyword| script.all(keyword).last().map(|it| it.word(1));
     let interval = argument("interval").and_then(seconds).unwrap_or(Duration::from_secs(1));
-    let timeouts = requests().filter_map(|(request, _)| request.timeout).filter(|timeout| !timeout.is_zero());
-    let timeout = timeouts.fold(argument("timeout").and_then(seconds).unwrap_or(interval), Duration::min);
-    check.set("interval", interval, None).set("timeout", timeout, None);
+    let timeout = argument("timeout").and_then(seconds).unwrap_or(interval);
+    check.set("interval", interval, None).set("timeout", own_timeout.unwrap_or(timeout).min(timeout), None);
     for key in ["rise", "fall"] {
         check.set(key, argument(key).and_then(parsed::<u32>).unwrap_or(1), None);
     }
-    Some((check, if requests().any(|(it, _)| it.follows_redirects) { WITHOUT_REDIRECTS } else { REPLACES }))
 }

@@ -1,9 +1,10 @@
 //! Decides what becomes of tracked scripts and processes. Most watch the proxy, whose place Cygnet takes. Scripts are read, never run.
 //!
-//! A script is understood whole, or lost. [`inspect`] lists the [`subject`] of each of its commands. If one is another local
+//! A script is understood whole, or kept as a [`command`]. [`inspect`] lists the [`subject`] of each of its commands. If one is another local
 //! program, [`check`] has [`evaluate`] compute the exit status for each possible response, and looks for the check that agrees.
 
 mod check;
+mod command;
 mod evaluate;
 mod inspect;
 mod request;
@@ -20,7 +21,7 @@ use subject::{Machine, Subject};
 
 /// A longer script does more than probe a port.
 const SCRIPT_BYTES_MAX: usize = 16 << 10;
-const LOST: &str = "the address no longer follows this; [vip.check] can probe a local port, and `cygnet node drain` takes a node out";
+const LOST: &str = "the address no longer follows this; an address has one [vip.check], whose `command` can be a script that tests this too";
 const REPLACED: &str = "watches the proxy; a node that cannot serve gives its addresses up by itself";
 
 /// The proxies whose files are part of the import.
@@ -81,7 +82,7 @@ impl Source {
 }
 
 /// Judges the scripts and processes of a node that `owner`, an instance or a sync group, tracks. Returns a `[vip.check]` if one of
-/// them probes a local program.
+/// them is still needed.
 pub(super) fn translate(
     owner: &Statement,
     root: &Statement,
@@ -108,6 +109,8 @@ pub(super) fn translate(
             // One note for the script is enough in a report of what is lost.
             let why = if severity == Severity::NotNeeded {
                 message
+            } else if message == command::RUNS {
+                "belongs to a script that [vip.check] runs"
             } else {
                 "belongs to a script that no longer runs"
             };
@@ -149,12 +152,9 @@ fn judge(script: &Statement, proxies: &Proxies<'_>, context: &mut Context) -> Ju
         Source::Inline(text) => understand(script, text, &[], false, &machine),
         Source::File(text, arguments) => understand(script, text, arguments, true, &machine),
     };
-    judgement.unwrap_or_else(|| {
-        let mentions = |name: &&str| source.lines().any(|line| line.contains(name));
-        let mut proxies_in_text = ["haproxy", "nginx"].into_iter().filter(mentions);
-        let is_foreign = proxies_in_text.any(|name| !proxies.are_named_in(name));
-        let foreign = "seems to watch a proxy whose files are not part of this import";
-        Judgement::Gone(Severity::Lost, if is_foreign { foreign } else { LOST })
+    judgement.unwrap_or_else(|| match command::derive(script, &words, &source, &machine) {
+        Ok(check) => Judgement::Check(check, command::RUNS),
+        Err(why) => Judgement::Gone(Severity::Lost, why),
     })
 }
 
