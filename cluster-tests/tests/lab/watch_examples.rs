@@ -6,12 +6,12 @@ use std::time::Duration;
 use std::{env, fs};
 
 use anyhow::{Result, ensure};
-use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE, VIP};
+use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{self, ClusterSettings, LIMIT};
 use cygnet_lab::peers::keepalived::{Keepalived, Settings};
 use cygnet_lab::peers::ucarp::Ucarp;
 use cygnet_lab::probe::ask;
-use cygnet_lab::process::in_node;
+use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::{enter, wait};
 
@@ -19,6 +19,7 @@ use super::probes::{firewall, wait_for};
 
 const CLUSTER: &str = include_str!("../../../examples/watch/cluster.toml");
 const KEEPALIVED: &str = include_str!("../../../examples/watch/keepalived.conf");
+const README: &str = include_str!("../../../examples/watch/README.md");
 const UCARP: &str = include_str!("../../../examples/watch/ucarp.sh");
 
 /// A command whose `cygnet` reaches the API of this node.
@@ -80,6 +81,28 @@ fn ucarp_follows_the_check() -> Result<()> {
             command.args(["-c", UCARP, "ucarp.sh", "www"]);
             Ucarp::start_command(node, command)
         })
+    })
+}
+
+/// Runs the commands of the README, with their files in the lab's folder.
+#[test]
+fn ucarp_serves_as_printed_and_stays_on_a_drained_last_node() -> Result<()> {
+    enter::once(|| {
+        let mut all = start(&CLUSTER.replace("\"vrrp3\"", "'carp'\npassword = 'secret'"))?;
+        let folder = format!("{}/bin-lb1/", enter::FILES);
+        let printed = README.split("```").nth(1).unwrap_or_default();
+        let script = printed
+            .replace("apt-get", ": apt-get")
+            .replace("/usr/local/sbin/", &folder)
+            .replace("/etc/", &folder)
+            .replace("eth0", FRONT);
+        let mut command = with_cygnet("lb1", "sh")?;
+        command.args(["-ec", &script]).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/watch"));
+        let _ucarp = Process::start("ucarp-lb1", command)?;
+        all.node_mut("lb2")?.stop()?;
+        all.holder_is("lb1")?;
+        all.node("lb1")?.json(&["node", "drain", "--yes"])?;
+        settles_on(&all, "lb1")
     })
 }
 

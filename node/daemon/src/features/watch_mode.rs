@@ -22,10 +22,11 @@ use crate::features::node_mode::other_daemon::{self, OtherDaemon};
 use crate::features::probes::ports_of;
 use crate::shared::context::NodeContext;
 use crate::shared::view::{ClusterView, Peer, Presence};
+use crate::types::facts::{Facts, MemberFacts};
 use crate::types::probes::Port;
 
-const DAEMON_GONE: Fault =
-    Fault::warning("node", "it cannot take the watched addresses over", "start keepalived or ucarp there");
+const CANNOT_TAKE_OVER: &str = "it cannot take the watched addresses over";
+const DAEMON_GONE: Fault = Fault::warning("node", CANNOT_TAKE_OVER, "start keepalived or ucarp there");
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A search for the daemon reads all of /proc. The pause after it is a tenth of the time without a daemon, up to this limit.
@@ -58,6 +59,18 @@ pub(crate) async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<Stri
         let ended = if watches { daemon.ended().await } else { None };
         node.events.set_fault(&DAEMON_GONE, ended.map(|daemon| format!("{daemon} has ended")));
     }
+}
+
+/// Whether another node would take this address if this one gave it up.
+#[must_use]
+pub fn has_successor(facts: &Facts, vip: &str) -> bool {
+    let others = facts.members.iter().filter(|member| !member.here);
+    others.filter_map(MemberFacts::current_report).any(|report| {
+        let mut conditions = report.conditions.iter().flat_map(|all| &all.local);
+        report.ready
+            && report.roles.get(vip).is_some_and(|role| *role != Role::Down)
+            && !conditions.any(|condition| condition.reason.what.contains(CANNOT_TAKE_OVER))
+    })
 }
 
 /// Follows the process of keepalived or ucarp.

@@ -3,7 +3,8 @@
 use clap::Args;
 use cygnet_config::shortened;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::reporting::status::Vips;
+use cygnet_daemon::features::watch_mode::has_successor;
+use cygnet_daemon::reporting::status::{Status, Vips};
 
 use crate::cli::Session;
 use crate::cli::exit::{Exit, Outcome};
@@ -15,6 +16,9 @@ use crate::cli::exit::{Exit, Outcome};
 pub(super) struct CheckArgs {
     /// The name of a virtual address [default: all]
     name: Option<String>,
+    /// Pass while no other node is ready to take the address over; for ucarp, which can only give it up
+    #[arg(long)]
+    unless_last: bool,
 }
 
 pub(super) fn run(args: &CheckArgs, session: &mut Session<'_>) -> Outcome {
@@ -24,6 +28,12 @@ pub(super) fn run(args: &CheckArgs, session: &mut Session<'_>) -> Outcome {
         let error =
             format!("no virtual address {}", shortened(args.name.as_deref().unwrap_or("is configured")));
         return Err(ApiError::new(ErrorCode::NotFound, error, "see `cygnet vip`").into());
+    }
+    if args.unless_last && response.vips.iter().any(|vip| vip.ranking.objection.is_some()) {
+        let status: Status = session.client.get("/v1/status")?;
+        for vip in response.vips.iter_mut().filter(|vip| !has_successor(&status.facts, &vip.name)) {
+            vip.ranking.objection = None;
+        }
     }
     if !session.screen.write_if_json(&response)? {
         for vip in &response.vips {
