@@ -43,6 +43,7 @@ mod many_sites;
 mod members;
 mod moves;
 mod names;
+mod node_checks;
 mod outcomes;
 mod page;
 mod page_port;

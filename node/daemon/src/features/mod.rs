@@ -14,6 +14,7 @@ pub mod forward;
 pub mod health;
 pub mod hooks;
 pub mod machines;
+pub(crate) mod node_check;
 pub mod node_mode;
 pub mod old_processes;
 pub(crate) mod outages;

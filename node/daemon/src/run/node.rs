@@ -33,7 +33,7 @@ use crate::features::servers::drains::Drains;
 use crate::features::servers::{self, Servers};
 use crate::features::sessions::{self, Sessions};
 use crate::features::transparent::Transparent;
-use crate::features::{access, certificates, clients, cluster, events, machines, watch_mode};
+use crate::features::{access, certificates, clients, cluster, events, machines, node_check, watch_mode};
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::operations::configuration::{self, ConfigManager};
 use crate::operations::drain::{self, NodeDrain};
@@ -409,6 +409,7 @@ impl Node {
         tasks.spawn(self.when_in_charge(self.servers.drains.clone().commit_pending()));
         tasks.spawn(self.when_in_charge(self.transparent.clone().run(node())));
         tasks.spawn(watch_mode::run(node(), self.unserved_vips.clone()));
+        tasks.spawn(node_check::run(node(), self.kept.clone()));
         tasks.spawn(connect_test::run(self.health.clone()));
         tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
         tasks.spawn(dns::other_family::watch(self.names.clone(), self.health.clone()));

@@ -9,10 +9,12 @@ use cygnet_ha::vip::ranking::Backlogs;
 use crate::features::cluster::catch_up::CATCHING_UP;
 use crate::features::cluster::{fitness, membership};
 use crate::features::forward::ForwardState;
+use crate::features::node_check::peers;
 use crate::features::node_mode::file::Drained;
 use crate::features::node_mode::watching;
 use crate::shared::context::NodeContext;
 use crate::shared::running::Running;
+use crate::shared::view::{ClusterView, Presence};
 
 pub(super) struct Elections {
     node: Arc<NodeContext>,
@@ -56,6 +58,8 @@ impl Elections {
         self.node.set_running_version(running.version);
         let view = self.node.view();
         running.drained = drained.is_some() && !view.is_removed;
+        let unlisted = why_unlisted(running, &view);
+        self.node.events.set_fault(&peers::UNLISTED, unlisted.as_ref());
         let barred = fitness::exclusion(&view).map(str::to_owned).or_else(|| drained.map(Drained::reason));
         let (ready, reason) = match (barred, running.readiness()) {
             (Some(reason), _) => (false, reason),
@@ -64,7 +68,7 @@ impl Elections {
             (None, (true, _)) if self.forward.is_starting() => {
                 (false, "waits for the rules in the kernel".to_owned())
             }
-            (None, readiness) => readiness,
+            (None, readiness) => unlisted.map_or(readiness, |why| (false, why)),
         };
         let has_changed = (ready, &reason) != (running.ready, &running.ready_reason);
         if let Some(vips) = &self.node.vips {
@@ -81,4 +85,11 @@ impl Elections {
         (running.ready, running.ready_reason) = (ready, reason);
         has_changed
     }
+}
+
+fn why_unlisted(running: &Running, view: &ClusterView) -> Option<String> {
+    let present =
+        view.balancers().filter(|peer| matches!(peer.presence, Presence::Connected | Presence::Upgrading));
+    let reports = present.filter_map(|peer| peer.last_report.as_deref());
+    peers::reason_to_yield(&running.cluster.vips, running.address_check.own.as_ref()?, reports)
 }

@@ -1,0 +1,66 @@
+//! A node that does not fit the configuration shows on all nodes, and leaves the address to one that does.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use cygnet_lab::pair::{VIP, front_address};
+use cygnet_lab::peers::cygnet::ClusterSettings;
+use cygnet_lab::scenario::CygnetPair;
+use cygnet_lab::{enter, wait};
+
+use super::probes::wait_for;
+
+fn with(more: String) -> ClusterSettings {
+    ClusterSettings { more, ..ClusterSettings::default() }
+}
+
+#[test]
+fn a_node_that_starts_without_the_program_of_a_hook_shows_on_the_other() -> Result<()> {
+    enter::once(|| {
+        let program = format!("{}/notify", enter::FILES);
+        symlink("/bin/true", &program)?;
+        let hook = format!("[[hook]]\nname = 'notify'\nevents = ['server-down']\ncommand = ['{program}']\n");
+        let mut all = CygnetPair::start(&with(hook))?;
+        all.node_mut("lb2")?.stop()?;
+        fs::remove_file(&program)?;
+        all.restart("lb2")?;
+        wait_for(all.node("lb1")?, &["DEGRADED ", "lb2: it lacks", "hook[notify].command"])?;
+        symlink("/bin/true", &program)?;
+        wait_for(all.node("lb1")?, &["OK "])
+    })
+}
+
+#[test]
+fn a_node_that_the_peers_lack_is_only_the_last_resort() -> Result<()> {
+    enter::once(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        all.node("lb1")?
+            .force_apply(&with(format!("peers = ['{}', '192.0.2.77']\n", front_address("lb1"))).text())?;
+        wait_for(all.node("lb1")?, &["DEGRADED ", "`peers` of vip www lacks"])?;
+        all.holder_is("lb1")?;
+        wait::holds_for(Duration::from_secs(4), "one holder", || Ok(all.pair.lab.holders(VIP)? == ["lb1"]))?;
+        all.node_mut("lb1")?.kill()?;
+        all.holder_is("lb2")
+    })
+}
+
+#[test]
+fn an_address_follows_the_command_of_its_check() -> Result<()> {
+    enter::once(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let missing = with("check.command = ['/nonexistent/check']\n".to_owned());
+        let output = all.node("lb1")?.try_apply(&missing.text())?;
+        ensure!(
+            !output.status.success() && format!("{output:?}").contains("/nonexistent/check"),
+            "{output:?}"
+        );
+
+        let script = format!("ip address | grep -qF {}/", front_address("lb2"));
+        let check = format!("check = {{ command = ['/bin/sh', '-c', '{script}'], interval = '1s' }}\n");
+        all.node("lb1")?.apply(&with(check).text())?;
+        all.holder_is("lb2")?;
+        wait_for(all.node("lb2")?, &["lb1 cannot serve vip www", "exit status 1"])
+    })
+}
