@@ -7,6 +7,7 @@ mod agreement;
 mod attack;
 mod certificates;
 mod change_over;
+mod cloud;
 mod conditions;
 mod config;
 mod crashes;

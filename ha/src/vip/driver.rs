@@ -35,7 +35,7 @@ mod spreading;
 mod steering;
 mod survey;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
@@ -59,7 +59,7 @@ use cluster::MESSAGE_QUEUE_MAX;
 use super::ranking::{Backlogs, LogState, LostServices};
 use super::speaker::vrrp::PRIORITY_OWNER;
 use super::station::Readiness;
-use super::{Mode, Protocol, VipSettings, VipView};
+use super::{Assignment, Delivery, Mode, Protocol, VipSettings, VipView};
 use crate::events::{EventLog, Severity};
 
 /// Maximum virtual routers on one node; further ones are refused with an event. VRRP has 255 identifiers on an
@@ -275,6 +275,27 @@ impl VipHandle {
         self.inputs
             .ready
             .send_if_modified(|known| std::mem::replace(&mut known.filtered, vips.clone()) != *vips);
+    }
+
+    /// Sets the state of the addresses that hooks assign, by name.
+    pub fn set_assignments(&self, assignments: BTreeMap<String, Assignment>) {
+        self.inputs.ready.send_if_modified(|known| {
+            let changed = known.assignments != assignments;
+            known.assignments = assignments;
+            changed
+        });
+    }
+
+    /// Where the network delivers an address; `None` if no hook assigns it.
+    #[must_use]
+    pub fn delivery(&self, vip: &str) -> Option<Delivery> {
+        self.inputs.ready.borrow().assignments.get(vip).map(|assignment| assignment.delivery)
+    }
+
+    /// Waits until [`VipHandle::views`] shows the results of all completed requests.
+    pub async fn wait_for_views(&self) {
+        // The thread publishes its views before it takes the next request.
+        self.left(0).await;
     }
 
     /// Announces the held addresses once more (gratuitous ARP, neighbour advertisement).

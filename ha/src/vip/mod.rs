@@ -16,6 +16,7 @@
 //! Over their own links (`peers`) the nodes of a cluster also hand addresses over, and yield to a node that can serve more
 //! ([`ranking`]). Without those links the protocol decides alone.
 
+mod assignment;
 pub mod auth;
 pub mod driver;
 pub mod group;
@@ -39,6 +40,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::spread::{Ports, SpreadSettings, SpreadView};
+pub use assignment::{Assignment, Delivery};
 use auth::AuthSettings;
 use ranking::RankingView;
 pub use route::{RouteView, VirtualRoute};

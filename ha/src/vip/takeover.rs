@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// A step of the takeover that fails on this node, according to a rehearsal or a real attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocker {
-    /// The address that cannot be held; `None` if only a route cannot be added.
+    /// The address that cannot be held; `None` if only a route cannot be added, or a hook would fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
     /// The address or route, and the cause.

@@ -64,6 +64,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("api", "only commands use it"),
     ("countries", "a node key; the tests of countries replace and remove the file"),
     ("hook.command", "only events use it"),
+    ("hook.verify", "only queries of a cloud use it"),
     ("hook.secret", "only events use it"),
     ("service.check.sentinel_password", "it is read like service.check.password"),
     ("service.listen", "a client that cannot open a Unix socket never reaches the node"),

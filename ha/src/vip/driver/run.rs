@@ -410,6 +410,7 @@ impl Driver {
         if self.link.clock.set(now, utc()).is_some() {
             self.input(Input::ClockSet);
         }
+        self.mirror_responses();
         self.check_rules();
         self.keep_tunnel();
         // Timers that became due since then wait until newer frames are handled.

@@ -3,6 +3,7 @@
 //! A host has one lock for all rules, and loading a hundred thousand holds it for seconds. The elections continue
 //! meanwhile.
 
+mod mirror;
 mod worker;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -61,6 +62,8 @@ pub(super) struct Steering {
     waits: bool,
     /// When to check next that our rules exist.
     next_look: Time,
+    /// The earliest time for the next [`Job::Mirror`], so that a refused one is not repeated in a loop.
+    next_mirror: Time,
     /// When to probe the tunnel next, while it is open.
     tunnel_due: Option<Time>,
 }
@@ -97,6 +100,8 @@ enum Job {
     },
     /// Restores the rules that another program has deleted, and deletes stale copies.
     Mend,
+    /// Mirrors the responses from these addresses.
+    Mirror(BTreeMap<IpAddr, Neighbour>),
     /// Opens and probes the tunnel, or closes it.
     Tunnel(Option<Tunnel>),
     Change {
@@ -146,6 +151,7 @@ impl Steering {
             guarded: false,
             waits: wanted && waits,
             next_look: Time::ZERO,
+            next_mirror: Time::ZERO,
             tunnel_due: None,
         }
     }
@@ -325,6 +331,12 @@ impl Driver {
             (Job::Tunnel(wanted), Rules::Here(mut steer)) => {
                 let tunnel = Some(steer.keep_tunnel(wanted.as_ref()));
                 (Rules::Here(steer), Outcome { tunnel, ..Outcome::of(Ok(Vec::new())) })
+            }
+            (Job::Mirror(wanted), Rules::Here(mut steer)) => {
+                let done = steer.mirror(wanted);
+                let done =
+                    done.inspect_err(|error| tracing::warn!(%error, "cannot mirror the responses of a move"));
+                (Rules::Here(steer), Outcome::of(done.map(|()| Vec::new())))
             }
             (Job::Open, _) => (Rules::open(), Outcome::of(Ok(Vec::new()))),
             (Job::Inherit { kept, others, tunnel }, _) => {

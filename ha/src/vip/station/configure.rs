@@ -118,6 +118,7 @@ impl Station {
         let defers_preemption =
             !readiness.allows_preemption() || self.ranker.lost.is_incomplete || self.node.succeeds.is_some();
         for router in &mut self.routers {
+            router.assignment = readiness.assignments.get(router.name()).cloned();
             router.holder.limit_preemption(match self.node.ending {
                 Some(_) => Preemption::Never,
                 None if defers_preemption || router.holder.has_failed_rehearsal() => Preemption::Deferred,

@@ -133,7 +133,7 @@ impl Station {
             })
         });
         TakeoverView {
-            blocker: router.holder.blocker(),
+            blocker: router.blocker(),
             unheld: router.holder.unheld().take(TakeoverView::LISTED_MAX).collect(),
             conflicts: conflicts.take(TakeoverView::LISTED_MAX).collect(),
         }

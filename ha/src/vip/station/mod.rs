@@ -9,6 +9,7 @@
 //! Nothing blocks here. A change in the kernel is an [`Order`], and its result a later [`Input`]. Until then that
 //! router holds back its following actions (`router.rs`), and all others continue.
 
+mod assignment;
 mod claims;
 mod configure;
 mod conflicts;

@@ -211,7 +211,7 @@ pub(super) fn lowest_priority(routers: &[Router]) -> u8 {
 /// The worst blocker of these routers, with the router's name.
 pub(super) fn worst_blocker<'r>(routers: impl Iterator<Item = &'r Router>) -> Option<(&'r str, Blocker)> {
     let staying = routers.filter(|router| !router.leaving);
-    let blockers = staying.filter_map(|router| Some((router.name(), router.holder.blocker()?)));
+    let blockers = staying.filter_map(|router| Some((router.name(), router.blocker()?)));
     blockers.max_by_key(|(_, blocker)| blocker.shortfall())
 }
 

@@ -22,7 +22,7 @@ use crate::vip::holder::{Action, Holder, Link};
 use crate::vip::peers::message::{PeerMessage, RouterStatus};
 use crate::vip::speaker::vrrp::PRIORITY_RESIGNS;
 use crate::vip::transfer::CONTEST_MAX;
-use crate::vip::{Mode, Role, VipSettings};
+use crate::vip::{Assignment, Mode, Role, VipSettings};
 use cygnet_netlink::wire::Message;
 
 /// After this time an address is announced or removed without the rules of a move, because the kernel may take seconds
@@ -53,6 +53,8 @@ pub struct Router {
     /// The priority that is configured.
     pub(super) base_priority: u8,
     pub(super) rank: Rank,
+    /// Set if a hook assigns the address.
+    pub(super) assignment: Option<Assignment>,
     /// The node holds or held the address while it served less than another. A hand-over is then no operator's choice,
     /// and the address may return.
     pub(super) held_unfit: bool,
@@ -99,6 +101,7 @@ impl Router {
             leaving: false,
             base_priority: settings.priority,
             rank: Rank::default(),
+            assignment: None,
             held_unfit: false,
             has_failed_to_yield: false,
             ground: Ground::default(),

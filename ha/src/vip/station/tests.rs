@@ -1,5 +1,6 @@
 //! The order of address, announcement and advertisement, however long the kernel takes.
 
+mod assignment;
 mod takeover;
 mod upgrade;
 

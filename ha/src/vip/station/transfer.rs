@@ -280,7 +280,11 @@ impl Router {
             let is_postponed = !part.machine.is_under_way() && node.is_interrupted_by_upgrade(now, part.peer);
             let list = if is_postponed { Err("a node is being upgraded".to_owned()) } else { list };
             self.closed(closed, node);
-            let given = self.giver(|giver| giver.listed(now, list));
+            let gets_clients = self.may_be_assigned_here();
+            let given = self.giver(|giver| {
+                giver.set_gets_clients(gets_clients);
+                giver.listed(now, list)
+            });
             self.apply_source(now, given, node);
         } else if let Some(part) = self.transfers.taker.as_mut().filter(|part| part.id == transfer) {
             part.machine.listed(now, list.ok().map(|list| list.len()));

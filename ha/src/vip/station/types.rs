@@ -2,7 +2,7 @@
 
 #![allow(missing_docs, reason = "the names of most fields say it all")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::vip::peers::transfer_message::Hop;
 use crate::vip::ranking::{Backlogs, LogState, LostServices};
 use crate::vip::transfer::Wanted;
 use crate::vip::watch::WatchEvent;
-use crate::vip::{Blocker, VipSettings};
+use crate::vip::{Assignment, Blocker, VipSettings};
 
 /// Identifies a virtual router within this process. A later router of the same name gets a new ID.
 pub type RouterId = u64;
@@ -40,6 +40,8 @@ pub struct Readiness {
     pub delays_reclaim: bool,
     /// See [`crate::vip::driver::VipHandle::set_filtered`].
     pub filtered: BTreeSet<String>,
+    /// The addresses that hooks assign, by name.
+    pub assignments: BTreeMap<String, Assignment>,
     pub backlogs: Backlogs,
     pub log: LogState,
 }

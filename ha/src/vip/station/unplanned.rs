@@ -153,7 +153,7 @@ impl Router {
     /// Makes the kernel suppress or send resets, as the current state requires.
     pub(super) fn update_resets(&mut self, now: Time, node: &mut Node) {
         self.transfers.resets.has_watcher = node.peers.has_watcher(now, self.name());
-        let wanted = self.withholds(now, node);
+        let wanted = self.withholds(now, node) || self.is_returning_unassigned();
         let resets = &mut self.transfers.resets;
         // A failed change may have been applied all the same.
         let refused = resets.again.is_some();

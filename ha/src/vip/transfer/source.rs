@@ -95,6 +95,8 @@ pub struct TransferSource {
     unasked: bool,
     /// The neighbours have learnt the new holder's MAC.
     heard_of: bool,
+    /// The network may still deliver new clients here, because a hook has not reassigned the address yet.
+    gets_clients: bool,
     begun: Time,
     /// The time since the move that has passed in earlier processes. The clock of this one begins later.
     inherited_age: Duration,
@@ -142,6 +144,7 @@ impl TransferSource {
             step: Step::Preparing,
             unasked,
             heard_of: false,
+            gets_clients: false,
             begun: now,
             inherited_age: Duration::ZERO,
             flows: Vec::new(),
@@ -227,6 +230,11 @@ impl TransferSource {
     /// Stops forwarding new connections, because the address is about to return and its packets would loop.
     pub fn stop_handing(&mut self) {
         self.hands = false;
+    }
+
+    /// While set, the forwarding goes on even without connections.
+    pub fn set_gets_clients(&mut self, gets_clients: bool) {
+        self.gets_clients = gets_clients;
     }
 
     /// Whether the transfer has ended.
@@ -499,7 +507,7 @@ impl TransferSource {
             return None;
         }
         match self.step {
-            Step::Kept { since } if now >= since + STRAGGLERS => {
+            Step::Kept { since } if now >= since + STRAGGLERS && !self.gets_clients => {
                 self.step = Step::Ended;
                 let told = DrainEvent::Ended {
                     of: self.moved,

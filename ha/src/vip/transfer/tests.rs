@@ -319,6 +319,16 @@ fn remaining_connections_are_counted_on_both_nodes_and_their_end_is_reported() {
 }
 
 #[test]
+fn forwarding_lasts_while_the_network_delivers_clients_to_the_old_holder() {
+    let mut pair = moved(0, DrainPolicy::default());
+    for (gets_clients, hand) in [(true, Hand::Silent), (false, Hand::None)] {
+        pair.giver.as_mut().unwrap().set_gets_clients(gets_clients);
+        (0..20).for_each(|_| look(&mut pair));
+        assert_eq!(pair.wanted(0).hand, hand);
+    }
+}
+
+#[test]
 fn connection_of_a_reconnected_client_is_closed() {
     let mut pair = moved(3, DrainPolicy::default());
     pair.begins_anew(flow(1001));

@@ -9,7 +9,8 @@ use super::upkeep::Installed;
 use crate::netfilter::tunnel::Tunnel;
 
 /// The parts that a virtual address can have.
-const PARTS: [Part; 6] = [Part::Keep, Part::Hand, Part::Still, Part::Reset, Part::Upstream, Part::Quiet];
+const PARTS: [Part; 7] =
+    [Part::Keep, Part::Hand, Part::Still, Part::Reset, Part::Upstream, Part::Mirror, Part::Quiet];
 
 impl Steer {
     /// Connects to the kernel, and adopts the rules of the moves of the `kept` addresses, and the tunnel if it is open.
@@ -32,6 +33,7 @@ impl Steer {
         }
         for &address in kept {
             steer.allow_resets(address)?;
+            steer.remove(Part::Mirror, address)?;
             let flows = steer.members(address, &Part::Keep.name(address))?;
             if let Some(installed) = steer.parts.get_mut(&(Part::Keep, address)) {
                 installed.flows.extend(flows);

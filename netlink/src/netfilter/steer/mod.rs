@@ -22,6 +22,7 @@
 //! | `reset_ADDRESS` | output | drops resets for connections that this node does not know: another node may
 //! have them |
 //! | `upstream_ADDRESS` | prerouting | passes the responses of a transparent service's servers to the other node, if they have no socket here |
+//! | `mirror_ADDRESS` | postrouting | sends responses both directly and through the tunnel |
 //! | `members_ADDRESS` | input | drops the tunnel's packets from other hosts |
 //! | `ask_ADDRESS`, `say_ADDRESS` | arp input, output | drops ARP requests for the address; our own requests
 //! name our real address |
@@ -30,6 +31,7 @@
 //! never forwarded.
 
 mod inherit;
+mod mirror;
 mod objects;
 mod part;
 mod rule;
@@ -138,6 +140,7 @@ pub struct Steer {
     /// Tables were restored since [`Steer::was_restored`] was last called.
     restored: bool,
     tunnel: Option<MoveTunnel>,
+    mirrored: BTreeMap<IpAddr, Neighbour>,
 }
 
 impl Steer {
@@ -168,6 +171,7 @@ impl Steer {
             handles: BTreeMap::new(),
             restored: false,
             tunnel: None,
+            mirrored: BTreeMap::new(),
         })
     }
 

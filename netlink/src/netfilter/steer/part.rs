@@ -12,6 +12,7 @@ pub(super) enum Part {
     Still,
     Reset,
     Upstream,
+    Mirror,
     /// The filter of the tunnel, under this node's own address.
     Members,
     /// Two chains: one for ARP requests from others, one for our own.
@@ -27,6 +28,7 @@ impl Part {
             Self::Still => "still",
             Self::Reset => "reset",
             Self::Upstream => "upstream",
+            Self::Mirror => "mirror",
             Self::Members => "members",
             Self::Quiet => "say",
         };
@@ -37,7 +39,13 @@ impl Part {
     pub(super) fn chains(self, address: IpAddr) -> Vec<String> {
         match self {
             Self::Quiet => vec![arp_request_chain(address), self.name(address)],
-            Self::Keep | Self::Hand | Self::Still | Self::Reset | Self::Upstream | Self::Members => {
+            Self::Keep
+            | Self::Hand
+            | Self::Still
+            | Self::Reset
+            | Self::Upstream
+            | Self::Mirror
+            | Self::Members => {
                 vec![self.name(address)]
             }
         }
@@ -48,16 +56,22 @@ impl Part {
         match self {
             Self::Keep => vec![self.name(address), reconnected_set(address)],
             Self::Hand => vec![self.name(address)],
-            Self::Still | Self::Reset | Self::Upstream | Self::Members | Self::Quiet => Vec::new(),
+            Self::Still | Self::Reset | Self::Upstream | Self::Mirror | Self::Members | Self::Quiet => {
+                Vec::new()
+            }
         }
     }
 
     pub(super) fn family(self, address: IpAddr) -> Family {
         match self {
             Self::Quiet => Family::Arp,
-            Self::Keep | Self::Hand | Self::Still | Self::Reset | Self::Upstream | Self::Members => {
-                address.into()
-            }
+            Self::Keep
+            | Self::Hand
+            | Self::Still
+            | Self::Reset
+            | Self::Upstream
+            | Self::Mirror
+            | Self::Members => address.into(),
         }
     }
 }

@@ -187,6 +187,7 @@ impl Steer {
     /// The kernel refuses. Having nothing to remove is no error.
     pub fn clear(&mut self) -> io::Result<()> {
         self.tunnel = None;
+        self.mirrored.clear();
         super::tunnel::close()?;
         // Tables that this process has created are ours even if the kernel stores no comments.
         let made = std::mem::take(&mut self.parts);

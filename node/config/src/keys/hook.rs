@@ -8,6 +8,7 @@ use toml::de::DeValue;
 use super::check::password;
 use super::{InDiff, Key, Shape, Words, keys, put, table};
 use crate::edit::secrets::Mask;
+use crate::lint::features::RELEASE_0_4_LEVEL;
 use crate::model::{Hook, Trigger};
 use crate::parse::hook::{
     ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX,
@@ -117,10 +118,24 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// Values: `true` or `false`.
     ///
     /// With the event `"active"`, the hook also follows the active node of the address. It runs on a new active node at once, and again
-    /// whenever another node may have run it since (docs/operate/hooks.md).
+    /// whenever another node may have run it since. A move lasts until the hook has ended, and is undone if it fails
+    /// (docs/operate/hooks.md).
     ///
     ///     latest_only = true
     latest_only = boolean;
+
+    /// The program that queries a cloud for the node that has the address, with its arguments.
+    /// Values: a list of at most 64 strings, of which the first is the absolute path of the program.
+    /// Applies to: hooks with `latest_only` and the event `"active"`.
+    ///
+    /// The program prints the name of that node, or `none`. Each node runs it once a minute. If the address is not assigned to the
+    /// active node, the hook runs again. A standby on which the program keeps failing is only the last resort.
+    ///
+    ///     events = ["active"]
+    ///     latest_only = true
+    ///     verify = ["/etc/cygnet/cloud-address", "find"]
+    verify, read: Some(|hook, v| put(&mut hook.verify, v, verify)), show: |hook| arguments(&hook.verify), in_diff: InDiff::IfPresent,
+        mask: Some(Mask::Arguments), shape: Some(Shape::List(&Shape::Text)), since: RELEASE_0_4_LEVEL;
 
     /// Makes each node run the hook only for its own events, in order, and never on behalf of another node.
     /// Values: `true` or `false`.
@@ -162,6 +177,10 @@ fn about(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
 
 fn command(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
     command_like(value, "write command = [\"/etc/cygnet/notify.sh\", \"ARGUMENT\"]")
+}
+
+fn verify(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
+    command_like(value, "write verify = [\"/etc/cygnet/cloud-address\", \"find\"]")
 }
 
 /// Parses a program with its arguments. `remedy` has an example for the key.

@@ -39,6 +39,8 @@ pub struct Hook {
     pub retry_for: Duration,
     /// Whether an event is skipped if a newer one about the same subject is queued.
     pub latest_only: bool,
+    /// The command that prints the node to which an address is assigned; empty if there is none.
+    pub verify: Vec<String>,
     /// Whether each node runs the hook only for its own events.
     pub local: bool,
 }
@@ -147,6 +149,7 @@ impl Hook {
             timeout: DEFAULT_HOOK_TIMEOUT,
             retry_for: DEFAULT_RETRY_FOR,
             latest_only: false,
+            verify: Vec::new(),
             local: false,
         }
     }

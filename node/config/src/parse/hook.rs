@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::tls;
 use crate::keys::{self, HOOK};
-use crate::model::Hook;
+use crate::model::{Hook, Trigger};
 use crate::text::problem::{Fault, Report};
 use crate::text::section::{Section, UniqueValues};
 
@@ -52,6 +52,11 @@ pub(crate) fn hook(section: &Section<'_>, report: &mut Report<'_>, taken: &mut U
     };
     if let Some((key, fault)) = fault {
         section.fault(report, key, fault);
+    }
+    let follows_holder = hook.latest_only && hook.events.contains(&Trigger::Active);
+    if is_valid && !hook.verify.is_empty() && !follows_holder {
+        let remedy = "add latest_only = true, and \"active\" to `events`";
+        section.fault(report, "verify", Fault::new("the hook does not follow an address", remedy));
     }
     is_valid.then_some(Hook { tls, ..hook })
 }

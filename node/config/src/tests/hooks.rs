@@ -19,6 +19,10 @@ fn wrong(text: &str) -> String {
 fn a_hook_needs_events_and_an_action() {
     let events = "events = [\"active\"]\n";
     let cases = [
+        (
+            "events = ['active']\ncommand = ['/bin/true']\nverify = ['/bin/true']",
+            ".verify: the hook does not follow an address; add latest_only = true",
+        ),
         ("command = [\"/bin/true\"]", ".events: missing; add `events = [\"active\"]`"),
         ("events = []\ncommand = [\"/bin/true\"]", ".events: 0 values, not 1 to"),
         (

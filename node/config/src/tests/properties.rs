@@ -250,7 +250,9 @@ prop_compose! {
         let header = if secret.is_some() && plain { "X-Key" } else { "Authorization" }.to_owned();
         let tls = tls.filter(|_| calls && !plain);
         let name = format!("h{index}");
-        Hook { name, events, about, command, url, header, secret, tls, timeout, retry_for, latest_only, local }
+        let follows_holder = latest_only && events.contains(&Trigger::Active);
+        let verify = if follows_holder { command.clone() } else { Vec::new() };
+        Hook { name, events, about, command, url, header, secret, tls, timeout, retry_for, latest_only, verify, local }
     }
 }
 

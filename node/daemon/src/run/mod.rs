@@ -35,6 +35,7 @@ use crate::base::process::{exit_status, logging, systemd};
 use crate::features::cluster::identity;
 use crate::features::sessions::lost_clients;
 use crate::operations::configuration::cluster_file;
+use crate::operations::switchover::assignment;
 use crate::operations::upgrade::{self, Retirement, Settled, Started, Succession, UpgradeState, settle};
 use crate::shared::context::Traffic;
 use crate::shared::lifecycle::End;
@@ -53,6 +54,8 @@ const CONTROL_THREADS: usize = 2;
 /// How long open connections may continue after a stop was requested. The whole stop must fit into
 /// `TimeoutStopSec=` of the service unit, after which systemd kills the process.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The value of `TimeoutStopSec=`. A wait for the hooks that assign addresses comes on top.
+const UNIT_STOP_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long the elections may take to resign and to release the addresses: three seconds to prepare a move,
 /// one until the other node has taken over, two for connections that end by themselves, one to reset the others, and
 /// two to remove the addresses.
@@ -281,7 +284,12 @@ async fn run_until_stopped(
     } else {
         node.context.events.record(Severity::Info, "node", "this node is stopping", why.as_str());
         drop(open);
+        node.context.phase.send_replace(Phase::Stopping);
+        let assigned = assignment::leave(&node.context, UNIT_STOP_TIMEOUT).await;
         stop(node, tasks, end, &mut task).await;
+        if !fault {
+            assigned.map_err(anyhow::Error::msg)?;
+        }
     }
     if fault { bail!(why) } else { Ok(()) }
 }
@@ -380,7 +388,6 @@ async fn stop(
     end: oneshot::Sender<()>,
     serving: &mut JoinHandle<io::Result<()>>,
 ) {
-    node.context.phase.send_replace(Phase::Stopping);
     node.upgrader.state.old.end_all(STOP_TIMEOUT);
     Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.hurry_reconnects()).await;
     let reset =
@@ -487,6 +494,7 @@ mod tests {
         let unit = include_str!("../../../../packaging/systemd/cygnet.service");
         let limit = unit.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")).unwrap();
         let limit = humantime::parse_duration(limit).unwrap();
+        assert_eq!(limit, UNIT_STOP_TIMEOUT);
         // In the order of `run_until_stopped` and `stop`. The log writes its last entries in the remaining seconds.
         let steps = [
             2 * CANCEL_TIMEOUT,

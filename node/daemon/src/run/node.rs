@@ -464,6 +464,9 @@ impl Node {
             PeerRequest::RelayedSwitchOver(relayed) => Ok(PeerResponse::RelayedSwitchOver(
                 switchover::relay::serve(&*self.switchover, relayed).await,
             )),
+            PeerRequest::VerifyAssignments(vips) => {
+                Ok(PeerResponse::AssignmentsVerified(self.hooks.verify_before_move(&vips).await))
+            }
             PeerRequest::Connections(query) => {
                 connections::routes::here(&*self.connections, &query).await.map(PeerResponse::Connections)
             }

@@ -20,6 +20,73 @@ pub struct HooksReport {
     /// The node is being stopped, and takes no address any more.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopping: bool,
+    /// The followed addresses with anything to report, by name; `None`: the node does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assignments: Option<BTreeMap<String, AssignmentReport>>,
+}
+
+impl HooksReport {
+    pub(crate) fn claim(&self, vip: &str) -> Claim {
+        self.claims.as_ref().and_then(|claims| claims.vips.get(vip)).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn assignment(&self, vip: &str) -> Option<&AssignmentReport> {
+        self.assignments.as_ref()?.get(vip)
+    }
+
+    /// The outcome of the hooks for an address that the node holds.
+    pub(crate) fn outcome(&self, vip: &str) -> HookOutcome {
+        match self.assignment(vip) {
+            _ if self.assignments.is_none() => HookOutcome::Unknown,
+            Some(it) if it.failed => HookOutcome::Failed(it.error.clone().unwrap_or_default()),
+            Some(it) if it.running => HookOutcome::Running,
+            _ if self.claim(vip).open => HookOutcome::Succeeded,
+            // The hooks have not seen the new role yet.
+            _ => HookOutcome::Running,
+        }
+    }
+}
+
+/// How far the holder's hooks are with assigning an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum HookOutcome {
+    Running,
+    Succeeded,
+    Failed(String),
+    Unknown,
+}
+
+/// The state of the hooks that follow one address, on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AssignmentReport {
+    /// A run is in progress, or about to begin.
+    #[serde(skip_serializing_if = "is_default")]
+    pub running: bool,
+    /// The node holds the address, and its last run since the takeover has failed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failed: bool,
+    /// Why the node's last run has failed, even if the address has left since.
+    #[serde(skip_serializing_if = "is_default")]
+    pub error: Option<String>,
+    /// Why `verify` keeps failing.
+    #[serde(skip_serializing_if = "is_default")]
+    pub query_error: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub misassignment: Option<Misassignment>,
+}
+
+/// The output of `verify` if no node of the cluster has the address.
+pub(crate) const NO_NODE: &str = "none";
+
+/// The finding that an address is not assigned to its holder.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Misassignment {
+    /// The output of `verify`.
+    pub assignee: String,
+    pub holder: String,
+    /// The holder's [`Claim::steps`] during the query, so that each finding causes one repair.
+    pub steps: u64,
 }
 
 /// A node's runs of hooks that follow an address. The holder compares them with those that it knew of before its own

@@ -170,7 +170,7 @@ impl Unfit {
 
 impl NodeReport {
     /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its events, digests and failed servers first, then its
-    /// conditions, then its servers, clients and roles, with a note in `ready_reason`:
+    /// conditions and assignments, then its servers, clients and roles, with a note in `ready_reason`:
     /// an incomplete report is better than none.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
@@ -183,8 +183,13 @@ impl NodeReport {
         if let Some(health) = &mut without_moves.health {
             health.failed.clear();
         }
-        let short = Self { conditions: None, ..without_moves.clone() };
+        let mut short = Self { conditions: None, ..without_moves.clone() };
         if let Some(bytes) = fitting(&without_moves).or_else(|| fitting(&short)) {
+            return bytes;
+        }
+        if short.hooks.as_mut().and_then(|hooks| hooks.assignments.take()).is_some()
+            && let Some(bytes) = fitting(&short)
+        {
             return bytes;
         }
         let ready_reason = "too many virtual addresses for a report of their roles".to_owned();

@@ -155,7 +155,12 @@ fn fail_cloud(turn: &Turn<'_>) -> Result<()> {
     hooks::set_cloud_down(true)?;
     turn.command(turn.holder(), SWITCHOVER)?;
     turn.hold();
-    hooks::set_cloud_down(false)
+    hooks::set_cloud_down(false)?;
+    // A standby stays the last resort until the hook has succeeded there.
+    for node in BALANCERS {
+        turn.command(node, &["hook", "test", hooks::CLOUD])?;
+    }
+    Ok(())
 }
 
 /// One node cannot reach the chat, so the other one must deliver its alerts.

@@ -6,6 +6,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
 
 /// The variable that names the socket.
 const SOCKET: &str = "NOTIFY_SOCKET";
@@ -18,6 +19,11 @@ pub(crate) fn ready() {
 /// Reports that another process is the main one from now on.
 pub(crate) fn main_process(pid: u32) {
     notify(&format!("MAINPID={pid}\n"));
+}
+
+/// Requests this much time from now on for a stop, if the unit's timeout would end earlier.
+pub(crate) fn extend_timeout(time: Duration) {
+    notify(&format!("EXTEND_TIMEOUT_USEC={}\n", time.as_micros()));
 }
 
 /// Whether a service manager supervises this node: it restarts the node when the main process has ended.

@@ -27,6 +27,8 @@ pub(crate) struct Finished {
     pub(crate) error: Option<String>,
     /// The last line of its errors, or else of its output.
     last_line: Option<String>,
+    /// The last line of its standard output.
+    pub(super) result: Option<String>,
     /// The end of its output.
     pub(crate) output: String,
 }
@@ -72,6 +74,7 @@ pub(super) async fn run_until(
             return Finished {
                 error: Some(format!("cannot be started: {error}")),
                 last_line: None,
+                result: None,
                 output: String::new(),
             };
         }
@@ -110,7 +113,13 @@ pub(super) async fn run_until(
         Ok(Err(error)) => Some(format!("cannot be waited for: {error}")),
         Err(why) => Some(why),
     };
-    Finished { error, last_line: last_output.map(str::to_owned), output: (out + &err).trim_end().to_owned() }
+    let result = last_line(&out).map(str::to_owned);
+    Finished {
+        error,
+        result,
+        last_line: last_output.map(str::to_owned),
+        output: (out + &err).trim_end().to_owned(),
+    }
 }
 
 fn spawn_supervisor(command: &[String], environment: Vec<(&'static str, String)>) -> io::Result<Child> {

@@ -9,10 +9,12 @@
 //! connected. Without a quorum, each node runs its own events at once.
 //!
 //! Two kinds of hooks differ. A local hook queues only this node's events (`roles`). A hook that follows the holder of an
-//! address takes its `active` events out of the queue (`followers`).
+//! address takes its `active` events out of the queue (`followers`), and takes part in its moves (`assignments`).
 
+pub(super) mod assignments;
 mod duplicates;
 mod followers;
+mod queries;
 mod queue;
 mod retry;
 mod roles;
@@ -147,6 +149,8 @@ pub struct Core {
     seen: u64,
     queues: BTreeMap<String, Queue>,
     followers: Followers,
+    /// The addresses that hooks follow, by name.
+    addresses: BTreeMap<String, assignments::Address>,
     /// The saved queues of the old process, until the hooks are configured.
     stored: BTreeMap<String, StoredQueue>,
     is_upgrade: bool,
@@ -167,6 +171,7 @@ impl Core {
             seen: 0,
             queues: BTreeMap::new(),
             followers: Followers::new(own, followers),
+            addresses: BTreeMap::new(),
             stored: stored.hooks,
             is_upgrade: is_upgrade && end == Some(StoredEnd::Upgrade),
             stopping_since: None,
@@ -389,7 +394,7 @@ impl Core {
     /// Records the result of an operator's test run on this node.
     pub(super) fn tested(&mut self, hook: &str, passed: bool, now: Time) {
         self.changes += 1;
-        self.followers.tested(hook, now);
+        self.followers.tested(hook, passed, now);
         if let Some(queue) = self.queues.get_mut(hook).filter(|_| passed) {
             queue.has_passed_test();
         }
@@ -436,6 +441,7 @@ impl Core {
             hooks: self.queues.iter().map(progress).collect(),
             claims: Some(self.followers.claims()),
             stopping: self.stopping_since.is_some(),
+            assignments: Some(self.assignment_reports()),
         })
     }
 
@@ -477,8 +483,14 @@ fn synthetic_event(subject: String, role: Role, unix_ms: u64) -> Event {
 }
 
 /// The subject of the events about a virtual address.
-fn subject_of(vip: &str) -> String {
+pub(super) fn subject_of(vip: &str) -> String {
     format!("vip {vip}")
+}
+
+/// Cuts the reason of a failure for a report, which has 16 KiB for everything.
+pub(super) fn short_reason(why: &str) -> &str {
+    const BYTES_MAX: usize = 160;
+    &why[..why.floor_char_boundary(BYTES_MAX)]
 }
 
 /// The subject of the events about a hook.

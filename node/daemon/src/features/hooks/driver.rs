@@ -4,12 +4,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_ha::clock::unix_ms;
+use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
+use cygnet_ha::vip::driver::HandOver;
+use cygnet_ha::vip::ranking::HAND_OVER;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::core::{Action, Core, Failure, Inputs, Run, subject_of_hook};
+use super::core::assignments::{Orders, Return};
+use super::core::{Action, Core, Failure, Inputs, Run, subject_of, subject_of_hook};
 use super::message::{Message, Origin};
 use super::{Hooks, attempt};
 use crate::shared::context::NodeContext;
@@ -25,6 +29,8 @@ struct Attempts {
     tasks: JoinSet<(Run, Result<(), Failure>)>,
     /// The hook and the subject of each attempt, and a sender that cancels it when dropped.
     cancels: Vec<((String, String), oneshot::Sender<()>)>,
+    /// The queries and hand-overs in progress.
+    background: JoinSet<()>,
 }
 
 /// Runs the hooks forever.
@@ -42,6 +48,10 @@ pub(crate) async fn run(hooks: Arc<Hooks>, caught_up: watch::Receiver<bool>) {
             for action in hooks.with_inputs(is_caught_up, Core::step).unwrap_or_default() {
                 attempts.execute(&hooks, action);
             }
+            let orders = hooks.with_inputs(is_caught_up, |core, inputs, now| {
+                core.step_assignments(&node.config.name, inputs, now)
+            });
+            attempts.execute_orders(&hooks, orders.unwrap_or_default());
         }
         hooks.notify_changes();
         tokio::select! {
@@ -57,7 +67,9 @@ pub(crate) async fn run(hooks: Arc<Hooks>, caught_up: watch::Receiver<bool>) {
                     let action = hooks.core().as_mut().and_then(|core| core.ended(&run, result, node.now()));
                     action.into_iter().for_each(|action| attempts.execute(&hooks, action));
                 }
+                stepped = None;
             }
+            Some(_) = attempts.background.join_next() => stepped = None,
             () = sleep(POLL_INTERVAL), if has_hooks || !is_caught_up => {}
         }
     }
@@ -90,6 +102,28 @@ impl Hooks {
 }
 
 impl Attempts {
+    fn execute_orders(&mut self, hooks: &Arc<Hooks>, orders: Orders) {
+        let Some(vips) = &hooks.node.vips else { return };
+        vips.set_assignments(orders.assignments);
+        for query in orders.queries {
+            let hooks = Arc::clone(hooks);
+            self.background.spawn(async move {
+                let result = hooks.query(&query.hook, &query.vip, query.hook.timeout).await;
+                if let Some(core) = hooks.core().as_mut() {
+                    core.query_ended(&query, result, hooks.node.now());
+                }
+            });
+        }
+        for Return { vip, to, why } in orders.returns {
+            let what = format!("the address returns to {to}, because it could not be assigned to this node");
+            hooks.node.events.record_kind(Severity::Warning, &subject_of(&vip), HAND_OVER, what, why);
+            let vips = vips.clone();
+            self.background.spawn(async move {
+                vips.hand_over(HandOver { vips: vec![vip], to: Some(to), dry_run: false }).await;
+            });
+        }
+    }
+
     fn execute(&mut self, hooks: &Arc<Hooks>, action: Action) {
         match action {
             Action::Record { hook, severity, kind, what, why } => {

@@ -1,5 +1,5 @@
-//! Hooks: commands and webhooks that run for events. Nothing waits for a hook, which reads events after they were
-//! recorded.
+//! Hooks: commands and webhooks that run for events. A hook reads events after they were recorded, so it delays
+//! no failover.
 //!
 //! 1. `core` decides which node runs a hook for an event, and when. The nodes exchange their progress in their
 //!    reports, so hooks need no quorum. Each node also saves its pending events in a file.
@@ -18,6 +18,7 @@ mod message;
 pub(crate) mod routes;
 pub(crate) mod status;
 pub mod supervise;
+pub(crate) mod verify;
 mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +35,7 @@ use cygnet_ha::time::milliseconds;
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::sync::watch;
 
-use self::core::{Core, Failure, HookState, subject_of_hook};
+use self::core::{Core, Failure, HookState, short_reason, subject_of_hook};
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::base::secrets::passwords;
@@ -47,8 +48,6 @@ pub use supervise::{SuperviseArgs, supervise};
 
 /// The time limit for a test run, which must be below that of an API request.
 const TEST_TIME_MAX: Duration = Duration::from_secs(40);
-/// Maximum length of a failure's reason in a report, which has 16 KiB for everything.
-const REASON_BYTES_MAX: usize = 160;
 
 /// The hooks of this node.
 pub(crate) struct Hooks {
@@ -106,7 +105,7 @@ impl Hooks {
     pub(crate) fn failing(&self) -> Vec<FailingHook> {
         let failing = |(name, state): (&str, HookState<'_>)| {
             let (lasted, why) = state.failing?;
-            let reason = why[..why.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
+            let reason = short_reason(why).to_owned();
             Some(FailingHook { name: name.to_owned(), reason, for_ms: milliseconds(lasted) })
         };
         self.core().iter().flat_map(|core| core.states(self.node.now())).filter_map(failing).collect()
@@ -188,6 +187,16 @@ fn has_public_page(node: &NodeContext) -> bool {
     node.running.borrow().cluster.page.as_ref().map_or(node.config.standalone, |page| page.public)
 }
 
+/// The error of a command as the status and the events may show it.
+fn public_error(node: &NodeContext, hook: &Hook, finished: &command::Finished) -> Option<String> {
+    let detailed = finished.detailed_error()?;
+    if !has_public_page(node) {
+        return Some(detailed);
+    }
+    tracing::warn!("hook {}: {detailed}", hook.name);
+    finished.error.clone()
+}
+
 /// Delivers a message. The attempt fails when `cancelled` is ready.
 async fn attempt(
     hooks: &Hooks,
@@ -199,14 +208,7 @@ async fn attempt(
         HookKind::Command(command) => {
             let (environment, line) = (message.environment(), message.json());
             let finished = command::run_until(command, environment, &line, hook.timeout, cancelled).await;
-            let mut error = finished.detailed_error();
-            // The error appears in the status and in events.
-            if let Some(detailed) = &error
-                && has_public_page(&hooks.node)
-            {
-                tracing::warn!("hook {}: {detailed}", hook.name);
-                error = finished.error;
-            }
+            let error = public_error(&hooks.node, hook, &finished);
             Delivery { failed: error.map(Into::into), output: finished.output }
         }
         HookKind::Webhook(_) => tokio::select! {
@@ -230,13 +232,15 @@ async fn send_webhook(hooks: &Hooks, hook: &Hook, message: &Message) -> Delivery
 
 /// Reports the hook programs that are missing or not executable on this node.
 pub(crate) fn missing(cluster: &ClusterConfig) -> Vec<Problem> {
-    let problem = |hook: &Hook| {
-        let what = command::why_not_executable(hook.command.first()?)?;
-        let key = format!("hook[{}].command", hook.name);
+    let problem = |hook: &Hook, key: &str, command: &[String]| {
+        let what = command::why_not_executable(command.first()?)?;
+        let key = format!("hook[{}].{key}", hook.name);
         let remedy = "install it on each node, executable for the user that Cygnet runs as";
         Some(Problem::new(CLUSTER_FILE, key, what, remedy))
     };
-    cluster.hooks.iter().filter_map(problem).collect()
+    let of_hook =
+        |hook: &Hook| [problem(hook, "command", &hook.command), problem(hook, "verify", &hook.verify)];
+    cluster.hooks.iter().flat_map(of_hook).flatten().collect()
 }
 
 /// The program of a command, or the scheme and host of a webhook. The rest of a URL may be a secret.

@@ -2,11 +2,12 @@
 
 use cygnet_config::model::HOOK;
 use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_ha::vip::Role;
 
 use crate::base::age::age;
 use crate::types::facts::MemberFacts;
-use crate::types::findings::{Findings, degraded};
-use crate::types::hooks::FailingHook;
+use crate::types::findings::{Findings, Subject, degraded, down};
+use crate::types::hooks::{FailingHook, Misassignment, NO_NODE};
 
 /// Adds the hooks that fail on any node. In a cloud, clients depend on the one that moves the address.
 pub(crate) fn reasons(node: &str, own: &[FailingHook], members: &[MemberFacts], found: &mut Findings) {
@@ -18,6 +19,34 @@ pub(crate) fn reasons(node: &str, own: &[FailingHook], members: &[MemberFacts], 
             let what = format!("{subject}: fails on {node} for {}: {reason}", age(*for_ms));
             let remedy = format!("repair it, and try `cygnet hook test {name}` on {node}");
             found.add(Kind::FailingHook, &subject, degraded(what, remedy));
+        }
+    }
+    add_query_results(members, found);
+}
+
+/// Adds the results of `verify` on all nodes. The failures of a standby are shown as its blocker instead.
+fn add_query_results(members: &[MemberFacts], found: &mut Findings) {
+    for member in members {
+        let report = if member.here { member.report.as_ref() } else { member.current_report() };
+        let Some(report) = report else { continue };
+        for (vip, state) in report.hooks.iter().flat_map(|hooks| &hooks.assignments).flatten() {
+            let subject = Subject::Vip(vip).to_string();
+            if let Some(Misassignment { assignee, holder, .. }) = &state.misassignment
+                && !found.is_down(Kind::NoHolder, &subject)
+            {
+                let assignee = if assignee == NO_NODE { "no node" } else { assignee };
+                let what =
+                    format!("{subject}: {holder} holds it, but the cloud has assigned it to {assignee}");
+                let remedy = format!("{holder} runs the hook again; see `cygnet hook list` there");
+                found.add(Kind::NoHolder, &subject, down(what, remedy));
+            }
+            if let Some(error) = &state.query_error
+                && report.roles.get(vip) == Some(&Role::Active)
+            {
+                let what = format!("{subject}: its assignment is unknown on {}: {error}", member.name);
+                let remedy = "repair the command or its credentials; it runs again within a minute";
+                found.add(Kind::FailingHook, &subject, degraded(what, remedy));
+            }
         }
     }
 }

@@ -9,9 +9,9 @@ use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::{EventLog, Severity};
-use cygnet_ha::vip::Mode;
 use cygnet_ha::vip::driver::HandOver;
 use cygnet_ha::vip::ranking::{Comparison, HAND_OVER};
+use cygnet_ha::vip::{Delivery, Mode};
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::forward::RulesetChanges;
 use cygnet_netlink::netfilter::probes::{
@@ -259,7 +259,14 @@ impl Driver {
             firewall: &self.firewall,
             has_policy_routing: self.has_policy_routing,
         };
-        let (targets, ways) = host.survey(ports);
+        let (mut targets, ways) = host.survey(ports);
+        for target in &mut targets {
+            target.awaits_hook = match probes.node.vips.as_ref().and_then(|vips| vips.delivery(&target.vip)) {
+                Some(Delivery::Pending) => true,
+                Some(Delivery::Failed) => target.keeps_address,
+                Some(Delivery::Here | Delivery::Elsewhere) | None => false,
+            };
+        }
         let mut state = probes.state();
         let State { core, move_paths, .. } = &mut *state;
         move_paths.configure(&targets, |port| core.client_of(port));

@@ -18,6 +18,8 @@ pub struct Target {
     pub serves: bool,
     /// It gets none, but has the address, as during a move.
     pub keeps_address: bool,
+    /// A hook has not reassigned the address yet, so clients are expected at the former holder.
+    pub awaits_hook: bool,
     pub access: Access,
     /// The stages at which a probe may stop although clients would pass. Only real clients can confirm such a failure.
     pub doubted: Vec<Stage>,
@@ -82,6 +84,7 @@ impl Target {
             service: String::new(),
             serves: false,
             keeps_address: false,
+            awaits_hook: false,
             access: Access::Link,
             // The response to a probe is a reset, which connection tracking calls related, not established.
             doubted: vec![Stage::Output],

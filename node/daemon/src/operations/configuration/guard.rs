@@ -232,7 +232,7 @@ fn resources(cluster: &ClusterConfig) -> Vec<Resource<'_>> {
         .chain(cluster.tls_listeners().flat_map(|(_, tls)| listener_files(tls)))
         .chain(cluster.services.iter().filter_map(log_file));
     let http_files = cluster.services.iter().flat_map(Service::http_files);
-    let commands = (cluster.hooks.iter().map(|hook| &hook.command))
+    let commands = (cluster.hooks.iter().flat_map(|hook| [&hook.command, &hook.verify]))
         .chain(cluster.acme.iter().map(|authority| &authority.dns));
     let names = host_names(cluster).into_iter();
     files
@@ -275,13 +275,14 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
     };
     for hook in &cluster.hooks {
         let command = (!hook.command.is_empty()).then_some(Privilege::HookCommand(&hook.command));
+        let verify = (!hook.verify.is_empty()).then_some(Privilege::HookCommand(&hook.verify));
         let secret = hook
             .secret
             .as_ref()
             .map(|secret| Privilege::Secret(secret, hook.url.as_deref(), hook.tls.as_ref()));
         add(
             format!("hook {}", hook.name),
-            command.into_iter().chain(secret).collect(),
+            command.into_iter().chain(verify).chain(secret).collect(),
             tls_files(&hook.tls).collect(),
         );
     }
@@ -494,6 +495,15 @@ mod tests {
         for (old, new, refusal) in [
             (cluster(SERVER, ""), cluster("10.0.0.8:80", "log = '/var/log/cygnet/web.log'"), None),
             (cluster(SERVER, ""), cluster(SERVER, &hook("url = 'http://a/'")), None),
+            (
+                cluster(SERVER, ""),
+                cluster(
+                    SERVER,
+                    &hook("url = 'http://a/'\nlatest_only = true\nverify = ['/a']")
+                        .replace("alert", "active"),
+                ),
+                Some("command of hook h"),
+            ),
             (cluster(SERVER, check), cluster(SERVER, &check.replace(" }", ", rise = 9 }")), None),
             (
                 cluster(SERVER, ""),

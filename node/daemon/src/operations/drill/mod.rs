@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::probes::status::{does_worse, dropped_probes, is_proof_older, is_testing, unverified};
-use crate::operations::switchover::{Switchover, SwitchoverApi as _, checks};
+use crate::operations::switchover::{Switchover, SwitchoverApi as _, assignment, checks};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
@@ -357,7 +357,8 @@ impl DrillRun {
                 return moves;
             }
             let request = PeerRequest::SwitchOver(self.move_request(&self.node.config.name, missing));
-            match self.drills.peers.request(self.other.0, request, MOVE_TIMEOUT).await {
+            let limit = MOVE_TIMEOUT + assignment::extra_time(&self.node);
+            match self.drills.peers.request(self.other.0, request, limit).await {
                 Ok(PeerResponse::SwitchedOver(done)) => {
                     why = done.refused.first().map_or(why, |kept| kept.why.clone());
                     let moved = self.record_moves(Leg::Back, SwitchedOver { refused: Vec::new(), ..done });

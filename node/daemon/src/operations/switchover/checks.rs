@@ -116,10 +116,27 @@ pub(crate) fn warnings(facts: &Facts, moved: &[Moved], stays_ready: bool) -> Vec
     };
     targets
         .flat_map(|it| {
-            [unfit(it).or_else(|| lacks_route(it)).or_else(|| ranks_lower(it)), dropped_probes(it)]
+            // A failed hook lowers the rank of a standby only, so it causes no hand-over after the move.
+            let has_hook_error = moved.iter().any(|one| hook_error(it, &one.vip).is_some());
+            let yields = if has_hook_error { None } else { lacks_route(it).or_else(|| ranks_lower(it)) };
+            [unfit(it).or(yields), dropped_probes(it)]
         })
         .flatten()
         .collect()
+}
+
+/// A warning for each planned move to a node on which the hook of the address has failed.
+pub(super) fn hook_warnings(facts: &Facts, planned: &[Moved]) -> Vec<String> {
+    let warning = |one: &Moved| {
+        let error = hook_error(facts.members.iter().find(|member| member.name == one.to)?, &one.vip)?;
+        Some(format!("{} may be unable to assign {} to itself: {error}", one.to, one.vip))
+    };
+    planned.iter().filter_map(warning).collect()
+}
+
+fn hook_error<'m>(member: &'m MemberFacts, vip: &str) -> Option<&'m String> {
+    let state = member.current_report()?.hooks.as_ref()?.assignment(vip)?;
+    state.error.as_ref().or(state.query_error.as_ref())
 }
 
 /// Why a node would serve worse than this one.

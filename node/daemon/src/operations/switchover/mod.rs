@@ -2,6 +2,7 @@
 //!
 //! The elections carry the move out, and keep the connections alive (`cygnet_ha::vip::transfer`).
 
+pub(crate) mod assignment;
 pub(crate) mod checks;
 pub(crate) mod relay;
 pub mod routes;
@@ -28,7 +29,7 @@ pub trait SwitchoverApi: Send + Sync + 'static {
     /// The status data for deciding on a move, collected once the other nodes have this node's latest connections.
     fn facts_before_move(&self) -> impl Future<Output = Facts> + Send;
 
-    /// Moves addresses to another node, and waits until that is done or has failed, some seconds at most. The
+    /// Moves addresses to another node, and waits until that is done or has failed, including their hooks. The
     /// caller has checked that the other node would not serve worse.
     fn switch_over(&self, request: SwitchOver) -> impl Future<Output = ApiResult<SwitchedOver>> + Send;
 
@@ -40,10 +41,14 @@ pub trait SwitchoverApi: Send + Sync + 'static {
 async fn check_and_move(api: &impl SwitchoverApi, request: SwitchOver) -> ApiResult<SwitchedOver> {
     let facts = checks::narrow(api.facts_before_move().await, &request.vips);
     checks::allow(&facts, &request)?;
+    let is_dry_run = request.dry_run;
     let mut done = api.switch_over(checks::with_target(&facts, request)).await?;
     done.lost = done.moved.iter().flat_map(|one| checks::lost(&facts, Some(&one.to))).collect();
     done.lost.dedup();
     done.warnings.extend(checks::warnings(&facts, &done.moved, true));
+    if is_dry_run {
+        done.warnings.extend(checks::hook_warnings(&facts, &done.moved));
+    }
     Ok(done)
 }
 
@@ -68,9 +73,15 @@ impl SwitchoverApi for Switchover {
         let vips = self.node.vips.as_ref().ok_or_else(on_a_witness)?;
         let node = self.node.config.name.clone();
         let connections = self.status.report().connections;
-        let SwitchOver { to, vips: names, dry_run, author, .. } = request;
+        let SwitchOver { to, vips: names, dry_run, force, author, .. } = request;
+        let request = HandOver { vips: names, to, dry_run };
+        if !dry_run && !force {
+            assignment::verify_targets(&self.node, vips, &self.peers, &request).await?;
+            // An upgrade may have begun during the queries.
+            self.upgrade.check_idle()?;
+        }
         if !dry_run {
-            let to = to.as_deref().unwrap_or("the best standby");
+            let to = request.to.as_deref().unwrap_or("the best standby");
             self.node.events.record(
                 Severity::Info,
                 "node",
@@ -78,14 +89,16 @@ impl SwitchoverApi for Switchover {
                 format!("by {author}"),
             );
         }
-        let reply = vips.hand_over(HandOver { vips: names, to, dry_run }).await;
+        let (reply, mut warnings) = assignment::hand_over(&self.node, vips, request).await;
         let (moved, refused) = (reply.moved, reply.refused);
         for one in moved.iter().filter(|_| !dry_run) {
             let (subject, what) =
                 (Subject::Vip(&one.vip).to_string(), format!("a command has moved it to {}", one.to));
             self.node.events.record_kind(Severity::Info, &subject, HAND_OVER, what, format!("by {author}"));
         }
-        let warnings = moved.iter().filter_map(|one| self.probes.blocked_source(&one.vip, &one.to)).collect();
+        // A cloud permits an address as a source once the hook has assigned it.
+        let without_hook = moved.iter().filter(|one| assignment::wait_limit(&self.node, &one.vip).is_none());
+        warnings.extend(without_hook.filter_map(|one| self.probes.blocked_source(&one.vip, &one.to)));
         Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new(), warnings })
     }
 

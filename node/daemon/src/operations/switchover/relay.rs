@@ -7,7 +7,7 @@ use cygnet_config::shortened;
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::time::milliseconds;
 
-use super::{Switchover, SwitchoverApi, check_and_move};
+use super::{Switchover, SwitchoverApi, assignment, check_and_move};
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::shared::peer::message::{PeerRequest, PeerResponse, RELAYED_SWITCHOVER_LEVEL};
@@ -25,7 +25,8 @@ pub(super) async fn send(api: &Switchover, holder: &str, request: SwitchOver) ->
     let dry_run = request.dry_run;
     let (id, expires_unix_ms) = address_request(&api.status.facts().members, holder)?;
     let relayed = PeerRequest::RelayedSwitchOver(Relayed { request, expires_unix_ms });
-    let why = match api.peers.request(id, relayed, RESPONSE_TIMEOUT).await {
+    let hook_time = if dry_run { Duration::ZERO } else { assignment::extra_time(&api.node) };
+    let why = match api.peers.request(id, relayed, RESPONSE_TIMEOUT + hook_time).await {
         Ok(PeerResponse::RelayedSwitchOver(result)) => {
             return result
                 .map_err(|error| ApiError { error: format!("on {holder}: {}", error.error), ..error });

@@ -43,6 +43,8 @@ pub(crate) enum PeerRequest {
     SwitchOver(SwitchOver),
     /// Check and carry out an operator's switchover.
     RelayedSwitchOver(Relayed),
+    /// Run `verify` for these virtual addresses now.
+    VerifyAssignments(Vec<String>),
     /// List the connections through that node.
     Connections(ConnectionsQuery),
     /// Count the connections through that node.
@@ -84,6 +86,7 @@ impl PeerRequest {
             }
             Self::Counts(_) | Self::EndConnections(_) | Self::TryChecks(_) => 1,
             Self::Responses => 2,
+            Self::VerifyAssignments(_) => 7,
             Self::Stats | Self::History(_) => 3,
             Self::RelayedSwitchOver(_) => RELAYED_SWITCHOVER_LEVEL,
             Self::SendProbes(_) | Self::TryChecksOf(_) | Self::StatsFrom(_) => 5,
@@ -105,6 +108,8 @@ pub(crate) enum PeerResponse {
     SwitchedOver(SwitchedOver),
     /// An error keeps its code and its remedy.
     RelayedSwitchOver(ApiResult<SwitchedOver>),
+    /// The first error, if a query has failed.
+    AssignmentsVerified(Option<String>),
     Connections(Connections),
     Counts(Counts),
     ConnectionsEnded(ConnectionsEnded),

@@ -25,7 +25,7 @@ use cygnet_ha::vip::Role;
 use serde::{Deserialize, Serialize};
 
 use super::retry::{Ended, Failure, Retry};
-use super::{Action, Inputs, Run, role_of, subject_of, synthetic_event};
+use super::{Action, Inputs, Run, role_of, short_reason, subject_of, synthetic_event};
 use crate::shared::view::{Peer, Presence};
 use crate::types::hooks::{Claim, Claims};
 
@@ -80,6 +80,23 @@ struct Follower {
     /// Whether another router advertised the address at the last update.
     contested: bool,
     retry: Retry,
+    /// This node has taken the address, and no run has succeeded since.
+    is_takeover_open: bool,
+    /// Why the last run has failed. It outlasts the role, because a success elsewhere proves nothing about this node.
+    error: Option<String>,
+}
+
+/// The runs of all hooks that follow one address.
+#[derive(Default)]
+pub(super) struct Runs {
+    pub(super) hooks: Vec<Arc<Hook>>,
+    /// A run is in progress, or its first attempt is due.
+    pub(super) is_running: bool,
+    /// This node holds the address, and a hook fails.
+    pub(super) has_failed: bool,
+    /// That hook has not succeeded since the takeover.
+    pub(super) has_failed_takeover: bool,
+    pub(super) error: Option<String>,
 }
 
 /// All hooks that follow an address, on one node.
@@ -158,14 +175,41 @@ impl Followers {
     }
 
     /// An operator has run this hook here as a test, which may have moved an address that another node holds.
-    pub(super) fn tested(&mut self, hook: &str, now: Time) {
+    pub(super) fn tested(&mut self, hook: &str, passed: bool, now: Time) {
         for follower in self.all.values_mut().filter(|follower| follower.hook.name == hook) {
             *self.steps.entry(follower.vip.clone()).or_default() += 1;
             follower.retry.expedite();
             if follower.retry.failing.is_some() {
                 follower.repeat("its last run has failed", now);
+            } else if passed {
+                follower.error = None;
             }
         }
+    }
+
+    /// A query has found that an address is not assigned to this node.
+    pub(super) fn repair(&mut self, vip: &str, now: Time) {
+        for follower in self.all.values_mut().filter(|it| it.vip == vip && !it.hook.verify.is_empty()) {
+            follower.repeat("the address is not assigned to this node", now);
+        }
+    }
+
+    /// The runs, by the name of the address.
+    pub(super) fn runs(&self) -> BTreeMap<String, Runs> {
+        let mut all: BTreeMap<String, Runs> = BTreeMap::new();
+        for follower in self.all.values() {
+            let runs = all.entry(follower.vip.clone()).or_default();
+            let is_due = follower.due.is_some() && !follower.retry.is_retrying();
+            let has_failed = follower.retry.failing.is_some();
+            runs.hooks.push(Arc::clone(&follower.hook));
+            runs.is_running |= is_due || follower.running.is_some();
+            runs.has_failed |= has_failed;
+            runs.has_failed_takeover |= has_failed && follower.is_takeover_open;
+            if has_failed || runs.error.is_none() {
+                runs.error.clone_from(&follower.error);
+            }
+        }
+        all
     }
 
     /// Finds the runs that are due.
@@ -313,6 +357,8 @@ impl Follower {
             seen: settled.iter().flat_map(|settled| settled.seen.iter().copied()).collect(),
             contested: false,
             retry: Retry::default(),
+            is_takeover_open: false,
+            error: None,
         }
     }
 
@@ -320,6 +366,7 @@ impl Follower {
         if self.hook != *hook {
             self.hook = Arc::clone(hook);
             self.retry = Retry::default();
+            self.error = None;
             self.repeat("the settings of the hook have changed", now);
         }
     }
@@ -327,6 +374,7 @@ impl Follower {
     /// Applies a new role of this node. `event` is set if it has become the holder.
     fn enter_role(&mut self, event: Option<Event>, because: Option<&str>, now: Time) {
         self.retry.restart();
+        self.is_takeover_open = event.is_some() && because.is_none();
         if event.is_none() {
             self.retry.failing = None;
         }
@@ -379,6 +427,9 @@ impl Follower {
             // The address has moved on, and its holder has a run of its own.
             return None;
         }
+        self.is_takeover_open &= result.is_err();
+        let describe = |it: &Failure| format!("hook {} has failed: {}", run.hook.name, short_reason(&it.why));
+        self.error = result.as_ref().err().map(describe);
         let ended = Ended { run, result, took: now.since(began), age: Some(now.since(due.since)) };
         let record = self.retry.ended(ended, now);
         if self.due.is_some() {

@@ -1,5 +1,6 @@
 //! One core, with peers that the test plays. The simulator runs whole clusters.
 
+mod assigning;
 mod following;
 mod own_node;
 mod queues;
@@ -110,7 +111,7 @@ impl Rig {
     /// Sets the last report of node 2. Without `claims` and a turn it is that of a released version.
     fn hear(&mut self, has_link: bool, progress: Progress, claims: Option<Claims>) {
         let hooks = self.config.hooks.iter().map(|hook| (hook.name.clone(), progress)).collect();
-        let hooks = Some(HooksReport { life: 2, epoch: 1, hooks, claims, stopping: false });
+        let hooks = Some(HooksReport { life: 2, epoch: 1, hooks, claims, ..HooksReport::default() });
         let report = Some(Arc::new(NodeReport { config_version: 1, hooks, ..NodeReport::default() }));
         self.peers = vec![PeerObservation { id: 2, has_link, report, ..Default::default() }];
     }

@@ -188,6 +188,7 @@ impl Path {
                 .usage
                 .held
                 .filter(|_| sign == Sign::Arrival && !self.target.port.udp && !self.target.is_spread)
+                && !self.target.awaits_hook
             {
                 self.demand.on_stranded(now, client, held);
             }

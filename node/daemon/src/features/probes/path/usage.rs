@@ -28,7 +28,7 @@ impl Usage {
         self.are_others_in_use = !in_use.is_empty();
         self.is_secondary = target.is_redirect
             || in_use.iter().any(|(port, service)| *port != target.port && *service == target.service);
-        if target.serves {
+        if target.serves || target.awaits_hook && target.keeps_address {
             self.held = Some(now);
         }
     }
