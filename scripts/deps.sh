@@ -10,7 +10,7 @@
 #   lab        test, and the peers and servers of `make test-lab` and `make test-full`
 #   check      build, and the linters of `make check`
 #   all        lab and check: the default
-#   bench, fast-tls, page, apps, http2, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
+#   bench, fast-tls, page, apps, http2, cloud, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
 #   debian, ansible, qemu, vagrant    for the checks of packages, of the role, of arm64 and of vagrant/
 #   peers                             for bench/peers.sh, which unpacks the peers of another Debian
 #   site                              the server and the CA of grow-check and compose-check
@@ -203,6 +203,13 @@ want_kernels() {
     want xz-utils have xz
 }
 
+want_cloud() {
+    want iproute2 have ip
+    want python3 have python3
+    want awscli have aws
+    want hcloud-cli have hcloud
+}
+
 want_examples() {
     want_lab
     if have sendmail && ! have postfix; then die "Postfix would replace the mail server of this machine: use a machine for tests"; fi
@@ -344,6 +351,7 @@ for level; do
         firewalls) want_firewalls ;;
         kernels) want_kernels ;;
         dashboard) want python3-venv python3 -c 'import ensurepip' ;;
+        cloud) want_cloud ;;
         examples) want_examples ;;
         man) want lowdown have lowdown ;;
         deb) want dpkg-dev have dpkg-shlibdeps ;;

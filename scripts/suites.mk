@@ -63,6 +63,10 @@ kernels: ## forwarding and spread on Debian's kernels, emulated
 	@scripts/deps.sh kernels
 	@PROFILE=$(PROFILE) scripts/test/kernels.sh $(FILTER)
 
+cloud-check: ## the recipes for Hetzner and AWS, against mocks
+	@scripts/deps.sh cloud
+	@unshare --map-root-user --net python3 scripts/test/cloud_recipes.py
+
 examples-check: ## all examples with real servers (installs Postfix,
 ## Patroni, RabbitMQ, FreeRADIUS, rsyslog and xrdp)
 	@scripts/deps.sh examples
