@@ -121,7 +121,15 @@ impl Keepalived {
     /// # Errors
     /// If the process has ended.
     pub fn reconfigure(&self, settings: &Settings) -> Result<()> {
-        write_config(&config_name(&self.node), &config(&self.node, settings))?;
+        self.reload_with(&config(&self.node, settings))
+    }
+
+    /// Reloads keepalived with this configuration.
+    ///
+    /// # Errors
+    /// If the process has ended.
+    pub fn reload_with(&self, text: &str) -> Result<()> {
+        write_config(&config_name(&self.node), text)?;
         self.process.signal(Signal::Hangup)
     }
 

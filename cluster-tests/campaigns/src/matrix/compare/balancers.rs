@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use anyhow::Result;
 use cygnet_lab::nameserver::DOMAIN;
 use cygnet_lab::pair::{BACK, BALANCERS, FRONT, VIP, back_address};
-use cygnet_lab::peers::keepalived::Keepalived;
 
 use super::claims::Claims;
+use super::cloud;
 use super::servers::{FIRST, Machine, SECOND, TRACKED, server_address};
 use super::services::{GATEWAY, Service};
 
@@ -36,6 +36,12 @@ pub(super) struct Setup {
     /// Whether the balancers' switch ports have anti-spoofing, and connection tracking.
     pub filters_sources: bool,
     pub tracks_connections: bool,
+    /// A second address of the ordinary virtual router.
+    pub added_address: Option<IpAddr>,
+    /// The users of basic authentication. Without any, the sites are open.
+    pub users: Vec<&'static str>,
+    /// Whether the clients reach the node that a cloud's API has assigned the address to.
+    pub is_in_cloud: bool,
 }
 
 impl Setup {
@@ -51,6 +57,9 @@ impl Setup {
             has_limits: false,
             filters_sources: false,
             tracks_connections: false,
+            added_address: None,
+            users: Vec::new(),
+            is_in_cloud: false,
         }
     }
 
@@ -77,6 +86,7 @@ impl Setup {
     pub(super) fn addresses(&self) -> Vec<IpAddr> {
         let mut addresses = vec![VIP, GATEWAY];
         addresses.extend(self.services.iter().map(|service| service.kind.address));
+        addresses.extend(self.added_address);
         addresses.sort();
         addresses.dedup();
         addresses
@@ -97,6 +107,21 @@ pub(super) trait Balancers {
     /// Moves the addresses to lb2.
     fn hand_over(&mut self) -> Result<()>;
 
+    /// Applies a change of the virtual addresses.
+    fn apply_addresses(&mut self, setup: &Setup) -> Result<()> {
+        self.apply(setup)
+    }
+
+    /// Takes a running node out of the pair for good.
+    fn remove_member(&mut self, _node: &str) -> Result<()> {
+        Ok(())
+    }
+
+    /// Starts a node on a machine without any state.
+    fn start_new_node(&mut self, setup: &Setup, node: &'static str) -> Result<()> {
+        self.start_node(setup, node)
+    }
+
     /// Passes a change in DNS to a program that does not notice it by itself.
     fn follow_dns(&mut self, _setup: &Setup) -> Result<()> {
         Ok(())
@@ -116,14 +141,9 @@ pub(super) trait Balancers {
     }
 }
 
-/// Starts a keepalived that holds `addresses` only while the balancer has a TCP listener on `tracked`,
+/// The file of a keepalived that holds `addresses` only while the balancer has a TCP listener on `tracked`,
 /// and the local server responds, if there is one.
-pub(super) fn keepalived(
-    setup: &Setup,
-    node: &str,
-    addresses: &[IpAddr],
-    tracked: IpAddr,
-) -> Result<Keepalived> {
+pub(super) fn keepalived_file(setup: &Setup, node: &str, addresses: &[IpAddr], tracked: IpAddr) -> String {
     let priority = if node == BALANCERS[0] { 150 } else { 100 };
     let line =
         |address: &IpAddr| format!("{address}/32 dev {}\n", if *address == GATEWAY { BACK } else { FRONT });
@@ -145,7 +165,11 @@ pub(super) fn keepalived(
         );
         scripts = "balancer\nserver";
     }
-    let text = format!(
+    let mut notify = String::new();
+    if setup.is_in_cloud {
+        notify = format!("notify_master \"{}\" root", cloud::assign_command(node));
+    }
+    format!(
         "global_defs {{
             vrrp_version 3
         }}
@@ -161,6 +185,7 @@ pub(super) fn keepalived(
             interface {FRONT}
             virtual_router_id {KEEPALIVED_ID}
             priority {priority}
+            {notify}
             virtual_ipaddress {{
                 {addresses}
             }}
@@ -168,6 +193,5 @@ pub(super) fn keepalived(
                 {scripts}
             }}
         }}\n"
-    );
-    Keepalived::start_with(node, &text)
+    )
 }

@@ -18,7 +18,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 use super::measures::{Fate, History, ROUND, Request};
 use super::services::Service;
-use super::wire::{Connection, Connector, PING, Response, SHORT, SLOW, UPGRADE};
+use super::wire::{Connection, Connector, PASSWORD, PING, Response, SHORT, SLOW, UPGRADE};
 
 /// Leaves a balancer the time to try another server after its connect timeout of 3 s.
 pub(super) const TCP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,10 +26,18 @@ pub(super) const UDP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The offset between the schedules of two services, which evens the load out.
 const STAGGER: Duration = Duration::from_millis(67);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Login {
+    Admitted,
+    Refused,
+}
+
 pub(super) struct Clients {
     runtime: Runtime,
     connector: Arc<Connector>,
     services: Vec<Service>,
+    /// The user of basic authentication.
+    user: Option<&'static str>,
     clients: Vec<Arc<Client>>,
     stop: watch::Sender<bool>,
     tasks: Vec<JoinHandle<Option<Connection>>>,
@@ -39,11 +47,12 @@ pub(super) struct Clients {
 
 impl Clients {
     /// Waits until all services respond, opens the sessions, and starts the rounds.
-    pub(super) fn start(services: &[Service]) -> Result<Self> {
+    pub(super) fn start(services: &[Service], user: Option<&'static str>) -> Result<Self> {
         let mut all = Self {
             runtime: inside::runtime(CLIENT)?,
             connector: Arc::new(Connector::new()?),
             services: services.to_vec(),
+            user,
             clients: Vec::new(),
             stop: watch::Sender::new(false),
             tasks: Vec::new(),
@@ -79,7 +88,12 @@ impl Clients {
     }
 
     fn client(&self, service: Service, number: u8) -> Arc<Client> {
+        self.client_as(self.user, service, number)
+    }
+
+    fn client_as(&self, user: Option<&'static str>, service: Service, number: u8) -> Arc<Client> {
         Arc::new(Client {
+            user,
             service,
             address: IpAddr::from([10, 128, service.number + 1, number]),
             connector: Arc::clone(&self.connector),
@@ -131,6 +145,25 @@ impl Clients {
                 }));
             }
         }
+    }
+
+    /// Sends a request as `user` to each service. It counts as failed unless it ends as `expected`.
+    pub(super) fn log_in(&mut self, user: &'static str, expected: Login) -> Result<()> {
+        for &service in &self.services {
+            let client = self.client_as(Some(user), service, u8::MAX - 1);
+            self.run(Arc::clone(&client).request(SHORT))?;
+            if expected == Login::Refused {
+                let requests = &mut lock(&client.history).requests;
+                requests.retain(|request| {
+                    !request.outcome.as_ref().is_err_and(|status| status.contains(" 401 "))
+                });
+                for request in requests.iter_mut().filter(|request| request.outcome.is_ok()) {
+                    request.outcome = Err(format!("{user} was admitted"));
+                }
+            }
+            self.clients.push(client);
+        }
+        Ok(())
     }
 
     /// Ends the rounds, and waits for the outstanding responses.
@@ -189,6 +222,7 @@ impl Rounds {
 }
 
 struct Client {
+    user: Option<&'static str>,
     service: Service,
     address: IpAddr,
     connector: Arc<Connector>,
@@ -210,10 +244,10 @@ impl Client {
     /// Sends a request on a new connection, and returns whether it has succeeded.
     async fn request(self: Arc<Self>, request: &str) -> bool {
         let began = Instant::now();
-        let cookie = lock(&self.cookie).clone();
+        let headers = self.headers();
         let exchange = async {
             let mut connection = self.connector.connect(self.service, self.address).await?;
-            connection.exchange(request, cookie.as_deref()).await
+            connection.exchange(request, &headers).await
         };
         self.record(began, self.in_time(exchange).await)
     }
@@ -221,7 +255,7 @@ impl Client {
     async fn open_session(self: Arc<Self>) -> Result<Connection> {
         let began = Instant::now();
         let mut connection = self.in_time(self.connector.connect(self.service, self.address)).await?;
-        let response = self.in_time(connection.exchange(UPGRADE, None)).await?;
+        let response = self.in_time(connection.exchange(UPGRADE, &self.headers())).await?;
         self.record(began, Ok(response));
         lock(&self.history).session = Some(Fate::Open);
         Ok(connection)
@@ -235,7 +269,7 @@ impl Client {
     ) -> Option<Connection> {
         while rounds.wait().await {
             let began = Instant::now();
-            let response = self.in_time(connection.exchange(PING, None)).await;
+            let response = self.in_time(connection.exchange(PING, "")).await;
             if self.service.is_udp() {
                 let fate = if self.record(began, response) { Fate::Open } else { Fate::Hung };
                 lock(&self.history).session = Some(fate);
@@ -246,6 +280,18 @@ impl Client {
             }
         }
         Some(connection)
+    }
+
+    fn headers(&self) -> String {
+        let mut headers = String::new();
+        if let Some(cookie) = &*lock(&self.cookie) {
+            headers += &format!("cookie: {cookie}\r\n");
+        }
+        if let Some(user) = self.user {
+            let credentials = openssl::base64::encode_block(format!("{user}:{PASSWORD}").as_bytes());
+            headers += &format!("authorization: Basic {credentials}\r\n");
+        }
+        headers
     }
 
     async fn in_time<T>(&self, task: impl Future<Output = Result<T>>) -> Result<T> {

@@ -2,20 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result};
-use cygnet_lab::command::Signal;
+use anyhow::{Context, Result, ensure};
+use cygnet_lab::command::{self, Signal};
 use cygnet_lab::enter::FILES;
 use cygnet_lab::identity::NAME;
 use cygnet_lab::pair::{BACK, BALANCERS, VIP, WITNESS, back_address};
-use cygnet_lab::peers::cygnet::{Cygnet, LIMIT, NodeSettings, command_against, get};
+use cygnet_lab::peers::cygnet::{Cygnet, LIMIT, NodeSettings, command_against, get, state_dir};
 use cygnet_lab::peers::keepalived::Keepalived;
 use cygnet_lab::peers::write_config;
 use serde_json::Value;
 
-use super::balancers::{Balancers, KEEPALIVED_ID, Setup, TRACK_TIMEOUT, keepalived};
+use super::balancers::{Balancers, KEEPALIVED_ID, Setup, TRACK_TIMEOUT, keepalived_file};
 use super::claims::Claims;
+use super::cloud;
 use super::servers::{Machine, TRACKED};
 use super::services::{GATEWAY, Protocol, SPREAD, Service, Tls, WATCHED};
+use super::wire::PASSWORD;
+
+const PASSWORD_FILE: &str = "staff.htpasswd";
 
 pub(super) struct CygnetNodes {
     nodes: BTreeMap<&'static str, Cygnet>,
@@ -29,7 +33,7 @@ pub(super) struct CygnetNodes {
 impl CygnetNodes {
     pub(super) fn start(setup: &Setup) -> Result<Self> {
         let nodes = Cygnet::start_encrypted(&BALANCERS.map(node_settings))?;
-        nodes[0].apply(&cluster_file(setup))?;
+        with_password_file(setup, || nodes[0].apply(&cluster_file(setup)))?;
         let mut pair = Self {
             nodes: BALANCERS.into_iter().zip(nodes).collect(),
             keepaliveds: BTreeMap::new(),
@@ -48,7 +52,10 @@ impl CygnetNodes {
 
     fn start_keepalived(&mut self, setup: &Setup, node: &'static str) -> Result<()> {
         if setup.addresses().contains(&WATCHED) {
-            self.keepaliveds.insert(node, keepalived(setup, node, &[WATCHED], WATCHED)?);
+            self.keepaliveds.insert(
+                node,
+                Keepalived::start_with(node, &keepalived_file(setup, node, &[WATCHED], WATCHED))?,
+            );
         }
         Ok(())
     }
@@ -83,7 +90,22 @@ impl Balancers for CygnetNodes {
 
     fn apply(&mut self, setup: &Setup) -> Result<()> {
         let file = write_config("cluster.toml", &cluster_file(setup))?;
-        self.command(self.active, &["config", "apply", &file.display().to_string(), "--yes"])
+        with_password_file(setup, || {
+            self.command(self.active, &["config", "apply", &file.display().to_string(), "--yes"])
+        })
+    }
+
+    fn remove_member(&mut self, node: &str) -> Result<()> {
+        self.command(self.active, &["cluster", "remove", node, "--yes"])
+    }
+
+    fn start_new_node(&mut self, setup: &Setup, node: &'static str) -> Result<()> {
+        std::fs::remove_dir_all(state_dir(node))?;
+        let token = self.nodes[self.active].token(&[])?;
+        let output = Cygnet::join(&node_settings(node), self.active, &token)?;
+        ensure!(output.status.success(), "join: {}", String::from_utf8_lossy(&output.stderr));
+        self.start_node(setup, node)?;
+        self.nodes[self.active].wait_voters(BALANCERS.len())
     }
 
     fn reload_certificate(&mut self) -> Result<()> {
@@ -149,6 +171,18 @@ fn alert_log() -> String {
     format!("{FILES}/logs/alerts.log")
 }
 
+/// The nodes of a lab have one file system. The password file exists only during `apply`, so that none can rely on it.
+fn with_password_file(setup: &Setup, apply: impl FnOnce() -> Result<()>) -> Result<()> {
+    if setup.users.is_empty() {
+        return apply();
+    }
+    let hash = command::run("openssl", &["passwd", "-apr1", PASSWORD])?;
+    let lines: String = setup.users.iter().map(|user| format!("{user}:{}\n", hash.trim())).collect();
+    let file = write_config(PASSWORD_FILE, &lines)?;
+    apply()?;
+    Ok(std::fs::remove_file(file)?)
+}
+
 fn node_settings(node: &str) -> NodeSettings {
     let more = format!("[vip.gateway]\ninterface = '{BACK}'\n");
     // Parsing the system's CA certificates would take most of the CPU of a start.
@@ -162,6 +196,13 @@ fn cluster_file(setup: &Setup) -> String {
          command = ['/bin/sh', '-c', 'echo $CYGNET_EVENT_KIND $CYGNET_EVENT_SUBJECT >> {}']\n",
         alert_log()
     );
+    if setup.is_in_cloud {
+        text += &format!(
+            "[[hook]]\nname = 'address'\nevents = ['active']\nabout = ['vip www']\nlatest_only = true\n\
+             command = ['/bin/sh', '-c', '{}']\n",
+            cloud::assign_command("$CYGNET_EVENT_NODE")
+        );
+    }
     if setup.uses_names {
         text += &format!("[dns]\nnameservers = ['{}']\n", back_address(WITNESS));
     }
@@ -172,7 +213,11 @@ fn cluster_file(setup: &Setup) -> String {
         ("watched", WATCHED, KEEPALIVED_ID, "mode = 'watch'"),
     ] {
         if setup.addresses().contains(&address) {
-            text += &format!("[[vip]]\nname = '{name}'\naddress = '{address}'\nid = {id}\n{key}\n");
+            let addresses = match setup.added_address {
+                Some(added) if address == VIP => format!("addresses = ['{address}', '{added}']"),
+                _ => format!("address = '{address}'"),
+            };
+            text += &format!("[[vip]]\nname = '{name}'\n{addresses}\nid = {id}\n{key}\n");
         }
         if address == VIP && setup.has_local_servers() {
             text += &format!(
@@ -201,6 +246,9 @@ fn service_table(setup: &Setup, service: Service) -> String {
     }
     if kind.tls == Tls::Terminated {
         text += &format!("tls = {{ certificate = '{}' }}\n", setup.certificate.display());
+    }
+    if !setup.users.is_empty() {
+        text += &format!("http.basic_auth = 'shared:{FILES}/{PASSWORD_FILE}'\n");
     }
     if service.has_check {
         text += match (kind.protocol, kind.tls) {

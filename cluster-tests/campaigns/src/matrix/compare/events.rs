@@ -6,6 +6,8 @@ use anyhow::{Context, Result};
 use cygnet_lab::pair::VIP;
 
 use super::balancers::Setup;
+use super::clients::Login;
+use super::cloud::API_TIME;
 use super::servers::{FIRST, SECOND, SPARE};
 use super::services::{Protocol, SPREAD, Service};
 use super::stage::Stage;
@@ -22,6 +24,8 @@ pub(super) struct Event {
     pub is_move: bool,
     /// Whether something is still wrong at the end, so that the verdict need not be `OK`.
     pub leaves_fault: bool,
+    /// Whether Cygnet must lose no request and no session, however the peer does.
+    pub is_lossless: bool,
     pub applies_to: fn(&Service) -> bool,
     /// Changes the configuration with which the pair starts.
     pub prepare: fn(&mut Setup),
@@ -42,6 +46,7 @@ const NOTHING: Event = Event {
     description: "nothing happens",
     is_move: false,
     leaves_fault: false,
+    is_lossless: false,
     applies_to: |_| true,
     prepare: |_| {},
     run: |_| Ok(()),
@@ -50,6 +55,8 @@ const NOTHING: Event = Event {
 /// keepalived stays stopped on the former holder, so a watched address has no standby.
 const PLANNED_MOVE: Event =
     Event { is_move: true, leaves_fault: true, run: |stage| stage.balancers.hand_over(), ..NOTHING };
+
+const LOSSLESS_MOVE: Event = Event { is_move: true, is_lossless: true, ..NOTHING };
 
 /// Each node has its own server, which the virtual address tracks.
 const LOCAL_SERVERS: Event = Event {
@@ -268,6 +275,14 @@ pub(super) const EVENTS: &[Event] = &[
         ..NOTHING
     },
     Event {
+        name: "address-added",
+        description: "a virtual address is added (tcp, site, udp, kernel-tcp)",
+        is_lossless: true,
+        applies_to: is_basic_or_kernel,
+        run: Stage::add_address,
+        ..NOTHING
+    },
+    Event {
         name: "upgrade",
         description: "the balancers are upgraded",
         run: |stage| stage.balancers.upgrade(),
@@ -338,7 +353,54 @@ pub(super) const EVENTS: &[Event] = &[
         prepare: |setup| (setup.filters_sources, setup.tracks_connections) = (true, true),
         ..PLANNED_MOVE
     },
+    Event {
+        name: "node-replaced",
+        description: "an empty machine replaces the standby, and takes over (tcp, site, udp, kernel-tcp)",
+        applies_to: is_basic_or_kernel,
+        run: |stage| {
+            stage.replace("lb2")?;
+            stage.balancers.hand_over()
+        },
+        ..LOSSLESS_MOVE
+    },
+    Event {
+        name: "password-removed",
+        description: "a password is removed before a planned move (site, cookie-site)",
+        applies_to: |service| service.kind.protocol == Protocol::Http && !service.has_check,
+        prepare: |setup| setup.users = vec!["staying", "leaving"],
+        run: |stage| {
+            stage.clients.log_in("leaving", Login::Admitted)?;
+            stage.reconfigure(|setup| setup.users.retain(|user| *user != "leaving"))?;
+            stage.wait(2)?;
+            stage.balancers.hand_over()?;
+            stage.wait(2)?;
+            stage.clients.log_in("leaving", Login::Refused)
+        },
+        ..LOSSLESS_MOVE
+    },
+    Event {
+        name: "slow-cloud",
+        description: "a planned move in a mock cloud whose API takes 15 s (tcp, site, udp)",
+        applies_to: is_basic,
+        prepare: |setup| setup.is_in_cloud = true,
+        run: |stage| {
+            let began = Instant::now();
+            stage.balancers.hand_over()?;
+            // Only Cygnet's command waits for the API.
+            stage.wait(API_TIME.saturating_sub(began.elapsed()).as_secs())
+        },
+        ..LOSSLESS_MOVE
+    },
 ];
+
+/// One proxied service for each protocol, for events that do not concern the servers.
+fn is_basic(service: &Service) -> bool {
+    ["tcp", "site", "udp"].contains(&service.name().as_str())
+}
+
+fn is_basic_or_kernel(service: &Service) -> bool {
+    is_basic(service) || service.name() == "kernel-tcp"
+}
 
 /// `spread` does not work behind anti-spoofing, and its nodes report that.
 fn is_not_spread(service: &Service) -> bool {

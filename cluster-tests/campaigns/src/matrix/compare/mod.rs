@@ -8,6 +8,7 @@ mod accepted;
 mod balancers;
 mod claims;
 mod clients;
+mod cloud;
 mod cygnet;
 mod events;
 mod grade;

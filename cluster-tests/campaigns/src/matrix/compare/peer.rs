@@ -16,9 +16,10 @@ use cygnet_lab::peers::{nginx_stream_module, write_config};
 use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::wait;
 
-use super::balancers::{Balancers, Setup, keepalived};
+use super::balancers::{Balancers, Setup, keepalived_file};
 use super::servers::{Machine, server_address};
 use super::services::{Protocol, Service, Tls};
+use super::wire::PASSWORD;
 
 pub(super) struct PeerNodes {
     nodes: BTreeMap<&'static str, Node>,
@@ -84,7 +85,10 @@ impl Balancers for PeerNodes {
         command.args(["-e", "stderr", "-c"]).arg(write_nginx_file(setup, node, None)?);
         let nginx = Process::start(&format!("nginx-{node}"), command)?;
         wait::until(LIMIT, "HAProxy to start", || Ok(haproxy_worker(node))).with_context(|| haproxy.log())?;
-        let keepalived = keepalived(setup, node, &setup.addresses(), back_address(node))?;
+        let keepalived = Keepalived::start_with(
+            node,
+            &keepalived_file(setup, node, &setup.addresses(), back_address(node)),
+        )?;
         self.nodes.insert(node, Node { keepalived, haproxy, nginx });
         Ok(())
     }
@@ -102,6 +106,18 @@ impl Balancers for PeerNodes {
         }
         self.reload_nginx(setup, None)?;
         self.reload_haproxy()
+    }
+
+    fn apply_addresses(&mut self, setup: &Setup) -> Result<()> {
+        for (name, node) in &self.nodes {
+            node.keepalived.reload_with(&keepalived_file(
+                setup,
+                name,
+                &setup.addresses(),
+                back_address(name),
+            ))?;
+        }
+        Ok(())
     }
 
     fn reload_certificate(&mut self) -> Result<()> {
@@ -179,6 +195,10 @@ fn write_haproxy_file(setup: &Setup, node: &str) -> Result<PathBuf> {
         peers pair\n"
     );
     text.extend(BALANCERS.map(|peer| format!("peer {peer} {}:7000\n", back_address(peer))));
+    if !setup.users.is_empty() {
+        text += "userlist staff\n";
+        text.extend(setup.users.iter().map(|user| format!("user {user} insecure-password {PASSWORD}\n")));
+    }
     for service in setup.services.iter().filter(|service| !service.is_udp()) {
         text += &haproxy_section(setup, *service);
     }
@@ -199,6 +219,9 @@ fn haproxy_section(setup: &Setup, service: Service) -> String {
     }
     if kind.protocol == Protocol::Http {
         text += "mode http\noption forwardfor\nretry-on conn-failure empty-response\n";
+    }
+    if !setup.users.is_empty() {
+        text += "http-request auth unless { http_auth(staff) }\n";
     }
     let check = if service.has_check { " check" } else { "" };
     if service.has_check && kind.tls != Tls::PassedThrough {

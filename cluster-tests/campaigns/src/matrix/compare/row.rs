@@ -66,8 +66,18 @@ impl Row {
     pub(super) fn regressions(&self) -> Vec<String> {
         self.cells
             .iter()
-            .filter_map(|(service, runs)| regression(self.event.name, &service.name(), runs))
+            .filter_map(|(service, runs)| {
+                regression(self.event.name, &service.name(), runs).or_else(|| self.loss(*service, runs))
+            })
             .collect()
+    }
+
+    /// A sentence if Cygnet has lost anything in an event that must be lossless.
+    fn loss(&self, service: Service, runs: &[Run]) -> Option<String> {
+        let lost: usize = runs.iter().map(|run| run.cygnet.failed + run.cygnet.reset + run.cygnet.hung).sum();
+        (self.event.is_lossless && lost > 0).then(|| {
+            format!("{} in {} has lost {lost} requests or sessions", service.name(), self.event.name)
+        })
     }
 
     pub(super) fn services(&self, wanted: Grade) -> Vec<Service> {

@@ -11,6 +11,8 @@ pub(super) const SPREAD: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 101));
 pub(super) const WATCHED: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 102));
 /// The virtual address in the servers' network, which is their gateway.
 pub(super) const GATEWAY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 100));
+/// The address that an event adds to the ordinary one.
+pub(super) const ADDED: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 103));
 const FIRST_PORT: u16 = 9000;
 
 /// The protocol that the balancer sees.
@@ -82,7 +84,7 @@ pub(super) const KINDS: &[Kind] = &[
         name: "cookie-site",
         protocol: Protocol::Http,
         is_sticky: true,
-        cygnet: "tls = false\nhttp = { cookie = 'lb' }",
+        cygnet: "tls = false\nhttp.cookie = 'lb'",
         peer: "cookie lb insert indirect nocache",
         ..TCP
     },

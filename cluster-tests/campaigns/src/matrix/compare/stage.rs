@@ -15,10 +15,11 @@ use cygnet_lab::{switch, wait};
 
 use super::balancers::{Balancers, Setup};
 use super::clients::Clients;
+use super::cloud;
 use super::cygnet::CygnetNodes;
 use super::peer::PeerNodes;
 use super::servers::{FIRST, Machine, SECOND, SPARE, Servers};
-use super::services::{GATEWAY, Service};
+use super::services::{ADDED, GATEWAY, Service};
 use crate::settings::Software;
 
 /// The lifetime of the first certificate: too long for a warning.
@@ -69,12 +70,15 @@ impl Stage {
         if setup.tracks_connections {
             switch::track_connections(&lab)?;
         }
+        if setup.is_in_cloud {
+            cloud::start()?;
+        }
         let balancers: Box<dyn Balancers> = match software {
             Software::Cygnet => Box::new(CygnetNodes::start(&setup)?),
             Software::Keepalived => Box::new(PeerNodes::start(&setup)?),
         };
         wait_for_addresses(&lab, &setup)?;
-        let clients = Clients::start(services)?;
+        let clients = Clients::start(services, setup.users.first().copied())?;
         Ok(Self { setup, clients, balancers, servers, name_server, lab, software })
     }
 
@@ -96,6 +100,20 @@ impl Stage {
     pub(super) fn reconfigure(&mut self, change: fn(&mut Setup)) -> Result<()> {
         change(&mut self.setup);
         self.balancers.apply(&self.setup)
+    }
+
+    pub(super) fn add_address(&mut self) -> Result<()> {
+        self.setup.added_address = Some(ADDED);
+        self.balancers.apply_addresses(&self.setup)?;
+        wait_for_addresses(&self.lab, &self.setup)
+    }
+
+    /// Replaces a node by an empty machine with the same name and addresses.
+    pub(super) fn replace(&mut self, node: &'static str) -> Result<()> {
+        self.balancers.remove_member(node)?;
+        self.power_cycle(node)?;
+        self.balancers.start_new_node(&self.setup, node)?;
+        self.wait(8)
     }
 
     /// Changes the servers' records, and returns when the former ones have expired.

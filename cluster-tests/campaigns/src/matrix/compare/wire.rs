@@ -29,6 +29,8 @@ pub(super) const HEALTH: &str = "GET /health ";
 pub(super) const UPGRADE_HEADERS: &str = "connection: upgrade\r\nupgrade: lab\r\n";
 /// Replaces the machine's name in the responses of an application that belongs to no service.
 pub(super) const WRONG_APPLICATION: &str = "wrong application";
+/// The password of all users.
+pub(super) const PASSWORD: &str = "secret";
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
@@ -98,9 +100,9 @@ pub(super) enum Connection {
 }
 
 impl Connection {
-    pub(super) async fn exchange(&mut self, request: &str, cookie: Option<&str>) -> Result<Response> {
+    pub(super) async fn exchange(&mut self, request: &str, headers: &str) -> Result<Response> {
         let response = match self {
-            Self::Stream(stream) => exchange_heads(stream, request, cookie).await?,
+            Self::Stream(stream) => exchange_heads(stream, request, headers).await?,
             Self::Flow { socket, sent } => {
                 *sent += 1;
                 exchange_datagrams(socket, &format!("{sent} ")).await?
@@ -111,11 +113,10 @@ impl Connection {
     }
 }
 
-async fn exchange_heads(stream: &mut impl Stream, request: &str, cookie: Option<&str>) -> Result<Response> {
+async fn exchange_heads(stream: &mut impl Stream, request: &str, headers: &str) -> Result<Response> {
     let upgrade = if request == UPGRADE { UPGRADE_HEADERS } else { "" };
-    let cookie = cookie.map(|cookie| format!("cookie: {cookie}\r\n")).unwrap_or_default();
     stream
-        .write_all(format!("{request}HTTP/1.1\r\nhost: {NAME}\r\n{upgrade}{cookie}\r\n").as_bytes())
+        .write_all(format!("{request}HTTP/1.1\r\nhost: {NAME}\r\n{upgrade}{headers}\r\n").as_bytes())
         .await?;
     let head = read_head(stream).await?;
     let header = |wanted: &str| {
