@@ -401,6 +401,13 @@ pub fn add_revocation_list(store: &mut X509StoreBuilderRef, list: &X509CrlRef) -
     if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }
 
+/// Whether a revocation list has only the changes since another one (RFC 5280 section 5.2.4).
+#[must_use]
+pub fn is_delta_list(list: &X509CrlRef) -> bool {
+    // SAFETY: the list is alive, and is only read.
+    unsafe { ffi::X509_CRL_get_ext_by_NID(list.as_ptr(), ffi::NID_delta_crl, -1) >= 0 }
+}
+
 /// Adds a directory of certificates under the hashes of their names. AWS-LC only: the `openssl` crate has it for OpenSSL.
 ///
 /// # Errors

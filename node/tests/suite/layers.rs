@@ -9,6 +9,7 @@ const ORDER: &[(&str, &[&str])] = &[(
     "node/traffic/src/",
     &[
         "text_map",
+        "file_digests",
         "challenges",
         "tls",
         "observer",

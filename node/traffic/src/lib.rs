@@ -28,6 +28,7 @@ pub mod balance;
 pub mod challenges;
 pub mod clients;
 pub mod ending;
+pub mod file_digests;
 pub mod hash;
 pub mod health;
 pub mod http;

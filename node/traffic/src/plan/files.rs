@@ -15,6 +15,7 @@ use openssl::error::ErrorStack;
 use super::certificate_warnings::served_names;
 use super::parallel;
 use crate::access::geo::Countries;
+use crate::file_digests::FileDigests;
 use crate::tls::{
     CertificateIndex, ClientContext, ClientPolicy, ContextError, KeptCertificates, Lifetime, Reload, Review,
     ServerContext, Tickets,
@@ -216,6 +217,15 @@ impl Files {
         Contexts { services: services.collect(), servers: servers.collect(), checks: checks.collect() }
     }
 
+    pub(super) fn add_digests(&self, digests: &mut FileDigests) {
+        for (_, context) in self.services.values() {
+            context.add_digests(digests);
+        }
+        for context in self.shared.values() {
+            context.add_digests(digests);
+        }
+    }
+
     /// Replaces this node's own key of session tickets.
     pub(super) fn rotate_tickets(&self) -> Result<(), ContextError> {
         self.tickets.as_ref().map_or(Ok(()), |tickets| tickets.rotate_own())
@@ -381,7 +391,10 @@ pub fn check_files(
 #[must_use]
 pub fn check_tls_library(config: &ClusterConfig) -> Vec<Problem> {
     tls_problems(config, &Arc::default(), |error| {
-        matches!(error, ContextError::Setting { .. } | ContextError::Refused { .. })
+        matches!(
+            error,
+            ContextError::Setting { .. } | ContextError::Refused { .. } | ContextError::DeltaList { .. }
+        )
     })
 }
 

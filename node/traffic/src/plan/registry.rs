@@ -24,6 +24,7 @@ use super::{
 };
 use crate::access::geo::Countries;
 use crate::clients::ClientTable;
+use crate::file_digests::FileDigests;
 use crate::hash::hash_of_name;
 use crate::http::HttpPlan;
 use crate::http::message::cookie;
@@ -197,6 +198,16 @@ impl Registry {
         roots.refresh();
         crate::tls::forget_parsed();
         found
+    }
+
+    /// The digests of the pages, lists, password files, CAs and revocation lists in use. Reads no file.
+    #[must_use]
+    pub fn file_digests(&self) -> FileDigests {
+        let mut digests = FileDigests::default();
+        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.files.add_digests(&mut digests);
+        kept.rules.add_digests(&mut digests);
+        digests
     }
 
     /// The certificates towards clients and servers, by service and file, with their lifetimes.

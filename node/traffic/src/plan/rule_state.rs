@@ -9,13 +9,14 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use cygnet_config::model::{ClientRate, ClusterConfig, Conditions, HttpFile, Rule, Service};
-use cygnet_config::{CLUSTER_FILE, Problem};
+use cygnet_config::{CLUSTER_FILE, Problem, text_of};
 
 use super::files::{Fault, Refreshed};
 use super::lists::Lists;
 use super::roots;
 use crate::access::Permits;
 use crate::clients::Rates;
+use crate::file_digests::{FileDigests, digest_of_set};
 use crate::http::rules::{Content, Resources, SharedContent};
 use crate::tls::Stamp;
 
@@ -69,6 +70,14 @@ impl RuleState {
     /// The files by the services that read them, to [`refresh`] them without holding a lock.
     pub(super) fn readers(&self) -> Vec<(Arc<str>, Arc<WatchedFile>)> {
         self.readers.clone()
+    }
+
+    pub(super) fn add_digests(&self, digests: &mut FileDigests) {
+        for file in self.files.values() {
+            if let Some(digest) = file.digest.load().as_deref() {
+                digests.add(&file.path, *digest);
+            }
+        }
     }
 
     pub(super) fn resources<'a>(&'a mut self, service: &'a Service, lists: &'a Lists<'a>) -> impl Resources {
@@ -129,6 +138,8 @@ pub(super) struct WatchedFile {
     kind: HttpFile,
     path: PathBuf,
     content: SharedContent,
+    /// The digest of `content`.
+    digest: ArcSwapOption<[u8; 32]>,
     /// The version that was read last, and why it is unusable.
     last: Mutex<Option<(Stamp, Option<String>)>>,
     /// When a reload has found the file empty, while it is.
@@ -141,6 +152,7 @@ impl WatchedFile {
             kind,
             path: path.to_owned(),
             content: SharedContent::default(),
+            digest: ArcSwapOption::empty(),
             last: Mutex::default(),
             emptied: ArcSwapOption::empty(),
         }
@@ -161,7 +173,9 @@ impl WatchedFile {
     fn reload(&self) -> Result<(), String> {
         let bytes = read(self.kind, &self.path)?;
         let is_empty = self.kind != HttpFile::Page && bytes.trim_ascii().is_empty();
+        let digest = digest(self.kind, &bytes);
         let was_loaded = self.content.swap(Some(Arc::new(parse(self.kind, &self.path, bytes)?))).is_some();
+        self.digest.store(Some(Arc::new(digest)));
         if !is_empty {
             self.emptied.store(None);
         } else if was_loaded && self.emptied.load().is_none() {
@@ -188,6 +202,17 @@ impl WatchedFile {
             problem
         })
     }
+}
+
+/// For a list or a password file, the encoding, lines with comments and the order of entries do not count.
+fn digest(kind: HttpFile, bytes: &[u8]) -> [u8; 32] {
+    if kind == HttpFile::Page {
+        return digest_of_set(vec![bytes]);
+    }
+    let text = text_of(bytes.to_vec()).unwrap_or_default();
+    digest_of_set(
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).collect(),
+    )
 }
 
 fn load(kind: HttpFile, path: &Path) -> Result<Content, String> {
@@ -242,4 +267,25 @@ fn problems<'c>(new: &'c ClusterConfig, mut seen: HashSet<(HttpFile, &'c Path)>)
         }
     }
     problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_digest_is_that_of_the_entries_in_use() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("clients");
+        let file = WatchedFile::new(HttpFile::List(cygnet_config::model::ListOf::Networks), &path);
+        let digest_after = |text: &str| {
+            fs::write(&path, text).unwrap();
+            file.refresh();
+            file.digest.load_full().unwrap()
+        };
+        let first = digest_after("10.0.0.1\n10.0.0.2\n");
+        assert_eq!(digest_after("\u{feff}# on lb2\r\n10.0.0.2\r\n\r\n10.0.0.1"), first);
+        assert_eq!(digest_after("no address\n"), first);
+        assert_ne!(digest_after("10.0.0.1\n"), first);
+    }
 }

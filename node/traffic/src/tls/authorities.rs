@@ -15,11 +15,14 @@ use super::credentials::{PEM_MAX, add_directory, parse, read};
 use super::error::ContextError;
 use super::pem;
 use super::revocations::Revocations;
+use crate::file_digests::{FileDigests, digest_of_set};
 
 /// Authorities from a file (PEM), a directory of hashed names, or both.
+#[derive(Clone, Default)]
 pub(super) struct Authorities {
     /// The certificates from the CA file.
     pub(super) members: Vec<X509>,
+    pub(super) members_digest: [u8; 32],
     pub(super) file: Option<PathBuf>,
     pub(super) directory: Option<PathBuf>,
     pub(super) revocations: Option<Revocations>,
@@ -35,6 +38,7 @@ impl Authorities {
     ) -> Result<Self, ContextError> {
         let mut authorities = Self {
             members: Vec::new(),
+            members_digest: [0; 32],
             file: file.map(Path::to_owned),
             directory: directory.map(Path::to_owned),
             revocations: revocations.map(Revocations::load).transpose()?,
@@ -46,7 +50,7 @@ impl Authorities {
         }
         if let Some(file) = file {
             let content = read(file, PEM_MAX, "certificates")?;
-            authorities.members = parse(file, &content)?;
+            authorities.set_members(parse(file, &content)?)?;
             authorities.members().map_err(|stack| ContextError::refused(file, &stack))?;
             if revocations != Some(file) && pem::blocks(&content).contains("-----BEGIN X509 CRL") {
                 authorities.ignored_list = Some(file.to_owned());
@@ -64,6 +68,31 @@ impl Authorities {
             all.extend(parse(&path, &read(&path, PEM_MAX, "an authority").ok()?).ok()?);
         }
         Some(all)
+    }
+
+    /// Reads the same files again.
+    pub(super) fn reload(&self) -> Result<Self, ContextError> {
+        Self::load(self.file.as_deref(), self.directory.as_deref(), self.lists_file())
+    }
+
+    pub(super) fn lists_file(&self) -> Option<&Path> {
+        self.revocations.as_ref().map(|lists| lists.path.as_path())
+    }
+
+    pub(super) fn add_digests(&self, digests: &mut FileDigests) {
+        if let Some(file) = &self.file {
+            digests.add(file, self.members_digest);
+        }
+        if let Some(lists) = &self.revocations {
+            digests.add(&lists.path, lists.digest);
+        }
+    }
+
+    pub(super) fn set_members(&mut self, members: Vec<X509>) -> Result<(), ErrorStack> {
+        let encoded: Vec<_> = members.iter().map(|member| member.to_der()).collect::<Result<_, _>>()?;
+        self.members_digest = digest_of_set(encoded);
+        self.members = members;
+        Ok(())
     }
 
     fn members(&self) -> Result<X509StoreBuilder, ErrorStack> {

@@ -19,10 +19,12 @@ use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
 use super::flaws::{Review, verify};
 use super::needed::needed;
+use super::replacement::Accepted;
 use super::rules::{harden, install};
 use super::server::Reload;
 use super::stamp::{Reported, Stamp};
 use super::trust::{Peers, Trust};
+use crate::file_digests::FileDigests;
 
 /// Authorities, own certificate and settings of connections to a server. Cheap to clone: all clones share one
 /// state.
@@ -50,9 +52,10 @@ struct Loaded {
     /// Why servers that verify our certificate refuse it.
     defect: Option<&'static str>,
     trust: Option<Trust>,
+    /// The state of our own certificate's file.
     stamp: Stamp,
-    /// The state of the files that verify servers.
-    trust_stamp: Stamp,
+    /// The authorities that verify servers, unless the system's do.
+    accepted: Option<Accepted>,
 }
 
 impl ClientContext {
@@ -61,7 +64,13 @@ impl ClientContext {
     /// # Errors
     /// The files or settings cannot be used; the error has a remedy.
     pub fn new(connect: &TlsConnect) -> Result<Self, ContextError> {
-        let loaded = Loaded::new(connect, Stamp::of(files(connect)))?;
+        let mut accepted = None;
+        if let (Some(path), false) = (&connect.authorities, connect.insecure) {
+            let stamp = Stamp::of(trust_files(connect));
+            let authorities = Arc::new(Authorities::load(Some(path), None, connect.revocations.as_deref())?);
+            accepted = Some(Accepted { authorities, stamp });
+        }
+        let loaded = Loaded::new(connect, accepted, Stamp::of(connect.certificate.as_deref()))?;
         let (name, loaded) = (connect.name.as_deref().map(Arc::from), ArcSwap::from_pointee(loaded));
         let connect = TlsConnect { name: None, ..connect.clone() };
         Ok(Self { inner: Arc::new(Inner { connect, loaded, reported: Mutex::default() }), name })
@@ -101,36 +110,49 @@ impl ClientContext {
         let inner = &*self.inner;
         let mut reported = inner.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let mut found = Reload::default();
-        let stamp = Stamp::of(files(&inner.connect));
-        if inner.loaded.load().stamp == stamp {
-            *reported = None;
-            return found;
+        let former = inner.loaded.load_full();
+        let trust_stamp = Stamp::of(trust_files(&inner.connect));
+        let (accepted, problem) = former.accepted.as_ref().map(|it| it.successor(trust_stamp)).unzip();
+        let mut problem = problem.flatten();
+        let mut next = None;
+        let stamp = Stamp::of(inner.connect.certificate.as_deref());
+        if former.stamp != stamp {
+            match former.successor(&inner.connect, accepted.clone(), stamp) {
+                Ok(loaded) => next = Some(loaded),
+                Err(error) => problem = Some(error),
+            }
         }
-        match inner.loaded.load().successor(&inner.connect, stamp.clone()) {
-            Ok(loaded) => {
-                inner.loaded.store(Arc::new(loaded));
-                *reported = None;
-                found.changed = 1;
+        // A failed renewal must not delay a revocation.
+        if next.is_none()
+            && accepted
+                .as_ref()
+                .zip(former.accepted.as_ref())
+                .is_some_and(|(new, old)| new.stamp != old.stamp)
+        {
+            match Loaded::with(former.credentials.clone(), &inner.connect, accepted, former.stamp.clone()) {
+                Ok(loaded) => next = Some(loaded),
+                Err(error) => problem = Some(error),
             }
-            Err(problem) => {
-                // A failed renewal must not delay a revocation.
-                let former = inner.loaded.load_full();
-                if former.trust_stamp != Stamp::of(trust_files(&inner.connect))
-                    && let Ok(loaded) =
-                        Loaded::with(former.credentials.clone(), &inner.connect, former.stamp.clone())
-                {
-                    inner.loaded.store(Arc::new(loaded));
-                    found.changed = 1;
-                }
-                let now = Some(Reported::new(stamp, &problem));
-                found.unusable = Some(problem.to_string());
-                if *reported != now {
-                    *reported = now;
-                    found.problems.push(problem);
-                }
-            }
+        }
+        if let Some(loaded) = next {
+            inner.loaded.store(Arc::new(loaded));
+            found.changed = 1;
+        }
+        found.unusable = problem.as_ref().map(ToString::to_string);
+        let current =
+            problem.as_ref().map(|problem| Reported::new(Stamp::of(files(&inner.connect)), problem));
+        if *reported != current {
+            *reported = current;
+            found.problems.extend(problem);
         }
         found
+    }
+
+    /// Adds the digests of the CAs and revocation lists in use.
+    pub(crate) fn add_digests(&self, digests: &mut FileDigests) {
+        if let Some(accepted) = &self.inner.loaded.load().accepted {
+            accepted.authorities.add_digests(digests);
+        }
     }
 
     /// Adds the findings about the files at `now`.
@@ -200,18 +222,18 @@ impl ClientContext {
 }
 
 impl Loaded {
-    fn new(connect: &TlsConnect, stamp: Stamp) -> Result<Self, ContextError> {
+    fn new(connect: &TlsConnect, accepted: Option<Accepted>, stamp: Stamp) -> Result<Self, ContextError> {
         let paths = connect.certificate.clone().map(|certificate| Paths { certificate, ..Paths::default() });
-        Self::with(paths.as_ref().map(Credentials::load).transpose()?, connect, stamp)
+        Self::with(paths.as_ref().map(Credentials::load).transpose()?, connect, accepted, stamp)
     }
 
-    /// Reads the files that verify servers, for a certificate that is loaded already.
+    /// Builds the context for a certificate that is loaded already.
     fn with(
         credentials: Option<Credentials>,
         connect: &TlsConnect,
+        accepted: Option<Accepted>,
         stamp: Stamp,
     ) -> Result<Self, ContextError> {
-        let trust_stamp = Stamp::of(trust_files(connect));
         let mut trust = None;
         let mut context = SslContextBuilder::new(SslMethod::tls_client())?;
         harden(&mut context);
@@ -220,11 +242,10 @@ impl Loaded {
             context.set_verify(SslVerifyMode::NONE);
         } else {
             context.set_verify(SslVerifyMode::PEER);
-            match &connect.authorities {
-                Some(path) => {
-                    let authorities = Authorities::load(Some(path), None, connect.revocations.as_deref())?;
+            match &accepted {
+                Some(Accepted { authorities, .. }) => {
                     context.set_cert_store(authorities.store()?);
-                    trust = Some(Trust::of(&authorities, Peers::Servers)?);
+                    trust = Some(Trust::of(authorities, Peers::Servers)?);
                 }
                 None => context.set_default_verify_paths()?,
             }
@@ -237,12 +258,17 @@ impl Loaded {
             defect = verify(own, &chain, X509PurposeId::SSL_CLIENT)?;
             lifetime = Some(Lifetime::of(&own.certificate, chain)?);
         }
-        Ok(Self { context: context.build(), credentials, lifetime, defect, trust, stamp, trust_stamp })
+        Ok(Self { context: context.build(), credentials, lifetime, defect, trust, stamp, accepted })
     }
 
-    /// Loads the files again, unless their certificate is worse than this one.
-    fn successor(&self, connect: &TlsConnect, stamp: Stamp) -> Result<Self, ContextError> {
-        let next = Self::new(connect, stamp)?;
+    /// Loads the certificate again, unless it is worse than this one.
+    fn successor(
+        &self,
+        connect: &TlsConnect,
+        accepted: Option<Accepted>,
+        stamp: Stamp,
+    ) -> Result<Self, ContextError> {
+        let next = Self::new(connect, accepted, stamp)?;
         if let (Some(path), Some(former), Some(new)) =
             (&connect.certificate, &self.credentials, &next.credentials)
         {

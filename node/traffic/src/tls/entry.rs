@@ -23,6 +23,7 @@ use super::local::LOCAL_CERTIFICATE_PREFIX;
 use super::names::Files;
 use super::ocsp::Staple;
 use super::peer::{ClientPolicy, Verification};
+use super::replacement::Accepted;
 use super::rules::Rules;
 use super::session::server_ssl;
 use super::stamp::Stamp;
@@ -37,6 +38,7 @@ pub(super) struct Entry {
     pub(super) presented: Presented,
     pub(super) assessment: Assessment,
     pub(super) verification: Verification,
+    pub(super) authorities: Option<Arc<Authorities>>,
     trust: Option<Trust>,
     pub(super) file: PathBuf,
     pub(super) stamp: Stamp,
@@ -96,6 +98,13 @@ impl Entry {
             && Stamp::of(self.files.iter().map(PathBuf::as_path)).files != self.stamp.files
     }
 
+    /// The authorities in use, if their files have changed since. Blocks on them.
+    pub(super) fn changed_authorities(&self) -> Option<&Authorities> {
+        let authorities = self.authorities.as_deref()?;
+        let files = authorities.file.as_deref().into_iter().chain(authorities.lists_file());
+        (Stamp::of(files).files != self.client_stamp.files).then_some(authorities)
+    }
+
     /// Adds the findings that do not depend on the name.
     pub(super) fn review(&self, now: i64, review: &mut Review) {
         let file = self.file.display();
@@ -131,10 +140,13 @@ impl Entry {
 }
 
 /// The files of one certificate.
+#[derive(Clone)]
 pub(super) struct Sources {
     pub(super) paths: Paths,
     /// The authorities of client certificates.
     authorities: Option<PathBuf>,
+    /// The authorities and lists to use instead of reading their files.
+    pub(super) accepted: Option<Accepted>,
     ocsp: Option<PathBuf>,
     is_staging: bool,
 }
@@ -181,7 +193,7 @@ impl Sources {
             chain_directory: listen.client_authorities_directory.clone(),
         };
         let (authorities, ocsp) = (listen.client_authorities.clone(), listen.ocsp.clone());
-        Self { paths, authorities, ocsp, is_staging: false }
+        Self { paths, authorities, accepted: None, ocsp, is_staging: false }
     }
 
     /// A name without files of its own uses those of the default: its chain may come from the same authority.
@@ -197,7 +209,7 @@ impl Sources {
             chain_directory: listen.client_authorities_directory.clone(),
         };
         let authorities = own.or_else(|| listen.client_authorities.clone());
-        Self { paths, authorities, ocsp: Some(files.ocsp.clone()), is_staging: false }
+        Self { paths, authorities, accepted: None, ocsp: Some(files.ocsp.clone()), is_staging: false }
     }
 
     fn files(&self) -> impl Iterator<Item = &Path> {
@@ -212,8 +224,23 @@ impl Sources {
     }
 
     pub(super) fn client_stamp(&self, listen: &TlsListen, directory: Option<[u8; 32]>) -> Stamp {
+        if let Some(accepted) = &self.accepted {
+            return accepted.stamp.clone();
+        }
         let files = self.authorities.iter().chain(&listen.client_revocations);
         Stamp { directory, ..Stamp::of(files.map(PathBuf::as_path)) }
+    }
+
+    /// The authorities of `entry`, if they are from the same files.
+    pub(super) fn former_authorities(&self, entry: &Entry) -> Option<Accepted> {
+        let authorities = entry.authorities.clone().filter(|former| former.file == self.authorities)?;
+        Some(Accepted { authorities, stamp: entry.client_stamp.clone() })
+    }
+
+    /// Selects the authorities that the old process of an upgrade has passed on, if any.
+    pub(super) fn inherit_authorities(&mut self, listen: &TlsListen, kept: &KeptCertificates) {
+        let inherited = kept.inherited.load().find_authorities(self.authorities.as_deref(), listen);
+        self.accepted = inherited.map(Accepted::retained);
     }
 
     pub(super) fn client_policy(&self, listen: &TlsListen) -> ClientPolicy {
@@ -257,15 +284,16 @@ impl Sources {
     ) -> Result<Entry, ContextError> {
         let client_stamp = self.client_stamp(listen, stamp.directory);
         let directory = listen.client_authorities_directory.as_deref();
-        let authorities = match (listen.verifies_clients(), self.authorities.as_deref(), directory) {
+        let accepted = match (listen.verifies_clients(), self.authorities.as_deref(), directory) {
             (false, _, _) => None,
             (true, None, None) => return Err(ContextError::NoClientAuthorities),
-            (true, file, directory) => {
-                Some(Authorities::load(file, directory, listen.client_revocations.as_deref())?)
-            }
+            (true, file, directory) => Some(match &self.accepted {
+                Some(accepted) => Arc::clone(&accepted.authorities),
+                None => Arc::new(Authorities::load(file, directory, listen.client_revocations.as_deref())?),
+            }),
         };
         let (file, staple) = (self.paths.certificate.clone(), Staple::default());
-        let (authorities, directory) = (authorities.as_ref(), stamp.directory);
+        let (authorities, directory) = (accepted.as_deref(), stamp.directory);
         let rules = Rules { listen, tickets, authorities, directory, staple: &staple };
         let contexts = LazyContexts::new(&rules, &file, &presented.preferred)?;
         // The OCSP response is about the preferred certificate.
@@ -294,6 +322,7 @@ impl Sources {
             presented,
             assessment,
             verification,
+            authorities: accepted,
             trust,
             file,
             stamp,

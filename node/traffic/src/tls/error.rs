@@ -189,6 +189,22 @@ pub enum ContextError {
         /// The library's reason.
         reason: String,
     },
+    /// The file has a delta list, which the library cannot apply.
+    #[error("{path}: it has a delta revocation list, which would hide the revocations of the full list: have the CA issue \
+             a new full list, and leave the delta out", path = .path.display())]
+    DeltaList { path: PathBuf },
+    /// A new revocation list would refuse all peers of its CA, or undo revocations.
+    #[error("{path}: the revocation list of {issuer} {defect}", path = .path.display())]
+    WorseList {
+        path: PathBuf,
+        issuer: String,
+        /// The cause and the remedy.
+        defect: String,
+    },
+    /// No certificate would pass with a new file of authorities.
+    #[error("{path}: no certificate would pass with these CAs ({reason}): it needs a valid root CA, and with revocation \
+             lists a list of that root", path = .path.display())]
+    WorseAuthorities { path: PathBuf, reason: &'static str },
     /// The file has no key.
     #[error("{path}: no private key in PEM form (BEGIN PRIVATE KEY) in it ({reason}): name the key's file, \
              or append the key to the certificate", path = .path.display())]

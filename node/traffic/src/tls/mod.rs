@@ -32,6 +32,7 @@ mod ocsp;
 mod parsed;
 mod peer;
 pub mod pem;
+mod replacement;
 mod revocations;
 mod rules;
 mod scope;

@@ -1,6 +1,7 @@
 //! The settings and certificates for TLS with the clients of a service, kept up to date with the files while
 //! connections run.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
@@ -30,6 +31,7 @@ use super::ocsp;
 use super::peer::Verification;
 use super::session::server_ssl;
 use super::stamp::{Reported, Stamp};
+use crate::file_digests::FileDigests;
 
 /// Certificates, keys and settings of a service. Cheap to clone: all clones share one state.
 #[derive(Clone)]
@@ -131,6 +133,7 @@ impl ServerContext {
         }
         let assignments = kept.acme.issued().assign(&listen.ordered_names(), formers, unix_s());
         let mut sources = Sources::of_default(listen, kept, assignments.first());
+        sources.inherit_authorities(listen, kept);
         let directory =
             listen.client_authorities_directory.as_deref().map(authorities::digest).transpose()?;
         let load = |sources: &Sources| sources.load(listen, tickets, sources.stamp(directory));
@@ -197,8 +200,26 @@ impl ServerContext {
 
     /// Adds the certificates that a new process would not find in their files. Blocks on these.
     pub fn hand_over(&self, certificates: &mut InheritedCertificates) {
-        for entry in self.0.loaded.load_full().entries().filter(|entry| entry.has_changed_files()) {
+        let loaded = self.0.loaded.load_full();
+        for entry in loaded.entries().filter(|entry| entry.has_changed_files()) {
             certificates.add(entry, &self.0.served.load());
+        }
+        for authorities in loaded.entries().filter_map(|entry| entry.changed_authorities()) {
+            certificates.add_authorities(authorities);
+        }
+    }
+
+    /// Adds the digests of the CAs and revocation lists in use.
+    pub(crate) fn add_digests(&self, digests: &mut FileDigests) {
+        let loaded = self.0.loaded.load();
+        let entries = std::iter::once(&loaded.default).chain(loaded.names.entries());
+        for authorities in entries.filter_map(|entry| entry.authorities.as_ref()) {
+            authorities.add_digests(digests);
+        }
+        if let (Some(path), Some(digest)) =
+            (&self.0.listen.client_authorities_directory, loaded.default.stamp.directory)
+        {
+            digests.add(path, digest);
         }
     }
 
@@ -325,7 +346,13 @@ impl ServerContext {
         }
         let before = inner.loaded.load_full();
         let directory = before.default.stamp.directory;
-        let mut scan = Scan { inner, reported: &mut reported, directory, found: Reload::default() };
+        let mut scan = Scan {
+            inner,
+            reported: &mut reported,
+            directory,
+            default: &before.default,
+            found: Reload::default(),
+        };
         scan.authorities();
         let wanted = inner.listen.ordered_names();
         let assignments = inner.kept.acme.issued().assign(&wanted, &before.issued().collect(), unix_s());
@@ -356,7 +383,7 @@ impl ServerContext {
         let essential =
             [Some(&sources.paths.certificate), inner.listen.client_authorities_directory.as_ref()];
         let bad = essential.into_iter().flatten().find_map(|path| reported.get(path));
-        found.unusable = bad.map(|problem| problem.text().to_owned()).or(closed);
+        found.unusable = bad.map(|problem| problem.text().to_owned()).or(found.unusable).or(closed);
         found
     }
 }
@@ -390,6 +417,8 @@ struct Scan<'a> {
     reported: &'a mut HashMap<PathBuf, Reported>,
     /// The digest of the directory of authorities.
     directory: Option<[u8; 32]>,
+    /// The default certificate before this pass. A new name starts with its authorities.
+    default: &'a Entry,
     found: Reload,
 }
 
@@ -406,6 +435,30 @@ impl Scan<'_> {
         }
     }
 
+    /// `sources` with the CAs and lists that may replace those in use. A refused list so delays no renewal.
+    fn with_judged_authorities<'s>(
+        &mut self,
+        sources: &'s Sources,
+        before: Option<&Arc<Entry>>,
+    ) -> Cow<'s, Sources> {
+        let Some(former) = sources.former_authorities(before.map_or(self.default, |entry| entry)) else {
+            return Cow::Borrowed(sources);
+        };
+        let stamp = sources.client_stamp(&self.inner.listen, self.directory);
+        let (accepted, problem) = former.successor(stamp.clone());
+        // Names share the file of lists, and each may judge it by other CAs.
+        let key = sources.paths.certificate.join("authorities");
+        if let Some(problem) = problem {
+            self.found.unusable.get_or_insert_with(|| problem.to_string());
+            self.report(&key, stamp, problem);
+        } else {
+            self.reported.remove(&key);
+        }
+        let mut judged = sources.clone();
+        judged.accepted = Some(accepted);
+        Cow::Owned(judged)
+    }
+
     /// The current certificate of `sources`, or the former one if it cannot be used, or is worse for the clients of `names`.
     fn entry(
         &mut self,
@@ -413,6 +466,7 @@ impl Scan<'_> {
         before: Option<&Arc<Entry>>,
         names: &[String],
     ) -> Option<Arc<Entry>> {
+        let sources = &*self.with_judged_authorities(sources, before);
         let (path, stamp) = (&sources.paths.certificate, sources.stamp(self.directory));
         let client_stamp = sources.client_stamp(&self.inner.listen, self.directory);
         let unchanged = before.filter(|before| {
@@ -485,7 +539,15 @@ impl Scan<'_> {
 
     fn inherit(&mut self, sources: &Sources) -> Option<Arc<Entry>> {
         let Inner { listen, tickets, kept, .. } = self.inner;
-        let (entry, _) = sources.load_inherited(listen, tickets, kept, self.directory)?;
+        let mut sources = sources.clone();
+        sources.inherit_authorities(listen, kept);
+        let entry = match sources.load_inherited(listen, tickets, kept, self.directory) {
+            Some((entry, _)) => entry,
+            None if sources.accepted.is_some() => {
+                sources.load(listen, tickets, sources.stamp(self.directory)).ok()?
+            }
+            None => return None,
+        };
         self.found.changed += 1;
         Some(Arc::new(entry))
     }
@@ -548,8 +610,10 @@ impl Scan<'_> {
     fn report(&mut self, path: &Path, stamp: Stamp, problem: ContextError) {
         let reported = Reported::new(stamp, &problem);
         if self.reported.get(path) != Some(&reported) {
+            if self.found.problems.iter().all(|known| known.to_string() != reported.text()) {
+                self.found.problems.push(problem);
+            }
             self.reported.insert(path.to_owned(), reported);
-            self.found.problems.push(problem);
         }
     }
 }

@@ -7,6 +7,7 @@ use openssl::error::ErrorStack;
 use super::authorities::Authorities;
 use super::expiry::{Lifetime, Stage};
 use super::flaws::{Flaw, FlawKind, Review};
+use super::revocations::{ListIssuer, in_force};
 use super::session::subject;
 
 const RENEW_AUTHORITY: &str = "add its renewed certificate, or remove it if it is no longer used";
@@ -38,7 +39,8 @@ pub(super) struct Trust {
 struct Issuer {
     is_root: bool,
     lifetime: Lifetime,
-    list: Option<Lifetime>,
+    /// The newest first.
+    lists: Vec<Lifetime>,
 }
 
 impl Trust {
@@ -50,12 +52,15 @@ impl Trust {
             let issuer = Issuer {
                 is_root: name.try_cmp(certificate.issuer_name())?.is_eq(),
                 lifetime: Lifetime::of_one(certificate)?,
-                list: revocations.map(|lists| lists.lifetime(certificate)).transpose()?.flatten(),
+                lists: match revocations {
+                    Some(lists) => lists.lifetimes(ListIssuer::Trusted(certificate))?,
+                    None => Vec::new(),
+                },
             };
             issuers.push((subject(name), issuer));
         }
         // Of equal subjects, the map keeps the last.
-        issuers.sort_by_key(|(_, issuer)| (issuer.is_root, issuer.list.is_some(), issuer.lifetime.ends));
+        issuers.sort_by_key(|(_, issuer)| (issuer.is_root, !issuer.lists.is_empty(), issuer.lifetime.ends));
         let source = authorities.file.as_ref().or(authorities.directory.as_ref());
         Ok(Self {
             peers,
@@ -98,7 +103,8 @@ impl Trust {
             }
             let Some(file) = &self.lists else { continue };
             let affects_all = issuer.is_root && valid_roots == 1;
-            match issuer.list.filter(|list| list.begins <= now) {
+            let expired = issuer.lists.iter().copied().find(|list| list.ends < now);
+            match in_force(&issuer.lists, now).or(expired) {
                 _ if issuer.lifetime.ends < now => {}
                 Some(list) => {
                     let what = format!("the revocation list of {name} in {file}");

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use cygnet_config::model::TlsListen;
-use openssl::asn1::Asn1Time;
+use openssl::asn1::{Asn1Object, Asn1OctetString, Asn1Time};
 use openssl::bn::{BigNum, MsbOption};
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
@@ -113,7 +113,22 @@ pub(super) fn issue_with(
 
 /// A revocation list in PEM, which is valid from and until these seconds from now.
 pub(super) fn revocation_list(by: &Pair, revoked: &[&Pair], life: (i64, i64)) -> Vec<u8> {
+    revocation_list_with(by, revoked, life, None)
+}
+
+/// Like [`revocation_list`], with a critical extension of this OID whose value is the number 1.
+pub(super) fn revocation_list_with(
+    by: &Pair,
+    revoked: &[&Pair],
+    life: (i64, i64),
+    oid: Option<&str>,
+) -> Vec<u8> {
     let mut list = X509CrlBuilder::new().unwrap();
+    if let Some(oid) = oid {
+        let value = Asn1OctetString::new_from_bytes(&[2, 1, 1]).unwrap();
+        let extension = X509Extension::new_from_der(&Asn1Object::from_str(oid).unwrap(), true, &value);
+        list.append_extension(extension.unwrap()).unwrap();
+    }
     list.set_issuer_name(by.certificate.subject_name()).unwrap();
     list.set_last_update(&from_now(life.0)).unwrap();
     list.set_next_update(&from_now(life.1)).unwrap();

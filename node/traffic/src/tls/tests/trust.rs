@@ -1,11 +1,17 @@
 //! Revocation lists and the dates of authorities, beside the result of a real handshake.
 
+use std::sync::Arc;
+
 use cygnet_config::model::{TlsConnect, TlsListen};
 use openssl::x509::X509Crl;
 use openssl::x509::extension::ExtendedKeyUsage;
 
-use super::super::{ClientContext, FlawKind, ServerContext};
-use super::pki::{DAY, LEAF, Pair, Pki, Wish, issue, issue_with, key, now, revocation_list};
+use super::super::{
+    ClientContext, FlawKind, InheritedCertificates, KeptCertificates, ServerContext, TicketKeys,
+};
+use super::pki::{
+    DAY, LEAF, Pair, Pki, Wish, issue, issue_with, key, now, revocation_list, revocation_list_with,
+};
 use super::{ends, server, shake};
 
 fn guarded(pki: &Pki) -> TlsListen {
@@ -113,4 +119,102 @@ fn a_renewal_that_servers_would_refuse_replaces_no_working_certificate() {
     let renewed = issue_with("lb", &key(), Some(&pki.authority), LEAF, Some(usage));
     assert!(!succeeds(&holder(&pki, &renewed), &context));
     assert!(client.refresh().unusable.unwrap().contains("clientAuth") && succeeds(&client, &context));
+}
+
+const EARLY: (i64, i64) = (300, 30 * DAY);
+
+fn write_lists(pki: &Pki, lists: &[Vec<u8>]) {
+    pki.write("revoked.crl", &lists.concat());
+}
+
+#[test]
+fn a_worse_list_replaces_no_working_one_for_clients_or_servers() {
+    let pki = Pki::new();
+    let peers = [pki.leaf("a.test"), pki.leaf("a.test")];
+    let revoked = &[&peers[1]];
+    let lists = Some(pki.revoke(revoked));
+    let context = server(&TlsListen { client_revocations: lists.clone(), ..guarded(&pki) });
+    let connect =
+        TlsConnect { authorities: Some(pki.path("root.pem")), revocations: lists, ..TlsConnect::default() };
+    let client = ClientContext::new(&connect).unwrap();
+    let of_root = || revocation_list(&pki.root, &[], LEAF.life);
+    let of_authority = || revocation_list(&pki.authority, revoked, LEAF.life);
+    let namesake = issue(&pki.root_name(), None, Wish { authority: true, ..LEAF });
+    let recent = (-60, 30 * DAY);
+    for (cause, lists) in [
+        ("not valid yet", [revocation_list(&pki.root, &[], EARLY), of_authority()]),
+        ("not valid yet", [of_root(), revocation_list(&pki.authority, &[], EARLY)]),
+        ("has expired", [of_root(), revocation_list(&pki.authority, &[], (-600, -60))]),
+        ("is older", [of_root(), revocation_list(&pki.authority, &[], (-2 * DAY, 30 * DAY))]),
+        ("is missing", [Vec::new(), of_authority()]),
+        ("another key", [revocation_list(&namesake, &[], recent), of_authority()]),
+        ("TLS library", [revocation_list_with(&pki.root, &[], recent, Some("2.999.1")), of_authority()]),
+        ("delta", [of_root(), revocation_list_with(&pki.authority, &[], recent, Some("2.5.29.27"))]),
+    ] {
+        write_lists(&pki, &lists);
+        for first in [context.refresh(), client.refresh()] {
+            assert!(
+                first.problems.len() == 1 && first.problems[0].to_string().contains(cause),
+                "{cause}: {first:?}"
+            );
+        }
+        for again in [context.refresh(), client.refresh()] {
+            assert!(again.changed == 0 && again.problems.is_empty() && again.unusable.is_some(), "{again:?}");
+        }
+        for (peer, is_admitted) in peers.iter().zip([true, false]) {
+            assert_eq!(succeeds(&holder(&pki, peer), &context), is_admitted, "{cause}");
+            let as_server = server(&TlsListen::new(pki.store_together("own.pem", peer)));
+            assert_eq!(succeeds(&client, &as_server), is_admitted, "{cause}");
+        }
+    }
+    assert!(ClientContext::new(&connect).unwrap_err().to_string().contains("delta"));
+
+    // The next list may come ahead of its time, beside the current one.
+    write_lists(&pki, &[revocation_list(&pki.root, &[], EARLY), of_root(), of_authority()]);
+    assert_eq!((context.refresh().unusable, client.refresh().unusable), (None, None));
+    assert!(findings(&context).0.is_empty() && succeeds(&holder(&pki, &peers[0]), &context));
+}
+
+#[test]
+fn a_refused_list_delays_neither_another_list_nor_a_renewal_and_stays_out_after_an_upgrade() {
+    let pki = Pki::new();
+    let peers = [pki.leaf("anna"), pki.leaf("lost")];
+    let admitted = |context: &ServerContext| peers.each_ref().map(|it| succeeds(&holder(&pki, it), context));
+    let listen = TlsListen { client_revocations: Some(pki.revoke(&[])), ..guarded(&pki) };
+    let old = server(&listen);
+    write_lists(
+        &pki,
+        &[revocation_list(&pki.root, &[], EARLY), revocation_list(&pki.authority, &[&peers[1]], LEAF.life)],
+    );
+    pki.store("default", &issue("a.test", Some(&pki.authority), Wish { life: (-60, 20 * DAY), ..LEAF }));
+    assert!(old.refresh().unusable.is_some());
+    assert_eq!(admitted(&old), [true, false]);
+    assert!(old.lifetimes()[0].1.ends <= now() + 20 * DAY);
+
+    let mut inherited = InheritedCertificates::default();
+    old.hand_over(&mut inherited);
+    let kept = Arc::new(KeptCertificates::default());
+    kept.inherited.store(Arc::new(inherited));
+    let (new, problems) =
+        ServerContext::new(&listen, &Arc::new(TicketKeys::random().unwrap()), &kept).unwrap();
+    assert_eq!((problems.len(), admitted(&new)), (1, [true, false]));
+    pki.revoke(&[&peers[0], &peers[1]]);
+    assert_eq!((new.refresh().unusable, admitted(&new)), (None, [false, false]));
+}
+
+#[test]
+fn only_authorities_that_can_admit_a_client_replace_working_ones() {
+    let pki = Pki::new();
+    let context = server(&guarded(&pki));
+    let anna = holder(&pki, &pki.leaf("anna"));
+    let root = |life| issue("Next", None, Wish { life, authority: true });
+    for (authority, is_taken) in [
+        (&pki.authority, false),
+        (&root(EARLY), false),
+        (&root((-DAY, -60)), false),
+        (&root(LEAF.life), true),
+    ] {
+        pki.write("root.pem", &authority.certificate.to_pem().unwrap());
+        assert_eq!((context.refresh().unusable.is_none(), succeeds(&anna, &context)), (is_taken, !is_taken));
+    }
 }
