@@ -146,6 +146,8 @@ kinds! {
     CertificateUnusable = "certificate-unusable", None;
     /// The nodes have different certificates for a service.
     CertificatesDiffer = "certificates-differ", None;
+    /// A password file, list, page, CA or revocation list differs between the nodes. See docs/reference/local-files.md.
+    FilesDiffer = "files-differ", None;
     /// The key of session tickets is overdue.
     TicketKeyOld = "ticket-key-old", None;
     /// The country database cannot be used.

@@ -3,6 +3,7 @@
 mod change;
 mod explain;
 mod import;
+mod next_start;
 mod schema;
 mod stale;
 mod supervision;
@@ -49,6 +50,7 @@ enum Verb {
     /// Check node files, a cluster file or directory, or both against each other
     ///
     /// With FILE, it needs no node. Notes name the files that this machine lacks, and whatever a running standalone node would refuse to reload.
+    /// For the running node's own files, it fails if a reload or the next start would.
     #[command(after_help = "Example: cygnet config check /etc/cygnet/node.toml cluster.toml")]
     Check {
         /// The node files and the cluster file to check [default: what `cygnet reload` would read]
@@ -307,6 +309,7 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
     if !problems.is_empty() {
         return Err(ApiError::invalid(problems).into());
     }
+    next_start::check(paths, session)?;
     if session.screen.is_json() {
         session.screen.json(&CheckedFiles { ok: true, files })?;
     } else {

@@ -76,6 +76,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/features/dns/validate.rs",
     "node/daemon/src/features/hooks/status.rs",
     "node/daemon/src/features/machines/status.rs",
+    "node/daemon/src/features/local_files/comparison.rs",
     "node/daemon/src/features/probes/beacons.rs",
     "node/daemon/src/features/probes/core.rs",
     "node/daemon/src/features/probes/demand.rs",

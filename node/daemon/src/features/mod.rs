@@ -13,6 +13,7 @@ pub mod events;
 pub mod forward;
 pub mod health;
 pub mod hooks;
+pub(crate) mod local_files;
 pub mod machines;
 pub(crate) mod node_check;
 pub mod node_mode;

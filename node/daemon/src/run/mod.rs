@@ -6,6 +6,7 @@
 
 mod args;
 mod layout;
+mod next_start;
 mod node;
 mod routes;
 pub mod standalone;

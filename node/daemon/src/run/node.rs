@@ -144,6 +144,7 @@ impl Node {
             traffic: traffic.clone(),
             servers: servers.clone(),
             health: health.clone(),
+            local_files: Arc::default(),
             expiry: expiry.clone(),
             acme: acme.clone(),
             names: names.clone(),
@@ -310,6 +311,7 @@ impl Node {
             routes::routes(routes::Handles {
                 layout: self.layout.clone(),
                 reloader: self.reloader.clone(),
+                traffic: self.traffic.clone(),
                 upgrade: self.upgrader.state.clone(),
             }),
             servers::routes::routes(self.servers.clone()),
@@ -388,6 +390,7 @@ impl Node {
             traffic.clone(),
             self.kept.clone(),
             self.expiry.clone(),
+            self.status.local_files.clone(),
         ));
         tasks.spawn(page::serve(page::Handles {
             node: node(),

@@ -1,4 +1,4 @@
-//! The routes that concern the node's own files and process: its setup, and reloads.
+//! The routes that concern the node's own files and process: its setup, reloads, and its next start.
 
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use cygnet_netlink::process::privilege::Privilege;
 use tokio::task::spawn_blocking;
 
 use super::layout::Layout;
+use super::next_start;
 use super::standalone::Reloader;
 use crate::base::api::handler::body;
 use crate::base::api::roles::ConnectedCaller;
@@ -20,17 +21,20 @@ use crate::operations::configuration::status::shell_word;
 use crate::operations::upgrade::UpgradeState;
 use crate::operations::upgrade::predecessor::describe_move;
 use crate::reporting::page::loopback;
+use crate::shared::context::Traffic;
 use crate::types::configuration::{ConfigText, Reload, Setup};
 
 pub(super) struct Handles {
     pub(super) layout: Layout,
     pub(super) reloader: Arc<Reloader>,
+    pub(super) traffic: Option<Arc<Traffic>>,
     pub(super) upgrade: Arc<UpgradeState>,
 }
 
 pub(super) fn routes(handles: Handles) -> Router {
     Router::new()
         .route("/v1/setup", get(setup))
+        .route("/v1/setup/check", post(check_setup))
         .route("/v1/reload", post(reload))
         .route("/v1/reload/check", post(check))
         .with_state(Arc::new(handles))
@@ -56,6 +60,14 @@ async fn setup(State(handles): State<Arc<Handles>>) -> Response {
         blocking_move: describe_move(node),
     };
     respond(async { Ok(setup) }).await
+}
+
+async fn check_setup(State(handles): State<Arc<Handles>>) -> Response {
+    respond(async {
+        next_start::check(handles.layout.clone(), &handles.reloader, handles.traffic.clone()).await?;
+        Ok(serde_json::json!({ "ok": true }))
+    })
+    .await
 }
 
 /// True if that is unknown, because a needless upgrade does no harm.

@@ -191,6 +191,9 @@ pub struct FileFacts {
     /// Why a standalone node has refused the file as it is now, one problem per line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
+    /// A description of the cluster file that a standalone node skips, because it is named `node.toml`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub misnamed: Option<String>,
 }
 
 /// `POST /v1/config/rollback`: applies the text of an older version again.

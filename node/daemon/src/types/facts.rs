@@ -123,10 +123,13 @@ impl Facts {
         self.members.len() == 1 && self.vips.is_empty()
     }
 
-    /// A public page must not show where the files of the sites are.
+    /// A public page must not show where the files of the sites are, nor a digest against which passwords could be guessed.
     pub(crate) fn hide_directories(&mut self) {
         for service in &mut self.services {
             service.directories.clear();
+        }
+        for report in self.members.iter_mut().filter_map(|member| member.report.as_mut()) {
+            report.local_files.digests.clear();
         }
     }
 }

@@ -19,6 +19,7 @@ pub mod forward;
 pub mod health;
 pub mod hooks;
 pub mod load;
+pub mod local_files;
 pub mod machines;
 pub mod obstacle;
 pub mod probes;

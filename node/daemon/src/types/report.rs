@@ -12,6 +12,7 @@ use crate::types::findings::Condition;
 use crate::types::forward::FormerService;
 use crate::types::health::HealthReport;
 use crate::types::hooks::{FailingHook, HooksReport};
+use crate::types::local_files::LocalFilesReport;
 use crate::types::obstacle::Obstacle;
 use crate::types::probes::ProbeReport;
 use crate::types::traffic_report::TrafficReport;
@@ -88,6 +89,9 @@ pub struct NodeReport {
     /// A digest of the `index.html` in each service's directories of `files`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub index_digests: BTreeMap<String, u32>,
+    /// The digests of the files that each node reads from its own disk, and their differences.
+    #[serde(default, skip_serializing_if = "LocalFilesReport::is_empty")]
+    pub local_files: LocalFilesReport,
     /// The services whose certificates clients refuse; `None` if the node has not checked them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_certificates: Option<Unable>,
@@ -196,6 +200,7 @@ impl NodeReport {
         let traffic = TrafficReport::default();
         let (roles, certificates) = (BTreeMap::new(), BTreeMap::new());
         let mut short = Self { ready_reason, roles, certificates, health: None, traffic, ..short };
+        short.local_files = LocalFilesReport::default();
         if let Some(claims) = short.hooks.as_mut().and_then(|hooks| hooks.claims.as_mut()) {
             claims.vips.clear();
         }

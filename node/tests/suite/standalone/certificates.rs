@@ -39,7 +39,7 @@ fn upgrades_keep_the_certificates_whose_files_have_broken_until_these_are_repair
 
     let checked = user.cygnet("config check site.toml");
     assert!(
-        checked.ok() && SITES[1..4].iter().all(|name| checked.out.contains(&format!("{name}.crt"))),
+        !checked.ok() && SITES[1..].iter().all(|name| checked.err.contains(&format!("{name}.crt"))),
         "{checked:?}"
     );
     for _ in 0..2 {

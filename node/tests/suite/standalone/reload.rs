@@ -52,7 +52,10 @@ fn check_and_reload_name_the_file_and_line_of_whatever_is_refused() {
         (on_taken_port, true, "sites/zoo.toml:3:"),
     ] {
         user.write("sites/zoo.toml", &text);
-        let checked = user.cygnet("config check sites");
+        assert_fails(&user.cygnet("config check sites"), 1, &[position]);
+        // A copy may be meant for another machine.
+        assert!(user.run("mkdir -p copy && cp -r sites copy").ok());
+        let checked = user.cygnet("config check copy/sites");
         let printed = if is_valid { &checked.out } else { &checked.err };
         assert!(checked.ok() == is_valid && printed.contains(position), "{checked:?}");
         assert_fails(&user.cygnet("reload"), 1, &[position, "v1 still runs"]);
@@ -60,6 +63,19 @@ fn check_and_reload_name_the_file_and_line_of_whatever_is_refused() {
     }
     assert!(user.run("chmod 0 sites/zoo.toml").ok());
     assert!(user.cygnet("config check sites/www.toml").out.contains("zoo.toml: Permission denied"));
+}
+
+#[test]
+fn a_site_with_the_name_of_the_node_file_is_reported() {
+    let user = serve_directory();
+    user.write("sites/node.toml", &blog(&user));
+    for command in ["config check", "reload", "status"] {
+        let shown = user.cygnet(command);
+        assert!(shown.out.contains("sites/node.toml is not served"), "{shown:?}");
+    }
+    let moved = user.run(r#"mv sites/node.toml "$(dirname "$(find . -name cygnet.sock)")""#);
+    assert!(moved.ok(), "{moved:?}");
+    assert_fails(&user.cygnet("config check"), 1, &["the next start would fail", "rename"]);
 }
 
 #[test]

@@ -14,7 +14,8 @@ use super::roles::{ConnectedCaller, Role};
 use super::types::{ApiError, ErrorCode};
 
 /// The routes that parse whole configurations. Readers get one at a time.
-const PARSING: [&str; 8] = [
+const PARSING: [&str; 9] = [
+    "/v1/setup/check",
     "/v1/reload",
     "/v1/reload/check",
     "/v1/config",

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::expiry::ExpiryMonitor;
 use crate::base::costly::Throttle;
 use crate::features::countries;
+use crate::features::local_files::LocalFiles;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::running::Running;
 
@@ -39,6 +40,7 @@ pub(crate) async fn watch(
     traffic: Arc<Traffic>,
     kept: Arc<KeptCertificates>,
     expiry: Arc<ExpiryMonitor>,
+    local_files: Arc<LocalFiles>,
 ) {
     let mut pause = Duration::ZERO;
     let mut reviewed: Option<Reviewed> = None;
@@ -69,6 +71,7 @@ pub(crate) async fn watch(
             rotated = Instant::now();
         }
         let (node, traffic, expiry) = (Arc::clone(&node), Arc::clone(&traffic), Arc::clone(&expiry));
+        let local_files = Arc::clone(&local_files);
         let last = reviewed.take();
         // Files may be on a slow disk, or on another machine.
         let pass = tokio::task::spawn_blocking(move || {
@@ -80,6 +83,9 @@ pub(crate) async fn watch(
                     _ => review(&node, &traffic, &expiry, &current),
                 };
                 finish(&node, &traffic, &expiry, reloaded, rotate);
+                if !node.config.standalone {
+                    local_files.update(&current, &traffic.registry.file_digests(), pause);
+                }
                 reviewed
             })
         });
@@ -118,7 +124,7 @@ fn review(
 
 /// Reports the results, reloads the country database, and rotates the ticket keys.
 fn finish(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, reloaded: Refreshed, rotate: bool) {
-    record(&node.events, &reloaded.faults);
+    record_reload(&node.events, &reloaded);
     // New settings whose files are missing leave the old ones in use, too.
     let kept = node.running.borrow().faults.iter().filter(|fault| fault.kept).cloned().collect::<Vec<_>>();
     let kept = kept.into_iter().map(|fault| (fault.service.to_string(), fault.text));
@@ -126,24 +132,24 @@ fn finish(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, reloade
     if let Some(countries) = traffic.registry.countries() {
         countries::reload(&node.events, &countries);
     }
+    if rotate && let Err(error) = traffic.registry.rotate_tickets() {
+        let what = "the session ticket keys cannot be rotated; the old ones stay in use";
+        node.events.record(Severity::Warning, "node", what, error.to_string());
+    }
+}
+
+/// Reports the files that were read again, and the new faults.
+pub(crate) fn record_reload(events: &EventLog, reloaded: &Refreshed) {
+    record(events, &reloaded.faults);
     if reloaded.changed > 0 {
         let what = match reloaded.changed {
             1 => "a new certificate or OCSP response is in use".to_owned(),
             count => format!("{count} new certificates or OCSP responses are in use"),
         };
-        node.events.record(Severity::Info, "node", what, "");
+        events.record(Severity::Info, "node", what, "");
     }
-    for path in reloaded.rule_files {
-        node.events.record(
-            Severity::Info,
-            "node",
-            format!("{} was reloaded", path.display()),
-            "it has changed",
-        );
-    }
-    if rotate && let Err(error) = traffic.registry.rotate_tickets() {
-        let what = "the session ticket keys cannot be rotated; the old ones stay in use";
-        node.events.record(Severity::Warning, "node", what, error.to_string());
+    for path in &reloaded.rule_files {
+        events.record(Severity::Info, "node", format!("{} was reloaded", path.display()), "it has changed");
     }
 }
 

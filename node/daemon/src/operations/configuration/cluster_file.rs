@@ -16,7 +16,7 @@ use cygnet_ha::state::Configuration;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::source::Source;
+use super::source::{Source, misnamed_file};
 use super::stamps::Stamps;
 use crate::shared::context::NodeContext;
 use crate::shared::parsed;
@@ -54,6 +54,7 @@ struct Comparison {
     relation: Relation,
     /// The content that the last reload has refused, and why.
     refused: Option<(Content, String)>,
+    misnamed: Option<String>,
 }
 
 impl Comparison {
@@ -102,6 +103,7 @@ impl ClusterFile {
             reload_pid: is_standalone.then(std::process::id),
             edited,
             unreadable: content.and_then(|content| content.as_ref().err().cloned()),
+            misnamed: comparison.misnamed.clone(),
             refused: refused.map(|(_, why)| why.clone()),
         })
     }
@@ -134,6 +136,10 @@ impl ClusterFile {
 
     fn compare(&self) {
         let is_standalone = self.node.config.standalone;
+        if is_standalone {
+            let misnamed = misnamed_file(self.path());
+            self.comparison().misnamed = misnamed;
+        }
         let replicated = Arc::clone(&self.node.replicated.borrow());
         let digest = replicated.configuration.digest();
         // The lock is not held during I/O, which may hang.

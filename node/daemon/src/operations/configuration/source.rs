@@ -94,11 +94,24 @@ pub(crate) fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// A note for each file in `conf.d` that is skipped only because it has nginx's extension.
+/// A note for each file that is skipped only because of its name: that of the node file, or nginx's extension in `conf.d`.
 #[must_use]
 pub fn skipped_files(directory: &Path) -> Vec<String> {
     let files = with_extension(&directory.join(SUBDIRECTORY), ".conf").unwrap_or_default();
-    files.iter().map(|file| format!("{} is not read; its name must end in .toml", file.display())).collect()
+    let notes =
+        files.iter().map(|file| format!("{} is not read; its name must end in .toml", file.display()));
+    notes.chain(misnamed_file(directory).map(|what| format!("{what}; rename it"))).collect()
+}
+
+/// Describes a cluster file that has the name of the node file, such as the site of a Node.js application.
+pub(super) fn misnamed_file(directory: &Path) -> Option<String> {
+    let is_cluster_file = |file: &PathBuf| {
+        read_file(file)
+            .is_ok_and(|text| cygnet_config::certain_kind(&text) == Some(cygnet_config::FileKind::Cluster))
+    };
+    let files = [directory.join(NODE_FILE), directory.join(SUBDIRECTORY).join(NODE_FILE)];
+    let file = files.into_iter().find(is_cluster_file)?;
+    Some(format!("{} is not served, because that name is reserved for the node file", file.display()))
 }
 
 fn toml_files(directory: &Path) -> io::Result<Vec<PathBuf>> {

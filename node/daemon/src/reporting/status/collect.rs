@@ -30,6 +30,7 @@ use crate::features::dns::HostNames;
 use crate::features::forward::ForwardState;
 use crate::features::health::Monitor;
 use crate::features::hooks::Hooks;
+use crate::features::local_files::LocalFiles;
 use crate::features::old_processes::OldProcesses;
 use crate::features::probes::Closed;
 use crate::features::responses::ResponseMonitor;
@@ -69,6 +70,7 @@ pub(crate) struct StatusCollector {
     pub(crate) servers: Arc<Servers>,
     pub(crate) health: Arc<Monitor>,
     pub(crate) expiry: Arc<ExpiryMonitor>,
+    pub(crate) local_files: Arc<LocalFiles>,
     pub(crate) acme: Arc<Acme>,
     pub(crate) names: Arc<HostNames>,
     pub(crate) hooks: Arc<Hooks>,
@@ -180,6 +182,7 @@ impl FactSource for StatusCollector {
                 .take(CERTIFICATES_REPORTED)
                 .collect(),
             index_digests: indexes.map(|(service, digest)| (service.to_owned(), digest)).collect(),
+            local_files: self.local_files.report(&self.node, running.version),
             refused_certificates: self.expiry.flaws.report(running.version),
             traffic,
             former_services: self.forward.former_services(),

@@ -6,6 +6,7 @@ use cygnet_ha::spread::SpreadRole;
 use cygnet_ha::vip::Role;
 
 use crate::features::cluster::status::{has_stopped_log, runs_diverged_config, version_behind};
+use crate::features::local_files;
 use crate::types::facts::{ConfigFacts, Facts, MemberFacts};
 use crate::types::findings::{Condition, Verdict};
 use crate::types::report::Unfit;
@@ -117,6 +118,7 @@ fn describe_sync(facts: &Facts) -> String {
     on("behind", &|member| version_behind(facts, member).is_some())
         .or_else(|| on("stopped", &has_stopped_log))
         .or_else(|| on("unknown", &|member| member.current_report().is_none()))
+        .or_else(|| local_files::status::differences(facts).next().map(|_| "files differ".to_owned()))
         .unwrap_or_else(|| "in sync".to_owned())
 }
 

@@ -3,7 +3,9 @@
 use cygnet_ha::events::ConditionKind as Kind;
 
 use super::{local, services, vips};
-use crate::features::{acme, certificates, cluster, dns, forward, hooks, machines, probes, spread};
+use crate::features::{
+    acme, certificates, cluster, dns, forward, hooks, local_files, machines, probes, spread,
+};
 use crate::operations::configuration;
 use crate::types::facts::Facts;
 use crate::types::findings::{Findings, degraded, node};
@@ -21,6 +23,7 @@ pub(crate) fn findings(facts: &Facts) -> Findings {
     services::reasons(facts, &mut found);
     probes::status::reasons(facts, &mut found);
     certificates::status::reasons(facts, &mut found);
+    local_files::status::reasons(facts, &mut found);
     acme::status::reasons(&facts.node, &facts.acme, &facts.certificate_flaws, &mut found);
     if let Some(forward) = &facts.forward {
         forward::status::reasons(&facts.node, forward, &facts.members, &mut found);

@@ -159,6 +159,13 @@ impl Reloader {
         self.check(role, read, difference).await
     }
 
+    /// Fails as a reload of the node's own files would, and otherwise returns their configuration.
+    pub(crate) async fn rehearse_own_files(&self) -> Result<Arc<ClusterConfig>, Refusal> {
+        let read = self.readable(&self.read().await)?.config_text().map_err(ApiError::invalid)?;
+        self.check(Role::Host, &read, consequences).await?;
+        Ok(parsed::cluster(&read.text, &read.file).map_err(ApiError::invalid)?)
+    }
+
     /// Runs all checks of a text, and returns what it would change.
     async fn check(&self, role: Role, read: &ConfigText, compare: Compare) -> Result<ConfigDiff, Refusal> {
         let (manager, ConfigText { text, file }) = (&*self.configuration, read);

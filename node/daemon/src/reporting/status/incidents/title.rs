@@ -89,6 +89,7 @@ fn predicate(kind: Kind) -> Predicate {
         Kind::CertificateMissing => Has("no certificate yet"),
         Kind::CertificateUnusable => Has("an unusable certificate file"),
         Kind::CertificatesDiffer => Has("different certificates on the nodes"),
+        Kind::FilesDiffer => Has("different files on the nodes"),
         Kind::TicketKeyOld => Has("an old session ticket key"),
         Kind::CountriesUnusable => Has("an unusable country database"),
         Kind::FirewallBlocks => Has("a firewall that blocks forwarding"),

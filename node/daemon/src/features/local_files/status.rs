@@ -1,0 +1,43 @@
+//! The status lines of files that differ between the nodes. They come from the reports, so a witness shows them too. Pure.
+
+use std::collections::BTreeSet;
+
+use cygnet_ha::events::ConditionKind as Kind;
+
+use crate::types::facts::Facts;
+use crate::types::findings::{Findings, degraded, note};
+use crate::types::local_files::{FileDifference, LocalFileKind};
+
+/// The reported differences, each with the node that reports it.
+pub(crate) fn differences(facts: &Facts) -> impl Iterator<Item = (&str, &FileDifference)> {
+    facts.members.iter().flat_map(|member| {
+        let reported = member.current_report().into_iter().flat_map(|report| &report.local_files.differences);
+        reported.map(move |difference| (member.name.as_str(), difference))
+    })
+}
+
+pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
+    let mut shown = BTreeSet::new();
+    for (reporter, FileDifference { node, kind, path, more, is_exact }) in differences(facts) {
+        let mut nodes = [reporter, node.as_str()];
+        nodes.sort_unstable();
+        if !shown.insert((nodes, kind)) {
+            continue;
+        }
+        let files = match (more, is_exact) {
+            (0, _) => format!("{path} differs"),
+            (_, true) => format!("{path} and {more} more differ"),
+            (_, false) => format!("{path}, or some of {more} files after it in alphabetical order, differ"),
+        };
+        let what = format!("{files} between {}", nodes.join(" and "));
+        let share = format!(
+            "write \"shared:{path}\" in the cluster file, and run `cygnet config apply` on the node with the right file"
+        );
+        let reason = match kind {
+            LocalFileKind::Page => note(what, share),
+            LocalFileKind::Directory => degraded(what, "put the same CAs into that directory on all nodes"),
+            LocalFileKind::Access => degraded(what, share),
+        };
+        found.add(Kind::FilesDiffer, "config", reason);
+    }
+}
