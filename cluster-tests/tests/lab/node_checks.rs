@@ -10,23 +10,27 @@ use cygnet_lab::peers::cygnet::ClusterSettings;
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::{enter, wait};
 
-use super::probes::wait_for;
+use super::probes::{is_refused, wait_for};
 
 fn with(more: String) -> ClusterSettings {
     ClusterSettings { more, ..ClusterSettings::default() }
 }
 
 #[test]
-fn a_node_that_starts_without_the_program_of_a_hook_shows_on_the_other() -> Result<()> {
+fn a_node_that_starts_without_the_program_of_a_hook_shows_on_the_other_and_gets_no_address() -> Result<()> {
     enter::once(|| {
         let program = format!("{}/notify", enter::FILES);
         symlink("/bin/true", &program)?;
-        let hook = format!("[[hook]]\nname = 'notify'\nevents = ['server-down']\ncommand = ['{program}']\n");
+        let hook = format!(
+            "[[hook]]\nname = 'notify'\nevents = ['active']\nlatest_only = true\ncommand = ['{program}']\n"
+        );
         let mut all = CygnetPair::start(&with(hook))?;
         all.node_mut("lb2")?.stop()?;
         fs::remove_file(&program)?;
         all.restart("lb2")?;
         wait_for(all.node("lb1")?, &["DEGRADED ", "lb2: it lacks", "hook[notify].command"])?;
+        wait_for(all.node("lb1")?, &["lb2 cannot serve vip www"])?;
+        is_refused(all.node("lb1")?, &["switchover", "--yes"], "hook notify cannot run")?;
         symlink("/bin/true", &program)?;
         wait_for(all.node("lb1")?, &["OK "])
     })

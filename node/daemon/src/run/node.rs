@@ -127,6 +127,7 @@ impl Node {
             has_served_before: node.replicated.borrow().version() > 0,
         });
         let servers = Arc::new(Servers {
+            unassignable: Arc::default(),
             drains: Arc::new(Drains::new(node.clone(), peers.clone(), overlay)),
             node: node.clone(),
             traffic: traffic.clone(),
@@ -412,7 +413,7 @@ impl Node {
         tasks.spawn(self.when_in_charge(self.servers.drains.clone().commit_pending()));
         tasks.spawn(self.when_in_charge(self.transparent.clone().run(node())));
         tasks.spawn(watch_mode::run(node(), self.unserved_vips.clone()));
-        tasks.spawn(node_check::run(node(), self.kept.clone()));
+        tasks.spawn(node_check::run(node(), self.kept.clone(), self.servers.unassignable.clone()));
         tasks.spawn(connect_test::run(self.health.clone()));
         tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
         tasks.spawn(dns::other_family::watch(self.names.clone(), self.health.clone()));

@@ -5,20 +5,24 @@
 
 pub(crate) mod peers;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::Problem;
 use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_ha::events::Fault;
+use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::plan::check_files;
 use cygnet_traffic::tls::KeptCertificates;
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::base::secrets::passwords;
 use crate::features::{acme, hooks};
 use crate::shared::context::NodeContext;
+use crate::types::findings::VIP;
 
 const UNUSABLE: Fault = Fault::alert(
     "node",
@@ -30,8 +34,24 @@ const UNUSABLE: Fault = Fault::alert(
 const INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Why this node cannot run the hook that assigns an address to its holder, by the name of the address.
+#[derive(Default)]
+pub(crate) struct Unassignable(watch::Sender<BTreeMap<String, String>>);
+
+impl Unassignable {
+    /// Why an address should not move here. Its holder has no need of the hook.
+    pub(crate) fn problem(&self, views: &[VipView], vip: &str) -> Option<String> {
+        let why = self.0.borrow().get(vip).cloned()?;
+        views.iter().any(|view| view.name == vip && view.role != Role::Active).then_some(why)
+    }
+}
+
 /// Runs until it is dropped.
-pub(crate) async fn run(node: Arc<NodeContext>, kept: Arc<KeptCertificates>) {
+pub(crate) async fn run(
+    node: Arc<NodeContext>,
+    kept: Arc<KeptCertificates>,
+    unassignable: Arc<Unassignable>,
+) {
     let mut running = node.running.clone();
     loop {
         let cluster = Arc::clone(&running.borrow().configured);
@@ -39,9 +59,10 @@ pub(crate) async fn run(node: Arc<NodeContext>, kept: Arc<KeptCertificates>) {
             let config = Arc::clone(&node.config);
             let cluster = Arc::clone(&cluster);
             let kept = Arc::clone(&kept);
-            move || problems(&config, &cluster, &kept)
+            move || (problems(&config, &cluster, &kept), unassignable_vips(&cluster))
         });
-        let problems = checking.await.unwrap_or_default();
+        let (problems, vips) = checking.await.unwrap_or_default();
+        unassignable.0.send_replace(vips);
         let lines: Vec<String> = problems.iter().map(|it| format!("{}: {}", it.key, it.what)).collect();
         node.events.set_fault(&UNUSABLE, (!lines.is_empty()).then(|| lines.join("; ")));
 
@@ -65,6 +86,19 @@ fn problems(node: &NodeConfig, cluster: &ClusterConfig, kept: &Arc<KeptCertifica
     problems.extend(check_files(&dormant, None, kept));
     problems.extend(acme::preflight::problems(node, &dormant, &ClusterConfig::default(), kept));
     problems
+}
+
+fn unassignable_vips(cluster: &ClusterConfig) -> BTreeMap<String, String> {
+    let mut found = BTreeMap::new();
+    for hook in &cluster.hooks {
+        let Some(why) = hook.command.first().and_then(|it| hooks::command::why_not_executable(it)) else {
+            continue;
+        };
+        for vip in cluster.vips.iter().filter(|vip| hook.follows_holder(&format!("{VIP}{}", vip.name))) {
+            found.insert(vip.name.clone(), format!("hook {} cannot run: {why}", hook.name));
+        }
+    }
+    found
 }
 
 #[cfg(test)]

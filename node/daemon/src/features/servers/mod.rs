@@ -29,6 +29,7 @@ use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::dsr::DsrState;
 use crate::features::forward::ForwardState;
 use crate::features::health::{Monitor, local};
+use crate::features::node_check::Unassignable;
 use crate::features::old_processes::OldProcesses;
 use crate::features::outages::Outages;
 use crate::features::probes::Probes;
@@ -52,6 +53,7 @@ pub(crate) struct Servers {
     pub(crate) outages: Arc<Outages>,
     pub(crate) probes: Arc<Probes>,
     pub(crate) expiry: Arc<ExpiryMonitor>,
+    pub(crate) unassignable: Arc<Unassignable>,
     pub(crate) drains: Arc<Drains>,
     pub(crate) old: Arc<OldProcesses>,
 }
@@ -167,7 +169,9 @@ impl Servers {
                 false => Decision::default(),
             },
             program_problem: &|vip| {
-                local::problem(&self.health, vip).or_else(|| holder_problem(&views, &vip.name))
+                local::problem(&self.health, vip)
+                    .or_else(|| holder_problem(&views, &vip.name))
+                    .or_else(|| self.unassignable.problem(&views, &vip.name))
             },
             hung_worker,
         };

@@ -534,6 +534,14 @@ mod tests {
             (cluster(SERVER, ""), cluster(SERVER, &page("/etc/cygnet/public/a.html")), None),
             (cluster(SERVER, ""), cluster(SERVER, users), None),
             (
+                cluster(SERVER, ""),
+                cluster(
+                    SERVER,
+                    "[[vip]]\nname = 'v'\naddress = '192.0.2.9'\nid = 9\ncheck.command = ['/bin/true']",
+                ),
+                Some("command of vip v"),
+            ),
+            (
                 cluster(SERVER, users),
                 cluster(SERVER, &page("/etc/cygnet/users")),
                 Some("not below /etc/cygnet/public"),
