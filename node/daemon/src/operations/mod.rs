@@ -3,6 +3,7 @@
 pub mod configuration;
 pub mod drain;
 pub mod drill;
+pub mod joining;
 pub mod reconciler;
 pub mod switchover;
 pub mod upgrade;

@@ -160,7 +160,7 @@ pub(crate) fn with_real_file(objection: &str, file: &str, text: &str) -> String 
 }
 
 /// The problems with this node's kernel, interfaces and addresses.
-fn network_problems(
+pub(crate) fn network_problems(
     node: &NodeConfig,
     checked: &Checked,
     running: &ClusterConfig,
