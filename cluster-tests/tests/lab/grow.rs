@@ -1,5 +1,7 @@
 //! One machine grows into a pair while it serves.
 
+mod shared_files;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -116,7 +118,7 @@ fn no_request_fails_and_the_second_node_serves_the_same_certificate_and_sticky_c
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(own(PORT)))?;
         let printed = run("lb1", GROW, 0)?;
         ensure!(pair.lab.holders(VIP)? == ["lb1"], "{printed}");
-        ensure!(printed.contains("the second machine needs"), "Pebble's CA file is not named: {printed}");
+        ensure!(printed.contains("it shares"), "Pebble's CA file is not named: {printed}");
         let join = printed.lines().find_map(|line| line.strip_prefix("  cygnet ")).context("no command")?;
         // The nodes of the lab share their host name.
         ensure!(run("lb2", &format!("{join} --config lb2/node.toml"), 6)?.contains("--name"));

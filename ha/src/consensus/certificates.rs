@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::encryption::SecretCipher;
 use super::handle::{Committed, Handle, ProposeError};
+use super::shared::Shared;
 use crate::clock::unix_ms;
 use crate::state::certificates::CERTIFICATE_BYTES_MAX;
 use crate::state::{Certificates, CommandError, Kind, PutCertificate, RemoveCertificate};
@@ -76,11 +77,7 @@ impl Handle {
     }
 
     pub(super) fn cipher(&self) -> Result<SecretCipher, ProposeError> {
-        let Some(security) = &self.shared.settings.security else { return Err(ProposeError::NoSecret) };
-        let current = security.current();
-        let Some(signer) = &current.credentials.signer else { return Err(ProposeError::Locked) };
-        SecretCipher::new(signer, &self.shared.settings.cluster)
-            .map_err(|error| ProposeError::Stopped(error.to_string()))
+        self.shared.cipher()
     }
 
     /// Removes a stored certificate that the configuration does not use.
@@ -89,5 +86,15 @@ impl Handle {
     /// As [`Handle::put_certificate`].
     pub async fn remove_certificate(&self, name: &str) -> Result<Committed, ProposeError> {
         self.propose(Kind::RemoveCertificate(RemoveCertificate { name: name.to_owned() })).await
+    }
+}
+
+impl Shared {
+    pub(super) fn cipher(&self) -> Result<SecretCipher, ProposeError> {
+        let Some(security) = &self.settings.security else { return Err(ProposeError::NoSecret) };
+        let current = security.current();
+        let Some(signer) = &current.credentials.signer else { return Err(ProposeError::Locked) };
+        SecretCipher::new(signer, &self.settings.cluster)
+            .map_err(|error| ProposeError::Stopped(error.to_string()))
     }
 }

@@ -19,12 +19,14 @@ const TAG: usize = 16;
 const TICKETS: &[u8] = b"cygnet session ticket keys 1";
 const CERTIFICATES: &[u8] = b"cygnet certificates 1";
 const ACME: &[u8] = b"cygnet acme 1";
+const FILES: &[u8] = b"cygnet files 1";
 
-/// Encrypts and decrypts ticket keys, and certificates with their private keys.
+/// Encrypts and decrypts ticket keys, certificates with their private keys, and the files of configurations.
 pub(super) struct SecretCipher {
     tickets: [u8; 32],
     certificates: [u8; 32],
     acme: [u8; 32],
+    files: [u8; 32],
     cluster: String,
 }
 
@@ -44,7 +46,13 @@ impl SecretCipher {
             Ok::<_, ErrorStack>(key)
         };
         let (tickets, certificates) = (derive(TICKETS)?, derive(CERTIFICATES)?);
-        Ok(Self { tickets, certificates, acme: derive(ACME)?, cluster: cluster.to_owned() })
+        Ok(Self {
+            tickets,
+            certificates,
+            acme: derive(ACME)?,
+            files: derive(FILES)?,
+            cluster: cluster.to_owned(),
+        })
     }
 
     /// Encrypts a ticket key, with its number as associated data.
@@ -76,6 +84,16 @@ impl SecretCipher {
     /// Decrypts such a key; `None` if it belongs to another record or cluster, or is damaged.
     pub(super) fn decrypt_acme(&self, name: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
         decrypt(&self.acme, &self.associated_data(ACME, name.as_bytes()), encrypted)
+    }
+
+    /// Encrypts a file of a configuration, bound to its digest.
+    pub(super) fn encrypt_file(&self, digest: &str, content: &[u8]) -> Result<Vec<u8>, ErrorStack> {
+        encrypt(&self.files, &self.associated_data(FILES, digest.as_bytes()), content)
+    }
+
+    /// Decrypts such a file; `None` if it is damaged, or of another authority or digest.
+    pub(super) fn decrypt_file(&self, digest: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
+        decrypt(&self.files, &self.associated_data(FILES, digest.as_bytes()), encrypted)
     }
 
     fn associated_data(&self, purpose: &[u8], which: &[u8]) -> Vec<u8> {

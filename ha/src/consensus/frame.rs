@@ -189,6 +189,8 @@ pub enum Frame {
         id: u64,
         /// The configuration.
         text: String,
+        /// Its files, encoded.
+        files: Vec<u8>,
     },
     /// The result of a preflight check.
     PreflightResponse {
@@ -334,8 +336,8 @@ pub fn decode(kind: u8, body: &[u8]) -> Result<Option<Frame>, FrameError> {
         NOT_PROPOSED => Frame::NotProposed { sequence: small()?.number },
         TRANSFER => Frame::Transfer { to: small()?.number },
         PREFLIGHT_REQUEST => {
-            let SmallFields { number, text, .. } = small()?;
-            Frame::PreflightRequest { id: number, text: text.unwrap_or_default() }
+            let SmallFields { number, text, bytes, .. } = small()?;
+            Frame::PreflightRequest { id: number, text: text.unwrap_or_default(), files: bytes }
         }
         PREFLIGHT_RESPONSE => {
             let SmallFields { number, text, .. } = small()?;
@@ -400,7 +402,8 @@ impl Frame {
                 | Self::Election(bytes)
                 | Self::Connections(bytes)
                 | Self::Report { bytes, .. } => bytes.len(),
-                Self::PreflightRequest { text, .. } | Self::Refused(text) => text.len(),
+                Self::PreflightRequest { text, files, .. } => text.len() + files.len(),
+                Self::Refused(text) => text.len(),
                 Self::PreflightResponse { problem, .. } => problem.as_ref().map_or(0, String::len),
                 _ => 64,
             }
@@ -457,7 +460,7 @@ impl Frame {
             }
             Self::NotProposed { sequence } => small(*sequence, None, Vec::new()),
             Self::Transfer { to } => small(*to, None, Vec::new()),
-            Self::PreflightRequest { id, text } => small(*id, Some(text.clone()), Vec::new()),
+            Self::PreflightRequest { id, text, files } => small(*id, Some(text.clone()), files.clone()),
             Self::PreflightResponse { id, problem } => small(*id, problem.clone(), Vec::new()),
             Self::Report { age_ms, bytes } => small(*age_ms, None, bytes.clone()),
         };
@@ -553,7 +556,11 @@ mod tests {
             bytes().prop_map(Frame::Connections),
             any::<u64>().prop_map(|sequence| Frame::NotProposed { sequence }),
             any::<u64>().prop_map(|to| Frame::Transfer { to }),
-            (any::<u64>(), ".{0,9}").prop_map(|(id, text)| Frame::PreflightRequest { id, text }),
+            (any::<u64>(), ".{0,9}", bytes()).prop_map(|(id, text, files)| Frame::PreflightRequest {
+                id,
+                text,
+                files
+            }),
             (any::<u64>(), option::of(".{0,9}"))
                 .prop_map(|(id, problem)| Frame::PreflightResponse { id, problem }),
             (any::<u64>(), bytes()).prop_map(|(age_ms, bytes)| Frame::Report { age_ms, bytes }),

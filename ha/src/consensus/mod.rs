@@ -34,6 +34,7 @@ pub mod credentials;
 mod drains;
 mod driver;
 mod encryption;
+mod files;
 pub mod frame;
 mod handle;
 pub mod join;

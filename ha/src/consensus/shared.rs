@@ -31,8 +31,8 @@ use crate::clock::unix_ms;
 use crate::events::EventLog;
 use crate::state::profiles::FORMER_MAX;
 use crate::state::{
-    AcmeRecords, Certificates, Chronicle, ClientRecord, Configuration, FEATURE_LEVEL, Kind, MemberRecord,
-    Members, Profiles, Servers,
+    AcmeRecords, Certificates, Chronicle, ClientRecord, Configuration, FEATURE_LEVEL, FileContents, Kind,
+    MemberRecord, Members, Profiles, Servers,
 };
 use crate::time::{Time, milliseconds};
 
@@ -92,7 +92,7 @@ pub struct Settings {
 }
 
 /// Checks whether a configuration would work on this node. May block.
-pub type Preflight = Arc<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
+pub type Preflight = Arc<dyn Fn(&str, &FileContents) -> Result<(), String> + Send + Sync>;
 
 /// The reply channel of a request to the raft thread.
 pub(super) type Reply = oneshot::Sender<Result<Committed, ProposeError>>;

@@ -277,7 +277,7 @@ fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
         Err(frame) => frame,
     };
     match frame {
-        Frame::PreflightRequest { id, text } => serve_preflight(shared, from, id, text),
+        Frame::PreflightRequest { id, text, files } => serve_preflight(shared, from, id, text, files),
         Frame::PreflightResponse { id, problem } => {
             let asked = shared.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
             if let Some(asked) = asked {
@@ -315,7 +315,7 @@ fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
     }
 }
 
-fn serve_preflight(shared: &Arc<Shared>, from: u64, id: u64, text: String) {
+fn serve_preflight(shared: &Arc<Shared>, from: u64, id: u64, text: String, files: Vec<u8>) {
     let busy = || Some("the node is busy with other checks; try again".to_owned());
     let Ok(permit) = Arc::clone(&shared.preflights).try_acquire_owned() else {
         shared.send(from, Frame::PreflightResponse { id, problem: busy() });
@@ -324,7 +324,7 @@ fn serve_preflight(shared: &Arc<Shared>, from: u64, id: u64, text: String) {
     let shared = Arc::clone(shared);
     // The check may read files and query the kernel.
     tokio::task::spawn_blocking(move || {
-        let mut problem = (shared.preflight)(&text).err();
+        let mut problem = (shared.preflight)(&text, &super::files::decode(&shared, &files)).err();
         if let Some(problem) = &mut problem {
             problem.truncate(problem.floor_char_boundary(REPORT_MAX));
         }

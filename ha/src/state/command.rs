@@ -17,6 +17,7 @@ use super::chronicle::{BATCH_EVENTS_MAX, TEXT_MAX, WireEvent};
 use super::clients::{ClientExpiry, ClientRecord};
 use super::configuration::CONFIRM_WITHIN_MAX_MS;
 use super::drain_order::{DRAIN_ORDER_LEVEL, DrainChange, SetDrain};
+use super::files::{self, FILES_LEVEL, StoredFile};
 use super::keys::ENCRYPTED_KEY_MAX;
 use super::machines::SetMachine;
 use super::members::{ADDRESSES_MAX, HASH_BYTES, MEMBERS_MAX, Token, WireMember};
@@ -69,7 +70,7 @@ pub const LARGE_POOLS_LEVEL: u32 = 12;
 /// The longest cluster configuration below [`LARGE_LEVEL`], bytes.
 pub const SMALL_CONFIG_TEXT_MAX: usize = 1024 * 1024;
 
-/// The longest cluster configuration, bytes. An entry has to travel within one raft message.
+/// The longest cluster configuration with its files, bytes. An entry has to travel within one raft message.
 pub const CONFIG_TEXT_MAX: usize = 8 * 1024 * 1024;
 
 /// The longest name or comment in a command, bytes.
@@ -279,6 +280,10 @@ pub struct PutConfig {
     /// The host names of servers that the text has. Level 10.
     #[prost(string, repeated, tag = "8")]
     pub names: Vec<String>,
+    /// The files that travel with the text. Level 18.
+    #[prost(message, repeated, tag = "9")]
+    #[serde(default)]
+    pub files: Vec<StoredFile>,
 }
 
 /// Confirms the version on trial.
@@ -482,7 +487,7 @@ impl Command {
         match &self.kind {
             None => Err(CommandError::Unknown),
             Some(Kind::PutConfig(put)) => {
-                within("the configuration", put.text.len(), CONFIG_TEXT_MAX)?;
+                within("the configuration", put.text.len() + files::size(&put.files), CONFIG_TEXT_MAX)?;
                 within("the author", put.author.len(), NAME_MAX)?;
                 within("the comment", put.comment.len(), NAME_MAX)?;
                 within("the list of certificates", put.certificates.len(), CERTIFICATES_MAX)?;
@@ -568,6 +573,7 @@ impl Kind {
     #[must_use]
     pub fn level(&self) -> u32 {
         match self {
+            Self::PutConfig(put) if !put.files.is_empty() => FILES_LEVEL,
             Self::PutLargeAcme(_) => LARGE_LEVEL,
             Self::PutConfig(put) if put.text.len() > SMALL_CONFIG_TEXT_MAX => LARGE_LEVEL,
             Self::PutAcme(_) => ACME_LEVEL,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Refusal;
 use super::command::{ConfirmConfig, PutConfig, ReturnConfig, SMALL_CONFIG_TEXT_MAX};
+use super::files::{self, StoredFile};
 
 /// How many versions are kept, the current one included.
 pub const HISTORY_VERSIONS: usize = 32;
@@ -14,7 +15,7 @@ pub const HISTORY_VERSIONS: usize = 32;
 /// How many bytes of text are kept over all versions; the current one is always kept.
 pub const HISTORY_BYTES: usize = 8 * 1024 * 1024;
 
-/// The same while a version is longer than [`SMALL_CONFIG_TEXT_MAX`]: four of the longest.
+/// The same while a version has files, or is longer than [`SMALL_CONFIG_TEXT_MAX`]: four of the longest.
 pub const LARGE_HISTORY_BYTES: usize = 32 * 1024 * 1024;
 
 /// The longest time that a configuration may await confirmation, ms: a day.
@@ -40,6 +41,8 @@ pub struct Version {
     pub certificates: Vec<String>,
     /// The host names of servers that the text has.
     pub names: Vec<String>,
+    /// The files that travel with the text.
+    pub files: Arc<[StoredFile]>,
 }
 
 /// The current version waits for its confirmation. Without it the one that was confirmed last comes back, as a new version.
@@ -121,6 +124,12 @@ impl Configuration {
         self.versions.iter().chain(back).any(|version| !version.names.is_empty())
     }
 
+    /// Whether any version that is kept has files.
+    pub(super) fn has_files(&self) -> bool {
+        let back = self.unconfirmed.as_ref().map(|waiting| &waiting.back_to);
+        self.versions.iter().chain(back).any(|version| !version.files.is_empty())
+    }
+
     pub(super) fn put(&mut self, put: &PutConfig) -> Result<u64, Refusal> {
         let current = self.version();
         if let Some(expected) = put.if_version
@@ -137,6 +146,7 @@ impl Configuration {
             comment: put.comment.clone(),
             certificates: put.certificates.clone(),
             names: put.names.clone(),
+            files: put.files.as_slice().into(),
         });
         self.unconfirmed = unconfirmed;
         Ok(current + 1)
@@ -218,12 +228,12 @@ impl Configuration {
         let limit =
             if self.versions.iter().any(Version::is_large) { LARGE_HISTORY_BYTES } else { HISTORY_BYTES };
         self.versions.len() > HISTORY_VERSIONS
-            || self.versions.iter().map(|it| it.text.len()).sum::<usize>() > limit
+            || self.versions.iter().map(|it| it.text.len() + files::size(&it.files)).sum::<usize>() > limit
     }
 }
 
 impl Version {
     fn is_large(&self) -> bool {
-        self.text.len() > SMALL_CONFIG_TEXT_MAX
+        self.text.len() > SMALL_CONFIG_TEXT_MAX || !self.files.is_empty()
     }
 }

@@ -10,6 +10,7 @@ pub mod clients;
 pub mod command;
 pub mod configuration;
 pub mod drain_order;
+pub mod files;
 pub mod keys;
 pub mod machines;
 pub mod members;
@@ -37,6 +38,7 @@ pub use command::{
 };
 pub use configuration::{Configuration, Unconfirmed, Version};
 pub use drain_order::{DRAIN_ORDER_LEVEL, DrainChange, DrainStamps, SetDrain};
+pub use files::{FILES_LEVEL, FileContents, StoredFile};
 pub use keys::{EncryptedKey, TicketKeyring};
 pub use machines::{DrainedMachine, Machines, SetMachine};
 pub use members::{MemberRecord, Members, Standing, Token, WireMember};
@@ -376,6 +378,7 @@ impl State {
     pub fn level(&self) -> u32 {
         match (self.configuration.unconfirmed(), self.members.is_empty()) {
             _ if !self.drain_stamps.is_empty() => DRAIN_ORDER_LEVEL,
+            _ if self.configuration.has_files() => FILES_LEVEL,
             _ if self.configuration.is_large() || self.acme.is_large() => LARGE_LEVEL,
             _ if self.acme.revision() > 0 => ACME_LEVEL,
             _ if self.chronicle.has_gaps() => HISTORY_LEVEL,

@@ -15,6 +15,7 @@ use super::certificates::{Certificates, WireCertificates};
 use super::chronicle::{Chronicle, WireHistory};
 use super::command::{Dictionary, Origin, WireClientRecord};
 use super::drain_order::{DRAIN_ORDER_LEVEL, DrainStamps};
+use super::files::StoredFile;
 use super::keys::{EncryptedKey, TicketKeyring};
 use super::machines::SetMachine;
 use super::members::{Members, Token, WireMember};
@@ -177,6 +178,9 @@ struct WireVersion {
     /// Since snapshot format 7.
     #[prost(string, repeated, tag = "7")]
     names: Vec<String>,
+    /// Since snapshot format 11.
+    #[prost(message, repeated, tag = "8")]
+    files: Vec<StoredFile>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -375,6 +379,7 @@ impl WireVersion {
             comment: version.comment.clone(),
             certificates: version.certificates.clone(),
             names: version.names.clone(),
+            files: version.files.to_vec(),
         }
     }
 
@@ -387,6 +392,7 @@ impl WireVersion {
             comment: self.comment,
             certificates: self.certificates,
             names: self.names,
+            files: self.files.into(),
         }
     }
 }

@@ -78,6 +78,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                 confirm_within_ms,
                 certificates,
                 names: Vec::new(),
+                files: Vec::new(),
             })
         ),
         "[ab]".prop_map(|name| {

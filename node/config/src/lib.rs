@@ -11,6 +11,7 @@ mod lint;
 pub mod model;
 mod parse;
 mod reference;
+pub mod shared_files;
 pub mod size;
 mod text;
 mod validate;

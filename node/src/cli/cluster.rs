@@ -231,8 +231,8 @@ fn join_cluster(
         .map_err(|error| ApiError::new(ErrorCode::Usage, error.to_string(), "cygnet token create"))?;
     let generated = if file.exists() { None } else { second.text(address, session)? };
     let draft = generated.as_ref().map(|text| Draft::write(file, text)).transpose()?;
-    let text = generated
-        .map_or_else(|| read(file), |text| Ok(ConfigText { text, file: file.display().to_string() }))?;
+    let text =
+        generated.map_or_else(|| read(file), |text| Ok(ConfigText::new(text, file.display().to_string())))?;
     let (config, new) = newcomer(&text)?;
     if let Some(what) = without_address(&config) {
         let remedy = format!("correct `address` in [cluster] of {}: it is this node's own", file.display());

@@ -5,6 +5,7 @@ mod explain;
 mod import;
 mod next_start;
 mod schema;
+mod shared_files;
 mod stale;
 mod supervision;
 
@@ -194,7 +195,7 @@ fn read_file(path: &Path) -> Result<ConfigText, ApiError> {
         return Err(fail(&what, "is it the right file?"));
     }
     let text = cygnet_config::text_of(bytes).map_err(|reason| fail(reason, "save it as UTF-8"))?;
-    Ok(ConfigText { text, file })
+    Ok(ConfigText::new(text, file))
 }
 
 /// Notes about settings that are valid but probably mistakes.
@@ -281,7 +282,7 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
                     .chain(lint_notes(&cluster))
                     .chain(refused.iter().map(note))
                     .chain(skipped_files(path))
-                    .chain(refusals_here(&read, &cluster, session))
+                    .chain(refusals_here(path, &read, &cluster, session))
                     .collect();
                 let could_forward =
                     cygnet_config::could_forward(&cluster).into_iter().map(str::to_owned).collect();
@@ -331,10 +332,16 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
 }
 
 /// Notes about settings that this machine would refuse. These are no errors, because the file may be for another one.
-fn refusals_here(read: &ConfigText, cluster: &ClusterConfig, session: &Session<'_>) -> Vec<String> {
+fn refusals_here(
+    path: &Path,
+    read: &ConfigText,
+    cluster: &ClusterConfig,
+    session: &Session<'_>,
+) -> Vec<String> {
+    let cluster = &shared_files::on_this_machine(cluster, path, session);
     // Only the node knows its ports, its stored certificates, and what its user may read.
     if !session.client.is_remote() && reload::setup(session).is_ok_and(|setup| setup.standalone) {
-        let Err(error) = session.client.post::<ConfigDiff>("/v1/reload/check", read) else {
+        let Err(error) = shared_files::rehearse_reload(read, path, session) else {
             // A reload keeps the former versions of the files that are in use.
             return describe_unusable(read, cluster, "a reload would pass, but this user cannot load a file");
         };
@@ -353,7 +360,7 @@ fn describe_unusable(read: &ConfigText, cluster: &ClusterConfig, consequence: &s
 }
 
 /// Parses a cluster file. A file with only comments and white space is valid, but has probably been truncated.
-fn parse_cluster(ConfigText { text, file }: &ConfigText) -> Result<ClusterConfig, Vec<Problem>> {
+fn parse_cluster(ConfigText { text, file, .. }: &ConfigText) -> Result<ClusterConfig, Vec<Problem>> {
     if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
         return Err(vec![Problem::new(
             file,
@@ -405,7 +412,7 @@ fn diff(from: &Path, to: Option<u64>, session: &mut Session<'_>) -> Outcome {
             let error = format!("{} is not the number of a version", from.display());
             return Err(ApiError::new(ErrorCode::Usage, error, "see `cygnet config history`").into());
         }
-        None => session.client.post("/v1/config/diff", &read(from)?)?,
+        None => shared_files::read_and_compare(from, session)?.1,
     };
     if session.screen.is_json() {
         session.screen.json(&difference)?;
@@ -441,6 +448,7 @@ fn diff_versions(from: u64, to: Option<u64>, session: &mut Session<'_>) -> Resul
 pub(super) fn print_difference(difference: &ConfigDiff, session: &mut Session<'_>) -> Result<(), Stop> {
     if !difference.changed {
         session.screen.line(&format!("no difference from v{}", difference.version))?;
+        session.screen.list("warning: ", &difference.warnings)?;
         return Ok(());
     }
     if difference.changes.is_empty() {
@@ -485,14 +493,17 @@ fn show_history(session: &mut Session<'_>) -> Outcome {
     if session.screen.write_if_json(&history)? {
         return Ok(Exit::Ok);
     }
-    let columns: [ColumnSpec<'_, ConfigEntry>; 5] = [
+    let columns: [ColumnSpec<'_, ConfigEntry>; 6] = [
         (">VERSION", &|entry| Cell::from(format!("v{}", entry.version))),
         ("TIME (UTC)", &|entry| Cell::from(moment(entry.unix_ms))),
         ("AUTHOR", &|entry| Cell::from(&entry.author)),
         ("CHANGE", &|entry| Cell::from(or_dash(entry.change))),
         ("COMMENT", &|entry| Cell::from(&entry.comment)),
+        ("FILES", &|entry| Cell::from(FirstNames(&entry.files).to_string())),
     ];
-    session.screen.table(&Table::of(&history.versions, &columns))?;
+    let has_files = history.versions.iter().any(|entry| !entry.files.is_empty());
+    let columns = if has_files { &columns[..] } else { &columns[..5] };
+    session.screen.table(&Table::of(&history.versions, columns))?;
     if let Some(waiting) = &history.confirmation {
         session.screen.line("")?;
         session.screen.line(&describe_pending_confirmation(waiting))?;

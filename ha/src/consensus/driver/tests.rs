@@ -146,7 +146,7 @@ impl Cluster {
 
     fn start(&mut self, id: u64) {
         let seen = Seen::default();
-        let check = move |text: &str| {
+        let check = move |text: &str, _: &_| {
             if text.contains("bad") { Err(format!("lb{id} has no interface eth9")) } else { Ok(()) }
         };
         let handle = Handle::start(self.settings(id), Box::new(seen.clone()), Arc::new(check)).unwrap();
@@ -433,9 +433,9 @@ async fn clients_queued_without_quorum_replicate_when_it_returns() {
 async fn preflight_queries_peers_and_reports_carry_their_age() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
-    let answers = cluster.handle(1).preflight("good").await;
+    let answers = cluster.handle(1).preflight("good", Vec::new()).await;
     assert_eq!(answers, [("lb2".to_owned(), Ok(()))]);
-    let answers = cluster.handle(1).preflight("bad").await;
+    let answers = cluster.handle(1).preflight("bad", Vec::new()).await;
     assert_eq!(answers, [("lb2".to_owned(), Err("lb2 has no interface eth9".to_owned()))]);
 
     assert!(!cluster.handle(2).publish_report(vec![0; 20_000]), "too long");
@@ -453,7 +453,7 @@ async fn preflight_queries_peers_and_reports_carry_their_age() {
         b"stopping",
         "the last report leaves before the link closes"
     );
-    assert!(cluster.handle(1).preflight("good").await.is_empty(), "nobody can be reached");
+    assert!(cluster.handle(1).preflight("good", Vec::new()).await.is_empty(), "nobody can be reached");
     cluster.stop_all().await;
 }
 
@@ -494,7 +494,7 @@ async fn a_damaged_database_is_an_error_with_file_and_remedy_and_a_fresh_one_cat
     cluster.stop(2).await;
     let file = cluster.dirs[1].path().join(FILE_NAME);
     std::fs::write(&file, vec![0x77; 50_000]).unwrap();
-    let started = Handle::start(cluster.settings(2), Box::new(Seen::default()), Arc::new(|_: &str| Ok(())));
+    let started = Handle::start(cluster.settings(2), Box::new(Seen::default()), Arc::new(|_, _| Ok(())));
     let error = started.err().expect("it must not start");
     assert!(matches!(error, StartError::Damaged(_)));
     let text = error.to_string();
@@ -558,7 +558,7 @@ async fn settings_that_contradict_themselves_are_refused() {
         let started = Handle::start(
             settings("demo", 1, &members, dir.path()),
             Box::new(Seen::default()),
-            Arc::new(|_: &str| Ok(())),
+            Arc::new(|_, _| Ok(())),
         );
         let error = started.err().expect("refused").to_string();
         assert!(error.contains(reason), "{error}");

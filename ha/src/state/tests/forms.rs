@@ -84,6 +84,7 @@ fn entries() -> Vec<Kind> {
         confirm_within_ms: Some(60_000),
         certificates: vec!["shop".into()],
         names: Vec::new(),
+        files: Vec::new(),
     };
     let v6 = ClientRecord { client: IpAddr::V6(Ipv6Addr::LOCALHOST), ..client_record(2, "s2", 8) };
     vec![

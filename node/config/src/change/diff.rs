@@ -1,5 +1,6 @@
 //! Compares two cluster configurations, for `config diff` and the history.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 
@@ -21,6 +22,7 @@ use crate::parse::check::default_check;
 use crate::parse::dsr::default_dsr;
 use crate::parse::inline_acl;
 use crate::parse::server::default_server;
+use crate::shared_files;
 use crate::values::hex::written;
 
 /// An object that differs between two configurations.
@@ -111,9 +113,44 @@ impl fmt::Display for ChangeSize {
 }
 
 /// Lists the differences between two configurations: virtual addresses, access lists, hooks, then services with their servers, each in the order
-/// of the old configuration and then of the new one. Empty when both mean the same.
+/// of the old configuration and then of the new one. Shared files come last. Empty when both mean the same.
 #[must_use]
 pub fn diff(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Change> {
+    let old = shared_files::digests(before);
+    let new = shared_files::digests(after);
+    if old.is_empty() && new.is_empty() {
+        return setting_changes(before, after);
+    }
+    // New content is one change, however many settings name the file.
+    let [before, after] = [before, after].map(|config| {
+        shared_files::with_paths(config, |file| Some(file.without_digest().to_string().into()))
+    });
+    let mut changes = setting_changes(&before, &after);
+    for name in changed_names(&old, &new) {
+        let [before, after] = [&old, &new].map(|digests| digests.get(name).map(ToString::to_string));
+        let kind = match (&before, &after) {
+            (None, _) => ChangeKind::Added,
+            (_, None) => ChangeKind::Removed,
+            _ => ChangeKind::Changed,
+        };
+        let fields = vec![FieldChange { field: "digest".to_owned(), before, after }];
+        changes.push(Change { object: format!("file {name}"), kind, fields });
+    }
+    changes
+}
+
+/// The names of the shared files that were added, removed or changed.
+#[must_use]
+pub fn changed_files(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
+    let names = changed_names(&shared_files::digests(before), &shared_files::digests(after));
+    names.into_iter().map(str::to_owned).collect()
+}
+
+fn changed_names<'c>(old: &BTreeMap<&'c str, &str>, new: &BTreeMap<&'c str, &str>) -> BTreeSet<&'c str> {
+    old.keys().chain(new.keys()).copied().filter(|name| old.get(name) != new.get(name)).collect()
+}
+
+fn setting_changes(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Change> {
     let mut changes = Vec::new();
     objects(&mut changes, "vip", (&before.vips, &after.vips), |vip| &vip.name, vip_fields);
     objects(

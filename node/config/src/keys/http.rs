@@ -192,7 +192,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     protect = boolean, since: SITES_LEVEL, inheritable: true;
 
     /// The bodies of the error responses that Cygnet itself sends.
-    /// Values: a table of statuses from 400 to 599, each with the absolute path of a file of at most 1 MiB.
+    /// Values: a table of statuses from 400 to 599, each with `"shared:PATH"` or the absolute path of a file of at most 1 MiB.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     /// The file's extension selects the `Content-Type`. Responses of the servers pass unchanged.
@@ -220,7 +220,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     max_body = http::size, since: SITES_LEVEL, shape: Some(Shape::TEXT_OR_INTEGER), inheritable: true;
 
     /// Requires a user and password from this file, by HTTP Basic authentication.
-    /// Values: the absolute path of a file with lines `USER:HASH`, as `htpasswd -B` writes them, or lines from `cygnet access hash` (docs/reference/rules.md).
+    /// Values: `"shared:PATH"` or the absolute path of a file with lines `USER:HASH`, as `htpasswd -B` writes them, or lines from `cygnet access hash` (docs/reference/rules.md).
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     basic_auth = "/etc/cygnet/staging.htpasswd"
@@ -237,7 +237,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     auth = forward_auth::of_service, since: RELEASE_0_3_LEVEL, shape: Some(forward_auth::SHAPE);
 
     /// The proxies in front, such as a CDN, whose `X-Forwarded-For` and `X-Forwarded-Proto` describe the client.
-    /// Values: addresses, networks, names of access lists, or `"file:/PATH"`; `[]` for none.
+    /// Values: addresses, networks, names of access lists, `"shared:PATH"` or `"file:/PATH"`; `[]` for none.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     /// The client is the last address in the header that is not trusted itself (docs/services/client-addresses.md).

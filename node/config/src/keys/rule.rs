@@ -8,6 +8,7 @@ use crate::edit::secrets::Mask;
 use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use crate::model::{
     BasicAuth, Clients, Conditions, Fallback, HeaderCondition, HeaderTest, LIST_FILE, Listed, Rule,
+    SharedFile,
 };
 use crate::text::problem::Fault;
 use crate::text::section::{shortened, wrong_type};
@@ -23,13 +24,13 @@ const TESTS: Shape = Shape::Map(&Shape::AnyOf(&[Shape::TEXTS, Shape::Boolean, Sh
 
 pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     /// Matches the request's host, without regard to case, port or a final dot.
-    /// Values: host names, patterns as in `site.names`, IP addresses or `"file:/PATH"`.
+    /// Values: host names, patterns as in `site.names`, IP addresses, `"shared:PATH"` or `"file:/PATH"`.
     ///
     ///     host = "example.org"
     host = http::hosts, shape: Some(Shape::TEXTS);
 
     /// Matches a path and everything below it.
-    /// Values: paths or `"file:/PATH"`.
+    /// Values: paths, `"shared:PATH"` or `"file:/PATH"`.
     ///
     /// `"/api"` matches `/api` and `/api/x`, but not `/apiary`. The query is not compared.
     ///
@@ -37,13 +38,13 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     path = http::paths;
 
     /// Matches exactly this path.
-    /// Values: paths or `"file:/PATH"`.
+    /// Values: paths, `"shared:PATH"` or `"file:/PATH"`.
     ///
     ///     path_is = "/robots.txt"
     path_is = http::paths, shape: Some(Shape::TEXTS);
 
     /// Matches the end of the path.
-    /// Values: suffixes or `"file:/PATH"`.
+    /// Values: suffixes, `"shared:PATH"` or `"file:/PATH"`.
     ///
     ///     path_ends = [".jpg", ".png"]
     path_ends = http::suffixes;
@@ -81,7 +82,7 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
         shape: Some(TESTS), since: RELEASE_0_3_LEVEL;
 
     /// Matches the client's address.
-    /// Values: addresses, networks, names of access lists that must permit the client, or `"file:/PATH"`.
+    /// Values: addresses, networks, names of access lists that must permit the client, `"shared:PATH"` or `"file:/PATH"`.
     ///
     ///     clients = ["10.0.0.0/8", "file:/etc/cygnet/partners.list"]
     clients = http::clients;
@@ -186,7 +187,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     text = |v| text_of(v, TEXT_BYTES_MAX, "\"closed\"");
 
     /// The file with the body of the response.
-    /// Values: the absolute path of a file of at most 1 MiB, whose extension selects the `Content-Type`.
+    /// Values: `"shared:PATH"` or the absolute path of a file of at most 1 MiB, whose extension selects the `Content-Type`.
     ///
     ///     respond = 503
     ///     file = "/etc/cygnet/maintenance.html"
@@ -318,6 +319,7 @@ impl<T: Show> Show for Listed<T> {
     fn show(&self) -> Option<Value> {
         match self {
             Self::Value(value) => value.show(),
+            Self::File(path) if SharedFile::of(path).is_some() => path.show(),
             Self::File(path) => Some(format!("{LIST_FILE}{}", path.display()).into()),
         }
     }

@@ -11,7 +11,7 @@ use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, T
 use crate::parse::tls::{HOST_VARIABLE, LIST_BYTES_MAX};
 use crate::text::problem::{Fault, did_you_mean};
 use crate::text::section::{shortened, wrong_type};
-use crate::values::{PATH_BYTES_MAX, boolean, host, name_text, path};
+use crate::values::{PATH_BYTES_MAX, boolean, host, local_or_shared, name_text, path};
 
 pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// The certificate that the service presents to clients, preferably with its full chain.
@@ -54,10 +54,10 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     ocsp = file;
 
     /// Requests a certificate from each client, and verifies it against the CA certificates in this file.
-    /// Values: the absolute path of a PEM file.
+    /// Values: `"shared:PATH"` or the absolute path of a PEM file.
     ///
     ///     client_authorities = "/etc/cygnet/client-ca.crt"
-    client_authorities = file;
+    client_authorities = shareable_file;
 
     /// Requests a certificate from each client, and verifies it against the CA certificates in this directory.
     /// Values: the absolute path of a directory that was prepared with `openssl rehash`.
@@ -66,14 +66,14 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     client_authorities_directory = file;
 
     /// Refuses the client certificates that these revocation lists (CRLs) name.
-    /// Values: the absolute path of a PEM file with one or more lists, or of one list in DER.
+    /// Values: `"shared:PATH"` or the absolute path of a PEM file with one or more lists, or of one list in DER.
     ///
     /// Every CA in a client's chain needs a list. While one is missing or outdated, all clients of that CA are refused. Cygnet
     /// reloads the file when it changes, but does not fetch lists itself.
     ///
     ///     client_authorities = "/etc/cygnet/client-ca.crt"
     ///     client_revocations = "/etc/cygnet/client-ca.crl"
-    client_revocations = file, since: RELEASE_0_3_LEVEL;
+    client_revocations = shareable_file, since: RELEASE_0_3_LEVEL;
 
     /// Refuses clients that do not present a valid client certificate.
     /// Values: `true` or `false`.
@@ -155,19 +155,19 @@ pub(crate) const SERVER_TLS: &[Key<TlsConnect>] = keys! {
     name_from_host = boolean, since: RELEASE_0_3_LEVEL;
 
     /// The CA certificates against which the server's certificate is verified.
-    /// Values: the absolute path of a PEM file.
+    /// Values: `"shared:PATH"` or the absolute path of a PEM file.
     ///
     ///     authorities = "/etc/cygnet/internal-ca.crt"
-    authorities = file, default: Some("the system's CA certificates");
+    authorities = shareable_file, default: Some("the system's CA certificates");
 
     /// Refuses the server certificates that these revocation lists (CRLs) name.
-    /// Values: the absolute path of a PEM file with one or more lists, or of one list in DER.
+    /// Values: `"shared:PATH"` or the absolute path of a PEM file with one or more lists, or of one list in DER.
     ///
     /// The key needs `authorities`. While the list of a CA is missing or outdated, all servers of that CA are refused.
     ///
     ///     authorities = "/etc/cygnet/internal-ca.crt"
     ///     revocations = "/etc/cygnet/internal-ca.crl"
-    revocations = file, since: RELEASE_0_3_LEVEL;
+    revocations = shareable_file, since: RELEASE_0_3_LEVEL;
 
     /// Turns off the verification of the server's certificate.
     /// Values: `true` or `false`.
@@ -195,6 +195,10 @@ fn server_name(tls: &mut TlsConnect, value: &DeValue<'_>) -> Result<(), Fault> {
 
 fn file(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
     path(value, PATH_BYTES_MAX)
+}
+
+fn shareable_file(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
+    value.as_str().map_or_else(|| file(value), local_or_shared)
 }
 
 /// Parses a path, `cluster:NAME`, `acme` or `acme:NAMES`.

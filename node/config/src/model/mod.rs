@@ -20,6 +20,7 @@ mod rule;
 mod secret;
 mod server;
 mod service;
+mod shared_file;
 mod site;
 mod template;
 mod tls;
@@ -55,6 +56,7 @@ pub use service::{
     Algorithm, DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT, DEFAULT_IDLE_TIMEOUT, DEFAULT_QUEUE_TIMEOUT,
     DEFAULT_UDP_IDLE_TIMEOUT, FastClose, HashOf, PenRules, Primaries, Service, StickyBy, Transport, WhenNone,
 };
+pub use shared_file::SharedFile;
 pub use site::Site;
 pub use template::{Lookup, Piece, Template, Variable};
 pub use tls::{CLUSTER_CERTIFICATE, Certificate, Route, TlsConnect, TlsListen, TlsVersion};

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use toml::Value;
 use toml::de::DeValue;
 
-use crate::model::{Acl, AclEntry, AclMatch, ClusterConfig, LIST_FILE};
+use crate::model::{Acl, AclEntry, AclMatch, ClusterConfig, LIST_FILE, SharedFile};
 use crate::text::problem::Fault;
 use crate::values::http_values::{self, LIST_ENTRIES_MAX, network};
 use crate::values::{self, PATH_BYTES_MAX};
@@ -23,7 +23,7 @@ pub(crate) fn reference(value: &DeValue<'_>) -> Result<String, Fault> {
     }
     let networks = http_values::list(value, LIST_ENTRIES_MAX, |element| {
         let given = values::text_of(element, PATH_BYTES_MAX, "\"10.0.0.0/8\"")?;
-        if given.starts_with(LIST_FILE) {
+        if given.starts_with(LIST_FILE) || given.starts_with(SharedFile::PREFIX) {
             let remedy = "write rule = [{ unless_clients = \"file:/PATH\", respond = 403 }], or the networks themselves";
             return Err(Fault::new("only rules read clients from a file", remedy));
         }

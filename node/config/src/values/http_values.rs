@@ -12,6 +12,7 @@ use toml::de::DeValue;
 use super::host_values::host;
 use crate::model::{
     BasicAuth, ByteSize, Clients, Compress, Fallback, HeaderCondition, HeaderTest, LIST_FILE, ListOf, Listed,
+    SharedFile,
 };
 use crate::text::problem::Fault;
 use crate::text::section::wrong_type;
@@ -52,6 +53,7 @@ fn listed<T>(value: &DeValue<'_>, parse: impl Fn(&str) -> Checked<T>) -> Checked
         let entry = text_of(entry, VALUE_BYTES_MAX, "\"file:/etc/cygnet/blocked.list\"")?;
         match entry.strip_prefix(LIST_FILE) {
             Some(path) => path_text(path, PATH_BYTES_MAX).map(Listed::File),
+            None if SharedFile::parse(&entry).is_some() => values::local_or_shared(&entry).map(Listed::File),
             None => parse(&entry).map(Listed::Value),
         }
     })
@@ -308,7 +310,7 @@ pub(crate) fn fallback(value: &DeValue<'_>) -> Checked<Fallback> {
 }
 
 pub(crate) fn file(value: &DeValue<'_>) -> Checked<PathBuf> {
-    path_text(&text_of(value, usize::MAX, "\"/etc/cygnet/sorry.html\"")?, PATH_BYTES_MAX)
+    values::local_or_shared(&text_of(value, usize::MAX, "\"/etc/cygnet/sorry.html\"")?)
 }
 
 pub(crate) fn basic_auth(value: &DeValue<'_>) -> Checked<BasicAuth> {

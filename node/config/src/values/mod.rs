@@ -17,7 +17,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use toml::de::DeValue;
 
-use crate::model::{ClientRate, Endpoint, LogTo};
+use crate::model::{ClientRate, Endpoint, LogTo, SharedFile};
 use crate::parse::hostname::host_name;
 use crate::text::problem::{Fault, did_you_mean};
 use crate::text::section::{shortened, wrong_type};
@@ -101,7 +101,25 @@ pub(super) fn path(value: &DeValue<'_>, bytes_max: usize) -> Checked<PathBuf> {
     path_text(text(value, "\"/var/lib/cygnet\"")?, bytes_max)
 }
 
+/// An absolute path, or a [`SharedFile`].
+pub(super) fn local_or_shared(given: &str) -> Checked<PathBuf> {
+    let Some(SharedFile { name, .. }) = SharedFile::parse(given) else {
+        return path_text(given, PATH_BYTES_MAX);
+    };
+    let is_file = std::path::Path::new(name).file_name().is_some() && !name.ends_with('/');
+    if !is_file || name.len() > PATH_BYTES_MAX || name.contains(char::is_control) {
+        let remedy = "write a path after `shared:`, absolute or relative to the cluster file";
+        return Err(Fault::new(format!("{} names no file", quoted(given)), remedy));
+    }
+    Ok(PathBuf::from(given))
+}
+
 pub(super) fn path_text(path: &str, bytes_max: usize) -> Checked<PathBuf> {
+    if SharedFile::parse(path).is_some() {
+        let remedy = "name a path that each node has; `shared:` is for basic_auth, lists (without `file:`), pages, \
+                      CAs and revocation lists, and `cygnet certificate add` stores a certificate with its key";
+        return Err(Fault::new(format!("{} cannot be shared here", quoted(path)), remedy));
+    }
     if !path.starts_with('/') || path.contains('\0') {
         return Err(relative_path(path));
     }

@@ -352,6 +352,7 @@ impl Node {
         tasks.spawn(self.clone().receive_messages());
         tasks.spawn(why::move_costs::record(node(), self.status.clone()));
         tasks.spawn(reconciler::last_run::record(node()));
+        tasks.spawn(self.when_in_charge(configuration::shared_files::copies::maintain(node())));
         tasks.spawn(self.when_in_charge(self.context.files.clone().keep_retrying()));
         tasks.spawn(cluster::former::run(node()));
         tasks.spawn(cluster::catch_up::wait(node(), self.caught_up.clone()));

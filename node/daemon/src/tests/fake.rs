@@ -115,6 +115,7 @@ impl World {
             unix_ms: 1_795_372_524_000,
             comment: "first".into(),
             change: None,
+            files: Vec::new(),
         };
         let client = |last: u8| ClientView {
             client: IpAddr::from([198, 51, 100, last]),
@@ -239,7 +240,11 @@ impl ConfigApi for FakeNode {
         Ok(self.world().versions.iter().rev().cloned().collect())
     }
 
-    async fn preflight(&self, _text: &str) -> ApiResult<Vec<PeerCheck>> {
+    async fn preflight(
+        &self,
+        _text: &str,
+        _: &cygnet_daemon::types::attachments::Attachments,
+    ) -> ApiResult<Vec<PeerCheck>> {
         Ok(self.world().peers.clone())
     }
 
@@ -257,6 +262,7 @@ impl ConfigApi for FakeNode {
             unix_ms: 1_795_372_600_000,
             comment: change.comment,
             change: None,
+            files: Vec::new(),
         };
         world.versions.push(ConfigVersion { entry, text: change.text });
         let confirmation = change.confirm_within_ms.map(|left_ms| Confirmation {

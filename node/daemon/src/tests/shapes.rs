@@ -105,8 +105,14 @@ fn the_json_of_errors_is_stable() {
 
 #[test]
 fn the_json_of_configuration_responses_is_stable() {
-    let entry =
-        ConfigEntry { version: 2, author: "a".into(), unix_ms: 5, comment: "why".into(), change: None };
+    let entry = ConfigEntry {
+        version: 2,
+        author: "a".into(),
+        unix_ms: 5,
+        comment: "why".into(),
+        change: None,
+        files: Vec::new(),
+    };
     assert_eq!(
         shape(ConfigVersion { entry, text: "# t".into() }),
         json!({"schema": 1, "version": 2, "author": "a", "unix_ms": 5, "comment": "why", "text": "# t"})

@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use cygnet_config::diff::{Change, ChangeSize};
 pub use cygnet_ha::consensus::Confirmation;
+use cygnet_ha::state::Version;
 use serde::{Deserialize, Serialize};
+
+use super::attachments::Attachments;
 
 /// Minimum time to wait for a confirmation, ms. In less, no operator could check the result.
 pub const CONFIRM_WITHIN_MIN_MS: u64 = 1000;
@@ -20,6 +23,20 @@ pub struct ConfigVersion {
     pub entry: ConfigEntry,
     /// The text, as it was applied.
     pub text: String,
+}
+
+impl From<&Version> for ConfigVersion {
+    fn from(version: &Version) -> Self {
+        let entry = ConfigEntry {
+            version: version.version,
+            author: version.author.clone(),
+            unix_ms: version.unix_ms,
+            comment: version.comment.clone(),
+            change: None,
+            files: Vec::new(),
+        };
+        Self { entry, text: version.text.to_string() }
+    }
 }
 
 /// One line of the configuration's history.
@@ -37,6 +54,9 @@ pub struct ConfigEntry {
     /// one of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub change: Option<ChangeSize>,
+    /// The shared files that the change has added, removed or changed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<String>,
 }
 
 /// `GET /v1/config/history`.
@@ -57,6 +77,17 @@ pub struct ConfigText {
     /// The file name for messages.
     #[serde(default = "default_file")]
     pub file: String,
+    /// The shared files that the text names. Those that the cluster stores may be left out.
+    #[serde(default, skip_serializing_if = "Attachments::is_empty")]
+    pub files: Attachments,
+}
+
+impl ConfigText {
+    /// A text without shared files.
+    #[must_use]
+    pub fn new(text: String, file: String) -> Self {
+        Self { text, file, files: Attachments::default() }
+    }
 }
 
 fn default_file() -> String {
@@ -160,6 +191,9 @@ pub struct ApplyConfig {
     /// The file name for messages.
     #[serde(default = "default_file")]
     pub file: String,
+    /// The shared files that the text names. Those that the cluster stores may be left out.
+    #[serde(default, skip_serializing_if = "Attachments::is_empty")]
+    pub files: Attachments,
     /// The author of the change.
     pub author: String,
     /// The author's reason.
@@ -185,6 +219,9 @@ pub struct FileFacts {
     pub reload_pid: Option<u32>,
     /// Whether the file has changes that were not applied.
     pub edited: bool,
+    /// The sources of shared files that have such changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub edited_shared: Vec<String>,
     /// Why a standalone node cannot read the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreadable: Option<String>,

@@ -3,6 +3,7 @@
 
 pub mod access;
 pub mod acme;
+pub mod attachments;
 pub(crate) mod baseline;
 pub mod certificates;
 pub mod clients;

@@ -11,7 +11,7 @@ use cygnet_ha::time::milliseconds;
 use super::super::Session;
 use super::super::exit::{Exit, Outcome, Stop};
 use super::super::output::printable;
-use super::{describe_pending_confirmation, lint_notes, print_difference, read, stale, supervision};
+use super::{describe_pending_confirmation, lint_notes, print_difference, shared_files, stale, supervision};
 use cygnet_config::model::ClusterConfig;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
@@ -102,8 +102,8 @@ impl ChangeOptions {
 }
 
 pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
-    let (text, options) = (read(&args.file)?, &args.options);
-    let difference: ConfigDiff = session.client.post("/v1/config/diff", &text)?;
+    let options = &args.options;
+    let (text, difference) = shared_files::read_and_compare(&args.file, session)?;
     if let Some(expected) = options.if_version.filter(|expected| *expected != difference.version) {
         let error = format!("version {} is running, not {expected}", difference.version);
         let remedy = "check `cygnet config diff FILE` and apply again";
@@ -136,6 +136,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
     let change = ApplyConfig {
         text: text.text,
         file: text.file,
+        files: text.files,
         author: session.author.to_owned(),
         comment: options.comment.clone().unwrap_or_default(),
         // The change must apply to the version that was shown and confirmed. After a concurrent change, the node
@@ -215,7 +216,7 @@ pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Outcom
     let RolledBack { back_to, difference, .. } = session.client.post("/v1/config/rollback", &request)?;
     if args.dry_run {
         let text: ConfigVersion = session.client.get(&format!("/v1/config?version={back_to}"))?;
-        let text = ConfigText { text: text.text, file: format!("v{back_to}") };
+        let text = ConfigText::new(text.text, format!("v{back_to}"));
         if !session.screen.is_json() {
             print_difference(&difference, session)?;
         }

@@ -34,14 +34,16 @@ pub(super) struct ExplainArgs {
 }
 
 pub(super) fn run(args: &ExplainArgs, session: &mut Session<'_>) -> Outcome {
-    let ConfigText { text, file } = match &args.file {
+    let ConfigText { text, file, .. } = match &args.file {
         Some(path) => super::read(path)?,
         None => {
             let running: ConfigVersion = session.client.get("/v1/config")?;
-            ConfigText { file: format!("v{}", running.entry.version), text: running.text }
+            ConfigText::new(running.text, format!("v{}", running.entry.version))
         }
     };
     let config = cygnet_config::parse_cluster(&text, &file).map_err(ApiError::invalid)?;
+    let config =
+        super::shared_files::on_this_machine(&config, &args.file.clone().unwrap_or_default(), session);
     let method = args.method.to_ascii_uppercase();
     let query = Query {
         url: &args.url,

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 
-use cygnet_config::model::TlsListen;
+use cygnet_config::model::{SharedFile, TlsListen};
 use data_encoding::HEXLOWER;
 use openssl::hash::MessageDigest;
 use openssl::ssl::SslRef;
@@ -43,14 +43,19 @@ impl ClientPolicy {
         }
         let mut hasher = DefaultHasher::new();
         (
-            authorities,
+            authorities.map(identity),
             &listen.client_authorities_directory,
-            &listen.client_revocations,
+            listen.client_revocations.as_deref().map(identity),
             listen.client_required,
         )
             .hash(&mut hasher);
         Self(hasher.finish() | 1)
     }
+}
+
+/// Each content of a shared file has its own path, but it is still the same setting.
+fn identity(file: &Path) -> &Path {
+    SharedFile::versions_of(file).unwrap_or(file)
 }
 
 /// A client's certificate, as printable ASCII for headers.

@@ -97,7 +97,7 @@ async fn events_are_not_replicated_while_a_member_is_too_old() {
         events.record(Severity::Info, SUBJECT, format!("lb{id} starts"), "");
         let settings =
             Settings { level, events, ..settings("demo", id as u64, &members, dirs[id - 1].path()) };
-        Handle::start(settings, Box::new(Seen::default()), Arc::new(|_: &str| Ok(()))).ok().unwrap()
+        Handle::start(settings, Box::new(Seen::default()), Arc::new(|_, _| Ok(()))).ok().unwrap()
     };
     let (new, old) = (start(1, 5), start(2, 4));
     wait("a pair", || [&new, &old].iter().all(|node| node.status().quorum && node.status().reachable == 2))

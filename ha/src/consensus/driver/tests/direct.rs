@@ -37,7 +37,7 @@ fn driver(dir: &Path) -> (Driver, Seen, Receiver<(usize, Order)>) {
     let (inbox, inputs) = sync_channel(8);
     let shared = Arc::new(Shared::new(
         settings,
-        Arc::new(|_: &str| Ok(())),
+        Arc::new(|_, _| Ok(())),
         inbox,
         mpsc::channel(1).0,
         mpsc::channel(1).0,

@@ -96,7 +96,7 @@ async fn a_read_only_disk_is_named_at_the_start_with_its_remedy() {
     let script = "mount --bind \"$DISK\" \"$DISK\"; mount -o remount,bind,ro \"$DISK\"";
     let Some(dir) = enter(test, script) else { return };
     let settings = settings("demo", 1, &members(1), &dir);
-    let answers = Arc::new(|_: &str| Ok(()));
+    let answers = Arc::new(|_: &str, _: &_| Ok(()));
     let error = Handle::start(settings, Box::new(Seen::default()), answers).err().unwrap();
     assert!(matches!(error, StartError::Store(StoreError::ReadOnly { .. })), "{error}");
     let text = error.to_string();

@@ -74,7 +74,7 @@ impl Node {
 
     fn start_with(&mut self, settings: Settings) {
         let settings = Settings { level: self.level, ..settings };
-        let handle = Handle::start(settings, Box::new(self.seen.clone()), Arc::new(|_: &str| Ok(())));
+        let handle = Handle::start(settings, Box::new(self.seen.clone()), Arc::new(|_, _| Ok(())));
         self.handle = Some(handle.unwrap_or_else(|error| panic!("{error}")));
     }
 
@@ -417,7 +417,7 @@ async fn mixed_pair_works_and_refuses_commands_above_the_common_level() {
     let members = [member(1), member(2)];
     let start = |id: usize, level: u32| {
         let settings = Settings { level, ..settings("demo", id as u64, &members, dirs[id - 1].path()) };
-        Handle::start(settings, Box::new(Seen::default()), Arc::new(|_: &str| Ok(()))).ok().unwrap()
+        Handle::start(settings, Box::new(Seen::default()), Arc::new(|_, _| Ok(()))).ok().unwrap()
     };
     let (new, old) = (start(1, 2), start(2, 1));
     wait("a pair", || new.status().reachable == 2 && old.status().reachable == 2).await;

@@ -27,7 +27,7 @@ pub(super) fn members(count: u64) -> Vec<Member> {
 }
 
 pub(super) fn start(settings: Settings, applied: impl Applied + 'static) -> Handle {
-    Handle::start(settings, Box::new(applied), Arc::new(|_: &str| Ok(()))).unwrap()
+    Handle::start(settings, Box::new(applied), Arc::new(|_, _| Ok(()))).unwrap()
 }
 
 pub(super) fn alone(dir: &Path) -> Settings {

@@ -133,7 +133,7 @@ async fn oversized_message_is_dropped_and_the_connection_stays() {
     let one = start(own, Seen::default());
     let two = start(settings("demo", 2, &members, dirs[1].path()), Seen::default());
     wait("a pair", || one.status().quorum && one.status().reachable == 2).await;
-    let answers = one.preflight(&"x".repeat(2 * CONFIG_TEXT_MAX)).await;
+    let answers = one.preflight(&"x".repeat(2 * CONFIG_TEXT_MAX), Vec::new()).await;
     assert!(matches!(answers.as_slice(), [(_, Err(_))]), "{answers:?}");
     one.put_config(config("goes on")).await.unwrap();
     let said: Vec<String> = events.after(0).into_iter().map(|event| event.what).collect();

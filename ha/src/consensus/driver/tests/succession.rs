@@ -9,7 +9,7 @@ impl Cluster {
         let listening = first.listeners().unwrap();
         assert_eq!(listening.len(), 1);
         let seen = Seen::default();
-        let check = |_: &str| Ok(());
+        let check = |_: &str, _: &_| Ok(());
         let second =
             Handle::start_on(self.settings(id), Box::new(seen.clone()), Arc::new(check), listening).unwrap();
         self.nodes[Self::at(id)] = Some((second, seen.clone()));

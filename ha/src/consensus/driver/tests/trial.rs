@@ -110,7 +110,7 @@ async fn mixed_pair_refuses_a_trial_with_the_reason() {
     let members = super::silent::members(2);
     let start = |id: usize, level: u32| {
         let settings = Settings { level, ..settings("demo", id as u64, &members, dirs[id - 1].path()) };
-        Handle::start(settings, Box::new(Seen::default()), Arc::new(|_: &str| Ok(()))).ok().unwrap()
+        Handle::start(settings, Box::new(Seen::default()), Arc::new(|_, _| Ok(()))).ok().unwrap()
     };
     let (new, old) = (start(1, 3), start(2, 2));
     wait("a pair", || new.status().reachable == 2 && old.status().reachable == 2).await;

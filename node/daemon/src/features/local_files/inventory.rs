@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use cygnet_config::all_servers;
-use cygnet_config::model::{ClusterConfig, HttpFile, Service};
+use cygnet_config::model::{ClusterConfig, HttpFile, Service, SharedFile};
 use cygnet_traffic::file_digests::FileDigests;
 
 use crate::types::local_files::LocalFileKind;
@@ -60,5 +60,7 @@ fn files_of(service: &Service) -> Vec<(LocalFileKind, &Path)> {
             files.push((LocalFileKind::Access, path));
         }
     }
+    // The log keeps shared files equal, and the paths of their copies differ between the nodes.
+    files.retain(|(_, path)| SharedFile::versions_of(path).is_none());
     files
 }

@@ -16,11 +16,12 @@ use cygnet_ha::state::Configuration;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use super::shared_files::sources::{self, Attached};
 use super::source::{Source, misnamed_file};
 use super::stamps::Stamps;
 use crate::shared::context::NodeContext;
 use crate::shared::parsed;
-use crate::types::configuration::FileFacts;
+use crate::types::configuration::{ConfigVersion, FileFacts};
 
 /// The usual name of the cluster file.
 const FILE: &str = "cluster.toml";
@@ -52,6 +53,7 @@ struct Comparison {
     /// Taken before the content was read.
     stamps: Stamps,
     relation: Relation,
+    shared: Attached,
     /// The content that the last reload has refused, and why.
     refused: Option<(Content, String)>,
     misnamed: Option<String>,
@@ -102,6 +104,7 @@ impl ClusterFile {
             path: self.path().display().to_string(),
             reload_pid: is_standalone.then(std::process::id),
             edited,
+            edited_shared: comparison.shared.changed.iter().map(|path| path.display().to_string()).collect(),
             unreadable: content.and_then(|content| content.as_ref().err().cloned()),
             misnamed: comparison.misnamed.clone(),
             refused: refused.map(|(_, why)| why.clone()),
@@ -144,18 +147,27 @@ impl ClusterFile {
         let digest = replicated.configuration.digest();
         // The lock is not held during I/O, which may hang.
         let former = self.comparison().stamps.clone();
-        let stamps = former.next(self.path(), unix_ms());
+        let shared_sources = self.comparison().shared.sources.clone();
+        let stamps = former.next(self.path(), &shared_sources, unix_ms());
         if self.comparison().is_current(&stamps, digest) {
             return;
         }
         let of = (read(self.path()), stamps.modified_ms(), digest);
         let changed_ms = stamps.changed_ms();
         self.comparison().stamps = stamps;
-        if self.comparison().of.as_ref() == Some(&of) {
+        if shared_sources.is_empty() && self.comparison().of.as_ref() == Some(&of) {
             return;
         }
-        let relation = match of.0.as_ref().map(Source::config_text) {
+        let mut shared = Attached::default();
+        let mut config = of.0.as_ref().map(Source::config_text);
+        if let (Ok(source), Ok(Ok(read))) = (&of.0, &mut config) {
+            let running = replicated.configuration.current().map(ConfigVersion::from).unwrap_or_default();
+            shared = sources::attach(read, &source.directory(), &running);
+        }
+        let relation = match config {
             Err(_) => Relation::Same,
+            // The text does not show an edit that an apply would refuse.
+            _ if shared.has_refused_edit => Relation::Edited,
             Ok(Ok(read)) if !is_standalone => {
                 relation(&read.text, of.1, changed_ms, &replicated.configuration)
             }
@@ -165,6 +177,7 @@ impl ClusterFile {
         };
         let mut comparison = self.comparison();
         (comparison.of, comparison.relation) = (Some(of), relation);
+        comparison.shared = shared;
     }
 
     /// Reports a difference between the file and the running configuration, some time `after` a start or an upgrade.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use cygnet_config::model::{
     Certificate, Check, ClusterConfig, Endpoint, HttpFile, KeySource, LogTo, NodeConfig, SecretSource,
-    Service, TlsConnect, TlsListen, Vip,
+    Service, SharedFile, TlsConnect, TlsListen, Vip,
 };
 use cygnet_config::{CLUSTER_FILE, Problem, all_servers, host_names};
 
@@ -190,7 +190,7 @@ pub fn needed_files(cluster: &ClusterConfig) -> BTreeSet<&Path> {
         Resource::Program(program) => Some(Path::new(program)),
         Resource::HostName(..) => None,
     });
-    paths.collect()
+    paths.filter(|path| SharedFile::of(path).is_none()).collect()
 }
 
 /// Something outside of its text that the checks of a configuration look at.
@@ -307,7 +307,8 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
         });
         let log = log_file(service).filter(|path| !real_path(path).starts_with(&logs)).map(Privilege::Log);
         let files = service.loaded_files().filter_map(|(_, kind, path)| {
-            let is_open = real_path(path).starts_with(real_path(Path::new(open_directory(kind))));
+            let is_open = SharedFile::of(path).is_some()
+                || real_path(path).starts_with(real_path(Path::new(open_directory(kind))));
             (!is_open).then_some(Privilege::HttpFile(kind, path))
         });
         add(
@@ -387,7 +388,8 @@ fn endpoints(cluster: &ClusterConfig) -> Vec<(String, &Endpoint)> {
 
 /// Whether a path leads into a directory, which is given by its real path. The directory may be mounted elsewhere too.
 fn is_below(path: &Path, directory: &Path) -> bool {
-    real_path(path).ancestors().any(|above| above == directory || is_same_file(above, directory))
+    SharedFile::of(path).is_none()
+        && real_path(path).ancestors().any(|above| above == directory || is_same_file(above, directory))
 }
 
 fn is_same_file(one: &Path, other: &Path) -> bool {

@@ -18,6 +18,7 @@ mod network_needs;
 mod older_nodes;
 pub mod preflight;
 pub mod routes;
+pub mod shared_files;
 pub mod source;
 mod stamps;
 pub mod status;
@@ -31,7 +32,7 @@ use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::removal::Issuers;
 use cygnet_config::{all_servers, host_names};
 use cygnet_ha::clock::unix_ms;
-use cygnet_ha::state::{Admin, PutConfig, ReturnConfig, Version};
+use cygnet_ha::state::{Admin, FileContents, PutConfig, ReturnConfig};
 use cygnet_traffic::tls::KeptCertificates;
 
 use crate::base::api::ApiResult;
@@ -42,12 +43,15 @@ use crate::features::forward::ForwardState;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::LASTING_MOVES_LEVEL;
+use crate::shared::running::FILE;
 use crate::shared::{drained_machines, parsed};
-use crate::types::configuration::{Applied, ApplyConfig, ConfigEntry, ConfigVersion, PeerCheck, Trial};
+use crate::types::attachments::Attachments;
+use crate::types::configuration::{Applied, ApplyConfig, ConfigVersion, PeerCheck, Trial};
 use crate::types::connections::SilentNode;
 use crate::types::facts::{FactSource, Facts};
 use preflight::{Change, check_change};
 use routes::{ConfigApi, nodes};
+use shared_files::contents;
 
 #[derive(Clone)]
 pub(crate) struct ConfigManager {
@@ -80,6 +84,9 @@ impl ConfigApi for ConfigManager {
         let mut warnings =
             cygnet_config::interruptions::warnings(&self.node.config, old, new, older.as_deref());
         warnings.extend(drains::returning(old, new, &replicated.servers));
+        if !self.node.log.encrypts_files() {
+            warnings.extend(contents::unencrypted_passwords(old, new));
+        }
         warnings
     }
 
@@ -116,7 +123,7 @@ impl ConfigApi for ConfigManager {
             let error = format!("configuration v{wanted} is not kept");
             return Err(ApiError::new(ErrorCode::NotFound, error, "see `cygnet config history`"));
         };
-        Ok(version_view(found))
+        Ok(ConfigVersion::from(found))
     }
 
     async fn agreed(&self) -> ApiResult<()> {
@@ -128,14 +135,18 @@ impl ConfigApi for ConfigManager {
     }
 
     async fn history(&self) -> ApiResult<Vec<ConfigVersion>> {
-        Ok(self.node.replicated.borrow().configuration.history().rev().map(version_view).collect())
+        Ok(self.node.replicated.borrow().configuration.history().rev().map(ConfigVersion::from).collect())
     }
 
-    async fn preflight(&self, text: &str) -> ApiResult<Vec<PeerCheck>> {
+    async fn preflight(&self, text: &str, sent: &Attachments) -> ApiResult<Vec<PeerCheck>> {
         // Checked first, because an older node would reject sites and host names with a misleading message.
         older_nodes::check(&self.node, text).await?;
         let names = dns::objection(&self.names, text).await?;
-        let (results, own) = tokio::join!(self.node.log.preflight(text), self.own_objection(text));
+        let model = parsed::cluster(text, FILE).map_err(ApiError::invalid)?;
+        let files = self.file_contents(&model, sent)?;
+        let sealed = self.node.log.seal_files(&files)?;
+        let (results, own) =
+            tokio::join!(self.node.log.preflight(text, sealed), self.own_objection(text, files));
         let mut results: HashMap<_, _> = results.into_iter().collect();
         let named = |objection| PeerCheck {
             node: self.node.config.name.clone(),
@@ -178,16 +189,21 @@ impl ConfigApi for ConfigManager {
 impl ConfigManager {
     /// This node's own objection to a configuration, if it has one. Reads the files that the configuration
     /// names.
-    async fn own_objection(&self, text: &str) -> Option<PeerCheck> {
+    async fn own_objection(&self, text: &str, files: FileContents) -> Option<PeerCheck> {
         let (config, text) = (Arc::clone(&self.node.config), text.to_owned());
         let cluster = Arc::clone(&self.node.running.borrow().configured);
         let kept = Arc::clone(&self.kept);
         let is_start = config.standalone && self.node.running.borrow().version == 0;
         let change = Change { elsewhere: self.addresses_elsewhere(), is_start };
-        let check = move || check_change(&config, &cluster, &kept, &text, &change);
+        let check = move || check_change(&config, &cluster, &kept, &text, &files, &change);
         let checked = tokio::task::spawn_blocking(check).await;
         let objection = checked.unwrap_or_else(|error| Err(error.to_string())).err()?;
         Some(PeerCheck { node: self.node.config.name.clone(), reached: true, objection: Some(objection) })
+    }
+
+    fn file_contents(&self, new: &ClusterConfig, sent: &Attachments) -> ApiResult<FileContents> {
+        let replicated = Arc::clone(&self.node.replicated.borrow());
+        contents::collect(new, &sent.0, &replicated.configuration, |files| self.node.log.open_files(files))
     }
 
     /// Commits a configuration that has passed its checks, and returns its version.
@@ -197,6 +213,7 @@ impl ConfigManager {
         dns::commit_resolved(&self.names, &model).await?;
         let put = PutConfig {
             certificates,
+            files: self.node.log.seal_files(&self.file_contents(&model, &change.files)?)?,
             names: host_names(&model).into_iter().map(|host| host.name.clone()).collect(),
             text: change.text,
             author: change.author,
@@ -232,15 +249,4 @@ impl ConfigManager {
             others.map(|member| self.node.report_of(member.id)?.addresses.clone()).collect();
         Some(addresses?.concat())
     }
-}
-
-fn version_view(version: &Version) -> ConfigVersion {
-    let entry = ConfigEntry {
-        version: version.version,
-        author: version.author.clone(),
-        unix_ms: version.unix_ms,
-        comment: version.comment.clone(),
-        change: None,
-    };
-    ConfigVersion { entry, text: version.text.to_string() }
 }

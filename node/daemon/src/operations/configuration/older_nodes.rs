@@ -8,7 +8,7 @@ use cygnet_config::{
     needs_local_certificates, needs_newer_triggers, needs_one_of_many, needs_sites, needs_url_or_inline_acl,
     needs_vip_defaults, newest_key,
 };
-use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL, LARGE_LEVEL};
+use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL, FILES_LEVEL, LARGE_LEVEL};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
@@ -106,6 +106,12 @@ const FEATURES: &[Feature] = &[
         level: RELEASE_0_3_LEVEL,
         is_used: needs_captures_or_variables,
         alternative: None,
+    },
+    Feature {
+        name: "shared files",
+        level: FILES_LEVEL,
+        is_used: cygnet_config::shared_files::is_used,
+        alternative: Some("copy the files to each node and name them without `shared:`"),
     },
 ];
 

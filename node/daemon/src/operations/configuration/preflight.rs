@@ -12,8 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{Certificate, ClusterConfig, NodeConfig, Service};
+use cygnet_config::shared_files::with_copies;
 use cygnet_config::{CLUSTER_FILE, Problem, directory, locate_all};
 use cygnet_ha::consensus::CertificateSet;
+use cygnet_ha::state::FileContents;
 use cygnet_netlink::network::kernel::{Kernel, Snapshot};
 use cygnet_traffic::log;
 use cygnet_traffic::plan::{check_files, check_rule_files, check_tls_library};
@@ -22,6 +24,7 @@ use tokio::runtime::Handle;
 
 use super::guard;
 use super::network_needs::NetworkNeeds;
+use super::shared_files::copies;
 use crate::base::secrets::passwords;
 use crate::features::forward::preflight::Preflight;
 use crate::features::node_mode::other_daemon;
@@ -40,10 +43,11 @@ const CERTIFICATE_TIMEOUT: Duration = Duration::from_millis(900);
 /// Checks whether this program could take over a running configuration. Blocks on files and on the kernel; to be
 /// called on one of tokio's threads for blocking calls.
 pub(crate) fn check_upgrade(node: &NodeConfig, text: &str) -> Result<(), String> {
-    let checked = check(node, text)?;
+    let mut checked = check(node, text)?;
     if is_witness(node) {
         return Ok(());
     }
+    checked.cluster = with_copies(checked.cluster, &node.state_dir);
     let mut problems = check_tls_library(&checked.cluster);
     problems.extend(network_problems(node, &checked, &ClusterConfig::default(), None)?);
     object(problems, text)
@@ -65,9 +69,10 @@ pub(crate) fn check_change(
     running: &ClusterConfig,
     kept: &Arc<KeptCertificates>,
     text: &str,
+    files: &FileContents,
     change: &Change,
 ) -> Result<(), String> {
-    let checked = check(node, text)?;
+    let mut checked = check(node, text)?;
     if is_witness(node) {
         return Ok(());
     }
@@ -75,6 +80,9 @@ pub(crate) fn check_change(
     let known = guard::own_files(node, running);
     let forbidden = guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one));
     object(forbidden.collect(), text)?;
+    let written = Arc::clone(&checked.cluster);
+    copies::write(&node.state_dir, &written, files)?;
+    checked.cluster = with_copies(checked.cluster, &node.state_dir);
     let mut problems = match guard::roots::leading_to_state(node, running, &checked.cluster) {
         Ok(forbidden) => {
             object(forbidden, text)?;
@@ -88,7 +96,7 @@ pub(crate) fn check_change(
         }
     }
     problems.extend(network_problems(node, &checked, running, Some(change))?);
-    object(problems, text)
+    object(problems, text).map_err(|objection| copies::with_names(objection, &node.state_dir, &written))
 }
 
 /// The part of the checks of a change that concerns the network, for a node without peers. Blocks on the kernel; to be called on
@@ -289,10 +297,10 @@ pub(crate) fn peer_handler(
     kept: &Arc<KeptCertificates>,
 ) -> cygnet_ha::consensus::Preflight {
     let (node, kept) = (Arc::clone(node), Arc::clone(kept));
-    Arc::new(move |text: &str| {
+    Arc::new(move |text: &str, files: &FileContents| {
         let cluster = Arc::clone(&running.borrow().configured);
         // The requesting node knows the addresses of all nodes, and checks them itself.
-        check_change(&node, &cluster, &kept, text, &Change::default())
+        check_change(&node, &cluster, &kept, text, files, &Change::default())
     })
 }
 

@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::extract::connect_info::ConnectInfo;
 use axum::response::Response;
 use axum::routing::{get, post};
-use cygnet_config::diff::{ChangeSize, diff};
+use cygnet_config::diff::{ChangeSize, changed_files, diff};
 use cygnet_config::losses::{is_second_file, losses};
 use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::removal::{Issuers, REMOVED_PERCENT_MAX, excessive, resets, side_effects};
@@ -27,6 +27,7 @@ use crate::base::api::roles::{ConnectedCaller, Role};
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Params, params, respond};
 use crate::shared::parsed;
+use crate::types::attachments::Attachments;
 use crate::types::configuration::{
     Applied, ApplyConfig, CONFIRM_WITHIN_MIN_MS, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigEntry,
     ConfigHistory, ConfigText, ConfigVersion, ConfirmConfig, NodeApplied, PeerCheck, RollBack, RolledBack,
@@ -78,7 +79,11 @@ pub trait ConfigApi: Send + Sync + 'static {
     fn history(&self) -> impl Future<Output = ApiResult<Vec<ConfigVersion>>> + Send;
 
     /// Has every node check whether it could run this text.
-    fn preflight(&self, text: &str) -> impl Future<Output = ApiResult<Vec<PeerCheck>>> + Send;
+    fn preflight(
+        &self,
+        text: &str,
+        files: &Attachments,
+    ) -> impl Future<Output = ApiResult<Vec<PeerCheck>>> + Send;
 
     /// Tries the new and changed health checks of this text once, on each node that carries traffic. The router has
     /// checked that the caller may apply it: the checks send passwords.
@@ -162,8 +167,9 @@ fn with_sizes(versions: Vec<ConfigVersion>) -> Vec<ConfigEntry> {
     let entry = |version: ConfigVersion| {
         let after = read(&version);
         let change = before.as_ref().zip(after.as_ref()).map(|(old, new)| ChangeSize::of(&diff(old, new)));
+        let files = before.as_ref().zip(after.as_ref()).map(|(old, new)| changed_files(old, new));
         before = after;
-        ConfigEntry { change, ..version.entry }
+        ConfigEntry { change, files: files.unwrap_or_default(), ..version.entry }
     };
     let mut entries: Vec<_> = versions.into_iter().rev().map(entry).collect();
     entries.reverse();
@@ -176,12 +182,15 @@ async fn check<A: ConfigApi>(
     request: Body<ConfigText>,
 ) -> Response {
     respond(async {
-        let ConfigText { text, file } = body(request)?;
+        let ConfigText { text, file, files } = body(request)?;
         let new = parse_for(api.as_ref(), caller.role, &text, &file).await?;
         let running = api.config(None).await?;
         let unchecked = why_unchecked(api.as_ref(), caller.role, &running, &new);
-        let peers =
-            if unchecked.is_none() { preflight(api.as_ref(), &text, &file).await? } else { Vec::new() };
+        let peers = if unchecked.is_none() {
+            preflight(api.as_ref(), &text, &file, &files).await?
+        } else {
+            Vec::new()
+        };
         Ok(ConfigChecked { ok: peers.iter().all(|peer| peer.objection.is_none()), peers, unchecked })
     })
     .await
@@ -270,7 +279,7 @@ async fn show_diff<A: ConfigApi>(
     request: Body<ConfigText>,
 ) -> Response {
     respond(async {
-        let ConfigText { text, file } = body(request)?;
+        let ConfigText { text, file, .. } = body(request)?;
         let new = parse_for(api.as_ref(), caller.role, &text, &file).await?;
         if api.config(None).await?.text == text {
             // A node that has just started may lack a newer version. Without a quorum, it compares with its own.
@@ -406,7 +415,7 @@ async fn apply<A: ConfigApi>(api: &A, role: Role, mut change: ApplyConfig) -> Ap
     if !change.force {
         check_harm(&difference)?;
     }
-    let unreached = preflight_all(api, &change.text, &change.file).await?;
+    let unreached = preflight_all(api, &change).await?;
     let notes = if change.force { Vec::new() } else { findings::decide(api.try_checks(&change.text).await)? };
     // The log refuses the change if another one was committed since the comparison and the checks.
     change.if_version = Some(version);
@@ -465,8 +474,8 @@ fn first_items(all: &[String], separator: &str) -> String {
 
 /// Runs the preflight on every node before a change is proposed. One objection is enough to refuse it. Nodes that
 /// cannot be reached are returned by name and do not block the change: the log decides whether there is a quorum.
-async fn preflight_all<A: ConfigApi>(api: &A, text: &str, file: &str) -> ApiResult<Vec<String>> {
-    let checks = preflight(api, text, file).await?;
+async fn preflight_all<A: ConfigApi>(api: &A, change: &ApplyConfig) -> ApiResult<Vec<String>> {
+    let checks = preflight(api, &change.text, &change.file, &change.files).await?;
     let objections = objections(&checks);
     if objections.is_empty() {
         return Ok(checks.into_iter().filter(|check| !check.reached).map(|check| check.node).collect());
@@ -476,8 +485,13 @@ async fn preflight_all<A: ConfigApi>(api: &A, text: &str, file: &str) -> ApiResu
 }
 
 /// [`ConfigApi::preflight`], with objections that name `file`.
-pub(crate) async fn preflight<A: ConfigApi>(api: &A, text: &str, file: &str) -> ApiResult<Vec<PeerCheck>> {
-    let mut checks = api.preflight(text).await?;
+pub(crate) async fn preflight<A: ConfigApi>(
+    api: &A,
+    text: &str,
+    file: &str,
+    files: &Attachments,
+) -> ApiResult<Vec<PeerCheck>> {
+    let mut checks = api.preflight(text, files).await?;
     for objection in checks.iter_mut().flat_map(|check| &mut check.objection) {
         *objection = with_real_file(objection, file, text);
     }
@@ -555,6 +569,7 @@ async fn roll_back<A: ConfigApi>(api: &A, role: Role, request: RollBack) -> ApiR
         let change = ApplyConfig {
             text,
             file: format!("v{back_to}"),
+            files: Attachments::default(),
             author: request.author,
             comment,
             if_version: Some(running.entry.version),

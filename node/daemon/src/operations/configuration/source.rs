@@ -70,7 +70,7 @@ impl Source {
                 (file, text)
             }
         };
-        Ok(ConfigText { text: resolve_paths(text, &self.directory()), file })
+        Ok(ConfigText::new(resolve_paths(text, &self.directory()), file))
     }
 }
 

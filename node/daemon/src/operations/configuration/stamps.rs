@@ -42,10 +42,11 @@ pub(super) struct Stamps {
 }
 
 impl Stamps {
-    /// The stamps of a file or a directory that follow these.
-    pub(super) fn next(&self, path: &Path, unix_ms: u64) -> Self {
+    /// The stamps of a file or a directory, and of its `shared` files, that follow these.
+    pub(super) fn next(&self, path: &Path, shared: &[PathBuf], unix_ms: u64) -> Self {
         let listed = files_in(path).unwrap_or_else(|_| vec![path.to_owned()]);
-        let files: BTreeMap<_, _> = listed.iter().map(|file| (file.clone(), Stamp::of(file))).collect();
+        let files: BTreeMap<_, _> =
+            listed.iter().chain(shared).map(|file| (file.clone(), Stamp::of(file))).collect();
         let removed = self
             .files
             .iter()
@@ -84,14 +85,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path();
         fs::write(path.join("a.toml"), "").unwrap();
-        let settled = Stamps::default().next(path, u64::MAX);
+        let settled = Stamps::default().next(path, &[], u64::MAX);
         let written_ms = settled.changed_ms().unwrap();
-        let recent = settled.next(path, written_ms);
-        assert!(!recent.next(path, written_ms).is_unchanged_since(&recent));
+        let recent = settled.next(path, &[], written_ms);
+        assert!(!recent.next(path, &[], written_ms).is_unchanged_since(&recent));
 
         fs::write(path.join(".a.toml.swp"), "").unwrap();
-        assert!(settled.next(path, u64::MAX).is_unchanged_since(&settled));
+        assert!(settled.next(path, &[], u64::MAX).is_unchanged_since(&settled));
         fs::rename(path.join(".a.toml.swp"), path.join("a.toml")).unwrap();
-        assert!(!settled.next(path, u64::MAX).is_unchanged_since(&settled));
+        assert!(!settled.next(path, &[], u64::MAX).is_unchanged_since(&settled));
     }
 }

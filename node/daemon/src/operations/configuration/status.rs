@@ -64,7 +64,7 @@ fn runs_nowhere(members: &[MemberFacts]) -> Option<Reason> {
 
 /// An edit is a note, because nothing is broken. After a failed reload, the node would not start again.
 fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
-    let FileFacts { path, reload_pid, edited, unreadable, refused, misnamed } = file;
+    let FileFacts { path, reload_pid, edited, edited_shared, unreadable, refused, misnamed } = file;
     let apply = match reload_pid {
         Some(_) => "cygnet reload".to_owned(),
         None => format!("cygnet config apply {}", shell_word(path)),
@@ -86,6 +86,7 @@ fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
     }
     // On a standalone node, `config apply` of another file has the same effect as an edit.
     let what = if reload_pid.is_some() { "differs from what runs" } else { "was edited and not applied" };
+    let path = edited_shared.first().unwrap_or(path);
     edited.then(|| note(format!("{path} {what}"), apply))
 }
 

@@ -3,14 +3,17 @@
 use std::sync::Arc;
 
 use cygnet_config::model::Service;
+use cygnet_config::shared_files::with_copies;
 use cygnet_config::{host_names, ineffective_settings, unused_sections};
 use cygnet_ha::events::{Fault, Severity};
+use cygnet_ha::state::Version;
 use cygnet_ha::vip::VipSettings;
 use cygnet_traffic::plan::guard_warnings;
 
 use super::last_run;
 use crate::features::dns::HostNames;
 use crate::operations::configuration::guard;
+use crate::operations::configuration::shared_files::copies;
 use crate::shared::context::NodeContext;
 use crate::shared::replica::Replicated;
 use crate::shared::running::{Checked, Running, Verdict, check, evaluate};
@@ -30,7 +33,12 @@ impl Versions {
         running: &mut Running,
         replicated: Arc<Replicated>,
     ) -> Option<Vec<VipSettings>> {
-        let verdict = evaluate(&self.node.config, &replicated, running);
+        let mut verdict = evaluate(&self.node.config, &replicated, running);
+        if let (Verdict::Runs(checked), Some(current)) = (&verdict, replicated.configuration.current())
+            && let Err(problem) = self.write_shared_files(current, checked)
+        {
+            verdict = Verdict::Refused(problem);
+        }
         let version = replicated.version();
         let by = author(&replicated);
         let before = std::mem::replace(&mut running.made_from, replicated);
@@ -67,6 +75,10 @@ impl Versions {
         }
     }
 
+    fn write_shared_files(&self, version: &Version, checked: &Checked) -> Result<(), String> {
+        if self.has_traffic { copies::restore(&self.node, version, &checked.cluster) } else { Ok(()) }
+    }
+
     /// Activates a version, and returns its virtual addresses.
     fn apply_version(&self, running: &mut Running, version: u64, mut checked: Checked) -> Vec<VipSettings> {
         for problem in guard::own_files(&self.node.config, &checked.cluster) {
@@ -86,7 +98,7 @@ impl Versions {
         let wanted = self.has_traffic && checked.cluster.services.iter().any(seals);
         self.node.log.want_tickets(wanted);
         running.version = version;
-        running.configured = checked.cluster;
+        running.configured = with_copies(checked.cluster, &self.node.config.state_dir);
         self.apply_names(running);
         self.warn_of_unused_sections(running);
         warn_of_guards(running);
@@ -113,6 +125,7 @@ impl Versions {
         let version = last_run::version(&self.node.files)?;
         let old = running.made_from.configuration.get(version)?;
         let checked = check(&self.node.config, &old.text).ok()?;
+        self.write_shared_files(old, &checked).ok()?;
         Some(self.apply_version(running, version, checked))
     }
 

@@ -25,6 +25,7 @@ use crate::features::dns;
 use crate::operations::configuration::ConfigManager;
 use crate::operations::configuration::cluster_file::{self, ClusterFile, Content};
 use crate::operations::configuration::routes::{ConfigApi as _, admit, consequences, difference, preflight};
+use crate::operations::configuration::shared_files::sources;
 use crate::operations::configuration::source::Source;
 use crate::reporting::page::PortFacts;
 use crate::shared::parsed;
@@ -161,14 +162,14 @@ impl Reloader {
 
     /// Fails as a reload of the node's own files would, and otherwise returns their configuration.
     pub(crate) async fn rehearse_own_files(&self) -> Result<Arc<ClusterConfig>, Refusal> {
-        let read = self.readable(&self.read().await)?.config_text().map_err(ApiError::invalid)?;
+        let (read, _) = self.with_shared_files(self.readable(&self.read().await)?).await?;
         self.check(Role::Host, &read, consequences).await?;
         Ok(parsed::cluster(&read.text, &read.file).map_err(ApiError::invalid)?)
     }
 
     /// Runs all checks of a text, and returns what it would change.
     async fn check(&self, role: Role, read: &ConfigText, compare: Compare) -> Result<ConfigDiff, Refusal> {
-        let (manager, ConfigText { text, file }) = (&*self.configuration, read);
+        let (manager, ConfigText { text, file, files }) = (&*self.configuration, read);
         manager.agreed().await?;
         let committed = manager.config(None).await?;
         let new = admit(manager, role, &committed, text, file)?;
@@ -178,7 +179,7 @@ impl Reloader {
             )));
         }
         self.check_ports(Arc::clone(&new), file, text).await?;
-        match preflight(manager, text, file).await?.into_iter().find_map(|check| check.objection) {
+        match preflight(manager, text, file, files).await?.into_iter().find_map(|check| check.objection) {
             Some(objection) => Err(Refusal::permanent(objection)),
             None => Ok(compare(manager, &committed, &new, text)),
         }
@@ -187,27 +188,53 @@ impl Reloader {
     /// Checks the file, and commits it unless the log has its text.
     async fn commit(&self, content: &Content, author: &str, compare: Compare) -> Result<Reloaded, Refusal> {
         let manager = &*self.configuration;
-        let read = self.readable(content)?.config_text().map_err(ApiError::invalid)?;
-        let difference = self.check(Role::Host, &read, compare).await?;
+        let (read, warnings) = self.with_shared_files(self.readable(content)?).await?;
+        let mut difference = self.check(Role::Host, &read, compare).await?;
+        difference.warnings.extend(warnings);
         // A trial of `config apply --confirm-within` would block the file, or replace it at its deadline.
         if let Some(trial) = manager.node.log.status().confirmation {
             manager.confirm_config(trial.version, author).await?;
         }
-        let ConfigText { text, file } = read;
+        let ConfigText { text, file, files } = read;
         if !difference.changed {
             let cluster = parsed::cluster(&text, &file).map_err(ApiError::invalid)?;
             dns::commit_resolved(&manager.names, &cluster).await?;
+            self.record_warnings(&difference);
             return Ok(Reloaded { version: difference.version, difference });
         }
         let (author, if_version) = (author.to_owned(), Some(difference.version));
-        let change = ApplyConfig { text, file, author, if_version, force: true, ..ApplyConfig::default() };
+        let change =
+            ApplyConfig { text, file, files, author, if_version, force: true, ..ApplyConfig::default() };
         let version = manager.commit(change).await?;
-        for warning in difference.side_effects.iter().chain(&difference.warnings) {
-            manager.node.events.record(Severity::Warning, "config", warning.as_str(), "");
-        }
+        self.record_warnings(&difference);
         // This fails only if the log has ended, which the reconciler reports.
         let _ = manager.node.replicated.clone().wait_for(|state| state.version() >= version).await;
         Ok(Reloaded { version, difference })
+    }
+
+    fn record_warnings(&self, difference: &ConfigDiff) {
+        for warning in difference.side_effects.iter().chain(&difference.warnings) {
+            self.configuration.node.events.record(Severity::Warning, "config", warning.as_str(), "");
+        }
+    }
+
+    /// The text with its shared files, and the warnings about them.
+    async fn with_shared_files(&self, source: &Source) -> Result<(ConfigText, Vec<String>), ApiError> {
+        let mut read = source.config_text().map_err(ApiError::invalid)?;
+        let directory = source.directory();
+        self.configuration.agreed().await?;
+        let committed = self.configuration.config(None).await?;
+        let is_start = self.configuration.node.running.borrow().version == 0;
+        let attach = spawn_blocking(move || {
+            let mut attached = sources::attach(&mut read, &directory, &committed);
+            // A refused start would leave nothing running, so the stored contents stand in for unreadable files.
+            if is_start && !attached.is_incomplete {
+                let errors = attached.errors.drain(..);
+                attached.warnings.extend(errors.map(|it| format!("{}; the stored content stays", it.error)));
+            }
+            attached.into_warnings().map(|warnings| (read, warnings))
+        });
+        attach.await.map_err(|error| ApiError::new(ErrorCode::Error, error.to_string(), ""))?
     }
 
     async fn check_ports(&self, new: Arc<ClusterConfig>, file: &str, text: &str) -> Result<(), Refusal> {

@@ -10,6 +10,7 @@
 //! continues after an interruption.
 
 mod plan;
+mod sharing;
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -196,6 +197,7 @@ fn add_address(
     let change = ApplyConfig {
         text: plan.configuration.text.clone(),
         file: plan.configuration.file.clone(),
+        files: plan.configuration.files.clone(),
         author: session.author.to_owned(),
         comment: format!("cluster grow {}", args.vip),
         if_version: Some(plan.version),
@@ -231,6 +233,12 @@ fn print_plan(args: &GrowArgs, setup: &Setup, plan: &Plan, session: &mut Session
     let files =
         plan.node_file.iter().map(|_| &setup.node_file).chain(plan.files.iter().map(|(file, _)| file));
     screen.list("  it writes ", &files.map(|file| file.display()).collect::<Vec<_>>())?;
+    for file in &plan.shared {
+        screen.line(&format!(
+            "  it shares {}; each change of it then needs `cygnet config apply`",
+            file.display()
+        ))?;
+    }
     screen.list("warning: ", &plan.warnings)?;
     Ok(screen.list("obstacle: ", &plan.obstacles)?)
 }

@@ -10,11 +10,13 @@ use cygnet_config::{parse_cluster, parse_cluster_for, parse_node};
 use serde::Serialize;
 
 use super::GrowArgs;
+use super::sharing::share_files;
 use crate::cli::cluster::network::{CLUSTER_PORT, Network};
 use crate::cli::config::{read, read_source};
 use crate::cli::{Session, upgrade};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::operations::configuration::guard::needed_files;
+use cygnet_daemon::operations::configuration::shared_files::sources;
 use cygnet_daemon::operations::configuration::source::Source;
 use cygnet_daemon::operations::configuration::status::shell_word;
 use cygnet_daemon::operations::configuration::{addresses_in_use, preflight};
@@ -32,6 +34,8 @@ pub(super) struct Plan {
     pub(super) interface: String,
     /// The address for the other nodes.
     pub(super) address: SocketAddr,
+    /// The local files that become shared ones.
+    pub(super) shared: Vec<PathBuf>,
     /// The servers, listeners and files that the second machine would lack.
     pub(super) warnings: Vec<String>,
     /// Why the node cannot grow now.
@@ -83,13 +87,12 @@ impl Plan {
         let address = node.members.first().map_or(new_node.address, |member| member.address);
 
         let source = read_source(&setup.source)?;
-        let written = source
-            .config_text()
-            .and_then(|it| parse_cluster(&it.text, &it.file))
-            .map_err(ApiError::invalid)?;
+        let written = with_shared_files(&source, &committed)?;
+        let written = parse_cluster(&written.text, &written.file).map_err(ApiError::invalid)?;
         let tables = new_tables(&written, args.vip, args.router_id(), setup.default_page);
-        let grown = edited(&source, own, args.vip, &tables);
-        let configuration = grown.config_text().map_err(ApiError::invalid)?;
+        let mut grown = edited(&source, own, args.vip, &tables);
+        let shared = share_files(&mut grown, &written);
+        let configuration = with_shared_files(&grown, &committed)?;
         let cluster =
             parse_cluster_for(&node, &configuration.text, &configuration.file).map_err(ApiError::invalid)?;
 
@@ -119,6 +122,7 @@ impl Plan {
         Ok(Self {
             interface: node.interface.unwrap_or(interface),
             address,
+            shared,
             warnings,
             obstacles,
             node_file: setup.standalone.then_some(node_text),
@@ -144,6 +148,12 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+fn with_shared_files(source: &Source, committed: &ConfigVersion) -> Result<ConfigText, ApiError> {
+    let mut config = source.config_text().map_err(ApiError::invalid)?;
+    sources::attach(&mut config, &source.directory(), committed).into_warnings()?;
+    Ok(config)
 }
 
 fn edited_meanwhile(path: &Path) -> ApiError {

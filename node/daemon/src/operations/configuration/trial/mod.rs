@@ -13,6 +13,7 @@ use cygnet_config::all_servers;
 use cygnet_config::model::{
     Check, CheckKind, ClusterConfig, DataPath, Endpoint, Role, SendExpect, Server, Service, Source, Transport,
 };
+use cygnet_config::shared_files::with_copies;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::health::Outcome;
 use cygnet_traffic::health::probe::{Target, probe};
@@ -49,7 +50,8 @@ const FINDINGS_MAX: usize = 1024;
 pub(crate) async fn everywhere(manager: &ConfigManager, text: &str) -> Vec<Result<Trial, SilentNode>> {
     let running = Arc::clone(&manager.node.running.borrow().configured);
     let olds = Predecessors::of(&running);
-    let checked = parsed::cluster(text, FILE).ok();
+    let checked =
+        parsed::cluster(text, FILE).ok().map(|new| with_copies(new, &manager.node.config.state_dir));
     let Some(new) = checked.filter(|new| new.services.iter().any(|service| is_changed(service, &olds)))
     else {
         return Vec::new();
@@ -71,6 +73,7 @@ pub(crate) async fn everywhere(manager: &ConfigManager, text: &str) -> Vec<Resul
 /// # Errors
 /// This node carries no traffic, or its routes cannot be read.
 pub(crate) async fn here(manager: &ConfigManager, new: Arc<ClusterConfig>) -> Result<Trial, String> {
+    let new = with_copies(new, &manager.node.config.state_dir);
     let own = manager.clone();
     let services = Traffic::blocking(manager.traffic.as_ref(), move |traffic| {
         candidates(&own, &new, &traffic.workers.plan())

@@ -1,0 +1,115 @@
+//! The shared files in a parsed configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::model::{BasicAuth, ClusterConfig, HttpFile, Listed, Rule, Service, SharedFile};
+use crate::validate::all_servers;
+
+/// All shared files of a configuration.
+#[must_use]
+pub fn used(cluster: &ClusterConfig) -> BTreeSet<SharedFile<'_>> {
+    let outgoing = (cluster.hooks.iter().flat_map(|hook| &hook.tls))
+        .chain(cluster.acme.iter().flat_map(|authority| &authority.tls))
+        .chain(cluster.checks().flat_map(|(_, check)| &check.tls))
+        .chain(cluster.services.iter().flat_map(all_servers).flat_map(|server| &server.tls));
+    outgoing
+        .flat_map(|tls| [&tls.authorities, &tls.revocations])
+        .chain(
+            cluster.tls_listeners().flat_map(|(_, tls)| [&tls.client_authorities, &tls.client_revocations]),
+        )
+        .filter_map(Option::as_deref)
+        .chain(cluster.services.iter().flat_map(Service::loaded_files).map(|(.., path)| path))
+        .filter_map(SharedFile::of)
+        .collect()
+}
+
+/// The digests of the shared files that have one, by their names.
+#[must_use]
+pub fn digests(cluster: &ClusterConfig) -> BTreeMap<&str, &str> {
+    used(cluster).into_iter().filter_map(|file| Some((file.name, file.digest?))).collect()
+}
+
+/// The digests of the pages and lists, whose content responses and error messages reveal.
+#[must_use]
+pub fn revealed(cluster: &ClusterConfig) -> BTreeSet<&str> {
+    let files = cluster.services.iter().flat_map(Service::loaded_files);
+    files
+        .filter(|(_, kind, _)| *kind != HttpFile::Passwords)
+        .filter_map(|(.., path)| SharedFile::of(path)?.digest)
+        .collect()
+}
+
+/// The configuration as a node with this state directory runs it.
+#[must_use]
+pub fn with_copies(cluster: Arc<ClusterConfig>, state_dir: &Path) -> Arc<ClusterConfig> {
+    if used(&cluster).is_empty() {
+        return cluster;
+    }
+    Arc::new(with_paths(&cluster, |file| file.copy_in(state_dir)))
+}
+
+/// Replaces each shared file for which `locate` returns a path.
+pub fn with_paths(
+    cluster: &ClusterConfig,
+    locate: impl Fn(SharedFile<'_>) -> Option<PathBuf>,
+) -> ClusterConfig {
+    let mut cluster = cluster.clone();
+    for path in paths(&mut cluster) {
+        if let Some(located) = SharedFile::of(path).and_then(&locate) {
+            *path = located;
+        }
+    }
+    cluster
+}
+
+/// The values of all keys that accept a shared file.
+fn paths(cluster: &mut ClusterConfig) -> Vec<&mut PathBuf> {
+    let mut paths = Vec::new();
+    let mut incoming = Vec::from_iter(cluster.page.iter_mut().flat_map(|page| &mut page.tls));
+    let mut outgoing = Vec::from_iter(cluster.hooks.iter_mut().flat_map(|hook| &mut hook.tls));
+    outgoing.extend(cluster.acme.iter_mut().flat_map(|authority| &mut authority.tls));
+    outgoing.extend(cluster.vips.iter_mut().flat_map(|vip| &mut vip.check).flat_map(|it| &mut it.check.tls));
+    for service in &mut cluster.services {
+        incoming.extend(&mut service.tls);
+        outgoing.extend(service.check.iter_mut().flat_map(|check| &mut check.tls));
+        let servers = service.servers.iter_mut().chain(&mut service.emergency).chain(&mut service.abuse);
+        outgoing.extend(servers.flat_map(|server| &mut server.tls));
+        if let Some(http) = &mut service.http {
+            paths.extend(http.pages.values_mut().chain(&mut http.basic_auth));
+            paths.extend(list_files(&mut http.trusted_proxies));
+        }
+        paths.extend(service.rules.iter_mut().flat_map(rule_paths));
+    }
+    for tls in incoming {
+        paths.extend(tls.client_authorities.iter_mut().chain(&mut tls.client_revocations));
+    }
+    for tls in outgoing {
+        paths.extend(tls.authorities.iter_mut().chain(&mut tls.revocations));
+    }
+    paths
+}
+
+fn rule_paths(rule: &mut Rule) -> Vec<&mut PathBuf> {
+    let mut paths = Vec::from_iter(list_files(&mut rule.unless_clients).chain(&mut rule.file));
+    if let Some(BasicAuth::File(path)) = &mut rule.basic_auth {
+        paths.push(path);
+    }
+    for conditions in rule.unless.iter_mut().chain([&mut rule.when]) {
+        for list in
+            [&mut conditions.host, &mut conditions.path, &mut conditions.path_is, &mut conditions.path_ends]
+        {
+            paths.extend(list_files(list));
+        }
+        paths.extend(list_files(&mut conditions.clients));
+    }
+    paths
+}
+
+fn list_files<T>(list: &mut [Listed<T>]) -> impl Iterator<Item = &mut PathBuf> {
+    list.iter_mut().filter_map(|entry| match entry {
+        Listed::File(path) => Some(path),
+        Listed::Value(_) => None,
+    })
+}

@@ -1,0 +1,152 @@
+//! Reads the shared files that a cluster file names.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use cygnet_config::model::SharedFile;
+use cygnet_config::shared_files::{self, BYTES_MAX, Budget};
+
+use super::contents::{digest_of, too_large};
+use crate::base::api::ApiResult;
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::shared::parsed;
+use crate::types::configuration::{ConfigText, ConfigVersion};
+
+/// The result of [`attach`].
+#[derive(Debug, Default)]
+pub struct Attached {
+    /// The paths of the sources.
+    pub sources: Vec<PathBuf>,
+    /// The sources whose content is not that of the running version.
+    pub changed: Vec<PathBuf>,
+    /// A line for each file whose stored content is used, although the operator may expect its source.
+    pub warnings: Vec<String>,
+    /// The sources that cannot be used.
+    pub errors: Vec<ApiError>,
+    /// Whether one of those has no stored content either.
+    pub is_incomplete: bool,
+    /// Whether one of those is among the `changed` ones.
+    pub has_refused_edit: bool,
+}
+
+impl Attached {
+    /// # Errors
+    /// A source cannot be used.
+    pub fn into_warnings(self) -> ApiResult<Vec<String>> {
+        self.errors.into_iter().next().map_or(Ok(self.warnings), Err)
+    }
+}
+
+/// Adds the shared files to `config`, and their digests to its text. Relative paths start at `directory`. A file that
+/// cannot be read keeps its digest from the `running` version. Blocks on the files.
+pub fn attach(config: &mut ConfigText, directory: &Path, running: &ConfigVersion) -> Attached {
+    let applied = UNIX_EPOCH + Duration::from_millis(running.entry.unix_ms);
+    let running = std::cell::LazyCell::new(|| parsed::peek(&running.text).unwrap_or_default());
+    let stored = std::cell::LazyCell::new(|| shared_files::digests(&running));
+    let mut reader = Reader { directory, config, budget: Budget::default(), result: Attached::default() };
+    // Each file is read once, so that all its users get the same content.
+    let mut digests = BTreeMap::new();
+    let text = std::mem::take(&mut reader.config.text);
+    reader.config.text = shared_files::rewrite(&text, |file| {
+        let digest = digests.entry(file.to_string()).or_insert_with(|| match file.digest {
+            Some(digest) => Some(reader.compare(file.name, digest, applied)),
+            None => reader.add(file.name, stored.get(file.name).copied()),
+        });
+        Some(SharedFile { name: file.name, digest: Some(digest.as_deref()?) }.to_string())
+    });
+    reader.result
+}
+
+struct Reader<'a> {
+    directory: &'a Path,
+    config: &'a mut ConfigText,
+    budget: Budget,
+    result: Attached,
+}
+
+impl Reader<'_> {
+    /// Reads a file that has no digest, and returns the one that it gets.
+    fn add(&mut self, name: &str, stored: Option<&str>) -> Option<String> {
+        let path = self.directory.join(name);
+        self.result.sources.push(path.clone());
+        let shown = path.display();
+        match read(&path) {
+            Ok(content) if self.budget.admit(content.len()) => {
+                let digest = digest_of(&content);
+                if stored.is_some_and(|stored| stored != digest) {
+                    self.result.changed.push(path);
+                }
+                self.config.files.0.insert(digest.clone(), content);
+                return Some(digest);
+            }
+            Ok(_) => {
+                self.result.errors.push(too_large(name));
+                self.result.has_refused_edit = true;
+                self.result.changed.push(path);
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound && stored.is_some() => {
+                self.result
+                    .warnings
+                    .push(format!("{shown} is not on this machine, so its stored content stays"));
+            }
+            Err(error) => {
+                let remedy = match error.kind() {
+                    ErrorKind::PermissionDenied => {
+                        "run the command with `sudo`; a standalone node's user must be able to read the file"
+                    }
+                    _ => "correct the path; a relative one starts at the directory of the cluster file",
+                };
+                let error = format!("cannot read the shared file {shown}: {error}");
+                self.result.errors.push(ApiError::new(ErrorCode::Invalid, error, remedy));
+            }
+        }
+        self.result.is_incomplete |= stored.is_none();
+        stored.map(str::to_owned)
+    }
+
+    /// Keeps the digest that a file has in the text, as after `config show`: a source on this machine may be outdated.
+    /// An edit since the running version was `applied` is an error, because it may be meant to lock someone out.
+    fn compare(&mut self, name: &str, digest: &str, applied: SystemTime) -> String {
+        let path = self.directory.join(name);
+        self.result.sources.push(path.clone());
+        let is_edited =
+            fs::metadata(&path).and_then(|it| it.modified()).is_ok_and(|modified| modified > applied);
+        match read(&path) {
+Ok(content) if is_edited && digest_of(&content) != digest => {
+let error = format!("{} was edited, but {} names another content", path.display(), self.config.file);
+let remedy = format!("to apply the edit, remove #{digest}; to drop it, move the file away");
+self.result.errors.push(ApiError::new(ErrorCode::Invalid, error, remedy));
+self.result.has_refused_edit = true;
+self.result.changed.push(path);
+}
+            Ok(content) if digest_of(&content) != digest => self.result.warnings.push(format!(
+                "{} differs from the stored content, which stays; to apply the file, remove #{digest} from {}",
+                path.display(),
+                self.config.file
+            )),
+            // The text may be for another cluster, which does not store the file.
+            Ok(content) if self.budget.admit(content.len()) => {
+                self.config.files.0.insert(digest.to_owned(), content);
+            }
+            _ => {}
+        }
+        digest.to_owned()
+    }
+}
+
+/// Reads at most one byte more than a version may have.
+///
+/// # Errors
+/// The file cannot be read, or is no regular file.
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    // Opening a named pipe would block.
+    if !fs::metadata(path)?.is_file() {
+        return Err(io::Error::new(ErrorKind::InvalidData, "it is not a regular file"));
+    }
+    let mut content = Vec::new();
+    File::open(path)?.take(BYTES_MAX as u64 + 1).read_to_end(&mut content)?;
+    Ok(content)
+}
