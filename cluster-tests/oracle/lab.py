@@ -218,6 +218,7 @@ class Lab(ExitStack):
             if note["verdict"] in ("different", "lost")
         ]
         cluster = (output / "cluster.toml").read_text()
+        cluster = cluster.replace("shared:files", f"shared:{output}/files")
         return Imported(cluster.replace("/etc/cygnet/files", str(output / "files")), notes)
 
     def api(self, method: str, route: str, body: object = None) -> tuple[int, Any]:

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::protection::NOBODY;
 use crate::{Directive, Names, OutputFile};
 
-/// The directory on the nodes to which the user copies the folder `files` of the output.
+/// The directory on the nodes to which the user copies the folder `files` of the output, unless all of it is shared.
 pub const INSTALL_DIRECTORY: &str = "/etc/cygnet";
 
 /// The tables that accept clients.

@@ -26,6 +26,7 @@ mod protection;
 mod prune;
 mod render;
 mod secrets;
+mod sharing;
 mod shell;
 mod sources;
 mod summary;

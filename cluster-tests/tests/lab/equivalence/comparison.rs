@@ -118,7 +118,9 @@ fn import() -> Result<(String, Value)> {
     ensure!(matches!(output.status.code(), Some(0 | 3)), "{}", String::from_utf8_lossy(&output.stderr));
     let cluster = fs::read_to_string(format!("{OUTPUT}/cluster.toml"))?;
     Ok((
-        cluster.replace("/etc/cygnet/files", &format!("{OUTPUT}/files")),
+        cluster
+            .replace("/etc/cygnet/files", &format!("{OUTPUT}/files"))
+            .replace("shared:files", &format!("shared:{OUTPUT}/files")),
         serde_json::from_slice(&output.stdout)?,
     ))
 }

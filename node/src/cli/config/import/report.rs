@@ -55,8 +55,12 @@ impl<'r> Report<'r> {
         let (mut written, mut steps) = (Vec::new(), outcome.steps.clone());
         if let Some(directory) = directory {
             written.extend(outcome.files.iter().map(|file| shown(directory, &file.path)));
-            if outcome.files.iter().any(|file| file.path.starts_with("files/")) {
-                let files = shown(directory, "files");
+            let files = shown(directory, "files");
+            let cluster = outcome.text("cluster.toml").unwrap_or_default();
+            if cluster.contains("shared:files/") {
+                steps.push(format!("Keep {files} beside cluster.toml: `cygnet config apply` reads it."));
+            }
+            if cluster.contains(&format!("{INSTALL_DIRECTORY}/files/")) {
                 steps.push(format!(
                     "Copy {files} to {INSTALL_DIRECTORY}/files on each node, with cygnet as its owner."
                 ));
