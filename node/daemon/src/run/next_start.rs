@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cygnet_config::model::{ClusterConfig, Service, TlsConnect};
+use cygnet_config::shared_files::with_copies;
 use cygnet_config::{Problem, all_servers};
 use tokio::task::spawn_blocking;
 
@@ -23,6 +24,7 @@ pub(super) async fn check(
 ) -> Result<(), ApiError> {
     let next = if layout.is_standalone { Some(reloader.rehearse_own_files().await?) } else { None };
     let node = Arc::clone(&reloader.configuration.node);
+    let next = next.map(|next| with_copies(next, &node.config.state_dir));
     let checked = spawn_blocking(move || {
         check_node_file(&layout)?;
         next.zip(traffic)
