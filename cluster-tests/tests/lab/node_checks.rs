@@ -12,8 +12,9 @@ use cygnet_lab::{enter, wait};
 
 use super::probes::{is_refused, wait_for};
 
-fn with(more: String) -> ClusterSettings {
-    ClusterSettings { more, ..ClusterSettings::default() }
+/// The usual configuration, with further keys in its `[[vip]]`.
+fn with_vip(keys: &str) -> String {
+    ClusterSettings::default().text().replacen("[[vip]]\n", &format!("[[vip]]\n{keys}"), 1)
 }
 
 #[test]
@@ -24,7 +25,7 @@ fn a_node_that_starts_without_the_program_of_a_hook_shows_on_the_other_and_gets_
         let hook = format!(
             "[[hook]]\nname = 'notify'\nevents = ['active']\nlatest_only = true\ncommand = ['{program}']\n"
         );
-        let mut all = CygnetPair::start(&with(hook))?;
+        let mut all = CygnetPair::start(&ClusterSettings { more: hook, ..ClusterSettings::default() })?;
         all.node_mut("lb2")?.stop()?;
         fs::remove_file(&program)?;
         all.restart("lb2")?;
@@ -41,7 +42,7 @@ fn a_node_that_the_peers_lack_is_only_the_last_resort() -> Result<()> {
     enter::once(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         all.node("lb1")?
-            .force_apply(&with(format!("peers = ['{}', '192.0.2.77']\n", front_address("lb1"))).text())?;
+            .force_apply(&with_vip(&format!("peers = ['{}', '192.0.2.77']\n", front_address("lb1"))))?;
         wait_for(all.node("lb1")?, &["DEGRADED ", "`peers` of vip www lacks"])?;
         all.holder_is("lb1")?;
         wait::holds_for(Duration::from_secs(4), "one holder", || Ok(all.pair.lab.holders(VIP)? == ["lb1"]))?;
@@ -54,8 +55,8 @@ fn a_node_that_the_peers_lack_is_only_the_last_resort() -> Result<()> {
 fn an_address_follows_the_command_of_its_check() -> Result<()> {
     enter::once(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
-        let missing = with("check.command = ['/nonexistent/check']\n".to_owned());
-        let output = all.node("lb1")?.try_apply(&missing.text())?;
+        let missing = with_vip("check.command = ['/nonexistent/check']\n");
+        let output = all.node("lb1")?.try_apply(&missing)?;
         ensure!(
             !output.status.success() && format!("{output:?}").contains("/nonexistent/check"),
             "{output:?}"
@@ -63,7 +64,7 @@ fn an_address_follows_the_command_of_its_check() -> Result<()> {
 
         let script = format!("ip address | grep -qF {}/", front_address("lb2"));
         let check = format!("check = {{ command = ['/bin/sh', '-c', '{script}'], interval = '1s' }}\n");
-        all.node("lb1")?.apply(&with(check).text())?;
+        all.node("lb1")?.apply(&with_vip(&check))?;
         all.holder_is("lb2")?;
         wait_for(all.node("lb2")?, &["lb1 cannot serve vip www", "exit status 1"])
     })
