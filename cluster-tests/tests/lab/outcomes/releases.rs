@@ -139,6 +139,10 @@ fn auto_rolls_back_a_change_that_fails_the_clients_and_confirms_one_that_does_no
         let solo = Solo::start(&text)?;
         request_until(&solo, "/", &["OK"])?;
 
+        let typo = apply_supervised(&solo, &text.replace(":8002", ":8020"), "5m")?;
+        let why = String::from_utf8_lossy(&typo.stderr);
+        ensure!(!typo.status.success() && why.contains("would lose 127.0.0.1:8002"), "{typo:?}");
+
         let bad =
             apply_supervised(&solo, &format!("{text}rule = [{{ path = ['/'], rewrite = '/typo/' }}]"), "5m")?;
         let why = String::from_utf8_lossy(&bad.stderr);

@@ -93,9 +93,13 @@ impl ChangeOptions {
     }
 
     /// With `--auto`, the services that work before the change.
-    fn working_services(&self, session: &mut Session<'_>) -> Result<Option<BTreeSet<String>>, Stop> {
+    fn working_services(
+        &self,
+        difference: &ConfigDiff,
+        session: &mut Session<'_>,
+    ) -> Result<Option<BTreeSet<String>>, Stop> {
         match self.confirm_within {
-            Some(period) if self.auto => supervision::prepare(period, session).map(Some),
+            Some(period) if self.auto => supervision::prepare(period, &difference.losses, session).map(Some),
             _ => Ok(None),
         }
     }
@@ -145,7 +149,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
         confirm_within_ms: options.confirm_within_ms(),
         force: options.force,
     };
-    let working = options.working_services(session)?;
+    let working = options.working_services(&difference, session)?;
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
     finish(applied, working, options, session)
 }
@@ -230,7 +234,7 @@ pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Outcom
     session.confirm(options.yes, &question(&action, &difference))?;
     // The rollback must have the effect that was shown and confirmed.
     (request.version, request.if_version, request.dry_run) = (Some(back_to), Some(difference.version), false);
-    let working = options.working_services(session)?;
+    let working = options.working_services(&difference, session)?;
     let rolled: RolledBack = session.client.post("/v1/config/rollback", &request)?;
     match rolled.applied {
         Some(applied) => finish(applied, working, options, session),

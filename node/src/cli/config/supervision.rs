@@ -6,6 +6,7 @@ use std::time::Duration;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::configuration::{Supervise, Supervision, SupervisionState};
+use cygnet_ha::names::FirstNames;
 
 use super::super::Session;
 use super::super::exit::Stop;
@@ -16,10 +17,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PERIOD_MIN: Duration = Duration::from_secs(20);
 
 /// Checks that the node can supervise a change for this long, and returns the services that work before it.
-pub(super) fn prepare(period: Duration, session: &mut Session<'_>) -> Result<BTreeSet<String>, Stop> {
+pub(super) fn prepare(
+    period: Duration,
+    losses: &[String],
+    session: &mut Session<'_>,
+) -> Result<BTreeSet<String>, Stop> {
     if period < PERIOD_MIN {
         let error = format!("--auto needs at least {PERIOD_MIN:?} to find an outage");
         return Err(ApiError::new(ErrorCode::Usage, error, "raise --confirm-within").into());
+    }
+    // The clients of a mistyped name or port reach no service, so no verdict would show them.
+    if !losses.is_empty() {
+        let error = format!("clients would lose {}, and --auto cannot verify that", FirstNames(losses));
+        let remedy = "correct the file; if the removal is intended, apply it without --auto";
+        return Err(ApiError::new(ErrorCode::Refused, error, remedy).into());
     }
     let _: Supervision = session.client.get(ROUTE)?;
     let status: Status = session.client.get("/v1/status")?;

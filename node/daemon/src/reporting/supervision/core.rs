@@ -16,6 +16,18 @@ pub(super) enum Decision {
     RollBack(String),
 }
 
+/// Adds the new services if a working one is gone, because one of them has its clients now.
+pub(super) fn with_successors(
+    mut working: BTreeSet<String>,
+    before: &BTreeSet<String>,
+    after: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    if before.difference(after).any(|gone| working.contains(gone)) {
+        working.extend(after.difference(before).cloned());
+    }
+    working
+}
+
 pub(super) struct Core {
     /// The services that were not down before the change.
     working: BTreeSet<String>,
@@ -44,6 +56,14 @@ impl Core {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_renamed_service_is_watched_and_an_added_one_is_not() {
+        let names = |list: &str| list.split(' ').map(str::to_owned).collect();
+        let watched = |after| with_successors(names("web"), &names("web broken"), &names(after));
+        assert_eq!(watched("www broken"), names("web www"));
+        assert_eq!(watched("web new"), names("web"));
+    }
 
     #[test]
     fn only_a_service_that_has_worked_and_stays_down_undoes_the_change() {

@@ -6,7 +6,7 @@
 mod collapse;
 mod core;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use cygnet_ha::state::ReturnConfig;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use self::core::{Core, Decision};
+use self::core::{Core, Decision, with_successors};
 use super::stats::Statistics;
 use super::status::Status;
 use super::status::collect::StatusCollector;
@@ -29,6 +29,7 @@ use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Command, command, respond};
 use crate::base::costly::aside;
 use crate::shared::context::NodeContext;
+use crate::shared::parsed;
 use crate::types::configuration::{SUPERVISION_MARGIN, Supervise, Supervision, SupervisionState};
 use crate::types::facts::FactSource as _;
 
@@ -73,6 +74,9 @@ impl Supervisor {
         };
         let supervision = Supervision { version, state: SupervisionState::Running, ..Supervision::default() };
         if self.latest.send_replace(supervision.clone()) != supervision {
+            let working = aside(|| {
+                with_successors(working, &self.services_of(version - 1), &self.services_of(version))
+            });
             let core = Core::new(working, self.node.now() + left.saturating_sub(SUPERVISION_MARGIN));
             tokio::spawn(async move {
                 let result = self.run(version, core).await;
@@ -82,6 +86,12 @@ impl Supervisor {
             });
         }
         Ok(supervision)
+    }
+
+    fn services_of(&self, version: u64) -> BTreeSet<String> {
+        let replicated = Arc::clone(&self.node.replicated.borrow());
+        let cluster = replicated.configuration.get(version).and_then(|it| parsed::peek(&it.text));
+        cluster.iter().flat_map(|it| &it.services).map(|service| service.name.clone()).collect()
     }
 
     /// `None` unless this version waits for its confirmation.
