@@ -33,6 +33,8 @@ pub(crate) struct Baseline {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Control {
     request: ControlRequest,
+    /// The hash of the request.
+    key: Option<u64>,
     /// The number of samples since.
     age: u32,
     /// The number of samples with this path.
@@ -68,7 +70,7 @@ impl Baseline {
                 self.candidates.truncate(CANDIDATES_MAX - 1);
                 self.candidates.push_front(key);
             }
-            (Some(request), _) => self.add_control(request),
+            (Some(request), key) => self.add_control(request, key),
             (None, Some(key)) => self.remember(key),
             (None, None) => {}
         }
@@ -88,18 +90,18 @@ impl Baseline {
     }
 
     /// The page with the shortest path is the least likely to be removed.
-    fn add_control(&mut self, request: ControlRequest) {
+    fn add_control(&mut self, request: ControlRequest, key: Option<u64>) {
         let known = self.page.iter().chain(&self.others).find(|known| known.request.path == request.path);
         let samples = known.map_or(1, |known| known.samples.saturating_add(1));
         if request.is_page()
             && self.page.as_ref().is_none_or(|page| request.path.len() <= page.request.path.len())
         {
-            self.page = Some(Control { request, age: 0, samples });
+            self.page = Some(Control { request, key, age: 0, samples });
             return;
         }
         self.others.retain(|known| known.request.path != request.path);
         self.others.truncate(CONTROLS_MAX - 1);
-        self.others.push_front(Control { request, age: 0, samples });
+        self.others.push_front(Control { request, key, age: 0, samples });
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -108,6 +110,13 @@ impl Baseline {
 
     pub(crate) fn has_served(&self, client_or_request: u64) -> bool {
         self.keys.contains(&client_or_request)
+    }
+
+    /// Whether this request was served, even if the node can repeat it.
+    pub(crate) fn knows_request(&self, key: u64) -> bool {
+        self.has_served(key)
+            || self.candidates.contains(&key)
+            || self.page.iter().chain(&self.others).any(|control| control.key == Some(key))
     }
 
     pub(crate) fn has_regular_path(&self) -> bool {

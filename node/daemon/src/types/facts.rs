@@ -506,6 +506,9 @@ pub struct TrafficFaults {
     /// The services none of whose requests has succeeded lately.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,
+    /// The services with many errors that have hit only strangers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed_errors: Vec<String>,
     /// The requests that were refused before a site was chosen, since the start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests_without_site: Option<NonZeroU64>,

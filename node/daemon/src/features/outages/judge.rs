@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::controls::Conclusion;
 use super::series::{CERTAIN_FOR, STEP, Series};
+use super::strangers::Strangers;
 use crate::types::baseline::{Baseline, ControlTest};
 
 /// How long an outage without clients waits for a success.
@@ -64,6 +65,8 @@ pub(super) struct Judge {
     since_success: Duration,
     /// The steps in a row, up to the last success, that have had one.
     served_steps: u32,
+    #[serde(skip)]
+    strangers: Strangers,
 }
 
 /// A client that gets a file or a response has been admitted too.
@@ -79,6 +82,10 @@ fn is_failure(outcome: Outcome, area: Area) -> bool {
 impl Judge {
     /// `situation` is only called while there are failures.
     pub(super) fn step(&mut self, area: Area, step: &Step, situation: impl FnOnce() -> Situation) {
+        if area == Area::Servers {
+            let samples = step.samples.iter().filter(|sample| sample.outcome.area() == Some(area));
+            self.strangers.step(samples, step.outcomes[Outcome::Interrupted as usize] > 0, &self.baseline);
+        }
         for sample in step.samples.iter().filter(|sample| is_success(sample.outcome, area)) {
             // A control request has no handshake and no credentials, so it cannot test the admission.
             let control = if area == Area::Admission { None } else { sample.control.clone() };
@@ -104,7 +111,7 @@ impl Judge {
         let sample = step.samples.iter().find(|sample| is_failure(sample.outcome, area));
         let first = || if self.continues_for.is_zero() { Series::default() } else { Series::continued() };
         let mut series = self.series.take().unwrap_or_else(|| Box::new(first()));
-        series.ends_steady_traffic |= self.served_steps >= STEADY_STEPS && self.since_success <= CERTAIN_FOR;
+        series.ends_steady_traffic |= self.had_steady_traffic();
         series.step(&failures, sample, &self.baseline);
         if let Some(sample) = sample.filter(|sample| self.baseline.has_served(sample.client)) {
             series.change = self.changed_file(sample, step);
@@ -129,6 +136,19 @@ impl Judge {
         if is_certain || series.is_worse() || (series.is_outage(&self.baseline) && series.quiet <= kept_for) {
             self.series = Some(series);
         }
+    }
+
+    fn had_steady_traffic(&self) -> bool {
+        self.served_steps >= STEADY_STEPS && self.since_success <= CERTAIN_FOR
+    }
+
+    pub(super) fn only_strangers_fail(&self) -> bool {
+        self.outage().is_none() && self.strangers.explain_errors(&self.baseline, self.had_steady_traffic())
+    }
+
+    /// Whether all clients have errors that nothing confirms.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.outage().is_none() && self.series.as_ref().is_some_and(|series| series.is_suspect())
     }
 
     /// The change of this node's files, since the last success, that would explain a refusal.

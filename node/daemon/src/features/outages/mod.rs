@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `series` | the rule: when failures are an outage |
 //! | `judge` | applies it to one area of a service, and ends the outage |
+//! | `strangers` | finds errors that hit no regular client |
 //! | `controls` | interprets control requests, on this node and on the others |
 //! | `requests` | sends them |
 //! | `driver` | reads the counters, and runs the above |
@@ -16,10 +17,11 @@ pub(crate) mod requests;
 mod series;
 pub(crate) mod start;
 pub(crate) mod status;
+mod strangers;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -124,6 +126,20 @@ impl Outages {
             }
         }
         outages
+    }
+
+    /// Whether the recent errors of a service's servers have hit only strangers.
+    pub(crate) fn only_strangers_fail(&self, service: &str) -> bool {
+        self.services()
+            .get(service)
+            .is_some_and(|Judges(judges)| judges[Area::Servers as usize].only_strangers_fail())
+    }
+
+    /// The services all of whose clients have errors that nothing confirms.
+    pub(crate) fn suspects(&self) -> BTreeSet<String> {
+        let services = self.services();
+        let suspects = services.iter().filter(|(_, Judges(judges))| judges.iter().any(Judge::is_suspect));
+        suspects.map(|(name, _)| name.clone()).collect()
     }
 
     fn describe(&self, service: &ServicePlan, area: Area, judge: &Judge) -> Option<Outage> {

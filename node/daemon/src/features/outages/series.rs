@@ -26,7 +26,7 @@ const STEPS_MIN: u32 = 5;
 const FAILURES_MIN: u64 = 10;
 /// or this many if few clients have them.
 const FAILURES_OF_FEW_MIN: u64 = 20;
-const SEVERAL_CLIENTS: usize = 3;
+pub(super) const SEVERAL_CLIENTS: usize = 3;
 /// Control requests begin after failures in this many steps,
 const STEPS_BEFORE_TEST: u32 = 3;
 /// and must have the same result this many times in a row.
@@ -149,10 +149,14 @@ impl Series {
     pub(super) fn is_outage(&self, baseline: &Baseline) -> bool {
         // Nothing could confirm the errors of a service that has never worked, and gets no control requests.
         let is_blind = baseline.is_empty() && self.conclusion == Some(Conclusion::Untestable);
-        let is_refuted =
-            !self.ends_steady_traffic && matches!(self.conclusion, Some(Conclusion::Unconfirmed));
+        let strangers_count = self.ends_steady_traffic || is_blind;
         let has_lost_its_client = self.ends_steady_traffic && !self.errors.served_clients.is_empty();
-        self.proof().is_some() || self.errors.are_outage(is_blind || has_lost_its_client, is_refuted)
+        self.proof().is_some() || self.errors.are_outage(is_blind || has_lost_its_client, strangers_count)
+    }
+
+    /// Whether the errors would be an outage, had their clients been served before.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.errors.are_outage(false, true)
     }
 
     /// The evidence of an outage that does not come from clients alone.
@@ -254,9 +258,8 @@ impl Errors {
         }
     }
 
-    /// `is_refuted`: no control request that has worked fails, so the failures of strangers say nothing.
-    fn are_outage(&self, few_suffice: bool, is_refuted: bool) -> bool {
-        let clients = if is_refuted { &self.served_clients } else { &self.clients };
+    fn are_outage(&self, few_suffice: bool, strangers_count: bool) -> bool {
+        let clients = if strangers_count { &self.clients } else { &self.served_clients };
         if self.steps < STEPS_MIN {
             false
         } else if self.has_unprovoked || clients.len() >= SEVERAL_CLIENTS {

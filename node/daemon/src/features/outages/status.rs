@@ -35,6 +35,17 @@ pub(crate) fn reasons(node: &str, outages: &[Outage], found: &mut Findings) {
     }
 }
 
+/// Anyone can provoke these errors, so they never change the verdict.
+pub(crate) fn unconfirmed_errors(node: &str, services: &[String], found: &mut Findings) {
+    if !services.is_empty() {
+        let what = format!(
+            "not verified: new clients of {} get errors through {node}, but they may be scanners",
+            FirstNames(services)
+        );
+        found.add_line(note(what, "try the service yourself, or see its access log"));
+    }
+}
+
 pub(super) fn cause(outcome: Outcome, status: u16) -> String {
     match outcome {
         Outcome::Rejected | Outcome::ServerError if status > 0 => format!("status {status}"),

@@ -185,11 +185,34 @@ fn errors_that_no_control_request_can_repeat_count_for_served_requests() {
 }
 
 #[test]
-fn without_control_requests_the_errors_of_several_clients_count() {
-    let mut tcp = Service::new(Area::Servers);
-    tcp.run(1, 1, &connection(Outcome::Response, 9));
-    let results = [1, 2, 3].map(|client| tcp.run(5, 1, &connection(Outcome::NoResponse, client)));
-    assert_eq!(results, [None, None, Some(true)]);
+fn without_control_requests_the_errors_of_strangers_are_only_suspect() {
+    for (served, expected) in [([1, 2, 3], Some(true)), ([7, 8, 9], None)] {
+        let mut tcp = Service::new(Area::Servers);
+        for client in served {
+            tcp.run(1, 1, &connection(Outcome::Response, client));
+        }
+        let results = [1, 2, 3].map(|client| tcp.run(5, 1, &connection(Outcome::NoResponse, client)));
+        assert_eq!(results, [None, None, expected]);
+        assert_eq!(tcp.judge.is_suspect(), expected.is_none());
+    }
+}
+
+#[test]
+fn errors_between_successes_are_provoked_unless_they_hit_regular_clients_or_served_requests() {
+    let regular = request(Outcome::Response, "/").client;
+    for (clients, path, is_provoked) in [
+        ([7, 7, 7], "/.env", true),
+        ([7, 7, 7], "/", false),
+        ([7, regular, 7], "/.env", false),
+        ([7, 8, 9], "/cart", false),
+    ] {
+        let mut service = Service::having_served(&["/"], WORKS);
+        for client in clients.repeat(9) {
+            service.run(1, 1, &Sample { client, ..request(Outcome::Response, "/") });
+            service.run(2, 9, &Sample { client, ..request(Outcome::ServerError, path) });
+        }
+        assert_eq!(service.judge.only_strangers_fail(), is_provoked, "{clients:?} {path}");
+    }
 }
 
 #[test]

@@ -121,6 +121,14 @@ impl ResponseMonitor {
         servers
     }
 
+    /// Whether a server of this service responds without errors, so that those of another one are its own.
+    pub(crate) fn has_sound_server(&self, service: &str) -> bool {
+        let Some(traffic) = &self.traffic else { return false };
+        let plan = traffic.workers.plan();
+        let Some(service) = plan.service(service) else { return false };
+        self.windows().get(&service.state.serial).is_some_and(Window::has_sound_server)
+    }
+
     /// The samples lag behind a reload by up to a step.
     fn is_at_sampled_address(&self, erring: &ErringServer) -> bool {
         let Some(traffic) = &self.traffic else { return false };

@@ -88,6 +88,11 @@ impl Window {
         self.histories.iter().map(|(key, history)| history.count(key)).filter(|count| count.total() > 0)
     }
 
+    pub(super) fn has_sound_server(&self) -> bool {
+        self.counts()
+            .any(|count| count.server.is_some() && count.total() >= ERRORS_MIN && count.errors() == 0)
+    }
+
     pub(super) fn erring_servers(&self) -> impl Iterator<Item = ErringServer> {
         self.histories.iter().filter(|(_, history)| history.erring_steps() >= ERRING_STEPS_MIN).filter_map(
             |(key, history)| {

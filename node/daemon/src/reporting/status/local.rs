@@ -96,6 +96,7 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
         found.add(kind, &subject, degraded(format!("{subject}: {what}: {why}"), remedy));
     }
     outages::status::reasons(node, outages, found);
+    outages::status::unconfirmed_errors(node, &facts.faults.unconfirmed_errors, found);
     responses::status::reasons(node, &facts.services, erring_servers, found);
     responses::status::unknown_hosts(node, &facts.faults, found);
     if let Some(connections) = connection_limit {
