@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use cygnet_daemon::shared::view::{Peer, Presence};
+use cygnet_ha::coverage;
 use cygnet_sim::Options;
 use cygnet_sim::disk::Health;
 use cygnet_sim::operation::{Failure, Upgrade};
@@ -102,4 +103,18 @@ fn the_old_process_of_an_upgrade_leaves_the_address_that_the_new_one_takes() {
     world.run_for(Duration::from_secs(4)).unwrap();
     assert_eq!(world.holders(), [2]);
     assert!(!world.trace.text().contains("this node removes"), "{}", world.trace.text());
+}
+
+#[test]
+fn a_node_without_a_log_loses_a_silent_peer_during_its_upgrade() {
+    let mut world = settled(5);
+    world.fail_disk(2, Health::ReadOnly, Duration::from_secs(60));
+    world.run_for(Duration::from_secs(10)).unwrap();
+    world.stop(1, false);
+    world.run_for(Duration::from_secs(3)).unwrap();
+    world.upgrade(2, Upgrade { prepares: Duration::from_secs(4), ..Upgrade::USUAL });
+    let (result, marks) = coverage::record(|| world.run_for(Duration::from_secs(3)));
+    result.unwrap();
+    assert!(marks.contains("view: a peer is silent while a node without a log upgrades"));
+    assert_eq!(first(&world).presence, Presence::Lost);
 }

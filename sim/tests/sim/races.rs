@@ -38,7 +38,6 @@ fn races_of_the_log_and_the_addresses() {
         (800_012, "vip: a timer of a move is due during a stop"),
         (901_665, "vip: a hand-over outlasts its timeout"),
         (2_205_635, "vip: a CARP holder yields without a demotion"),
-        (2_002_505, "view: a peer is silent while a node without a log upgrades"),
         (1_203_025, "view: a link returns with the report of a former process"),
         (1_206_898, "probes: a firewall changes after a pass"),
     ];
