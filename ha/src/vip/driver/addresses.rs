@@ -223,6 +223,8 @@ impl Driver {
                 }
                 Some(Input::Removed { router, address, answer })
             }
+            // The snapshot was older than this process's own removal.
+            Job::Tidy { .. } if answer == Ok(false) => None,
             Job::Tidy { subject, what, why, .. } => {
                 let why = answer.err().unwrap_or_else(|| why.to_owned());
                 self.events.record(Severity::Warning, &subject, what, why);

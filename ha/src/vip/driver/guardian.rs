@@ -277,6 +277,11 @@ impl Guardian {
         self.has_routes = false;
     }
 
+    /// Whether a move has registered an address on the loopback.
+    pub(super) fn has_loopback(&self, address: IpAddr) -> bool {
+        self.held.contains(&(LOOPBACK, address))
+    }
+
     /// Unregisters an address that was removed from the loopback.
     pub(super) fn release_loopback(&mut self, address: IpAddr) {
         if let Some(guard) = &mut self.guard

@@ -494,6 +494,10 @@ impl Driver {
         {
             let of = |router: &Router| router.settings().has_address(entry.address);
             let link = match entry.interface {
+                // The running job may be removing an address that has just left the settings.
+                LOOPBACK if self.steering.doing.is_some() && self.guardian.has_loopback(entry.address) => {
+                    continue;
+                }
                 LOOPBACK if !self.station.routers().iter().any(|it| of(it) && it.has_loopback()) => {
                     "the loopback"
                 }
