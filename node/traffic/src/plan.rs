@@ -27,6 +27,7 @@ mod rule_state;
 mod samples;
 mod schedule;
 mod shards;
+mod shared_trust;
 mod sites;
 mod slow_start;
 mod state;
@@ -71,6 +72,7 @@ pub use routes::Routes;
 pub use rule_state::check_rule_files;
 pub use samples::{ControlRequest, Sample, Samples};
 pub use schedule::Schedule;
+pub use shared_trust::check_shared_trust;
 pub use sites::Sites;
 pub use slow_start::SlowStart;
 pub use state::{

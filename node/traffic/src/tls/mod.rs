@@ -59,6 +59,7 @@ pub use kept::{KeptCertificates, Named, Parts, bundle, facts, flaws_of};
 pub use local::{LOCAL_CERTIFICATE_PREFIX, LOCAL_RENEWAL_MARGIN, LocalIssuer};
 pub(crate) use parsed::forget_parsed;
 pub use peer::{ClientCertificate, ClientFacts, ClientPolicy, Verification};
+pub(crate) use replacement::TrustFiles;
 pub use scratch::{INPUT_LEN, Scratch};
 pub use server::{Reload, ServerContext};
 pub use session::{Handshake, LEFT_MAX, ReadOutcome, Session, TlsInfo};

@@ -2,6 +2,7 @@
 //!
 //! Each CA's lists are judged alone, so one bad list delays neither the revocations of another CA nor the removal of one.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use cygnet_ha::clock::unix_s;
@@ -48,6 +49,23 @@ impl Accepted {
     }
 }
 
+/// The paths of a set of CAs and revocation lists.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct TrustFiles<'a> {
+    pub(crate) authorities: Option<&'a Path>,
+    pub(crate) directory: Option<&'a Path>,
+    pub(crate) revocations: Option<&'a Path>,
+}
+
+impl TrustFiles<'_> {
+    /// Why these files are worse than the `former` ones; `None` also if either cannot be loaded. Blocks on them.
+    pub(crate) fn regression(self, former: Self) -> Option<ContextError> {
+        let load =
+            |files: Self| Authorities::load(files.authorities, files.directory, files.revocations).ok();
+        replace(&load(former)?, load(self)?).ok()?.1
+    }
+}
+
 fn content_digest(authorities: &Authorities) -> [u8; 32] {
     let lists = authorities.revocations.iter().map(|lists| lists.digest);
     digest_of_set(lists.chain([authorities.members_digest]).collect())
@@ -61,7 +79,7 @@ fn replace(
     let mut merged = new.clone();
     let problem = restore_lists(former, &mut merged)?;
     // The library reads a directory by itself, so that has no former version.
-    if let (Some(path), None) = (&former.file, &former.directory)
+    if let (Some(path), None) = (&merged.file, &merged.directory)
         && new.members_digest != former.members_digest
         && let Some(reason) = refusal_of_all(&merged)?
         && refusal_of_all(former)?.is_none()

@@ -18,7 +18,7 @@ use cygnet_ha::consensus::CertificateSet;
 use cygnet_ha::state::FileContents;
 use cygnet_netlink::network::kernel::{Kernel, Snapshot};
 use cygnet_traffic::log;
-use cygnet_traffic::plan::{check_files, check_rule_files, check_tls_library};
+use cygnet_traffic::plan::{check_files, check_rule_files, check_shared_trust, check_tls_library};
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::runtime::Handle;
 
@@ -127,6 +127,7 @@ fn file_problems(
     let mut problems = acme::preflight::problems(node, cluster, running, kept);
     problems.extend(check_files(&new, node.countries.as_deref(), kept));
     problems.extend(check_rule_files(&new, running));
+    problems.extend(check_shared_trust(&new, running));
     problems.extend(passwords::missing(&new, kept));
     problems.extend(hooks::missing(&new));
     problems.extend(health::local::missing_programs(&new));
