@@ -112,3 +112,11 @@ fn a_script_that_only_one_node_tracks_is_lost() {
         assert_eq!(outcome.notes.iter().any(|note| note.verdict == Verdict::Lost), !has_check);
     }
 }
+
+#[test]
+fn a_command_that_begins_with_sudo_is_lost() {
+    let text = "vrrp_script s {\nscript \"/usr/bin/sudo pg_isready\"\n}\n".to_owned()
+        + &instance("track_script {\ns\n}");
+    let outcome = super::import_texts(&[("lb1.conf", &text)]).unwrap();
+    assert!(!outcome.text("cluster.toml").unwrap().contains("[vip.check]"));
+}

@@ -44,6 +44,10 @@ pub(super) fn derive(
         [program, signal, name] if base_name(program) == "killall" && signal == "-0" => {
             vec!["pidof".to_owned(), name.clone()]
         }
+        // The source lacks a launcher such as `sudo`.
+        [program, ..] if PRIVILEGED.split(' ').any(|word| word == base_name(program)) => {
+            return Err(NEEDS_ROOT);
+        }
         _ if PRIVILEGED.split(' ').any(|word| names.contains(&word)) => return Err(NEEDS_ROOT),
         _ => words.to_vec(),
     };
