@@ -1,7 +1,9 @@
 //! Judges the authorities that verify peers: their dates, and those of their revocation lists.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
+use cygnet_config::model::SharedFile;
 use openssl::error::ErrorStack;
 
 use super::authorities::Authorities;
@@ -11,7 +13,14 @@ use super::revocations::{ListIssuer, in_force};
 use super::session::subject;
 
 const RENEW_AUTHORITY: &str = "add its renewed certificate, or remove it if it is no longer used";
-const RENEW_LIST: &str = "have the CA issue a new list, and put it into that file on each node";
+
+fn renew_list(file: &str) -> &'static str {
+    if SharedFile::versions_of(Path::new(file)).is_some() {
+        "have the CA issue a new list, put it into the source of that shared file, and apply the configuration"
+    } else {
+        "have the CA issue a new list, and put it into that file on each node"
+    }
+}
 
 /// The peers whose certificates are verified.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -109,7 +118,7 @@ impl Trust {
                 Some(list) => {
                     let what = format!("the revocation list of {name} in {file}");
                     self.review_deadline(
-                        &Deadline { what, file, remedy: RENEW_LIST, affects_all },
+                        &Deadline { what, file, remedy: renew_list(file), affects_all },
                         list,
                         now,
                         review,
@@ -118,7 +127,7 @@ impl Trust {
                 None => {
                     let what =
                         format!("{file} has no valid revocation list of {name}, so its {peers} are refused");
-                    review.add(self.flaw(file, affects_all, what, RENEW_LIST));
+                    review.add(self.flaw(file, affects_all, what, renew_list(file)));
                 }
             }
         }
