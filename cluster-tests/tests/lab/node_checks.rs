@@ -5,8 +5,8 @@ use std::os::unix::fs::symlink;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cygnet_lab::pair::{VIP, front_address};
-use cygnet_lab::peers::cygnet::ClusterSettings;
+use cygnet_lab::pair::{Pair, VIP, front_address};
+use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::{enter, wait};
 
@@ -67,5 +67,20 @@ fn an_address_follows_the_command_of_its_check() -> Result<()> {
         all.node("lb1")?.apply(&with_vip(&check))?;
         all.holder_is("lb2")?;
         wait_for(all.node("lb2")?, &["lb1 cannot serve vip www", "exit status 1"])
+    })
+}
+
+#[test]
+fn a_join_warns_of_peers_that_lack_the_machine() -> Result<()> {
+    enter::once(|| {
+        let _pair = Pair::build()?;
+        let nodes = NodeSettings::encrypted_pair();
+        let token = Cygnet::init(&nodes[0])?;
+        let first = Cygnet::start(&nodes[0])?;
+        first.wait_status(LIMIT, "a quorum of one", |status| status.quorum.reached)?;
+        first.apply(&with_vip("peers = ['192.0.2.77']\n"))?;
+        let output = Cygnet::join(&nodes[1], "lb1", &token)?;
+        ensure!(output.status.success() && format!("{output:?}").contains("vip[www].peers"), "{output:?}");
+        Ok(())
     })
 }

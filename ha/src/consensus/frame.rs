@@ -143,6 +143,9 @@ pub struct JoinResponse {
     /// All members, the new one included.
     #[prost(message, repeated, tag = "5")]
     pub members: Vec<WireMember>,
+    /// The current configuration, for the new member to check; not for a witness or an older version.
+    #[prost(string, optional, tag = "13")]
+    pub configuration: Option<String>,
 }
 
 /// Numbers and text of the small frames.
@@ -287,7 +290,8 @@ pub fn decode_header(header: [u8; HEADER]) -> Result<(u8, usize), FrameError> {
     let limit = match kind {
         HELLO | WELCOME | NOT_PROPOSED | TRANSFER | PING | LEAD | BEHIND | REMOVED => HELLO_MAX,
         JOIN_REQUEST | CERTIFICATE_REQUEST => JOIN_MAX,
-        JOIN_RESPONSE | CERTIFICATE_RESPONSE => JOIN_RESPONSE_MAX,
+        JOIN_RESPONSE => JOIN_RESPONSE_MAX + CONFIG_TEXT_MAX,
+        CERTIFICATE_RESPONSE => JOIN_RESPONSE_MAX,
         REFUSED | PREFLIGHT_RESPONSE | REPORT => REPORT_MAX + 64,
         RAFT => RAFT_MAX,
         SNAPSHOT => SNAPSHOT_MAX,

@@ -42,6 +42,9 @@ const SUBJECT: &str = "cluster";
 /// The feature level that introduced members in the log.
 const LEVEL_NEEDED: u32 = 2;
 
+/// The feature level that has room for the configuration in a join response.
+const CONFIGURATION_LEVEL: u32 = 18;
+
 /// Timeout of a whole join: two commits, and time for an election.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -200,6 +203,7 @@ fn identity_of(new: &Newcomer, id: u64, members: Vec<MemberRecord>) -> IdentityF
 }
 
 /// Joins the cluster whose member listens on `address`. The node starts afterwards and fetches the log.
+/// Also returns the cluster's configuration, if that member has sent one.
 ///
 /// # Errors
 /// The cause, or the cluster's reason for a refusal.
@@ -208,7 +212,7 @@ pub async fn join(
     new: &Newcomer,
     address: SocketAddr,
     token: &JoinToken,
-) -> Result<IdentityFile, JoinError> {
+) -> Result<(IdentityFile, Option<String>), JoinError> {
     check_not_a_member(directory)?;
     let key = Credentials::key_for_joining(directory)?;
     let public = key.public_key_to_der().map_err(internal)?;
@@ -248,7 +252,7 @@ pub async fn join(
     if let Some(reason) = answer.refused {
         return Err(JoinError::Refused(reason));
     }
-    store_membership(directory, new, key, authority, &answer)
+    Ok((store_membership(directory, new, key, authority, &answer)?, answer.configuration))
 }
 
 /// Stores the credentials and members of a join response.
@@ -321,7 +325,13 @@ async fn process_join(shared: &Arc<Shared>, ask: &JoinRequest) -> Result<JoinRes
     let who = Who { cluster: ask.cluster.clone(), id, name: ask.name.clone() };
     let certificate = signer.sign(&public, &who, CERTIFICATE_DAYS).and_then(|signed| signed.to_pem());
     let authority_key = if ask.witness { Ok(Vec::new()) } else { signer.key_pem() };
+    let configuration = if ask.witness || ask.level < CONFIGURATION_LEVEL {
+        None
+    } else {
+        shared.published.load().configuration.current().map(|version| version.text.to_string())
+    };
     Ok(JoinResponse {
+        configuration,
         refused: None,
         id,
         certificate: certificate.map_err(|error| error.to_string())?,

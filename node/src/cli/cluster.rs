@@ -24,6 +24,7 @@ use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, ColumnSpec, Table, or_dash};
 use super::token::{TTL_DEFAULT, join_command};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::operations::joining;
 use cygnet_daemon::types::cluster::{
     MemberAction, MemberChange, MemberChanged, MemberView, Members, RecoveryOutlook,
 };
@@ -218,6 +219,7 @@ struct Joined {
     cluster: String,
     node: String,
     id: u64,
+    warnings: Vec<String>,
 }
 
 fn join_cluster(
@@ -239,27 +241,32 @@ fn join_cluster(
         return Err(ApiError::new(ErrorCode::Refused, what, remedy).into());
     }
     let work = join(&config.state_dir, &new, address, &token);
-    let identity = session.client.block_on(work).map_err(to_api_error).map_err(|mut error| {
-        if draft.is_some() && error.code == ErrorCode::Refused {
-            error.remedy += &format!(
-                " (no node file was written; --name gives this node another name than {})",
-                new.name
-            );
-        }
-        error
-    })?;
+    let (identity, configuration) =
+        session.client.block_on(work).map_err(to_api_error).map_err(|mut error| {
+            if draft.is_some() && error.code == ErrorCode::Refused {
+                error.remedy += &format!(
+                    " (no node file was written; --name gives this node another name than {})",
+                    new.name
+                );
+            }
+            error
+        })?;
     if let Some(draft) = draft {
         draft.commit()?;
         if !session.screen.is_json() {
             session.screen.line(&format!("wrote {}", file.display()))?;
         }
     }
-    let joined = Joined { cluster: identity.cluster, node: identity.name, id: identity.id };
+    let warnings =
+        configuration.map_or_else(Vec::new, |text| session.client.block_on(joining::warnings(config, text)));
+    let joined = Joined { cluster: identity.cluster, node: identity.name, id: identity.id, warnings };
     if session.screen.is_json() {
         session.screen.json(&joined)?;
     } else {
-        let Joined { cluster, node, id } = &joined;
-        session.screen.line(&format!("{node} is node {id} of the cluster {cluster}; start it now"))?;
+        let Joined { cluster, node, id, warnings } = &joined;
+        session.screen.list("warning: ", warnings)?;
+        let next = if warnings.is_empty() { "start it now" } else { "see to the warnings, then start it" };
+        session.screen.line(&format!("{node} is node {id} of the cluster {cluster}; {next}"))?;
     }
     Ok(Exit::Ok)
 }
