@@ -143,6 +143,8 @@ pub(super) fn restore(node: &NodeContext, tracker: &mut Tracker) {
     let file = node.files.path(FILE);
     let age =
         file.metadata().and_then(|file| file.modified()).ok().and_then(|written| written.elapsed().ok());
+    // A backup is restored without its log, and copying it renews the file's time.
+    let age = age.filter(|_| !node.log.status().fetching);
     tracker.restore(node.files.read_json(FILE), age.unwrap_or(Duration::MAX));
 }
 
