@@ -102,6 +102,9 @@ const HAND_PRIORITY: i32 = -340;
 /// new connections need no other node.
 const HAND_TRANSLATED_PRIORITY: i32 = -90;
 
+/// Marks the responses that this node relays for the other one. They pass the output hook like its own.
+const RELAYED_MARK: u32 = 0x20c9;
+
 /// NF_ARP_IN, NF_ARP_OUT.
 const ARP_IN: u32 = 0;
 const ARP_OUT: u32 = 1;
@@ -412,6 +415,7 @@ impl Steer {
             let (family, name) = (Family::from(address), part.name(address));
             new_chain(batch, family, &name, Some(filter(OUTPUT, HAND_PRIORITY)));
             new_rule(batch, family, &name, |it| _ = it.leaves_over_loopback().verdict(Verdict::Accept));
+            new_rule(batch, family, &name, |it| _ = it.has_mark(RELAYED_MARK).verdict(Verdict::Accept));
             new_rule(batch, family, &name, |it| {
                 such(it.address(End::Source, address));
                 it.verdict(Verdict::Drop);
@@ -526,6 +530,7 @@ fn relay_responses(batch: &mut Batch, chain: &str, address: IpAddr, from: &Neigh
         new_rule(batch, address.into(), chain, |it| {
             it.came_over(from.interface)
                 .address(End::Source, address)
+                .set_mark(RELAYED_MARK)
                 .copy_to_destination()
                 .verdict(Verdict::Drop);
         });
