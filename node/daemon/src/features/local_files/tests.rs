@@ -16,7 +16,7 @@ const SITE: &str = "[[site]]
 names = ['staff.test']
 http = { basic_auth = '/f/users', pages = { 503 = '/f/page' } }
 rule = [{ clients = ['file:/f/banned'], respond = 403 }]
-tls = { certificate = '/f/own', names = '/f/names', client_authorities = '/f/ca', client_revocations = '/f/crl' }
+tls = { certificate = '/f/own', client_authorities_directory = '/f/trust', client_authorities = '/f/ca', client_revocations = '/f/crl' }
 server = [{ name = 's', address = '10.1.0.1:443', tls = { authorities = '/f/servers' } }]
 ";
 
@@ -58,7 +58,7 @@ fn each_kind_of_file_is_named_with_its_remedy() {
         assert_eq!(status.reasons[0].what, format!("{file} differs between lb1 and lb2"));
         assert!(status.reasons[0].remedy.contains(&format!("\"shared:{file}\"")));
     }
-    assert!(status_after_change(SITE, "/f/names/a.test.ca").reasons[0].what.starts_with("/f/names differs"));
+    assert!(status_after_change(SITE, "/f/trust/1a2b3c4.0").reasons[0].what.starts_with("/f/trust differs"));
     assert!(status_after_change(SITE, "/f/own").summary.ends_with("in sync"));
 }
 
