@@ -42,9 +42,30 @@ pub(super) fn find(points: &[Point], changed_ms: u64) -> Option<String> {
     ))
 }
 
+/// Judges a service that has taken the clients of another one, and so has no steps before the change.
+pub(super) fn find_without_history(points: &[Point]) -> Option<String> {
+    let last = points.last().filter(|last| failed(last) >= STEADY_RATE)?;
+    if points.iter().any(|point| served(point) > point.rate * REMAINING_MAX) {
+        return None;
+    }
+    Some(format!("{:.1} of its {:.1} requests per second fail or get status 4xx", failed(last), last.rate))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_successor_fails_unless_it_has_served_a_fair_share() {
+        let point = |ok: f32, refused: f32| Point {
+            rate: ok + refused,
+            response_rates: Some([0.0, ok, 0.0, refused, 0.0]),
+            ..Point::default()
+        };
+        assert!(find_without_history(&[point(0.0, 0.0), point(0.2, 4.8)]).is_some());
+        assert!(find_without_history(&[point(5.0, 0.0), point(0.0, 9.0)]).is_none());
+        assert!(find_without_history(&[point(0.0, 0.1)]).is_none());
+    }
 
     #[test]
     fn only_steady_successes_that_turn_into_failures_count() {

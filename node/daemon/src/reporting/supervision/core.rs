@@ -16,16 +16,17 @@ pub(super) enum Decision {
     RollBack(String),
 }
 
-/// Adds the new services if a working one is gone, because one of them has its clients now.
-pub(super) fn with_successors(
-    mut working: BTreeSet<String>,
+/// The new services if a working one is gone, because one of them has its clients now.
+pub(super) fn successors(
+    working: &BTreeSet<String>,
     before: &BTreeSet<String>,
     after: &BTreeSet<String>,
-) -> BTreeSet<String> {
+) -> Vec<String> {
     if before.difference(after).any(|gone| working.contains(gone)) {
-        working.extend(after.difference(before).cloned());
+        after.difference(before).cloned().collect()
+    } else {
+        Vec::new()
     }
-    working
 }
 
 pub(super) struct Core {
@@ -59,10 +60,10 @@ mod tests {
 
     #[test]
     fn a_renamed_service_is_watched_and_an_added_one_is_not() {
-        let names = |list: &str| list.split(' ').map(str::to_owned).collect();
-        let watched = |after| with_successors(names("web"), &names("web broken"), &names(after));
-        assert_eq!(watched("www broken"), names("web www"));
-        assert_eq!(watched("web new"), names("web"));
+        let names = |list: &str| list.split(' ').map(str::to_owned).collect::<BTreeSet<_>>();
+        let watched = |after| successors(&names("web"), &names("web broken"), &names(after));
+        assert_eq!(watched("www broken"), ["www"]);
+        assert!(watched("web new").is_empty());
     }
 
     #[test]

@@ -21,7 +21,7 @@ use cygnet_ha::state::ReturnConfig;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use self::core::{Core, Decision, with_successors};
+use self::core::{Core, Decision, successors};
 use super::stats::Statistics;
 use super::status::Status;
 use super::status::collect::StatusCollector;
@@ -32,6 +32,7 @@ use crate::shared::context::NodeContext;
 use crate::shared::parsed;
 use crate::types::configuration::{SUPERVISION_MARGIN, Supervise, Supervision, SupervisionState};
 use crate::types::facts::FactSource as _;
+use crate::types::findings::Verdict;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const AUTHOR: &str = "cygnet";
@@ -67,19 +68,19 @@ impl Command for Supervise {
 }
 
 impl Supervisor {
-    fn begin(self: Arc<Self>, Supervise { version, working, .. }: Supervise) -> ApiResult<Supervision> {
+    fn begin(self: Arc<Self>, Supervise { version, mut working, .. }: Supervise) -> ApiResult<Supervision> {
         let Some(left) = self.time_left(version) else {
             let error = format!("v{version} does not wait for a confirmation");
             return Err(ApiError::new(ErrorCode::Refused, error, "see `cygnet config history`"));
         };
         let supervision = Supervision { version, state: SupervisionState::Running, ..Supervision::default() };
         if self.latest.send_replace(supervision.clone()) != supervision {
-            let working = aside(|| {
-                with_successors(working, &self.services_of(version - 1), &self.services_of(version))
-            });
+            let renamed =
+                aside(|| successors(&working, &self.services_of(version - 1), &self.services_of(version)));
+            working.extend(renamed.clone());
             let core = Core::new(working, self.node.now() + left.saturating_sub(SUPERVISION_MARGIN));
             tokio::spawn(async move {
-                let result = self.run(version, core).await;
+                let result = self.run(version, core, &renamed).await;
                 if self.latest.borrow().version == version {
                     self.latest.send_replace(result);
                 }
@@ -100,11 +101,15 @@ impl Supervisor {
         Some(Duration::from_millis(waiting.left_ms))
     }
 
-    async fn run(&self, version: u64, mut core: Core) -> Supervision {
+    async fn run(&self, version: u64, mut core: Core, renamed: &[String]) -> Supervision {
         let (changed_ms, before) = (unix_ms(), self.successes().await);
         while self.time_left(version).is_some() {
             let status = aside(|| Status::of(self.status.facts()));
             let mut down = self.collapsed(&before, changed_ms).await;
+            for service in renamed {
+                let points = self.stats.own_points(Some(service)).await.unwrap_or_default();
+                down.extend(collapse::find_without_history(&points).map(|why| (service.as_str(), why)));
+            }
             down.extend(services_down(&status));
             // Without a quorum, the decision is made again.
             let result = match core.decide(&down, self.node.now()) {
@@ -168,11 +173,14 @@ impl Supervisor {
             |name: &String| after.get(name).zip(before.get(name)).is_some_and(|(now, then)| now > then);
         let names = status.facts.services.iter().map(|service| service.name.clone());
         let unverified: Vec<String> = names.filter(|name| !has_served(name)).collect();
-        let why = if unverified.is_empty() {
+        let mut why = if unverified.is_empty() {
             "all services have served clients".to_owned()
         } else {
             format!("not verified, because they have served no client: {}", FirstNames(&unverified))
         };
+        if let Some(incident) = status.incidents.first().filter(|_| status.verdict != Verdict::Ok) {
+            why += &format!("; but the verdict is not OK: {}", incident.title);
+        }
         self.node.events.record(
             Severity::Info,
             "config",
