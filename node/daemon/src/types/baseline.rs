@@ -16,6 +16,8 @@ const CANDIDATES_MAX: usize = 64;
 const CONTROL_AGE_MAX: u32 = 300;
 /// A control request that this many samples have had is in regular use.
 const REGULAR_SAMPLES_MIN: u32 = 2;
+/// New clients are usual if this many of the last 16 samples have had one.
+const NEW_CLIENTS_MIN: u32 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -24,6 +26,8 @@ pub(crate) struct Baseline {
     keys: VecDeque<u64>,
     /// The hashes of the requests that become control requests if they are served again; the newest first.
     candidates: VecDeque<u64>,
+    /// One bit for each of the latest samples, which is set if its client was new.
+    new_clients: u16,
     page: Option<Control>,
     others: VecDeque<Control>,
     /// The CAs and revocation lists under which the last client was served.
@@ -57,6 +61,7 @@ impl Baseline {
     /// Adds the sample of a success.
     pub(crate) fn learn(&mut self, sample: Sample) {
         self.trust = sample.trust;
+        self.new_clients = self.new_clients << 1 | u16::from(!self.has_served(sample.client));
         self.remember(sample.client);
         for control in self.page.iter_mut().chain(&mut self.others) {
             control.age += 1;
@@ -110,6 +115,11 @@ impl Baseline {
 
     pub(crate) fn has_served(&self, client_or_request: u64) -> bool {
         self.keys.contains(&client_or_request)
+    }
+
+    /// Whether new clients are usual, as on a public service.
+    pub(crate) fn expects_new_clients(&self) -> bool {
+        self.new_clients.count_ones() >= NEW_CLIENTS_MIN
     }
 
     /// Whether this request was served, even if the node can repeat it.

@@ -149,7 +149,7 @@ impl Series {
     pub(super) fn is_outage(&self, baseline: &Baseline) -> bool {
         // Nothing could confirm the errors of a service that has never worked, and gets no control requests.
         let is_blind = baseline.is_empty() && self.conclusion == Some(Conclusion::Untestable);
-        let strangers_count = self.ends_steady_traffic || is_blind;
+        let strangers_count = (self.ends_steady_traffic && baseline.expects_new_clients()) || is_blind;
         let has_lost_its_client = self.ends_steady_traffic && !self.errors.served_clients.is_empty();
         self.proof().is_some() || self.errors.are_outage(is_blind || has_lost_its_client, strangers_count)
     }

@@ -65,8 +65,9 @@ impl Strangers {
         self.steps.push_front(visits);
     }
 
-    /// `is_busy`: the service may have more clients than the baseline remembers.
-    pub(super) fn explain_errors(&self, baseline: &Baseline, is_busy: bool) -> bool {
+    pub(super) fn explain_errors(&self, baseline: &Baseline, had_steady_traffic: bool) -> bool {
+        // The baseline remembers only a few clients of a busy service.
+        let is_busy = had_steady_traffic && baseline.expects_new_clients();
         let erring = self.steps.iter().filter_map(|step| step.erring);
         let visitors: BTreeSet<u64> =
             erring.filter(|client| is_busy || baseline.has_served(*client)).collect();

@@ -331,9 +331,16 @@ fn an_outage_of_all_nodes_stays_certain_until_the_new_active_node_can_know_it() 
 
 #[test]
 fn errors_that_end_steady_traffic_count_although_no_request_is_repeated() {
-    for (clients, expected) in [([1, 1, 1], Some(true)), ([7, 8, 9], Some(true)), ([7, 7, 7], None)] {
+    for (served, clients, expected) in [
+        (1, [100, 100, 100], Some(true)),
+        (1, [7, 8, 9], None),
+        (15, [7, 8, 9], Some(true)),
+        (15, [7, 7, 7], None),
+    ] {
         let mut api = Service::new(Area::Servers);
-        api.run(15, 9, &Sample { client: 1, request: Some(50), ..connection(Outcome::Response, 1) });
+        for client in (100..100 + served).cycle().take(15) {
+            api.run(1, 9, &Sample { client, request: Some(50), ..connection(Outcome::Response, 1) });
+        }
         for client in clients {
             api.run(2, 9, &Sample { client, request: Some(51), ..request(Outcome::ServerError, "/") });
         }

@@ -121,7 +121,7 @@ impl ResponseMonitor {
         servers
     }
 
-    /// Whether a server of this service responds without errors, so that those of another one are its own.
+    /// Whether a server of this service has successes and no errors, so that those of another one are its own.
     pub(crate) fn has_sound_server(&self, service: &str) -> bool {
         let Some(traffic) = &self.traffic else { return false };
         let plan = traffic.workers.plan();

@@ -90,7 +90,7 @@ impl Window {
 
     pub(super) fn has_sound_server(&self) -> bool {
         self.counts()
-            .any(|count| count.server.is_some() && count.total() >= ERRORS_MIN && count.errors() == 0)
+            .any(|count| count.server.is_some() && count.by_class[1] >= ERRORS_MIN && count.errors() == 0)
     }
 
     pub(super) fn erring_servers(&self) -> impl Iterator<Item = ErringServer> {
