@@ -98,7 +98,7 @@ impl World {
             }
             // The node gets time to learn of its removal.
             Kind::RemoveMember(MemberId { id }) if !self.plan.has_turnover() => {
-                self.after(pause * 5, Event::Retire { node: *id })
+                self.after(pause * 5, Event::Retire { node: *id });
             }
             _ => {}
         }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use cygnet_daemon::features::health::saved::FILE;
+use cygnet_daemon::shared::view::Presence;
+use cygnet_ha::coverage;
 use cygnet_sim::features::primary::databases::{Change, Db, State};
 use cygnet_sim::features::primary::{self, Primary};
 use cygnet_sim::ledger::ensure;
@@ -262,6 +264,27 @@ fn a_node_that_has_missed_a_failover_waits_for_the_other_one() {
         pair.0.join(&LINKS);
         pair.run(5)?;
         pair.expect_writer(1, Some(1))
+    });
+}
+
+#[test]
+fn a_lost_node_that_returns_for_a_moment_of_its_upgrade_stays_lost() {
+    play(ON_BOTH_NODES, &[], |pair| {
+        pair.0.part(&LINKS);
+        pair.run(20)?;
+        pair.0.upgrade(2, Upgrade { prepares: Duration::from_secs(8), ..Upgrade::USUAL });
+        pair.run(1)?;
+        pair.0.join(&LINKS);
+        for _ in 0..5000 {
+            if pair.0.in_charge(1).unwrap().view.peer(2).unwrap().presence == Presence::Connected {
+                break;
+            }
+            pair.0.run_for(Duration::from_millis(1))?;
+        }
+        pair.0.stop(2, false);
+        let (result, marks) = coverage::record(|| pair.run(2));
+        assert!(marks.contains("primary: a node upgrades before its claims are read"));
+        result
     });
 }
 

@@ -75,7 +75,6 @@ fn races_of_hooks() {
 #[test]
 fn races_of_the_primary() {
     let races = [
-        (1_501_906, "primary: a node upgrades before its claims are read"),
         (1_617_088, "primary: all connected nodes run another configuration"),
         (1_604_114, "primary: a new process was the holder for a moment"),
         (2_707_684, "primary: a server changes its name during an upgrade"),

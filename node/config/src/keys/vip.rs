@@ -386,7 +386,7 @@ pub(crate) const LOCAL_CHECK: &[Key<LocalCheck>] = keys! {
         show: |local| if local.check.command().is_some() { None } else { local.address.show() },
         default: Some("none; required unless `command` is set");
 
-    /// A program that each node runs as the check, with its arguments. The check passes if it exits with 0.
+    /// A program with its arguments, which each node runs as the check, and which must exit with 0.
     /// Values: a list of at most 64 strings, of which the first is the absolute path of the program.
     ///
     /// It runs like the command of a hook: without a shell, as the node's user, and in the unit's sandbox. It must exist on each node,

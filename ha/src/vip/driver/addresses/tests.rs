@@ -56,7 +56,8 @@ fn blocked_address_change_does_not_delay_elections() {
             let done = timeout(TIMEOUT, driver.addresses.next()).await.expect("an answer");
             assert!(driver.address_changed(done).is_none() && !driver.addresses.is_busy());
             let events = driver.events.after(0);
-            assert!(events.last().is_some_and(|event| event.what.ends_with(connection)), "{events:#?}");
+            // The kernel has responded that the address is absent. A failed request would be an event.
+            assert!(!events.iter().any(|event| event.what.ends_with(connection)), "{events:#?}");
             driver.finish_exchange(Err(io::Error::other("no answer"))).expect_err("no answer");
         }
     });

@@ -80,6 +80,8 @@ mod tests {
     #[test]
     fn the_holder_is_removed_only_if_another_node_is_ready() {
         let mut facts = facts();
+        facts.members[0].report = facts.members[1].report.clone();
+        facts.members[0].report.as_mut().unwrap().roles.insert("www".to_owned(), Role::Active);
         assert_eq!(own_objection(facts.clone()), None);
         assert_eq!(reported_objection(&facts.members, "lb1"), None);
 
