@@ -269,23 +269,29 @@ fn a_node_that_has_missed_a_failover_waits_for_the_other_one() {
 
 #[test]
 fn a_lost_node_that_returns_for_a_moment_of_its_upgrade_stays_lost() {
-    play(ON_BOTH_NODES, &[], |pair| {
-        pair.0.part(&LINKS);
-        pair.run(20)?;
-        pair.0.upgrade(2, Upgrade { prepares: Duration::from_secs(8), ..Upgrade::USUAL });
-        pair.run(1)?;
-        pair.0.join(&LINKS);
-        for _ in 0..5000 {
-            if pair.0.in_charge(1).unwrap().view.peer(2).unwrap().presence == Presence::Connected {
-                break;
+    let scenario: fn(&mut Pair) -> Checked = |pair| {
+        // Only some of these delays put that moment between two observations.
+        for delay in (0..600).step_by(100) {
+            pair.0.part(&LINKS);
+            pair.run(15)?;
+            pair.0.upgrade(2, Upgrade { prepares: Duration::from_secs(12), ..Upgrade::USUAL });
+            pair.0.run_for(Duration::from_millis(1000 + delay))?;
+            pair.0.join(&LINKS);
+            for _ in 0..8000 {
+                if pair.0.in_charge(1).unwrap().view.peer(2).unwrap().presence == Presence::Connected {
+                    break;
+                }
+                pair.0.run_for(Duration::from_millis(1))?;
             }
-            pair.0.run_for(Duration::from_millis(1))?;
+            pair.0.stop(2, false);
+            pair.run(2)?;
+            pair.0.start(2)?;
+            pair.run(10)?;
         }
-        pair.0.stop(2, false);
-        let (result, marks) = coverage::record(|| pair.run(2));
-        assert!(marks.contains("primary: a node upgrades before its claims are read"));
-        result
-    });
+        Ok(())
+    };
+    let ((), marks) = coverage::record(|| play(ON_BOTH_NODES, &[], scenario));
+    assert!(marks.contains("primary: a node upgrades before its claims are read"), "{marks:?}");
 }
 
 #[test]
