@@ -247,8 +247,9 @@ pub(super) const EVENTS: &[Event] = &[
         description: "a certificate expires, and an upgrade follows",
         leaves_fault: true,
         run: |stage| {
-            stage.install_certificate(Duration::from_secs(4))?;
-            stage.wait(6)?;
+            // Cygnet reads files every 5 s, and would refuse a certificate that has expired by then.
+            stage.install_certificate(Duration::from_secs(8))?;
+            stage.wait(10)?;
             let began = Instant::now();
             stage.balancers.upgrade()?;
             // Requests fail until the trial ends, so it must be equally long for both contenders.
