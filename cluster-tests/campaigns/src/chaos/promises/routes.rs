@@ -52,7 +52,11 @@ fn routes_follow(scene: &Scene<'_>) -> Result<()> {
         let show = |what| network.lab().ip(node, what).unwrap_or_default();
         // A former holder keeps the address on its loopback for the connections that remain there.
         let has_address = show("-4 address").contains(&format!("{ISLAND_VIP}/"));
-        let routes = show("-4 route show proto 199");
+        let mut routes = show("-4 route show proto 199");
+        // Since 0.4.0, a former holder has them in a table of their own.
+        if routes.is_empty() && !holds {
+            routes = show("-4 route show proto 199 table 1989999");
+        }
         let expected = if has_address { 2 } else { 0 };
         ensure!(
             routes.lines().count() == expected,
