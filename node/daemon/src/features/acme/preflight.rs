@@ -18,7 +18,7 @@ const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
 /// The new certificates that Let's Encrypt issues for one registered domain in a week.
 const CERTIFICATES_PER_DOMAIN: usize = 50;
 /// How long `config apply` waits for the directory of an authority.
-const TERMS_TIMEOUT: Duration = Duration::from_secs(3);
+const TERMS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The problems of this node with the new parts of a configuration. Contacts no authority.
 pub(crate) fn problems(
