@@ -18,6 +18,7 @@ pub mod ip;
 pub mod multicast;
 pub mod ndp;
 pub mod pcap;
+mod port_range;
 pub mod probe;
 pub mod tcp;
 pub mod trailer;
@@ -28,6 +29,7 @@ pub mod vrrp;
 use std::fmt;
 
 pub use error::Error;
+pub use port_range::{ParseRangeError, PortRange};
 
 /// The IP protocol number of VRRP, which CARP uses as well.
 pub const PROTOCOL_VRRP: u8 = 112;

@@ -30,7 +30,8 @@ pub use lint::features::{
     RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, SITES_LEVEL, needs_acl_all, needs_captures_or_variables,
     needs_encoded_variables, needs_header_edits, needs_host_patterns, needs_keepalive_time_or_named_sentinel,
     needs_large_limits, needs_local_certificates, needs_maintenance_rule, needs_newer_triggers,
-    needs_one_of_many, needs_sites, needs_tls_true, needs_url_or_inline_acl, needs_vip_defaults, newest_key,
+    needs_one_of_many, needs_port_ranges, needs_sites, needs_tls_true, needs_url_or_inline_acl,
+    needs_vip_defaults, newest_key,
 };
 pub use lint::ineffective::ineffective_settings;
 pub use parse::acme::{ACME_NAMES_MAX, AUTHORITIES_MAX};
@@ -41,8 +42,9 @@ pub use parse::check::{
 };
 pub use parse::cluster::{
     ACL_ENTRIES_MAX, ACLS_MAX, CONNECTIONS_MAX, DIRECT_SERVERS_MAX, IDLERS_MAX, KERNEL_SERVERS_MAX,
-    LISTENS_MAX, QUEUE_MAX, ROUTE_NAMES_MAX, ROUTES_MAX, SERVERS_IN_ALL_MAX, SERVERS_MAX, SERVICES_MAX,
-    UNPROXIED_SERVICES_MAX, VIPS_MAX, WEIGHT_MAX, parse_cluster,
+    LISTENS_MAX, PROXIED_RANGE_PORTS_MAX, QUEUE_MAX, RANGES_MAX, ROUTE_NAMES_MAX, ROUTES_MAX,
+    SERVERS_IN_ALL_MAX, SERVERS_MAX, SERVICES_MAX, UNPROXIED_SERVICES_MAX, VIPS_MAX, WEIGHT_MAX,
+    parse_cluster,
 };
 pub use parse::hook::HOOKS_MAX;
 pub use parse::hostname::{expands_to_many, mistyped_addresses};

@@ -413,7 +413,7 @@ fn start_of(service: &Service, server: &Server) -> Result<SourceAddress, String>
 fn shown_addresses(service: &ServicePlan) -> Vec<Arc<str>> {
     let shown = |address: &Endpoint| match address {
         Endpoint::Inet(address) => Arc::from(address.ip().to_string()),
-        Endpoint::Unix(_) | Endpoint::Named(_) => Arc::from(address.to_string()),
+        Endpoint::Range(_) | Endpoint::Unix(_) | Endpoint::Named(_) => Arc::from(address.to_string()),
     };
     service.servers.iter().map(|server| shown(&server.address)).collect()
 }

@@ -59,7 +59,7 @@ pub(super) fn bind(endpoint: &Endpoint) -> io::Result<Bound> {
             listener.set_nonblocking(true)?;
             Ok(Bound::Unix(listener))
         }
-        Endpoint::Named(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
+        Endpoint::Range(_) | Endpoint::Named(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
     }
 }
 

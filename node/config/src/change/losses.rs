@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{ClusterConfig, Endpoint, Transport, Vip};
+use crate::model::{ClusterConfig, Endpoint, PortRange, Transport, Vip};
 use crate::values::host_patterns::{HostMap, HostPattern};
 
 type Port = (Transport, Endpoint);
@@ -43,19 +43,34 @@ pub fn losses(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
         Served { names: new.values().flat_map(|it| &it.names).copied().collect(), ..Served::default() };
     let gone = anywhere.missing(&old.values().flat_map(|it| &it.names).copied().collect());
     let mut by_number: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut ranges = Vec::new();
     for ((transport, endpoint), served) in &new {
-        if let Some(at) = endpoint.inet() {
-            by_number.entry((*transport, at.port(), at.is_ipv4())).or_default().push((at.ip(), served));
+        match endpoint {
+            Endpoint::Inet(at) => {
+                by_number.entry((*transport, at.port(), at.is_ipv4())).or_default().push((at.ip(), served));
+            }
+            Endpoint::Range(range) => ranges.push((*transport, *range, served)),
+            Endpoint::Unix(_) | Endpoint::Named(_) => {}
         }
     }
     let (mut names, mut ports) = (BTreeSet::new(), Vec::new());
     for (port, served) in &old {
         let (transport, endpoint) = port;
         let at = endpoint.inet();
-        let siblings = at.and_then(|at| by_number.get(&(*transport, at.port(), at.is_ipv4())));
-        let siblings = siblings.map_or(&[][..], Vec::as_slice);
-        let wildcard = siblings.iter().find(|(ip, _)| ip.is_unspecified()).map(|(_, served)| *served);
-        let successor = new.get(port).or(wildcard);
+        // The new listeners that have the port, on any address of its family.
+        let mut siblings = Vec::new();
+        if let Some(at) = at {
+            siblings
+                .extend(by_number.get(&(*transport, at.port(), at.is_ipv4())).into_iter().flatten().copied());
+            for (_, range, served) in ranges.iter().filter(|(other, ..)| other == transport) {
+                if range.ip().is_ipv4() == at.is_ipv4() && range.ports().contains(&at.port()) {
+                    siblings.push((range.ip(), *served));
+                }
+            }
+        }
+        let covering =
+            siblings.iter().find(|(ip, _)| ip.is_unspecified() || at.is_some_and(|at| at.ip() == *ip));
+        let successor = new.get(port).or(covering.map(|(_, served)| *served));
         for name in successor.unwrap_or(&Served::default()).missing(&served.names) {
             let shown = if HostPattern::of(name) == HostPattern::Any { "the default site" } else { name };
             if gone.contains(name) {
@@ -64,8 +79,15 @@ pub fn losses(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
                 names.insert(format!("{shown} on {endpoint}"));
             }
         }
-        if successor.is_none() && !at.is_some_and(|at| addresses.contains(&at.ip())) {
-            let shown = format!("{endpoint}{}", if *transport == Transport::Udp { "/udp" } else { "" });
+        if at.is_some_and(|at| addresses.contains(&at.ip())) {
+            continue;
+        }
+        let suffix = if *transport == Transport::Udp { "/udp" } else { "" };
+        if let Endpoint::Range(range) = endpoint {
+            let kept = new.keys().filter(|(other, _)| other == transport).filter_map(|(_, at)| at.range());
+            ports.extend(uncovered(*range, kept).iter().map(|lost| format!("{lost}{suffix}")));
+        } else if successor.is_none() {
+            let shown = format!("{endpoint}{suffix}");
             let kept: Vec<String> = siblings.iter().map(|(ip, _)| ip.to_string()).collect();
             let is_narrowed = at.is_some_and(|at| at.ip().is_unspecified()) && !kept.is_empty();
             ports.push(if is_narrowed { format!("{shown} (except on {})", kept.join(", ")) } else { shown });
@@ -77,6 +99,23 @@ pub fn losses(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
         .chain(names)
         .chain(ports)
         .collect()
+}
+
+/// The parts of a range that none of the `listeners` has.
+fn uncovered(range: PortRange, listeners: impl Iterator<Item = PortRange>) -> Vec<PortRange> {
+    let is_wildcard = |it: &PortRange| it.ip().is_unspecified() && it.ip().is_ipv4() == range.ip().is_ipv4();
+    let covering = listeners.filter(|it| it.ip() == range.ip() || is_wildcard(it));
+    let mut lost = Vec::new();
+    let mut next = range.first();
+    for kept in PortRange::merge(covering.map(|it| it.with_ip(range.ip())).filter(|it| it.overlaps(range))) {
+        lost.extend(PortRange::new(next, kept.first().port().saturating_sub(1)));
+        if kept.last_port() >= range.last_port() {
+            return lost;
+        }
+        next.set_port(kept.last_port() + 1);
+    }
+    lost.extend(PortRange::new(next, range.last_port()));
+    lost
 }
 
 /// Whether a file looks like an addition: it has sites or services, but none of those that run.

@@ -73,7 +73,11 @@ pub fn resets(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
     let direct: Vec<&Service> = before.services.iter().filter(is_direct).collect();
     let is_reset = |new: &&Service| {
         let shares_address = |old: &Service| {
-            old.transport == new.transport && old.listen.iter().any(|at| new.listen.contains(at))
+            let ranges =
+                |service: &Service| Vec::from_iter(service.listen.iter().filter_map(Endpoint::range));
+            let kept = ranges(new);
+            old.transport == new.transport
+                && ranges(old).iter().any(|at| kept.iter().any(|it| it.overlaps(*at)))
         };
         let differs = |old: &Service| mode(old) != mode(new) && (old.name == new.name || shares_address(old));
         match is_direct(new) {
@@ -166,7 +170,7 @@ fn servers(config: &ClusterConfig, after: &ClusterConfig) -> Identities {
         let machine = match address {
             Endpoint::Inet(at) => at.ip().to_string(),
             Endpoint::Named(host) => host.name,
-            Endpoint::Unix(_) => address.to_string(),
+            Endpoint::Range(_) | Endpoint::Unix(_) => address.to_string(),
         };
         let count = ports.entry(machine.clone()).or_default();
         *count += 1;

@@ -114,6 +114,7 @@ pub fn bound_to_machine(cluster: &ClusterConfig, vip: IpAddr, own: &[IpAddr]) ->
     let is_loopback = |endpoint: &Endpoint| match endpoint {
         Endpoint::Inet(at) => at.ip().to_canonical().is_loopback(),
         Endpoint::Named(host) => host.name.trim_end_matches('.').rsplit('.').next() == Some("localhost"),
+        Endpoint::Range(range) => range.ip().is_loopback(),
         Endpoint::Unix(_) => true,
     };
     let is_own = |endpoint: &Endpoint| endpoint.inet().is_some_and(|at| own.contains(&at.ip()));

@@ -33,8 +33,11 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// A URL begins with `http://` or `https://`, and its port defaults to 80 or 443. `https://` implies an empty `tls` table, so the
     /// server's certificate is verified. It needs a site, or a service with `http` or `tls`.
     ///
+    /// The port `*`, as in `"10.1.0.11:*"`, stands for the port that the client has used (docs/services/port-ranges.md).
+    ///
     ///     address = "10.1.0.11:8080"
-    address = server_url::address, required: Some("\"10.1.0.11:8080\""), in_diff: InDiff::Always;
+    address, read: Some(|server, v| put(&mut server.address, v, server_url::address)),
+        show: |server| server.shown_address().show(), required: Some("\"10.1.0.11:8080\""), in_diff: InDiff::Always;
 
     /// Selects whether a host name with several addresses yields one server, or one server for each address.
     /// Values: `"first"` or `"all"`.

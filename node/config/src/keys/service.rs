@@ -40,10 +40,13 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
         shape: Some(Shape::of::<Transport>());
 
     /// The addresses on which the service accepts clients.
-    /// Values: a list of at most 64 addresses with ports, or Unix sockets as `"unix:/PATH"` or `"/PATH"`.
+    /// Values: a list of at most 64 addresses, each with a port or a range of ports, or Unix sockets as `"unix:/PATH"` or `"/PATH"`.
     ///
     /// `0.0.0.0` and `[::]` take the port on all addresses of their family, so no other listener can use that port. Under the packaged
     /// systemd unit, members of the group `cygnet` can connect to a Unix socket; the unit's `UMask` decides this.
+    ///
+    /// A range looks like `"192.0.2.100:30000-30999"` (docs/services/port-ranges.md). The ranges of all proxied services can have 2048
+    /// ports together; kernel forwarding has no such limit.
     ///
     /// A service needs no `listen` if it is the target of a route or rule, or if it has `[service.dsr]`.
     ///

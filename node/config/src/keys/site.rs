@@ -32,7 +32,7 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     name, default: Some("the first of `names`, with `_` for `*`; `default` for `*` alone");
 
     /// The addresses on which the site accepts clients.
-    /// Values: as for `service.listen`.
+    /// Values: as for `service.listen`, without ranges.
     ///
     /// Sites can share an address, if all or none of them use TLS there. A site and a service cannot.
     ///
@@ -49,7 +49,7 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
         since: crate::RELEASE_0_3_LEVEL;
 
     /// The addresses on which requests without TLS are redirected to the site.
-    /// Values: as for `service.listen`; `[]` for none.
+    /// Values: as for `site.listen`; `[]` for none.
     ///
     ///     redirect_listen = []
     redirect_listen, show: |site| site.redirect_listen.show(),

@@ -417,7 +417,7 @@ fn local_address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
     let is_own = match &address {
         Endpoint::Inet(at) => at.ip().is_loopback(),
         Endpoint::Unix(_) => true,
-        Endpoint::Named(_) => false,
+        Endpoint::Range(_) | Endpoint::Named(_) => false,
     };
     if is_own {
         return Ok(address);

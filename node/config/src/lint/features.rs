@@ -239,6 +239,24 @@ pub fn needs_encoded_variables(text: &str) -> bool {
     })
 }
 
+/// Whether `listen` has a range of ports, or a server the port `*`.
+#[must_use]
+pub fn needs_port_ranges(text: &str) -> bool {
+    has_key(text, |table, key, value| {
+        let addresses = with_elements(value).filter_map(DeValue::as_str);
+        let mut ports = addresses.filter_map(|address| Some(address.rsplit_once(':')?.1));
+        match (table, key) {
+            ("service" | "site", "listen" | "redirect_listen") => {
+                ports.any(|port| port.contains('-') && !port.contains('/'))
+            }
+            ("service", "servers") | ("server" | "emergency" | "abuse", "address") => {
+                ports.any(|port| matches!(port, "*" | "*/"))
+            }
+            _ => false,
+        }
+    })
+}
+
 /// Whether any key `fits`, which has the arguments of [`visit`].
 fn has_key(text: &str, fits: impl Fn(&str, &str, &DeValue<'_>) -> bool) -> bool {
     let Some(document) = bounded::parse(text) else { return false };

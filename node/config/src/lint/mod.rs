@@ -5,3 +5,4 @@ pub(crate) mod features;
 pub(crate) mod foreign_syntax;
 pub(crate) mod ineffective;
 mod policies;
+mod port_ranges;

@@ -36,6 +36,7 @@ pub use check::{
     HttpMethod, HttpVersion, PatroniCheck, ProtocolCheck, Role, STATUS_RANGES_MAX, SendExpect,
     ServerProtocol, Statuses, StatusesError,
 };
+pub use cygnet_netlink::wire::PortRange;
 pub use dsr::{Direct, DsrBinding};
 pub use edit::{Change, HeaderEdit};
 pub use forward::{DataPath, Forward};

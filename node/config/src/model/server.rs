@@ -4,13 +4,15 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::{HostName, Resolve, TlsConnect};
+use super::{HostName, PortRange, Resolve, TlsConnect};
 
 /// An address to listen on or to connect to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Endpoint {
     /// An address and a port.
     Inet(SocketAddr),
+    /// An address and at least two ports. Only a service's `listen` has one.
+    Range(PortRange),
     /// A Unix stream socket.
     Unix(PathBuf),
     /// A host name whose address is not known (yet). Only servers have one.
@@ -18,12 +20,35 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// The address and the port, if they are known.
+    /// The address and the port, if they are known. Of a range, that is the first port.
     #[must_use]
     pub fn inet(&self) -> Option<SocketAddr> {
+        self.range().map(PortRange::first)
+    }
+
+    /// The address and all ports, if they are known.
+    #[must_use]
+    pub fn range(&self) -> Option<PortRange> {
         match self {
-            Self::Inet(address) => Some(*address),
+            Self::Inet(address) => Some((*address).into()),
+            Self::Range(range) => Some(*range),
             Self::Unix(_) | Self::Named(_) => None,
+        }
+    }
+
+    /// One endpoint for each port of a range; otherwise the endpoint itself.
+    pub fn expand(&self) -> impl Iterator<Item = Self> + use<> {
+        let range = self.range();
+        let other = range.is_none().then(|| self.clone());
+        range.into_iter().flat_map(PortRange::addresses).map(Self::Inet).chain(other)
+    }
+
+    /// Whether `other` is this endpoint, or a port of this range.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Range(range), Self::Inet(address)) => range.contains(*address),
+            _ => self == other,
         }
     }
 
@@ -38,7 +63,7 @@ impl Endpoint {
     pub fn named(&self) -> Option<&HostName> {
         match self {
             Self::Named(host) => Some(host),
-            Self::Inet(_) | Self::Unix(_) => None,
+            Self::Inet(_) | Self::Range(_) | Self::Unix(_) => None,
         }
     }
 }
@@ -49,10 +74,17 @@ impl From<SocketAddr> for Endpoint {
     }
 }
 
+impl From<PortRange> for Endpoint {
+    fn from(range: PortRange) -> Self {
+        if range.is_single() { Self::Inet(range.first()) } else { Self::Range(range) }
+    }
+}
+
 impl fmt::Display for Endpoint {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Inet(address) => address.fmt(out),
+            Self::Range(range) => range.fmt(out),
             Self::Unix(path) => path.display().fmt(out),
             Self::Named(host) => host.fmt(out),
         }
@@ -66,6 +98,9 @@ pub struct Server {
     pub name: String,
     /// The address that Cygnet connects to.
     pub address: Endpoint,
+    /// Whether the port is `*`: each client reaches the port that it has used itself. `address` then has the service's first
+    /// port, which checks and tests use.
+    pub same_port: bool,
     /// The host name from which the address was resolved ([`resolved`](crate::resolved)).
     pub host: Option<HostName>,
     /// The target host of the server's SRV record.
@@ -106,6 +141,7 @@ impl Server {
         Self {
             name: name.into(),
             address: address.into(),
+            same_port: false,
             host: None,
             target: None,
             shares_host: false,
@@ -123,5 +159,22 @@ impl Server {
             http2: false,
             tls: None,
         }
+    }
+
+    /// The address as in the cluster file, where the port may be `*`.
+    #[must_use]
+    pub fn shown_address(&self) -> String {
+        let address = self.address.to_string();
+        match address.rsplit_once(':') {
+            Some((host, _)) if self.same_port => format!("{host}:*"),
+            _ => address,
+        }
+    }
+
+    /// The address and the ports at which the server gets the clients of a listening range.
+    #[must_use]
+    pub fn ports_for(&self, listen: PortRange) -> Option<PortRange> {
+        let address = self.address.inet()?;
+        Some(if self.same_port { listen.with_ip(address.ip()) } else { address.into() })
     }
 }

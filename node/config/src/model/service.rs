@@ -215,6 +215,14 @@ impl Service {
         self.listen.iter().chain(self.site.iter().flat_map(|site| &site.redirect_listen))
     }
 
+    /// Whether clients of this listening port reach a data port of `server`. Such a port is open only while a session needs
+    /// it, so its state says nothing about the server. With `*`, these are all ports but a single one at the start of `listen`.
+    #[must_use]
+    pub fn is_data_port(&self, server: &Server, port: u16) -> bool {
+        server.same_port
+            && !matches!(self.listen.first(), Some(Endpoint::Inet(first)) if first.port() == port)
+    }
+
     /// The names of the services that its routes, rules and forward authentication lead to.
     pub fn targets(&self) -> impl Iterator<Item = &str> {
         let routed = self.routes.iter().map(|route| route.service.as_str());

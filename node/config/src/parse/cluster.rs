@@ -27,6 +27,10 @@ pub const UNPROXIED_SERVICES_MAX: usize = 256;
 pub const SERVERS_IN_ALL_MAX: usize = 100_000;
 /// Maximum number of listening addresses of one service.
 pub const LISTENS_MAX: usize = 64;
+/// Maximum number of port ranges of all services together.
+pub const RANGES_MAX: usize = 1024;
+/// Maximum number of ports in the ranges of all proxied services together. Each port costs every worker a socket.
+pub const PROXIED_RANGE_PORTS_MAX: usize = 2048;
 /// Maximum number of servers of one service. Selecting a server may scan all of them.
 pub const SERVERS_MAX: usize = 1024;
 /// Maximum number of servers with direct server return, which selects by one byte of a hash.

@@ -9,7 +9,7 @@ use crate::text::problem::{Fault, Report};
 use crate::text::section::Section;
 use crate::validate::{References, all_servers};
 use crate::values;
-use crate::values::server_url;
+use crate::values::{ports, server_url};
 
 /// Reads `[service.dsr]`, if present.
 pub(crate) fn direct(section: &Section<'_>, report: &mut Report<'_>) -> Option<Option<Direct>> {
@@ -102,7 +102,7 @@ fn unreachable(direct: &Direct, server: &Endpoint) -> Option<Fault> {
         let what = "that is the service's address, which every server has";
         return Some(Fault::new(what, "write the server's own address, by which ARP finds it"));
     }
-    let port = direct.port.filter(|port| *port != address.port())?;
+    let port = direct.port.filter(|port| *port != address.port() && !ports::is_same_port(server))?;
     let what =
         format!("frames are forwarded unchanged, so they arrive at port {port}, not at {}", address.port());
     Some(Fault::new(what, format!("write port {port}; to check another port, use `check_port`")))

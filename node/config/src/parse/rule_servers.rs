@@ -44,6 +44,7 @@ pub(crate) fn generate(
         }
         validate::refuse_loops(section, report, listeners);
         validate::refuse_unfit_source(section, &service, report);
+        validate::same_port::refuse_unfit(section, &service, true, report);
         parent.rules[at].service = Some(service.name.clone());
         generated.push(service);
     }

@@ -11,7 +11,7 @@ use crate::model::{Endpoint, Server, Service};
 use crate::text::problem::{Fault, Report};
 use crate::text::section::{Section, UniqueValues};
 use crate::values;
-use crate::values::server_url;
+use crate::values::{ports, server_url};
 
 /// Reads the `[[service.server]]` tables. `optional` says that the service may have none.
 pub(crate) fn servers(
@@ -42,6 +42,7 @@ pub(crate) fn servers(
     section.each(report, "servers", SERVERS_MAX, |value| {
         let address = server_url::address(value)?;
         let mut server = Server::new(name_of(&address)?, address);
+        resolve_same_port(&mut server, service);
         keys::inherit(
             SERVER,
             defaults.server.as_ref(),
@@ -51,7 +52,8 @@ pub(crate) fn servers(
         server_url::apply_scheme(value, section, &mut server)?;
         hostname::default_tls_name(&mut server);
         if servers.iter().any(|other| other.address == server.address) {
-            return Err(Fault::new(format!("{} is listed twice", server.address), "remove one of the two"));
+            let what = format!("{} is listed twice", server.shown_address());
+            return Err(Fault::new(what, "remove one of the two"));
         }
         taken.try_claim(section, "name", &server.name)?;
         servers.push(server);
@@ -63,9 +65,22 @@ pub(crate) fn servers(
     servers
 }
 
-/// The name of a server in `servers`: its address, in the characters that a name may have.
+/// Gives a server with `*` the first port of its service. A service without one is refused later.
+fn resolve_same_port(server: &mut Server, service: &Service) {
+    server.same_port = ports::is_same_port(&server.address);
+    if server.same_port
+        && let Some(first) = service.listen.first().and_then(Endpoint::inet)
+    {
+        ports::set_port(&mut server.address, first.port());
+    }
+}
+
+/// The name of a server in `servers`: its address without a `*`, in the characters that a name may have.
 fn name_of(address: &Endpoint) -> Result<String, Fault> {
-    let text = address.to_string().replace(['[', ']'], "");
+    let mut text = address.to_string().replace(['[', ']'], "");
+    if ports::is_same_port(address) {
+        text.truncate(text.rfind(':').unwrap_or(text.len()));
+    }
     let name =
         text.trim_start_matches(['/', '_']).replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-");
     let name = if name.starts_with(['-', '.']) { format!("0{name}") } else { name };
@@ -90,6 +105,7 @@ fn server(
     let kind = (service.transport, service.data_path());
     keys::inherit(SERVER, defaults.server.as_ref(), &mut server, kind);
     let is_valid = keys::read(SERVER, section, report, &mut server);
+    resolve_same_port(&mut server, service);
     taken.claim(section, report, "name", &server.name);
     taken.claim(section, report, "address", &server.address.to_string());
     server.tls = tls::server_tls(section, report)?;
@@ -125,6 +141,7 @@ pub(crate) fn special_server(
     section.refuse_unknown(report, &keys::names(keys()));
     let given = keys().filter(|key| key.name != "name" || section.has("name"));
     let is_valid = keys::read_values(given, &section, report, &mut server);
+    resolve_same_port(&mut server, service);
     taken.claim(&section, report, "name", &server.name);
     server.tls = tls::server_tls(&section, report)?;
     section.given(report, "address", |value| server_url::apply_scheme(value, parent, &mut server));

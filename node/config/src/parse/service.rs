@@ -128,6 +128,9 @@ pub(crate) fn listens(
     }
     section.each(report, key, LISTENS_MAX, |value| {
         let address = values::listen(value)?;
+        if let Endpoint::Range(range) = address {
+            listeners.admit_range(range, service)?;
+        }
         listeners.claim(Listener::new(service, address.clone(), sharing))?;
         Ok(address)
     })

@@ -87,7 +87,6 @@ fn wrong_addresses_routes_and_ports_are_refused_with_a_remedy() {
         (with_keys("routes = [{ to = '::/0' }, { to = '::/0', metric = 1023 }]"), "another route to ::/0"),
         (with_keys("routes = [{ to = '::/0', table = 255 }]"), "local addresses"),
         (watching("routes = [{ to = '::/0' }]"), "the other daemon moves the address"),
-        (with(CLUSTER, ":80\"", ":80-89\""), "a range of ports"),
         (with(CLUSTER, "10.1.0.11:8080", "nfs.test:38465-38469"), "a range of ports"),
     ] {
         let problems = printed(&parse_cluster(&cluster, "c").unwrap_err());

@@ -115,7 +115,7 @@ fn direct_return_refuses_settings_that_rewrite_packets() {
     );
     assert_eq!(
         told("", "[[service.server]]\nname = \"s2\"\naddress = \"10.1.0.12:81\""),
-        "c:11:17: service[web].direct_return: server s2 has another port than the service, and clients ask for that one; write the same port in `listen` and for each server"
+        "c:11:17: service[web].direct_return: server s2 has another port than the service, and clients ask for that one; write the same port in `listen` and for each server, or `*` for the servers"
     );
     let datagrams = "transport = \"udp\"\nclient_rate = \"5/1s\"";
     assert_eq!(

@@ -236,6 +236,7 @@ fn the_manual_states_the_limits_of_the_code() {
         ("`vip.auth.time_window`", format!("{} to {}", seconds(WINDOW_S.start()), seconds(WINDOW_S.end()))),
         ("`[[service]]`", format!("at most {SERVICES_MAX} ")),
         ("`service.listen`", format!("at most {LISTENS_MAX} addresses")),
+        ("`service.listen`", format!("can have {PROXIED_RANGE_PORTS_MAX}")),
         ("`service.client_rate`", format!("1 to {} connections", model::ClientRate::CONNECTIONS_MAX)),
         ("`service.max`", format!("1 to {CONNECTIONS_MAX},")),
         ("`service.queue`", format!("0 to {QUEUE_MAX};")),

@@ -15,6 +15,7 @@ mod manual;
 mod mistakes;
 mod page;
 mod policies;
+mod port_ranges;
 mod properties;
 mod rule_servers;
 mod schema;

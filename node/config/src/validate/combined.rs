@@ -129,7 +129,8 @@ fn virtual_servers(cluster: &ClusterConfig, virtual_addresses: &BTreeMap<IpAddr,
             {
                 let what = format!(
                     "{} is virtual (vip {}): the balancer would connect to itself",
-                    server.address, vip.name
+                    server.shown_address(),
+                    vip.name
                 );
                 let at = match Some(server) {
                     special_server if special_server == service.emergency.as_ref() => "emergency".to_owned(),
@@ -266,15 +267,16 @@ fn taken_ports(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let of_services = services.flat_map(|service| {
         service
             .listeners()
-            .filter_map(Endpoint::inet)
+            .filter_map(Endpoint::range)
             .map(|at| (format!("service[{}].listen", service.name), at))
     });
-    let of_page = cluster.page.iter().flat_map(|page| &page.listen).map(|at| ("page.listen".to_owned(), *at));
+    let of_page =
+        cluster.page.iter().flat_map(|page| &page.listen).map(|at| ("page.listen".to_owned(), (*at).into()));
     for (key, listen) in of_services.chain(of_page) {
         let takes = |own: &&SocketAddr| {
-            let same_family = listen.is_ipv4() == own.is_ipv4();
+            let same_family = listen.ip().is_ipv4() == own.is_ipv4();
             let same_address = listen.ip() == own.ip() || listen.ip().is_unspecified();
-            listen.port() == own.port() && same_family && same_address
+            listen.ports().contains(&own.port()) && same_family && same_address
         };
         if let Some(own) = own.iter().find(takes) {
             let what = format!("{listen} takes the port on which this node listens for its peers ({own})");

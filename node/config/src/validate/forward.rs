@@ -218,18 +218,19 @@ fn unfit_direct(service: &Service) -> Option<Fault> {
         let what = "nothing is known of the flows of datagrams then, so `client_rate` cannot count them";
         return Some(Fault::new(what, "remove `client_rate`"));
     }
-    let ports: BTreeSet<u16> = service.listen.iter().filter_map(|at| Some(at.inet()?.port())).collect();
+    let ranges = service.listen.iter().filter_map(Endpoint::range);
+    let ports: BTreeSet<u16> = ranges.flat_map(|range| [range.first().port(), range.last_port()]).collect();
     let other = |server: &&Server| {
         let port = match &server.address {
             Endpoint::Named(host) => host.port,
             address => address.inet().map(|address| address.port()),
         };
-        ports.iter().any(|listen| Some(*listen) != port)
+        !server.same_port && ports.iter().any(|listen| Some(*listen) != port)
     };
     let server = all_servers(service).find(other)?;
     let what =
         format!("server {} has another port than the service, and clients ask for that one", server.name);
-    Some(Fault::new(what, "write the same port in `listen` and for each server"))
+    Some(Fault::new(what, "write the same port in `listen` and for each server, or `*` for the servers"))
 }
 
 /// Whether an address leaves its old holder as soon as no TCP connection needs it: programs on the nodes may be clients of

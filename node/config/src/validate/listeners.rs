@@ -1,16 +1,52 @@
 //! The listening addresses of a cluster file, and the conflicts between them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use crate::model::{Endpoint, Service, Transport};
+use crate::model::{Endpoint, Forward, PortRange, Service, Transport};
+use crate::parse::cluster::{PROXIED_RANGE_PORTS_MAX, RANGES_MAX};
 use crate::text::problem::Fault;
 
-/// The listeners by their ports. Of the sites that share an address, the first and the latest are kept.
+/// The listeners that were read so far.
 #[derive(Default)]
-pub(crate) struct Listeners(HashMap<Option<u16>, BTreeMap<Endpoint, Vec<Listener>>>);
+pub(crate) struct Listeners {
+    /// Those without a range, by their ports. Of the sites that share an address, the first and the latest are kept.
+    singles: BTreeMap<Option<u16>, BTreeMap<Endpoint, Vec<Listener>>>,
+    ranges: Vec<Listener>,
+    /// The number of ports in the ranges of proxied services.
+    proxied_range_ports: usize,
+}
 
 impl Listeners {
+    /// Counts a range against the limits, unless its service cannot have it.
+    pub(crate) fn admit_range(&mut self, range: PortRange, service: &Service) -> Result<(), Fault> {
+        if service.site.is_some() {
+            let what = format!("{range} is a range of ports, which a site cannot have");
+            return Err(Fault::new(what, "write the ports one by one, or write a [[service]]"));
+        }
+        if self.ranges.len() >= RANGES_MAX {
+            let what = format!("the file has more than {RANGES_MAX} ranges of ports, which is the limit");
+            return Err(Fault::new(what, "join adjacent ranges, or split them over several clusters"));
+        }
+        if service.forward == Forward::Kernel {
+            return Ok(());
+        }
+        let (own, earlier) = (range.ports().len(), self.proxied_range_ports);
+        if own + earlier > PROXIED_RANGE_PORTS_MAX {
+            let others =
+                if earlier > 0 { format!(" and earlier ranges have {earlier}") } else { String::new() };
+            let what = format!(
+                "{range} has {own} ports{others}, but the proxy's limit for all ranges is {PROXIED_RANGE_PORTS_MAX}"
+            );
+            return Err(Fault::new(
+                what,
+                "write forward = \"kernel\", which takes any range, or use fewer ports",
+            ));
+        }
+        self.proxied_range_ports += own;
+        Ok(())
+    }
+
     /// Adds a listener, unless it conflicts with an earlier one.
     pub(crate) fn claim(&mut self, new: Listener) -> Result<(), Fault> {
         let can_share = |earlier: &Listener| {
@@ -21,7 +57,12 @@ impl Listeners {
         if let Some(earlier) = self.clashing(new.transport, &new.address).find(|it| !can_share(it)) {
             return Err(clash(&new, earlier));
         }
-        let known = self.0.entry(port(&new.address)).or_default().entry(new.address.clone()).or_default();
+        if matches!(new.address, Endpoint::Range(_)) {
+            self.ranges.push(new);
+            return Ok(());
+        }
+        let known =
+            self.singles.entry(port(&new.address)).or_default().entry(new.address.clone()).or_default();
         let mut sites = known.iter_mut().filter(|it| it.sharing != Sharing::None);
         match sites.nth(1).filter(|_| new.sharing != Sharing::None) {
             Some(latest) => *latest = new,
@@ -30,9 +71,10 @@ impl Listeners {
         Ok(())
     }
 
-    /// The first listener with exactly this address.
+    /// The first listener with exactly this address, or with a range that has it.
     pub(crate) fn at(&self, address: &Endpoint) -> Option<&Listener> {
-        self.0.get(&port(address))?.get(address)?.first()
+        let single = self.singles.get(&port(address)).and_then(|on_port| on_port.get(address)?.first());
+        single.or_else(|| self.ranges.iter().find(|it| it.address.includes(address)))
     }
 
     /// The listeners that overlap this address.
@@ -41,15 +83,19 @@ impl Listeners {
         transport: Transport,
         address: &Endpoint,
     ) -> impl Iterator<Item = &Listener> {
-        let on_port = self.0.get(&port(address));
-        let candidates: Vec<_> = match address.inet() {
-            Some(at) if at.ip().is_unspecified() => on_port.into_iter().flat_map(BTreeMap::values).collect(),
-            inet => {
-                let own = [Some(address.clone()), inet.map(wildcard)];
-                own.iter().flatten().filter_map(|at| on_port?.get(at)).collect()
+        let last_port = address.range().map(PortRange::last_port);
+        let mut candidates = Vec::new();
+        for (number, on_port) in self.singles.range(port(address)..=last_port) {
+            match address.inet().zip(*number).map(|(at, port)| SocketAddr::new(at.ip(), port)) {
+                Some(at) if at.ip().is_unspecified() => candidates.extend(on_port.values()),
+                Some(at) => {
+                    let own = if matches!(address, Endpoint::Range(_)) { at.into() } else { address.clone() };
+                    candidates.extend([own, wildcard(at)].iter().filter_map(|at| on_port.get(at)));
+                }
+                None => candidates.extend(on_port.get(address)),
             }
-        };
-        candidates.into_iter().flatten().filter(move |it| it.clashes(transport, address))
+        }
+        candidates.into_iter().flatten().chain(&self.ranges).filter(move |it| it.clashes(transport, address))
     }
 }
 
@@ -87,16 +133,16 @@ impl Listener {
         Self { transport: service.transport, address, service: name.to_owned(), sharing }
     }
 
-    /// Whether two listeners conflict: they have the same port and family, and either the same address or a wildcard. IPv6
+    /// Whether two listeners conflict: they have a port and the family in common, and either the same address or a wildcard. IPv6
     /// listeners do not accept IPv4 connections.
     pub(crate) fn clashes(&self, transport: Transport, other: &Endpoint) -> bool {
-        let (Some(own), Some(inet)) = (self.address.inet(), other.inet()) else {
+        let (Some(own), Some(inet)) = (self.address.range(), other.range()) else {
             return self.address == *other;
         };
         let wildcard = own.ip().is_unspecified() || inet.ip().is_unspecified();
         self.transport == transport
-            && own.port() == inet.port()
-            && own.is_ipv4() == inet.is_ipv4()
+            && own.with_ip(inet.ip()).overlaps(inet)
+            && own.ip().is_ipv4() == inet.ip().is_ipv4()
             && (wildcard || own.ip() == inet.ip())
     }
 }
@@ -129,5 +175,8 @@ fn clash(Listener { address, service, sharing, .. }: &Listener, earlier: &Listen
         return Fault::new(format!("{owner} already listens on {address}{how}"), remedy);
     }
     let what = format!("{address} overlaps {} of {owner}", earlier.address);
+    if [address, &earlier.address].iter().any(|it| matches!(it, Endpoint::Range(_))) {
+        return Fault::new(what, "a port can have only one listener: shorten or split the range");
+    }
     Fault::new(what, "a wildcard takes the whole port: write the addresses one by one")
 }

@@ -3,6 +3,7 @@
 pub(crate) mod combined;
 pub(crate) mod forward;
 pub(crate) mod listeners;
+pub(crate) mod same_port;
 pub(crate) mod spread;
 pub(crate) mod sync_group;
 
@@ -170,6 +171,7 @@ pub(super) fn check(
     }
     if let Some(service) = service {
         refuse_contradictions(section, service, report);
+        same_port::refuse_unfit(section, service, named.routed.contains(&name), report);
         http::refuse_contradictions(section, service, report);
         dsr::refuse_contradictions(section, service, report, named);
     }

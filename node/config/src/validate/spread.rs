@@ -102,7 +102,10 @@ pub(crate) fn settings(node: &NodeConfig, vip: &Vip) -> Option<SpreadSettings> {
 pub(crate) fn ports(cluster: &ClusterConfig, vip: &Vip) -> Ports {
     let mut ports = Ports::default();
     for service in &cluster.services {
-        let listeners = service.listeners().filter_map(Endpoint::inet).flat_map(|at| sockets_of(vip, at));
+        let listeners = service.listeners().filter_map(Endpoint::range);
+        let listeners = listeners.flat_map(|range| {
+            sockets_of(vip, range.first()).flat_map(move |at| range.with_ip(at.ip()).addresses())
+        });
         match (service.data_path(), service.transport) {
             (DataPath::Proxy, Transport::Tcp) => {
                 ports.proxied.extend(listeners.map(|at| (conntrack::Transport::Tcp, at)));

@@ -5,6 +5,7 @@ pub mod host_patterns;
 pub(crate) mod host_values;
 pub(crate) mod http_values;
 pub(crate) mod patterns;
+pub(crate) mod ports;
 pub(crate) mod server_url;
 pub(crate) mod static_files;
 pub(crate) mod template;
@@ -204,12 +205,16 @@ pub(super) fn network(value: &DeValue<'_>) -> Checked<IpNet> {
     Ok(network)
 }
 
-/// The fault for a range of ports, if `port` is one.
+/// The fault for a range of ports where only one is allowed, if `port` is one.
 pub(super) fn port_range(given: &str, port: &str) -> Option<Fault> {
     let (first, last) = port.split_once('-')?;
     let _: (u16, u16) = (first.parse().ok()?, last.parse().ok()?);
-    let what = format!("{} has a range of ports, which is not supported", quoted(given));
-    Some(Fault::new(what, "write one port; each port of the servers needs a service of its own"))
+    let what =
+        format!("{} has a range of ports, which only `listen` of a [[service]] can have", quoted(given));
+    Some(Fault::new(
+        what,
+        "write one port; a server can have `*` instead, for the port that the client has used",
+    ))
 }
 
 fn bad_address(given: &str) -> Fault {
@@ -263,9 +268,9 @@ fn unix(value: &DeValue<'_>) -> Option<Checked<Endpoint>> {
     Some(path_text(path, SOCKET_PATH_BYTES_MAX).map(Endpoint::Unix))
 }
 
-/// A listening address as in [`listen_inet`], or a Unix socket.
+/// A listening address as in [`listen_inet`], also with a range of ports, or a Unix socket.
 pub(super) fn listen(value: &DeValue<'_>) -> Checked<Endpoint> {
-    unix(value).unwrap_or_else(|| listen_inet(value).map(Endpoint::Inet))
+    unix(value).or_else(|| ports::range(value)).unwrap_or_else(|| listen_inet(value).map(Endpoint::Inet))
 }
 
 /// An IP address and port to listen on: like [`target`], but the wildcard is allowed.

@@ -5,7 +5,7 @@ use toml::de::DeValue;
 use crate::model::{Endpoint, Server};
 use crate::text::problem::Fault;
 use crate::text::section::Section;
-use crate::values::{self, quoted};
+use crate::values::{ports, quoted};
 
 /// The scheme in lower case, and the rest.
 fn split<'v>(value: &'v DeValue<'_>) -> Option<(String, &'v str)> {
@@ -21,7 +21,7 @@ pub(crate) fn is_url(value: &DeValue<'_>) -> bool {
 
 /// Parses the address of a server, with or without a scheme.
 pub(crate) fn address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
-    let Some((scheme, rest)) = split(value) else { return values::server(value) };
+    let Some((scheme, rest)) = split(value) else { return ports::server_or_same_port(value) };
     let default_port = match scheme.as_str() {
         "http" => 80,
         "https" => 443,
@@ -47,7 +47,7 @@ pub(crate) fn address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
     let is_srv_name = authority.starts_with('_');
     let address =
         if has_port || is_srv_name { authority.to_owned() } else { format!("{authority}:{default_port}") };
-    values::server(&DeValue::String(address.into()))
+    ports::server_or_same_port(&DeValue::String(address.into()))
 }
 
 /// Turns TLS on for a server of `service` whose address `value` begins with `https://`.

@@ -157,7 +157,7 @@ impl Inputs<'_> {
 fn is_in_use(server: &ServerPlan) -> bool {
     match &server.address {
         Endpoint::Inet(address) => address.ip() != IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        Endpoint::Unix(_) | Endpoint::Named(_) => true,
+        Endpoint::Range(_) | Endpoint::Unix(_) | Endpoint::Named(_) => true,
     }
 }
 

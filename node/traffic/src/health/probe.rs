@@ -300,7 +300,7 @@ async fn check_port(target: &Target, start: SourceAddress) -> Result<(), Failure
     match &target.address {
         Endpoint::Inet(address) => Ok(syn_probe(*address, origin(start)).await.map(drop)?),
         // A Unix socket can only be checked by a full connect.
-        Endpoint::Unix(_) | Endpoint::Named(_) => connect(target, start).await.map(drop),
+        Endpoint::Range(_) | Endpoint::Unix(_) | Endpoint::Named(_) => connect(target, start).await.map(drop),
     }
 }
 
@@ -342,7 +342,9 @@ async fn open(address: &Endpoint, start: SourceAddress) -> Result<(Stream, Addre
             Ok((Box::new(stream), Some((own, *address))))
         }
         Endpoint::Unix(path) => Ok((Box::new(UnixStream::connect(path).await?), None)),
-        Endpoint::Named(_) => Err(io::Error::from(io::ErrorKind::AddrNotAvailable).into()),
+        Endpoint::Range(_) | Endpoint::Named(_) => {
+            Err(io::Error::from(io::ErrorKind::AddrNotAvailable).into())
+        }
     }
 }
 

@@ -104,7 +104,7 @@ impl TestTarget {
                 Some(Self::Port { address: *address, source })
             }
             Endpoint::Unix(path) => Some(Self::Socket(Arc::from(&**path))),
-            Endpoint::Named(_) => None,
+            Endpoint::Range(_) | Endpoint::Named(_) => None,
         }
     }
 

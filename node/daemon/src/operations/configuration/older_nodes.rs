@@ -6,8 +6,8 @@ use cygnet_config::{
     RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, SITES_LEVEL, needs_acl_all, needs_captures_or_variables,
     needs_default_listen, needs_encoded_variables, needs_header_edits, needs_host_patterns,
     needs_keepalive_time_or_named_sentinel, needs_large_limits, needs_local_certificates,
-    needs_maintenance_rule, needs_newer_triggers, needs_one_of_many, needs_sites, needs_tls_true,
-    needs_url_or_inline_acl, needs_vip_defaults, newest_key,
+    needs_maintenance_rule, needs_newer_triggers, needs_one_of_many, needs_port_ranges, needs_sites,
+    needs_tls_true, needs_url_or_inline_acl, needs_vip_defaults, newest_key,
 };
 use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL, FILES_LEVEL, LARGE_LEVEL};
 
@@ -119,6 +119,12 @@ const FEATURES: &[Feature] = &[
         level: RELEASE_0_4_LEVEL,
         is_used: needs_encoded_variables,
         alternative: None,
+    },
+    Feature {
+        name: "a range of ports, or a server with the port `*`",
+        level: RELEASE_0_4_LEVEL,
+        is_used: needs_port_ranges,
+        alternative: Some("write a service for each port"),
     },
     Feature {
         name: "tls = true",

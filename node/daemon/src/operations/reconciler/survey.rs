@@ -115,7 +115,7 @@ impl Survey {
                 }
                 Endpoint::Unix(_) => Ok(SourceAddress::Kernel),
                 // The status reports the server as an unresolved name.
-                Endpoint::Named(_) => return None,
+                Endpoint::Range(_) | Endpoint::Named(_) => return None,
             };
             Some(((service.name.clone(), server.name.clone()), source))
         });

@@ -129,8 +129,9 @@ impl From<&ListenAt> for Name {
     fn from(at: &ListenAt) -> Self {
         match (at.transport, &at.endpoint) {
             (_, Endpoint::Unix(path)) => Self::Unix(path.clone()),
-            // Servers have names, listeners do not.
+            // A socket has neither a host name nor several ports.
             (_, Endpoint::Named(host)) => Self::Unix(host.name.clone().into()),
+            (_, Endpoint::Range(range)) => Self::Unix(range.to_string().into()),
             (Transport::Tcp, Endpoint::Inet(address)) => Self::Tcp(*address),
             (Transport::Udp, Endpoint::Inet(address)) => Self::Udp(*address),
         }

@@ -178,6 +178,7 @@ pub(super) fn authority(target: &Target) -> String {
         || target.tls.as_ref()?.as_ref().ok()?.name().map(str::to_owned).or_else(|| target.tls_name.clone());
     target.authority.clone().or_else(tls_name).unwrap_or_else(|| match &target.address {
         Endpoint::Inet(address) => address.to_string(),
+        Endpoint::Range(range) => range.first().to_string(),
         Endpoint::Unix(_) => "localhost".to_owned(),
         Endpoint::Named(host) => host.to_string(),
     })

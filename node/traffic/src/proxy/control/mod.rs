@@ -558,7 +558,7 @@ impl Workers {
                 };
                 self.threads.iter().map(|_| socket.try_clone()).collect()
             }
-            Endpoint::Named(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
+            Endpoint::Range(_) | Endpoint::Named(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
         }
     }
 

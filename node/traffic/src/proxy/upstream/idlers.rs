@@ -178,7 +178,7 @@ fn begin(server: &ServerPlan, service: &ServicePlan, local: &WorkerLocal) -> io:
     };
     match &server.address {
         Endpoint::Unix(path) => stream::connect_unix(path),
-        Endpoint::Named(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
+        Endpoint::Range(_) | Endpoint::Named(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
         Endpoint::Inet(address) => {
             let connect = |origin| stream::connect(*address, origin);
             let report = |error: &_| events::source_replaced(service, &local.worker, local.now, error);

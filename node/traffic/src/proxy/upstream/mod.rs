@@ -524,7 +524,9 @@ fn open_socket(
     let fd = match &server.address {
         Endpoint::Inet(address) => connect_tcp(server, *address, source, downstream, local)?,
         Endpoint::Unix(path) => stream::connect_unix(path).map_err(Failure::classify)?,
-        Endpoint::Named(_) => return Err(Failure::Local(io::ErrorKind::AddrNotAvailable.into())),
+        Endpoint::Range(_) | Endpoint::Named(_) => {
+            return Err(Failure::Local(io::ErrorKind::AddrNotAvailable.into()));
+        }
     };
     local.reactor.add_connection(&fd, downstream.requester.token()).map_err(Failure::Local)?;
     Ok(fd)

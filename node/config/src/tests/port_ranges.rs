@@ -1,0 +1,131 @@
+//! Ranges in `listen`, and servers with the port `*`.
+
+use super::printed;
+use crate::losses::losses;
+use crate::model::ClusterConfig;
+use crate::{diff, ineffective_settings, needs_port_ranges, parse_cluster, to_toml};
+
+const VIP: &str = "[[vip]]\nname = 'www'\nid = 1\naddress = '10.0.0.100'\n";
+const FTP: &str = "'10.0.0.100:21', '10.0.0.100:30000-30999'";
+
+fn service(name: &str, listen: &str, keys: &str) -> String {
+    let servers = if keys.contains("server") { "" } else { "servers = ['10.1.0.11:*', '10.1.0.12:*']" };
+    format!("[[service]]\nname = '{name}'\nlisten = [{listen}]\n{servers}\n{keys}\n")
+}
+
+fn ftp(listen: &str, keys: &str) -> String {
+    format!("{VIP}{}", service("ftp", listen, keys))
+}
+
+fn parsed(text: &str) -> ClusterConfig {
+    parse_cluster(text, "c").unwrap_or_else(|problems| panic!("{}", printed(&problems)))
+}
+
+#[test]
+fn ranges_and_same_ports_are_printed_as_they_were_written() {
+    let servers = "servers = ['10.1.0.11:*', '[fd00::11]:*', 'ftp.test:*', '10.1.0.12:2121']";
+    let cluster = parsed(&ftp(FTP, &format!("{servers}\nemergency.address = '10.1.0.9:*'")));
+    let servers = &cluster.services[0].servers;
+    let shown: Vec<_> =
+        servers.iter().map(|it| format!("{} {} {}", it.name, it.shown_address(), it.address)).collect();
+    let expected = [
+        "10.1.0.11 10.1.0.11:* 10.1.0.11:21",
+        "10.1.0.12-2121 10.1.0.12:2121 10.1.0.12:2121",
+        "fd00--11 [fd00::11]:* [fd00::11]:21",
+        "ftp.test ftp.test:* ftp.test:21",
+    ];
+    assert_eq!(shown, expected);
+    let text = to_toml(&cluster);
+    assert!(text.contains("10.0.0.100:30000-30999") && text.contains("10.1.0.9:*"), "{text}");
+    assert_eq!(parsed(&text), cluster);
+    assert_eq!(parsed(&ftp("'10.0.0.100:21-21'", "")), parsed(&ftp("'10.0.0.100:21'", "")));
+}
+
+#[test]
+fn only_a_single_first_port_is_no_data_port() {
+    let data_ports = |listen: &str, keys: &str| {
+        let service = parsed(&ftp(listen, keys)).services.remove(0);
+        [21, 30000, 30001].map(|port| service.is_data_port(&service.servers[0], port))
+    };
+    assert_eq!(data_ports(FTP, ""), [false, true, true]);
+    assert_eq!(data_ports("'10.0.0.100:30000-30999', '10.0.0.100:21'", ""), [true; 3]);
+    assert_eq!(data_ports(FTP, "servers = ['10.1.0.11:21']"), [false; 3]);
+}
+
+#[test]
+fn wrong_ranges_are_refused_with_a_remedy() {
+    let second = |listen: &str| ftp(FTP, "") + &service("other", listen, "");
+    let site = |keys: &str| format!("{VIP}[[site]]\nnames = ['a.test']\ntls = false\n{keys}");
+    let routed = service("front", "'10.0.0.100:443'", "route = [{ names = ['a.test'], service = 'ftp' }]");
+    for (text, message) in [
+        (ftp("'10.0.0.100:90-80'", ""), "write \"10.0.0.100:80-90\""),
+        (ftp("'10.0.0.100:0-80'", ""), "no range of ports from 1 to 65535"),
+        (ftp("'10.0.0.100:80-65536'", ""), "no range of ports from 1 to 65535"),
+        (ftp("'10.0.0.100:80-'", ""), "no range of ports from 1 to 65535"),
+        (ftp("'10.0.0.100:*'", ""), "only a server can have `*`"),
+        (ftp("'10.0.0.100:1-2049'", ""), "write forward = \"kernel\""),
+        (second("'10.0.0.100:40000-41048'"), "1049 ports and earlier ranges have 1000"),
+        (second("'10.0.0.100:30999'"), "overlaps 10.0.0.100:30000-30999 of service ftp"),
+        (second("'0.0.0.0:29999-30000'"), "overlaps 10.0.0.100:30000-30999 of service ftp"),
+        (second("'10.0.0.100:20-22'"), "overlaps 10.0.0.100:21 of service ftp"),
+        (ftp(FTP, "") + "[page]\nlisten = ['0.0.0.0:30500']", "give the page a port of its own"),
+        (ftp(FTP, "servers = ['10.0.0.100:30500']"), "would loop"),
+        (ftp(FTP, "servers = ['10.0.0.100:*']"), "would loop"),
+        (ftp(FTP, "servers = ['10.1.0.11:30000-30999']"), "a server can have `*` instead"),
+        (ftp(FTP, "servers = ['10.1.0.11:*', '10.1.0.11:21']"), "listed twice"),
+        (ftp(FTP, "servers = ['_ftp._tcp.a.test:*']"), "neither the address nor the host name"),
+        (ftp(FTP, "idlers = 1"), "remove `idlers`"),
+        (ftp(FTP, "http.balance = 'request'"), "balance = \"connection\""),
+        (ftp("'10.0.0.100:21', '/run/ftp'", ""), "clients of a Unix socket use no port"),
+        (ftp(FTP, "") + &routed, "leads clients of other ports"),
+        (ftp(FTP, "forward = 'kernel'\ndirect_return = true\nservers = ['10.1.0.11:21']"), "or `*`"),
+        (site("listen = ['10.0.0.100:80-81']\nservers = ['10.1.0.11:80']"), "a site cannot have"),
+        (site("servers = ['10.1.0.11:*']"), "cannot have the port `*`"),
+        (site("rule = [{ path = '/a', servers = ['10.1.0.11:*'] }]"), "cannot have the port `*`"),
+    ] {
+        let problems = printed(&parse_cluster(&text, "c").err().unwrap_or_default());
+        assert!(problems.contains(message), "{text}\n{problems}");
+    }
+    parsed(&second("'10.0.0.100:31000-32047'"));
+    parsed(&(ftp(FTP, "") + &service("udp", FTP, "transport = 'udp'")));
+    parsed(&ftp("'10.0.0.100:1-65535'", "forward = 'kernel'\ndirect_return = true"));
+}
+
+#[test]
+fn a_change_names_ranges_and_not_their_ports() {
+    let before = parsed(&ftp(FTP, ""));
+    let lost = |listen: &str| losses(&before, &parsed(&ftp(listen, "")));
+    assert_eq!(lost("'10.0.0.100:20-22', '0.0.0.0:29500-31000'"), [""; 0]);
+    assert_eq!(
+        lost("'10.0.0.100:30000-30099', '10.0.0.100:30500'"),
+        ["10.0.0.100:21", "10.0.0.100:30100-30499", "10.0.0.100:30501-30999"]
+    );
+    let after = parsed(&ftp("'10.0.0.100:21', '10.0.0.100:30000-31999'", ""));
+    let changes = format!("{:?}", diff::diff(&before, &after));
+    assert!(changes.contains("30000-31999") && changes.len() < 1000, "{changes}");
+}
+
+#[test]
+fn a_service_that_may_split_a_client_gets_a_warning() {
+    for (keys, warns) in [
+        ("", true),
+        ("forward = 'kernel'", true),
+        ("algorithm = 'priority'", true),
+        ("algorithm = 'source-hash'", false),
+        ("sticky = '1h'", false),
+        ("servers = ['10.1.0.11:*']", false),
+        ("servers = ['10.1.0.11:21', '10.1.0.12:21']", false),
+    ] {
+        let warnings = printed(&ineffective_settings(&parsed(&ftp(FTP, keys))));
+        assert_eq!(warnings.contains("another server on each port"), warns, "{keys}: {warnings}");
+    }
+}
+
+#[test]
+fn the_new_forms_need_newer_nodes() {
+    let fixed = "servers = ['ftp-1.test:21']";
+    assert!(!needs_port_ranges(&ftp("'10.0.0.100:21', 'unix:/run/ftp-1'", fixed)));
+    assert!(needs_port_ranges(&ftp("'10.0.0.100:21-21'", fixed)));
+    assert!(needs_port_ranges(&ftp("'10.0.0.100:21'", "")));
+    assert!(needs_port_ranges(&ftp("'10.0.0.100:21'", "server = [{ name = 'a', address = 'a.test:*' }]")));
+}
