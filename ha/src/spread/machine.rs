@@ -222,7 +222,8 @@ impl Machine {
             (self.former_ports_since, self.uses_former_ports) = (now, true);
         }
         self.former_ports.retain(|port| {
-            !ports.of_holder.contains(port) && !ports.proxied.contains(&(Transport::Tcp, *port))
+            !ports.of_holder.iter().any(|range| range.contains(*port))
+                && !ports.proxied.contains(&(Transport::Tcp, *port))
         });
         if self.settings.name != settings.name {
             // Its result comes under the former name.

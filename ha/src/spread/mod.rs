@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use cygnet_netlink::netfilter::conntrack::Transport;
 pub use cygnet_netlink::netfilter::spread::BUCKETS;
-use cygnet_netlink::wire::Mac;
+use cygnet_netlink::wire::{Mac, PortRange};
 use serde::{Deserialize, Serialize};
 
 use crate::vip::VipSettings;
@@ -89,7 +89,7 @@ pub struct Ports {
     /// The proxy's ports, which are spread.
     pub proxied: BTreeSet<(Transport, SocketAddr)>,
     /// The TCP ports that must reach the holder: those of kernel forwarding and of the status page.
-    pub of_holder: BTreeSet<SocketAddr>,
+    pub of_holder: BTreeSet<PortRange>,
 }
 
 /// The addresses at which a node takes packets from the other nodes.

@@ -231,7 +231,7 @@ fn server_table(servers: &[&ServerView]) -> Table {
     let columns: [ColumnSpec<'_, &ServerView>; 16] = [
         ("SERVICE", &|server| Cell::from(&server.service)),
         ("SERVER", &|server| Cell::from(&server.name)),
-        ("ADDRESS", &|server| Cell::from(&server.address)),
+        ("ADDRESS", &|server| Cell::from(server.shown_address())),
         ("+HOST NAME", &|server| Cell::from(or_dash(server.target.as_ref().or(server.host.as_ref())))),
         ("STATE", &|server| state_cell(server)),
         ("+>WEIGHT", &|server| Cell::from(server.weight)),

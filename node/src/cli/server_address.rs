@@ -31,6 +31,9 @@ pub(super) fn is_address(service: Option<&str>, word: &str, client: &Client) -> 
 
 fn has_address(server: &ServerView, address: &str) -> bool {
     let Ok(own) = server.address.parse::<SocketAddr>() else { return server.address == address };
+    if server.same_port && address == server.shown_address() {
+        return true;
+    }
     let is_ip = |ip: IpAddr| ip.to_canonical() == own.ip().to_canonical();
     if let Ok(ip) = address.parse() {
         return is_ip(ip);

@@ -72,6 +72,7 @@ outcomes! {
     NotFound = Client, "not-found", "the file does not exist";
     Invalid = Client, "invalid", "the request is malformed or too large, or for an unknown host";
     Left = Client, "left", "the client closes the connection, or is silent";
+    ClosedPort = Client, "closed-port", "the server does not accept the client at a data port";
     Handshake = Client, "handshake", "the TLS handshake with the client fails";
     UnknownIssuer = Client, "unknown-issuer", "the client's certificate is from an unknown CA";
 
@@ -152,6 +153,7 @@ impl Outcome {
             | Self::Closed
             | Self::Invalid
             | Self::Left
+            | Self::ClosedPort
             | Self::Handshake
             | Self::NoServer
             | Self::Interrupted

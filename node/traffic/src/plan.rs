@@ -37,14 +37,15 @@ mod tls_stamps;
 mod unknown_hosts;
 mod warnings;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Http, Server, Service, Transport};
+use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Http, PortRange, Server, Service, Transport};
 use cygnet_ha::time::Time;
 
 use crate::access::Permits;
@@ -141,6 +142,18 @@ impl ListenAt {
     pub fn tcp(address: SocketAddr) -> Self {
         Self { transport: Transport::Tcp, endpoint: Endpoint::Inet(address) }
     }
+
+    /// The address of each socket: a range has one for each port.
+    fn expand(self) -> impl Iterator<Item = Self> {
+        self.endpoint.expand().map(move |endpoint| Self { transport: self.transport, endpoint })
+    }
+
+    /// The first and the last address of [`Self::expand`].
+    fn bounds(self) -> RangeInclusive<Self> {
+        let Endpoint::Range(range) = self.endpoint else { return self.clone()..=self };
+        let at = |address| Self { transport: self.transport, endpoint: Endpoint::Inet(address) };
+        at(range.first())..=at(SocketAddr::new(range.ip(), range.last_port()))
+    }
 }
 
 impl fmt::Display for ListenAt {
@@ -219,6 +232,8 @@ pub struct ServicePlan {
     pub abuse: Option<usize>,
     /// The order of round robin over the regular servers.
     pub schedule: Schedule,
+    /// Whether any server has the port `*`.
+    pub has_same_port: bool,
     /// Whether the service has an access log.
     pub is_logged: bool,
     /// The state that changes while traffic runs.
@@ -284,6 +299,16 @@ impl ServerPlan {
     pub fn is(&self, other: &Self) -> bool {
         // A slot of Pen keeps its state at another address.
         Arc::ptr_eq(&self.state, &other.state) && self.address == other.address
+    }
+
+    /// The address for a client that has used `port`, given the server's own `address`.
+    pub(crate) fn target(&self, mut address: SocketAddr, port: Option<u16>) -> SocketAddr {
+        if self.settings.same_port
+            && let Some(port) = port
+        {
+            address.set_port(port);
+        }
+        address
     }
 
     /// Whether the server gets no new clients now, because it is drained, down or blacklisted.
@@ -406,9 +431,8 @@ impl Plan {
     /// clients get the old service. Returns these addresses.
     pub fn keep_listeners(&mut self, old: &Self, is_forwarded: impl Fn(&ListenAt) -> bool) -> Vec<ListenAt> {
         let forwards = |service: &&Arc<ServicePlan>| service.settings.data_path() == DataPath::Kernel;
-        let all: BTreeSet<ListenAt> =
-            self.services.iter().filter(forwards).flat_map(|service| service.addresses()).collect();
-        let kept = old.listeners.iter().filter(|(at, _)| all.contains(*at) && !is_forwarded(at));
+        let all = self.services.iter().filter(forwards).flat_map(|service| service.addresses());
+        let kept = all.flat_map(|at| old.listeners.range(at.bounds())).filter(|(at, _)| !is_forwarded(at));
         let kept: Vec<_> = kept.map(|(at, service)| (at.clone(), Arc::clone(service))).collect();
         self.listeners.extend(kept.iter().cloned());
         kept.into_iter().map(|(at, _)| at).collect()
@@ -443,6 +467,21 @@ impl ServicePlan {
         self.settings
             .listeners()
             .map(|endpoint| ListenAt { transport: self.settings.transport, endpoint: endpoint.clone() })
+    }
+
+    /// The range in `listen` that has this port.
+    #[must_use]
+    pub fn range_of(&self, at: &ListenAt) -> Option<PortRange> {
+        match self.settings.listen.iter().find(|endpoint| endpoint.includes(&at.endpoint))? {
+            Endpoint::Range(range) => Some(*range),
+            _ => None,
+        }
+    }
+
+    /// Whether a client reaches a data port of the server at this position. `port`: the one that it has used, if that matters.
+    #[must_use]
+    pub fn is_data_port(&self, position: usize, port: Option<u16>) -> bool {
+        port.is_some_and(|port| self.settings.is_data_port(&self.servers[position].settings, port))
     }
 
     /// Whether a server is selected for each HTTP request.

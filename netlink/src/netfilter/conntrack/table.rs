@@ -171,11 +171,13 @@ impl Table {
         Ok(())
     }
 
-    /// Deletes the UDP flows to and from these addresses whose destination is not translated.
-    pub(crate) fn delete_untranslated_flows(&self, addresses: &BTreeSet<SocketAddr>) -> io::Result<()> {
+    /// Deletes the UDP flows to and from the addresses that `is_service` accepts, if their destination is not translated.
+    pub(crate) fn delete_untranslated_flows(
+        &self,
+        is_service: impl Fn(SocketAddr) -> bool,
+    ) -> io::Result<()> {
         let matches = |flow: &Connection| {
-            flow.transport == Transport::Udp
-                && (addresses.contains(&flow.service) || addresses.contains(&flow.client))
+            flow.transport == Transport::Udp && (is_service(flow.service) || is_service(flow.client))
         };
         let mut found = Vec::new();
         self.dump(false, |body| {

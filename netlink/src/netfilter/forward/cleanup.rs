@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use super::endpoint::overlaps;
 use super::journal::Journal;
 use super::reject::REJECT_TABLE;
 use super::router::Router;
@@ -57,8 +58,8 @@ pub fn remove(journal: Option<&Path>) -> io::Result<Removed> {
     let services = router.journal.services();
     if !services.is_empty() {
         let table = conntrack::Table::open()?;
-        let ours =
-            table.connections(|it| services.contains(&(it.connection.transport, it.connection.service)))?;
+        let ours = table
+            .connections(|it| overlaps(services, (it.connection.transport, it.connection.service.into())))?;
         removed.entries = table.delete(&ours)?;
     }
     router.journal.delete()?;

@@ -11,23 +11,25 @@
 //!
 //! A packet that is not forwarded reaches this host itself, which refuses it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 
 use super::access::permitted;
-use super::plan::{Endpoint, RuleSpec, buckets, counters, names, rate_set};
+use super::endpoint::{Endpoint, new_endpoint_maps};
+use super::plan::{RuleSpec, buckets, counters, names, rate_set};
 use super::rate::new_clients;
-use super::rules::{key, protocol, write_rule};
+use super::rules::{protocol, write_rule};
 use super::{OURS, Service};
 use crate::base::sys::interface_index;
 use crate::netfilter::conntrack::Transport;
 use crate::netfilter::nft::counter::new_counter;
 use crate::netfilter::nft::objects::{delete_table, new_chain, new_ingress_chain, new_rule, new_table};
 use crate::netfilter::nft::rule::{ACK, Base, End, FIN, FIRST, Is, RST, SECOND, SYN, WORDS, octets};
-use crate::netfilter::nft::set::{Type, new_chain_map, new_map};
+use crate::netfilter::nft::set::{Type, new_map};
 use crate::netfilter::nft::{Batch, Family, Kernel, Rule, Verdict};
 use crate::network::kernel::LOOPBACK;
+use crate::wire::PortRange;
 
 const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
 
@@ -92,14 +94,12 @@ pub(super) fn write(batch: &mut Batch, wanted: &Wanted) -> io::Result<()> {
         }
     }
     for (link, index) in &wanted.links {
-        let mut targets: [Vec<(Vec<u8>, String)>; 2] = Default::default();
+        let mut targets: [BTreeMap<Endpoint, String>; 2] = Default::default();
         let mut too_big = Vec::new();
         for (name, service) in &wanted.services {
             for (family, targets) in FAMILIES.into_iter().zip(&mut targets) {
-                let ours = |address: &&SocketAddr| Family::from(address.ip()) == family;
-                let listen = service.listen.iter().filter(ours);
-                let keys: Vec<Vec<u8>> =
-                    listen.map(|address| key(&Endpoint::from((service.transport, *address)))).collect();
+                let listen = service.listen.iter().filter(|range| Family::from(range.ip()) == family);
+                let keys: Vec<Endpoint> = listen.map(|range| (service.transport, *range)).collect();
                 if keys.is_empty() {
                     continue;
                 }
@@ -112,15 +112,11 @@ pub(super) fn write(batch: &mut Batch, wanted: &Wanted) -> io::Result<()> {
         let from = format!("from_{index}");
         new_ingress_chain(batch, &from, link, 0);
         for (family, targets) in FAMILIES.into_iter().zip(&targets) {
-            if targets.is_empty() {
-                continue;
+            for map in new_endpoint_maps(batch, family, targets) {
+                new_rule(batch, family, &from, |it| {
+                    it.of_family().is_for_this_host().endpoint(End::Destination).map(map, FIRST, 0);
+                });
             }
-            let chains: Vec<(Vec<u8>, &str)> =
-                targets.iter().map(|(key, chain)| (key.clone(), chain.as_str())).collect();
-            let map = new_chain_map(batch, family, Type::Endpoint, &chains);
-            new_rule(batch, family, &from, |it| {
-                it.of_family().is_for_this_host().endpoint(End::Destination).map(map, FIRST, 0);
-            });
         }
         write_too_big(batch, &from, &too_big)?;
     }
@@ -201,7 +197,7 @@ fn write_too_big(batch: &mut Batch, from: &str, services: &[(u32, &Service, Fami
             let buckets = buckets(service, family)?;
             for at in service.listen.iter().filter(|at| !buckets.is_empty() && family == at.ip().into()) {
                 write_forward(batch, family, (&chain, *link), &buckets, |it| {
-                    it.of_family().address(End::Destination, at.ip()).quoted_bucket(service, at.port());
+                    it.of_family().address(End::Destination, at.ip()).quoted_bucket(service, *at);
                 });
             }
         }
@@ -221,15 +217,15 @@ impl Rule<'_, '_> {
         self.load(Base::Transport, 1, 1, FIRST).compare(Is::Equal, &[code])
     }
 
-    /// Matches an ICMP error that quotes a response from `port`, and loads the bucket of that response's client. The quoted
+    /// Matches an ICMP error that quotes a response from `ports`, and loads the bucket of that response's client. The quoted
     /// packet is taken to have neither options nor extension headers.
-    fn quoted_bucket(&mut self, service: &Service, port: u16) -> &mut Self {
+    fn quoted_bucket(&mut self, service: &Service, ports: PortRange) -> &mut Self {
         const QUOTE: u32 = 8;
         let (protocol_at, ports_at) = if self.family == Family::Ip6 { (6, 40) } else { (9, 20) };
         let (client_at, length) = self.address_at(End::Destination);
         self.load(Base::Transport, QUOTE + protocol_at, 1, FIRST)
             .compare(Is::Equal, &[protocol(service.transport)]);
-        self.load(Base::Transport, QUOTE + ports_at, 2, FIRST).compare(Is::Equal, &port.to_be_bytes());
+        self.port_in(QUOTE + ports_at, ports);
         self.load(Base::Transport, QUOTE + client_at, length, SECOND);
         if service.with_port {
             self.load(Base::Transport, QUOTE + ports_at + 2, 2, WORDS + 4 + length / 4);

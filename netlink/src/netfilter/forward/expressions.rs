@@ -10,6 +10,7 @@ use crate::netfilter::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, SECOND, 
 use crate::netfilter::nft::set::Anonymous;
 use crate::netfilter::nft::{Family, Verdict};
 use crate::network::kernel::LOOPBACK;
+use crate::wire::PortRange;
 
 /// Keys of `ct`.
 pub(super) const CT_STATE: u32 = 0;
@@ -97,6 +98,16 @@ impl Rule<'_, '_> {
 
     pub(super) fn direction(&mut self, direction: u8) -> &mut Self {
         self.connection(CT_DIRECTION, false).compare(Is::Equal, &[direction])
+    }
+
+    /// Matches if the port at this offset of the transport header is one of the range.
+    pub(super) fn port_in(&mut self, offset: u32, range: PortRange) -> &mut Self {
+        let first = range.first().port().to_be_bytes();
+        self.load(Base::Transport, offset, 2, FIRST);
+        if range.is_single() {
+            return self.compare(Is::Equal, &first);
+        }
+        self.compare(Is::AtLeast, &first).compare(Is::AtMost, &range.last_port().to_be_bytes())
     }
 
     /// Matches ICMP port unreachable.

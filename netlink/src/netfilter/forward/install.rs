@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::counters::Counts;
 use super::direct::{self, Wanted};
-use super::plan::{self, Endpoint, Host, Plan, plan};
+use super::endpoint::Endpoint;
+use super::plan::{self, Host, Plan, plan};
 use super::rate::new_clients;
 use super::router::{Guarded, Router};
 use super::rules::{write_all, write_rules};
@@ -16,7 +17,7 @@ use super::stale::StaleFlows;
 use super::unreplied::Unreplied;
 use super::untracked::{Proxied, has_firewall};
 use super::{Change, Counters, OURS, Sampling, Service, Settings, TableCounters, trial, unknown};
-use crate::netfilter::conntrack::{Table, Transport};
+use crate::netfilter::conntrack::Table;
 use crate::netfilter::nft::audit::{Audit, Finding};
 use crate::netfilter::nft::counter::new_counter;
 use crate::netfilter::nft::objects::{delete_rules, delete_table, new_chain, new_table};
@@ -95,7 +96,10 @@ impl Forward {
             counts: Counts::default(),
             proxied: Proxied::default(),
             exempts: false,
-            translated: left.iter().map(|connection| (connection.transport, connection.service)).collect(),
+            translated: left
+                .iter()
+                .map(|connection| (connection.transport, connection.service.into()))
+                .collect(),
             stale: StaleFlows::default(),
             unreplied: Unreplied::default(),
         })
@@ -131,11 +135,7 @@ impl Forward {
 
     /// Keeps the connections of services that are no longer installed working, also on a node that has never had their
     /// rules. `services` are their endpoints, and `addresses` the virtual addresses that their clients and servers use.
-    pub fn set_former(
-        &mut self,
-        services: impl IntoIterator<Item = (Transport, SocketAddr)>,
-        addresses: BTreeSet<IpAddr>,
-    ) {
+    pub fn set_former(&mut self, services: impl IntoIterator<Item = Endpoint>, addresses: BTreeSet<IpAddr>) {
         let services: BTreeSet<Endpoint> = services.into_iter().collect();
         services.iter().for_each(|service| self.router.journal.add_service(*service));
         if (&self.former_services, &self.former) != (&services, &addresses) {
@@ -236,7 +236,7 @@ impl Forward {
         let translated = services.iter().filter(|service| service.direct.is_none());
         let addresses = translated.flat_map(|service| &service.listen);
         let families: BTreeSet<Family> =
-            addresses.map(SocketAddr::ip).chain(self.former.iter().copied()).map(Family::from).collect();
+            addresses.map(|range| range.ip()).chain(self.former.iter().copied()).map(Family::from).collect();
         let set_before: Vec<String> = self.router.journal.sysctls().map(str::to_owned).collect();
         // The guard must be there before the host forwards anything.
         let wanted =

@@ -4,7 +4,7 @@
 //! ```text
 //! boot BOOT_ID NETWORK_NAMESPACE
 //! sysctl PATH PREVIOUS_VALUE OUR_VALUE
-//! service tcp|udp ADDRESS:PORT
+//! service tcp|udp ADDRESS:PORT[-LAST_PORT]
 //! ```
 //! A file from another boot is ignored, because the kernel has forgotten those changes.
 
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::Change;
-use super::plan::Endpoint;
+use super::endpoint::Endpoint;
 use crate::netfilter::conntrack::Transport;
 
 pub(super) const PROC_SYS: &str = "/proc/sys";

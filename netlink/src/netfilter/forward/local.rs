@@ -6,11 +6,13 @@
 //! stay in the default zone, and match the copy. No rule has to change at that moment.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
-use super::plan::{BEFORE_TRACKING, Endpoint, Plan, RuleSpec};
+use super::endpoint::Endpoint;
+use super::plan::{BEFORE_TRACKING, Plan, RuleSpec};
 use crate::netfilter::nft::objects::{OUTPUT, PREROUTING};
 use crate::netfilter::nft::rule::End;
+use crate::wire::PortRange;
 
 /// Other programs use low numbers.
 pub(super) const PEER_ZONE: u16 = 0xc947;
@@ -23,7 +25,7 @@ pub(super) struct Translated {
     /// The virtual addresses that clients connect to, and those that servers see.
     pub(super) addresses: BTreeSet<IpAddr>,
     /// The UDP servers on this node.
-    pub(super) local_udp: BTreeSet<SocketAddr>,
+    pub(super) local_udp: BTreeSet<PortRange>,
 }
 
 /// Adds the chains that choose the zone. `interfaces`: those over which clients and servers reach this node.

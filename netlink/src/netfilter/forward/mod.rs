@@ -9,6 +9,7 @@ mod access;
 mod cleanup;
 mod counters;
 mod direct;
+mod endpoint;
 mod expressions;
 mod firewall;
 mod hash;
@@ -38,6 +39,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use cleanup::{Removed, has_traces, remove, remove_all, stop_forwarding};
+pub use endpoint::{Endpoint, find_endpoint};
 pub use firewall::Firewall;
 pub use hash::bucket;
 pub use install::Forward;
@@ -52,6 +54,7 @@ pub(crate) use untracked::has_legacy_tables;
 use crate::netfilter::conntrack::Transport;
 use crate::netfilter::nft::Table;
 pub use crate::netfilter::nft::audit::RulesetChanges;
+use crate::wire::PortRange;
 
 /// The name of our tables.
 pub const TABLE: &str = "cygnet_forward";
@@ -77,7 +80,7 @@ pub struct Service {
     /// TCP or UDP.
     pub transport: Transport,
     /// The virtual addresses with their ports.
-    pub listen: Vec<SocketAddr>,
+    pub listen: Vec<PortRange>,
     /// Whether the hash includes the client's port.
     pub with_port: bool,
     /// The server of each bucket.
@@ -89,6 +92,8 @@ pub struct Service {
     pub is_pending: bool,
     /// All servers that may still have connections, also those that get no new ones.
     pub servers: Vec<SocketAddr>,
+    /// The servers that get each client at the port that it has used. In all fields they have the service's first port.
+    pub same_port: BTreeSet<SocketAddr>,
     /// The servers that run on this node.
     pub local_servers: Vec<SocketAddr>,
     /// The addresses that servers see as their client, at most one of each family. The default is the address that the
@@ -107,6 +112,31 @@ pub struct Service {
     pub direct: Option<BTreeSet<String>>,
     /// The kernel counts the bytes and the duration of each connection.
     pub logged: bool,
+}
+
+impl Service {
+    /// The ports at which one of the servers gets clients.
+    fn ports_of(&self, server: SocketAddr) -> Vec<PortRange> {
+        if !self.same_port.contains(&server) {
+            return vec![server.into()];
+        }
+        let listen = self.listen.iter().filter(|range| range.ip().is_ipv4() == server.is_ipv4());
+        listen.map(|range| range.with_ip(server.ip())).collect()
+    }
+
+    /// The ports of all servers.
+    fn server_endpoints(&self) -> impl Iterator<Item = Endpoint> {
+        self.servers.iter().flat_map(|server| self.ports_of(*server)).map(|range| (self.transport, range))
+    }
+
+    /// The server that a client of the port `listen` has `reached`, with the port that it has in these fields.
+    fn server_of(&self, listen: u16, reached: SocketAddr) -> SocketAddr {
+        let same_port = self.same_port.iter().find(|server| server.ip() == reached.ip());
+        match same_port {
+            Some(server) if reached.port() == listen && !self.servers.contains(&reached) => *server,
+            _ => reached,
+        }
+    }
 }
 
 /// The server of each bucket, for both families. Each list has [`BUCKETS`] entries. If it is empty, new clients of

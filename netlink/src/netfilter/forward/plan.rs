@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use super::access::{Range, permitted};
 use super::counters::PASSED;
+use super::endpoint::{self, Endpoint};
 use super::local::{self, Translated};
 use super::router::Guarded;
 use super::{BUCKETS, Rate, ServerTrial, Service};
@@ -38,6 +39,7 @@ use crate::netfilter::nft::Family;
 use crate::netfilter::nft::objects::{FORWARD, Hook, INPUT, OUTPUT, POSTROUTING, PREROUTING};
 use crate::netfilter::nft::rule::End;
 use crate::netfilter::nft::set::NAME_MAX;
+use crate::wire::PortRange;
 
 /// Priorities just before the standard ones, which other programs use.
 const BEFORE_DESTINATION: i32 = -105;
@@ -46,9 +48,6 @@ pub(super) const BEFORE_FILTER: i32 = -5;
 pub(super) const BEFORE_TRACKING: i32 = -300;
 /// Before any filter: a FIN changes the state of its entry even if it is dropped afterwards.
 pub(super) const AFTER_TRACKING: i32 = -199;
-
-/// An address and port, of TCP or UDP.
-pub(super) type Endpoint = (Transport, SocketAddr);
 
 /// The table of one family.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,6 +83,8 @@ pub(super) enum RuleSpec {
     Limit(String, Rate, String),
     /// Accepts segments of a connection that a local socket has.
     AcceptOwnSockets,
+    /// Accepts packets for any local socket, also one that listens.
+    AcceptAnySocket,
     /// Drops TCP segments to an address that this host does not have, unless they begin a connection.
     DropMisdirected,
     /// Runs the chain with TCP segments that do not begin a connection.
@@ -98,10 +99,11 @@ pub(super) enum RuleSpec {
     CountSyn(String),
     /// Selects the conntrack events of a new connection.
     Report(Transport),
-    /// Chooses the server by a hash of the client's address, and of its port if `with_port`.
-    Dnat { transport: Transport, with_port: bool, buckets: Vec<SocketAddr> },
-    /// Like `Dnat`, for some buckets and at a limited rate.
-    DnatTrial { transport: Transport, with_port: bool, trial: ServerTrial },
+    /// Chooses the server by a hash of the client's address, and of its port if `with_port`. The destination port stays for
+    /// the servers in `same_port`.
+    Dnat { transport: Transport, with_port: bool, buckets: Vec<SocketAddr>, same_port: BTreeSet<SocketAddr> },
+    /// Like `Dnat`, for some buckets and at a limited rate. With `same_port`, only for clients of the server's first port.
+    DnatTrial { transport: Transport, with_port: bool, trial: ServerTrial, same_port: bool },
     /// Accepts packets to any other destination.
     AcceptOthers(BTreeSet<Endpoint>),
     /// Replaces the client's address by the source that `sources` has for the service's address. With `udp_ports`, it
@@ -122,7 +124,7 @@ pub(super) enum RuleSpec {
     AcceptPeerZone,
     /// Gives a local UDP server's replies to these addresses the server's address as their source. A socket that is bound
     /// to all addresses would reply to a local address from that same address.
-    CorrectSource(SocketAddr, BTreeSet<IpAddr>),
+    CorrectSource(PortRange, BTreeSet<IpAddr>),
     /// Keeps the segments that a tap sends untracked.
     UntrackTap,
     /// Diverts the segments of these flows (source, destination) to an NFLOG group.
@@ -213,7 +215,7 @@ pub(super) fn plan(services: &[Service], family: Family, host: &Host<'_>) -> io:
     let mut transparent = Transparent::default();
     let translated = services.iter().zip(&names).filter(|(service, _)| service.direct.is_none());
     for (service, name) in translated {
-        let listen: Vec<SocketAddr> = service.listen.iter().copied().filter(ours).collect();
+        let listen: Vec<PortRange> = service.listen.iter().copied().filter(|it| ours(&it.first())).collect();
         if listen.is_empty() {
             continue;
         }
@@ -240,14 +242,17 @@ pub(super) fn plan(services: &[Service], family: Family, host: &Host<'_>) -> io:
                 return Err(invalid(format!("{virtual_address} has two source addresses for its servers")));
             }
         }
-        let all = service.servers.iter().chain(&buckets).copied().filter(ours);
-        let all: Vec<Endpoint> = all.map(|server| (service.transport, server)).collect();
+        let all: BTreeSet<SocketAddr> =
+            service.servers.iter().chain(&buckets).copied().filter(ours).collect();
+        let all = all.into_iter().flat_map(|server| service.ports_of(server));
+        let all: Vec<Endpoint> = all.map(|range| (service.transport, range)).collect();
         if service.transparent.is_some() {
             transparent.servers.extend(&all);
         }
         traffic.servers.extend(all);
         if service.transport == Transport::Udp {
-            traffic.local_udp.extend(service.local_servers.iter().copied().filter(ours));
+            let local = service.local_servers.iter().copied().filter(ours);
+            traffic.local_udp.extend(local.flat_map(|server| service.ports_of(server)));
         }
         if plan.chains.is_empty() {
             let waits = !host.copy_timeout.is_zero();
@@ -262,7 +267,7 @@ pub(super) fn plan(services: &[Service], family: Family, host: &Host<'_>) -> io:
         traffic.addresses.extend(&former);
         plan.add_source_nat(&traffic.servers, transparent, &sources, host);
         local::add_chains(&mut plan, &traffic, host.interfaces);
-        plan.add_common(chains, arrivals, traffic.servers, traffic.addresses);
+        plan.add_common(chains, arrivals, &traffic.servers, traffic.addresses);
         plan.add_guard(host.guarded);
     } else if !former.is_empty() {
         plan = empty(host.guarded);
@@ -338,10 +343,21 @@ impl Plan {
                 let mut rules = vec![count, RuleSpec::Report(transport)];
                 for trial in &service.trials {
                     if family == trial.server.ip().into() && !trial.buckets.is_empty() {
-                        rules.push(RuleSpec::DnatTrial { transport, with_port, trial: trial.clone() });
+                        let same_port = service.same_port.contains(&trial.server);
+                        rules.push(RuleSpec::DnatTrial {
+                            transport,
+                            with_port,
+                            trial: trial.clone(),
+                            same_port,
+                        });
                     }
                 }
-                rules.push(RuleSpec::Dnat { transport, with_port, buckets });
+                rules.push(RuleSpec::Dnat {
+                    transport,
+                    with_port,
+                    buckets,
+                    same_port: service.same_port.clone(),
+                });
                 rules
             }
         };
@@ -375,7 +391,7 @@ impl Plan {
         &mut self,
         chains: BTreeMap<Endpoint, String>,
         arrivals: BTreeMap<Endpoint, String>,
-        servers: BTreeSet<Endpoint>,
+        servers: &BTreeSet<Endpoint>,
         addresses: BTreeSet<IpAddr>,
     ) {
         let go_to = |name: &str| RuleSpec::GoTo(name.to_owned());
@@ -399,13 +415,18 @@ impl Plan {
             "unknown",
             vec![beginning, RuleSpec::AcceptOwnSockets, RuleSpec::DropTcp, go_to("refuse")],
         );
-        let silent = vec![
+        let (single_ports, ranges) = endpoint::partition(servers);
+        let mut silent = vec![
             RuleSpec::AcceptKnownOrUntracked,
             RuleSpec::CountTranslated,
             RuleSpec::AcceptOtherAddresses(addresses),
             RuleSpec::Dispatch(arrivals),
-            RuleSpec::DropFrom(servers),
+            RuleSpec::DropFrom(single_ports),
         ];
+        if !ranges.is_empty() {
+            // A range may include the ports from which a server is itself a client of the proxy.
+            silent.extend([RuleSpec::AcceptAnySocket, RuleSpec::DropFrom(ranges)]);
+        }
         self.hooked("silent", "filter", INPUT, BEFORE_FILTER, silent);
     }
 

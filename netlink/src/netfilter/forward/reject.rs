@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
 
 use super::plan::{BEFORE_FILTER, Plan, RuleSpec};
 use super::rules::write_all;
@@ -15,12 +14,13 @@ use crate::netfilter::conntrack::Transport;
 use crate::netfilter::nft::audit::{Audit, Finding};
 use crate::netfilter::nft::objects::{FORWARD, INPUT, delete_table, new_table};
 use crate::netfilter::nft::{Batch, Family, Kernel, Table};
+use crate::wire::PortRange;
 
 pub(super) const REJECT_TABLE: Table =
     Table { name: "cygnet_reset", mark: "made by Cygnet to end connections" };
 
-/// For each address of a service, the servers whose sessions have ended.
-pub type Rejected = BTreeMap<SocketAddr, BTreeSet<SocketAddr>>;
+/// For the ports of each address of a service, those of the servers whose sessions have ended.
+pub type Rejected = BTreeMap<PortRange, BTreeSet<PortRange>>;
 
 /// Keeps the table. Dropping the value leaves it in the kernel, and the next process replaces it.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Rejector {
         let empty = batch.sequence();
         self.kernel.marked()?.into_iter().for_each(|family| delete_table(&mut batch, family));
         for family in [Family::Ip, Family::Ip6] {
-            let tcp = |address: &SocketAddr| (Transport::Tcp, *address);
+            let tcp = |range: &PortRange| (Transport::Tcp, *range);
             let of_family = rejected.iter().filter(|(service, _)| family == service.ip().into());
             let rules: Vec<RuleSpec> = of_family
                 .map(|(service, servers)| RuleSpec::ResetTo(tcp(service), servers.iter().map(tcp).collect()))

@@ -6,13 +6,14 @@ use std::ops::RangeInclusive;
 
 use super::access::Range;
 use super::counters::PASSED;
+use super::endpoint::{Endpoint, by_kind, new_endpoint_maps, new_endpoint_set};
 use super::expressions::{
     CT_ADDRESS, CT_ADDRESS6, CT_LABELS, CT_STATE, CT_STATUS, CT_ZONE, IPS_DST_NAT, IPS_SEEN_REPLY,
     IPS_SRC_NAT, KNOWN, META_IIF, META_IIFNAME, META_OIF, META_OIFNAME, META_PRIORITY, ORIGINAL, REPLY,
     UNTRACKED,
 };
 use super::local::PEER_ZONE;
-use super::plan::{Chain, Endpoint, Plan, RuleSpec};
+use super::plan::{Chain, Plan, RuleSpec};
 use super::rate::new_clients;
 use super::tap::TAP_PRIORITY;
 use super::{Rate, ServerTrial, unknown};
@@ -20,13 +21,14 @@ use crate::netfilter::conntrack::{FIN_LABELS, Transport};
 use crate::netfilter::nft::counter::new_counter;
 use crate::netfilter::nft::objects::{new_chain, new_rule};
 use crate::netfilter::nft::rule::{ACK, Base, End, FIN, FIRST, Is, RST, Rule, SECOND, SYN, WORDS, octets};
-use crate::netfilter::nft::set::{
-    Anonymous, Type, endpoint, new_chain_map, new_intervals, new_map, new_set, socket,
-};
+use crate::netfilter::nft::set::{Anonymous, Type, new_intervals, new_map, new_set, socket};
 use crate::netfilter::nft::{Batch, Family, Verdict};
+use crate::wire::PortRange;
 
 pub(super) const TCP: u8 = 6;
 const UDP: u8 = 17;
+/// NFT_SOCKET_WILDCARD.
+const SOCKET_WILDCARD: u32 = 2;
 
 /// Creates a table's counters, sets and chains, with their rules.
 pub(super) fn write_all(batch: &mut Batch, family: Family, plan: &Plan) {
@@ -78,6 +80,7 @@ impl Writer<'_, '_> {
                 it.exceeds_rate(clients, *rate).count(refused).verdict(Verdict::Accept);
             }),
             RuleSpec::AcceptOwnSockets => self.accept_own_sockets(),
+            RuleSpec::AcceptAnySocket => self.accept_any_socket(),
             RuleSpec::DropMisdirected => self.rule(|it| {
                 it.not_syn().address_type(End::Destination, Is::NotEqual).verdict(Verdict::Drop);
             }),
@@ -89,30 +92,21 @@ impl Writer<'_, '_> {
                 self.rule(|it| _ = it.flags(FIN | SYN | RST | ACK, SYN).count(counter));
             }
             RuleSpec::Report(transport) => self.rule(|it| _ = it.report(*transport)),
-            RuleSpec::Dnat { transport, with_port, buckets } => self.dnat(*transport, *with_port, buckets),
-            RuleSpec::DnatTrial { transport, with_port, trial } => {
-                self.dnat_trial(*transport, *with_port, trial);
+            RuleSpec::Dnat { transport, with_port, buckets, same_port } => {
+                self.dnat(*transport, *with_port, buckets, same_port);
             }
-            // An empty set cannot be written in nft's syntax, and a saved ruleset must load.
-            RuleSpec::AcceptOthers(servers) if servers.is_empty() => {
-                self.rule(|it| _ = it.verdict(Verdict::Accept));
+            RuleSpec::DnatTrial { transport, with_port, trial, same_port } => {
+                self.dnat_trial(*transport, *with_port, trial, *same_port);
             }
-            RuleSpec::AcceptFrom(servers)
-            | RuleSpec::DropFrom(servers)
-            | RuleSpec::AcceptArriving(_, servers, _)
-            | RuleSpec::DropStrays(servers)
-                if servers.is_empty() => {}
-            RuleSpec::AcceptOthers(servers) => {
-                self.by_endpoint(End::Destination, servers, true, Verdict::Accept);
+            RuleSpec::AcceptOthers(servers) => self.accept_others(servers),
+            RuleSpec::AcceptFrom(servers) => {
+                self.by_endpoint(End::Source, servers, |it| _ = it.verdict(Verdict::Accept));
             }
-            RuleSpec::AcceptFrom(servers) => self.by_endpoint(End::Source, servers, false, Verdict::Accept),
-            RuleSpec::DropFrom(servers) => self.by_endpoint(End::Source, servers, false, Verdict::Drop),
+            RuleSpec::DropFrom(servers) => {
+                self.by_endpoint(End::Source, servers, |it| _ = it.verdict(Verdict::Drop));
+            }
             RuleSpec::AcceptArriving(end, endpoints, interfaces) => {
-                let (endpoints, interfaces) = (self.endpoints(endpoints), self.interfaces(interfaces));
-                self.rule(|it| {
-                    it.endpoint(*end).lookup(endpoints, FIRST, false);
-                    it.meta(META_IIFNAME).lookup(interfaces, FIRST, false).verdict(Verdict::Accept);
-                });
+                self.accept_arriving(*end, endpoints, interfaces);
             }
             RuleSpec::ZoneFromPeer(addresses) => {
                 self.zone(End::Source, addresses, |it| it.not_loopback(META_IIF));
@@ -158,10 +152,7 @@ impl Writer<'_, '_> {
                 self.accept_transparent(services, interfaces);
             }
             RuleSpec::DropStrays(servers) => {
-                let set = self.endpoints(servers);
-                self.rule(|it| {
-                    it.endpoint(End::Source).lookup(set, FIRST, false).not_syn().verdict(Verdict::Drop);
-                });
+                self.by_endpoint(End::Source, servers, |it| _ = it.not_syn().verdict(Verdict::Drop));
             }
             RuleSpec::ResetTo(service, servers) => self.reset(*service, servers),
             RuleSpec::AcceptOtherAddresses(addresses) => self.accept_other_addresses(addresses),
@@ -176,10 +167,7 @@ impl Writer<'_, '_> {
             }
             RuleSpec::AcceptOtherInterfaces(interfaces) => self.accept_other_interfaces(interfaces),
             RuleSpec::Drop => self.rule(|it| _ = it.verdict(Verdict::Drop)),
-            RuleSpec::Untrack(end, endpoints) => {
-                let set = self.endpoints(endpoints);
-                self.rule(|it| _ = it.endpoint(*end).lookup(set, FIRST, false).untrack());
-            }
+            RuleSpec::Untrack(end, endpoints) => self.by_endpoint(*end, endpoints, |it| _ = it.untrack()),
             RuleSpec::UntrackBetween(end, addresses, others) => self.untrack_between(*end, addresses, others),
         }
     }
@@ -204,9 +192,32 @@ impl Writer<'_, '_> {
         }
     }
 
-    fn by_endpoint(&mut self, end: End, endpoints: &BTreeSet<Endpoint>, inverted: bool, verdict: Verdict) {
-        let set = self.endpoints(endpoints);
-        self.rule(|it| _ = it.endpoint(end).lookup(set, FIRST, inverted).verdict(verdict));
+    /// Matches packets with one of the endpoints at that end. `finish` adds the rest of the rule.
+    fn by_endpoint(&mut self, end: End, endpoints: &BTreeSet<Endpoint>, finish: impl Fn(&mut Rule<'_, '_>)) {
+        for part in by_kind(endpoints) {
+            let set = self.endpoints(&part);
+            self.rule(|it| finish(it.endpoint(end).lookup(set, FIRST, false)));
+        }
+    }
+
+    fn accept_others(&mut self, endpoints: &BTreeSet<Endpoint>) {
+        let sets: Vec<Anonymous> = by_kind(endpoints).map(|part| self.endpoints(&part)).collect();
+        self.rule(|it| {
+            for set in sets {
+                it.endpoint(End::Destination).lookup(set, FIRST, true);
+            }
+            it.verdict(Verdict::Accept);
+        });
+    }
+
+    fn accept_arriving(&mut self, end: End, endpoints: &BTreeSet<Endpoint>, interfaces: &BTreeSet<String>) {
+        for part in by_kind(endpoints) {
+            let (endpoints, interfaces) = (self.endpoints(&part), self.interfaces(interfaces));
+            self.rule(|it| {
+                it.endpoint(end).lookup(endpoints, FIRST, false);
+                it.meta(META_IIFNAME).lookup(interfaces, FIRST, false).verdict(Verdict::Accept);
+            });
+        }
     }
 
     fn zone(
@@ -234,15 +245,13 @@ impl Writer<'_, '_> {
         });
     }
 
-    fn correct_source(&mut self, server: SocketAddr, addresses: &BTreeSet<IpAddr>) {
+    fn correct_source(&mut self, server: PortRange, addresses: &BTreeSet<IpAddr>) {
         const IPV4_CHECKSUM: u32 = 10;
         const NFT_PAYLOAD_L4CSUM_PSEUDOHDR: u32 = 1;
         let (from, to) = (self.addresses(addresses), self.addresses(addresses));
         self.rule(|it| {
             it.address_in(End::Destination, to).address_in(End::Source, from);
-            it.protocol(UDP)
-                .load(Base::Transport, 0, 2, FIRST)
-                .compare(Is::Equal, &server.port().to_be_bytes());
+            it.protocol(UDP).port_in(0, server);
             let (at, length) = it.address_at(End::Source);
             it.value(FIRST, &octets(server.ip())).expression("payload", |it| {
                 // NFTA_PAYLOAD_SREG, _BASE, _OFFSET, _LEN, _CSUM_TYPE, _CSUM_OFFSET, _CSUM_FLAGS.
@@ -250,8 +259,8 @@ impl Writer<'_, '_> {
                 it.number(2, Base::Network as u32);
                 it.number(3, at);
                 it.number(4, length);
-                it.number(6, server.is_ipv4().into());
-                it.number(7, if server.is_ipv4() { IPV4_CHECKSUM } else { 0 });
+                it.number(6, server.ip().is_ipv4().into());
+                it.number(7, if server.ip().is_ipv4() { IPV4_CHECKSUM } else { 0 });
                 it.number(8, NFT_PAYLOAD_L4CSUM_PSEUDOHDR);
             });
         });
@@ -280,19 +289,23 @@ impl Writer<'_, '_> {
     }
 
     fn untrack_between(&mut self, end: End, addresses: &BTreeSet<IpAddr>, others: &BTreeSet<Endpoint>) {
-        let (addresses, others) = (self.addresses(addresses), self.endpoints(others));
         let other = if end == End::Source { End::Destination } else { End::Source };
-        self.rule(|it| {
-            it.address_in(end, addresses).endpoint(other).lookup(others, FIRST, false).untrack();
-        });
+        for part in by_kind(others) {
+            let (addresses, others) = (self.addresses(addresses), self.endpoints(&part));
+            self.rule(|it| {
+                it.address_in(end, addresses).endpoint(other).lookup(others, FIRST, false).untrack();
+            });
+        }
     }
 
     fn reset(&mut self, service: Endpoint, hosts: &BTreeSet<Endpoint>) {
-        let (service, set) = (self.endpoints(&BTreeSet::from([service])), self.endpoints(hosts));
-        self.rule(|it| {
-            it.endpoint(End::Destination).lookup(set, FIRST, false).not_syn();
-            it.original_destination().lookup(service, FIRST, false).reject(1, 0);
-        });
+        for part in by_kind(hosts) {
+            let (service, set) = (self.endpoints(&BTreeSet::from([service])), self.endpoints(&part));
+            self.rule(|it| {
+                it.endpoint(End::Destination).lookup(set, FIRST, false).not_syn();
+                it.original_destination().lookup(service, FIRST, false).reject(1, 0);
+            });
+        }
     }
 
     fn addresses(&mut self, addresses: &BTreeSet<IpAddr>) -> Anonymous {
@@ -310,15 +323,13 @@ impl Writer<'_, '_> {
     }
 
     fn dispatch(&mut self, chains: &BTreeMap<Endpoint, String>) {
-        let elements: Vec<(Vec<u8>, &str)> =
-            chains.iter().map(|(endpoint, chain)| (key(endpoint), chain.as_str())).collect();
-        let map = new_chain_map(self.batch, self.family, Type::Endpoint, &elements);
-        self.rule(|it| _ = it.endpoint(End::Destination).map(map, FIRST, 0));
+        for map in new_endpoint_maps(self.batch, self.family, chains) {
+            self.rule(|it| _ = it.endpoint(End::Destination).map(map, FIRST, 0));
+        }
     }
 
     fn endpoints(&mut self, endpoints: &BTreeSet<Endpoint>) -> Anonymous {
-        let keys: Vec<Vec<u8>> = endpoints.iter().map(key).collect();
-        new_set(self.batch, self.family, Type::Endpoint, &keys)
+        new_endpoint_set(self.batch, self.family, endpoints)
     }
 
     fn permit(&mut self, ranges: &[Range], refused: &str) {
@@ -339,36 +350,68 @@ impl Writer<'_, '_> {
 
     /// Matches neither the first segment of a connection, nor a socket that listens on all addresses.
     fn accept_own_sockets(&mut self) {
-        const WILDCARD: u32 = 2;
         self.rule(|it| {
             it.not_syn().expression("socket", |it| {
-                it.number(1, WILDCARD);
+                it.number(1, SOCKET_WILDCARD);
                 it.number(2, FIRST);
             });
             it.compare(Is::Equal, &[0]).verdict(Verdict::Accept);
         });
     }
 
-    fn dnat(&mut self, transport: Transport, with_port: bool, buckets: &[SocketAddr]) {
-        let bucket = |(number, server): (u32, &SocketAddr)| {
-            (number.to_ne_bytes().to_vec(), socket(server.ip(), server.port()))
-        };
-        let buckets: Vec<(Vec<u8>, Vec<u8>)> = (0..).zip(buckets).map(bucket).collect();
-        let map = new_map(self.batch, self.family, (Type::Number, Type::Socket), &buckets);
+    /// The expression ends the rule if there is no socket, and both of its values match.
+    fn accept_any_socket(&mut self) {
         self.rule(|it| {
-            let port = WORDS + it.address_at(End::Source).1 / 4;
-            it.bucket(transport, with_port).map(map, FIRST, FIRST).translate(true, Some((port, None)));
+            it.expression("socket", |it| {
+                it.number(1, SOCKET_WILDCARD);
+                it.number(2, FIRST);
+            });
+            it.compare(Is::AtMost, &[1]).verdict(Verdict::Accept);
         });
     }
 
+    /// Each kind of server has its own rule. A bucket that the first map lacks goes on to the second.
+    fn dnat(
+        &mut self,
+        transport: Transport,
+        with_port: bool,
+        buckets: &[SocketAddr],
+        same_port: &BTreeSet<SocketAddr>,
+    ) {
+        let (mut sockets, mut addresses) = (Vec::new(), Vec::new());
+        for (number, server) in (0_u32..).zip(buckets) {
+            let number = number.to_ne_bytes().to_vec();
+            if same_port.contains(server) {
+                addresses.push((number, octets(server.ip())));
+            } else {
+                sockets.push((number, socket(server.ip(), server.port())));
+            }
+        }
+        if !sockets.is_empty() {
+            let map = new_map(self.batch, self.family, (Type::Number, Type::Socket), &sockets);
+            self.rule(|it| {
+                let port = WORDS + it.address_at(End::Source).1 / 4;
+                it.bucket(transport, with_port).map(map, FIRST, FIRST).translate(true, Some((port, None)));
+            });
+        }
+        if !addresses.is_empty() {
+            let map = new_map(self.batch, self.family, (Type::Number, Type::Address), &addresses);
+            self.rule(|it| _ = it.bucket(transport, with_port).map(map, FIRST, FIRST).translate(true, None));
+        }
+    }
+
     /// A bucket that the map lacks ends the rule before it takes a token.
-    fn dnat_trial(&mut self, transport: Transport, with_port: bool, trial: &ServerTrial) {
+    fn dnat_trial(&mut self, transport: Transport, with_port: bool, trial: &ServerTrial, same_port: bool) {
         let server = socket(trial.server.ip(), trial.server.port());
         let buckets: Vec<_> =
             trial.buckets.iter().map(|number| (number.to_ne_bytes().to_vec(), server.clone())).collect();
         let map = new_map(self.batch, self.family, (Type::Number, Type::Socket), &buckets);
         self.rule(|it| {
             let port = WORDS + it.address_at(End::Source).1 / 4;
+            if same_port {
+                // A data port may be closed at a server that is back, and its client's session is at another server.
+                it.protocol(protocol(transport)).port_in(2, trial.server.into());
+            }
             it.bucket(transport, with_port).map(map, FIRST, FIRST);
             it.within_rate(Rate { connections: 1, within: trial.interval });
             it.translate(true, Some((port, None)));
@@ -407,18 +450,18 @@ impl Writer<'_, '_> {
         for transport in [Transport::Tcp, Transport::Udp] {
             let of_transport = services.iter().filter(|(other, _)| *other == transport).copied();
             let services: BTreeSet<Endpoint> = of_transport.collect();
-            if services.is_empty() {
-                continue;
+            for part in by_kind(&services) {
+                let services = self.endpoints(&part);
+                let turned: Vec<Vec<u8>> =
+                    interfaces.iter().map(|name| interface_name(name).repeat(2)).collect();
+                let turned = new_set(self.batch, self.family, Type::Way, &turned);
+                self.rule(|it| {
+                    it.has(CT_STATUS, IPS_DST_NAT).protocol(protocol(transport));
+                    it.original_destination().lookup(services, FIRST, false);
+                    it.meta_to(FIRST, META_IIFNAME).meta_to(SECOND, META_OIFNAME).lookup(turned, FIRST, true);
+                    it.count(PASSED).verdict(Verdict::Accept);
+                });
             }
-            let services = self.endpoints(&services);
-            let turned: Vec<Vec<u8>> = interfaces.iter().map(|name| interface_name(name).repeat(2)).collect();
-            let turned = new_set(self.batch, self.family, Type::Way, &turned);
-            self.rule(|it| {
-                it.has(CT_STATUS, IPS_DST_NAT).protocol(protocol(transport));
-                it.original_destination().lookup(services, FIRST, false);
-                it.meta_to(FIRST, META_IIFNAME).meta_to(SECOND, META_OIFNAME).lookup(turned, FIRST, true);
-                it.count(PASSED).verdict(Verdict::Accept);
-            });
         }
     }
 
@@ -437,8 +480,4 @@ fn interface_name(name: &str) -> Vec<u8> {
     let mut bytes = name.as_bytes().to_vec();
     bytes.resize(libc::IFNAMSIZ, 0);
     bytes
-}
-
-pub(super) fn key((transport, address): &Endpoint) -> Vec<u8> {
-    endpoint(address.ip(), protocol(*transport), address.port())
 }

@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio::io::unix::AsyncFd;
 
 use super::Rate;
-use super::plan::{AFTER_TRACKING, Endpoint, Plan, RuleSpec};
+use super::endpoint::Endpoint;
+use super::plan::{AFTER_TRACKING, Plan, RuleSpec};
 use crate::base::sys;
 use crate::netfilter::conntrack::{Connection, Entry, Table, Transport};
 use crate::netfilter::nflog::{self, Logged};
@@ -50,7 +51,7 @@ impl Sampling {
     /// A client or server on this host sends through `output`, the others through `prerouting`.
     pub(super) fn add_chains(&self, plan: &mut Plan, family: Family) {
         let watched = self.watched.iter().filter(|server| family == server.ip().into());
-        let watched: BTreeSet<Endpoint> = watched.map(|server| (Transport::Udp, *server)).collect();
+        let watched: BTreeSet<Endpoint> = watched.map(|server| (Transport::Udp, (*server).into())).collect();
         let mut rules = vec![RuleSpec::SampleRefusals(self.group)];
         if !watched.is_empty() {
             rules.push(RuleSpec::SampleFlows(watched, self.group));

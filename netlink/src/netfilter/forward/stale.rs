@@ -5,11 +5,12 @@
 //! it, or while the rules were missing. So its entry is deleted, and its next datagram is a first one.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::Service;
+use super::endpoint::{Endpoint, overlaps};
 use crate::netfilter::conntrack::{Table, Transport};
+use crate::wire::PortRange;
 
 /// The times of the sweeps after an installation, the latest first. The proxy's responses create new entries while it
 /// still listens.
@@ -18,7 +19,7 @@ const SWEEPS: [Duration; 3] = [Duration::from_secs(5), Duration::from_millis(150
 #[derive(Debug, Default)]
 pub(super) struct StaleFlows {
     /// The addresses of the UDP services.
-    listen: BTreeSet<SocketAddr>,
+    listen: BTreeSet<Endpoint>,
     due: Vec<Instant>,
 }
 
@@ -27,7 +28,8 @@ impl StaleFlows {
     pub(super) fn installed(&mut self, services: &[Service], restored: bool) {
         let udp =
             services.iter().filter(|service| service.transport == Transport::Udp && service.direct.is_none());
-        let listen: BTreeSet<SocketAddr> = udp.flat_map(|service| &service.listen).copied().collect();
+        let listen: BTreeSet<Endpoint> =
+            udp.flat_map(|service| &service.listen).map(|range| (Transport::Udp, *range)).collect();
         if listen.iter().any(|at| restored || !self.listen.contains(at)) {
             self.due = SWEEPS.map(|after| Instant::now() + after).into();
         }
@@ -36,8 +38,9 @@ impl StaleFlows {
 
     /// Deletes the untranslated flows if a sweep is due.
     pub(super) fn sweep(&mut self) {
+        let is_service = |address| overlaps(&self.listen, (Transport::Udp, PortRange::from(address)));
         if self.due.pop_if(|due| *due <= Instant::now()).is_some()
-            && let Err(error) = Table::open().and_then(|table| table.delete_untranslated_flows(&self.listen))
+            && let Err(error) = Table::open().and_then(|table| table.delete_untranslated_flows(is_service))
         {
             tracing::warn!(%error, "flows of datagrams that are older than their service do not reach a server");
         }

@@ -2,6 +2,7 @@ mod direct;
 mod guesses;
 mod lab;
 mod local;
+mod port_ranges;
 mod probe;
 mod proxied;
 mod rate;
@@ -438,7 +439,7 @@ fn services_that_contradict_each_other_are_refused_and_nothing_changes() {
         let mut short = good.clone();
         short[0].buckets.v4.pop();
         let mut all = good.clone();
-        all[0].listen = addresses(&["0.0.0.0:443"]);
+        all[0].listen = ranges(&["0.0.0.0:443"]);
         for (bad, why) in [
             (twice, "two services have the address"),
             (short, "2038 buckets instead of 2039"),

@@ -27,13 +27,14 @@ fn services() -> [Service; 2] {
     [Transport::Tcp, Transport::Udp].map(|transport| Service {
         name: String::new(),
         transport,
-        listen: vec![(v4, 0).into(), (v6, 0).into()],
+        listen: vec![SocketAddr::from((v4, 0)).into(), SocketAddr::from((v6, 0)).into()],
         with_port: true,
         buckets: Buckets {
             v4: vec![SocketAddrV4::new(v4, 0); BUCKETS],
             v6: vec![SocketAddrV6::new(v6, 0, 0, 0); BUCKETS],
         },
         servers: Vec::<SocketAddr>::new(),
+        same_port: BTreeSet::new(),
         local_servers: vec![(v4, 0).into(), (v6, 0).into()],
         sources: Vec::<IpAddr>::new(),
         clients: Some(Access {

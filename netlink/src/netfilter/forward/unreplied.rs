@@ -9,7 +9,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use super::Service;
-use super::plan::Endpoint;
+use super::endpoint::{Endpoint, find_endpoint};
 use crate::netfilter::conntrack::{Connection, Table, Transport};
 
 /// Maximum number of moved flows that are remembered. Further ones stay at their new server.
@@ -31,23 +31,31 @@ impl Unreplied {
         let Some(before) = before else { return release_inherited(now) };
         let changed: Vec<&Service> = now.iter().filter(|service| !before.contains(service)).collect();
         let outdated: Vec<&Service> = before.iter().filter(|service| !now.contains(service)).collect();
-        let lost = &servers(&outdated, selectable) - &servers(&changed, selectable);
+        let usable = servers(&changed, selectable);
+        let lost = &servers(&outdated, selectable) - &usable;
         let owners = servers(&changed, bucket_owners);
         let is_back = |service: Endpoint, home: SocketAddr| owners.contains(&(service, home));
         if lost.is_empty() && !self.displaced.iter().any(|((service, _), home)| is_back(*service, *home)) {
             return Ok(());
         }
+        let (old, new) = (Index::of(before), Index::of(now));
+        // A flow's port may be in another range now.
+        let is_lost = |flow: &Connection| {
+            old.find(flow).is_some_and(|it| lost.contains(&it))
+                && !new.find(flow).is_some_and(|it| usable.contains(&it))
+        };
+        let find = |flow: &Connection| new.find(flow).or_else(|| old.find(flow));
         let table = Table::open()?;
         let waiting = table.unreplied(|flow| {
-            lost.contains(&(endpoint(flow), flow.server))
-                || self.displaced.contains_key(&(endpoint(flow), flow.client))
+            is_lost(flow)
+                || find(flow).is_some_and(|(service, _)| self.displaced.contains_key(&(service, flow.client)))
         })?;
         let mut moving = Vec::new();
         for flow in waiting {
-            let service = endpoint(&flow);
-            let home = self.displaced.get(&(service, flow.client)).copied().unwrap_or(flow.server);
+            let Some((service, server)) = find(&flow) else { continue };
+            let home = self.displaced.get(&(service, flow.client)).copied().unwrap_or(server);
             let is_home_back = is_back(service, home);
-            if lost.contains(&(service, flow.server)) || (is_home_back && flow.server != home) {
+            if is_lost(&flow) || (is_home_back && server != home) {
                 moving.push(flow);
             }
             if flow.transport == Transport::Udp && !is_home_back && self.displaced.len() < DISPLACED_MAX {
@@ -65,17 +73,26 @@ fn release_inherited(services: &[Service]) -> io::Result<()> {
     if services.is_empty() {
         return Ok(());
     }
-    let ours: BTreeSet<Endpoint> = services.iter().flat_map(endpoints).collect();
+    let index = Index::of(services);
     let usable = servers(&Vec::from_iter(services), selectable);
     let table = Table::open()?;
-    let waiting = table.unreplied(|flow| {
-        ours.contains(&endpoint(flow)) && !usable.contains(&(endpoint(flow), flow.server))
-    })?;
+    let waiting = table.unreplied(|flow| index.find(flow).is_some_and(|it| !usable.contains(&it)))?;
     table.delete(&waiting).map(drop)
 }
 
-fn endpoint(flow: &Connection) -> Endpoint {
-    (flow.transport, flow.service)
+/// Services by their ports.
+struct Index<'s>(BTreeMap<Endpoint, &'s Service>);
+
+impl<'s> Index<'s> {
+    fn of(services: &'s [Service]) -> Self {
+        Self(services.iter().flat_map(|service| endpoints(service).map(move |at| (at, service))).collect())
+    }
+
+    /// The ports of a flow's service, and its server.
+    fn find(&self, flow: &Connection) -> Option<(Endpoint, SocketAddr)> {
+        let (endpoint, service) = find_endpoint(&self.0, flow.transport, flow.service)?;
+        Some((*endpoint, service.server_of(flow.service.port(), flow.server)))
+    }
 }
 
 fn endpoints(service: &Service) -> impl Iterator<Item = Endpoint> {

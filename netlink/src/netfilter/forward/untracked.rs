@@ -10,7 +10,8 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use super::Service;
-use super::plan::{BEFORE_TRACKING, Endpoint, Plan, RuleSpec};
+use super::endpoint::{Endpoint, overlaps};
+use super::plan::{BEFORE_TRACKING, Plan, RuleSpec};
 use crate::netfilter::nft::objects::{OUTPUT, PREROUTING};
 use crate::netfilter::nft::rule::End;
 use crate::netfilter::nft::{Family, Kernel};
@@ -30,19 +31,12 @@ impl Proxied {
     /// Leaves out what may belong to a translated connection, which would break without its entry. `led`: the addresses of services that
     /// the kernel forwards, or has forwarded.
     pub(super) fn excluding(&self, services: &[Service], translated: &BTreeSet<Endpoint>) -> Self {
-        let mut rest = Self {
-            listen: &self.listen - translated,
-            servers: &self.servers - translated,
-            sources: self.sources.clone(),
-        };
-        for service in services {
-            for server in service.servers.iter().map(|server| (service.transport, *server)) {
-                rest.listen.remove(&server);
-                if service.transparent.is_some() {
-                    rest.servers.remove(&server);
-                }
-            }
-        }
+        let servers: BTreeSet<Endpoint> = services.iter().flat_map(Service::server_endpoints).collect();
+        let transparent = services.iter().filter(|service| service.transparent.is_some());
+        let transparent: BTreeSet<Endpoint> = transparent.flat_map(Service::server_endpoints).collect();
+        let mut rest = self.clone();
+        rest.listen.retain(|at| !overlaps(translated, *at) && !overlaps(&servers, *at));
+        rest.servers.retain(|at| !overlaps(translated, *at) && !overlaps(&transparent, *at));
         rest
     }
 
@@ -54,9 +48,7 @@ impl Proxied {
         let (listen, servers) = (of_family(&self.listen), of_family(&self.servers));
         let sources: BTreeSet<IpAddr> =
             self.sources.iter().filter(|ip| Family::from(**ip) == family).copied().collect();
-        let forwarded =
-            services.iter().flat_map(|it| it.servers.iter().map(|server| (it.transport, *server)));
-        let forwarded = of_family(&forwarded.collect());
+        let forwarded = of_family(&services.iter().flat_map(Service::server_endpoints).collect());
         for (name, hook, here) in
             [("proxy_in", PREROUTING, End::Destination), ("proxy_out", OUTPUT, End::Source)]
         {

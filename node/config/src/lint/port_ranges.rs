@@ -1,10 +1,36 @@
-//! Finds the services whose ports may lead one client to different servers.
+//! Finds ranges of ports that are valid, but likely to fail some clients.
+
+use std::ops::RangeInclusive;
 
 use crate::model::{Algorithm, ClusterConfig, DataPath, Endpoint, Role, Service};
 use crate::{CLUSTER_FILE, Problem, expands_to_many};
 
+/// The source ports of outgoing connections, by Linux's default.
+const EPHEMERAL: RangeInclusive<u16> = 32768..=60999;
+
 pub(super) fn warnings(cluster: &ClusterConfig) -> impl Iterator<Item = Problem> {
-    cluster.services.iter().filter(|service| splits_clients(service)).map(|service| {
+    split_clients(cluster).chain(cluster.services.iter().filter_map(ephemeral_ports))
+}
+
+/// No outgoing connection starts from a virtual address, so only a wildcard competes with them.
+fn ephemeral_ports(service: &Service) -> Option<Problem> {
+    let mut ranges = service.listen.iter().filter_map(Endpoint::range);
+    let range = ranges.find(|range| {
+        let is_ephemeral =
+            range.first().port() <= *EPHEMERAL.end() && range.last_port() >= *EPHEMERAL.start();
+        is_ephemeral && !range.is_single() && range.ip().is_unspecified()
+    })?;
+    let what = format!(
+        "{range} has ports that the node's own connections may occupy, from {} on",
+        EPHEMERAL.start()
+    );
+    let remedy =
+        "write a virtual address or lower ports, or reserve them with net.ipv4.ip_local_reserved_ports";
+    Some(Problem::new(CLUSTER_FILE, format!("service[{}].listen", service.name), what, remedy))
+}
+
+fn split_clients(cluster: &ClusterConfig) -> impl Iterator<Item = Problem> {
+    cluster.services.iter().filter(|service| lacks_affinity(service)).map(|service| {
         let remedy = match service.data_path() {
             DataPath::Proxy => "write algorithm = \"source-hash\", or add `sticky`",
             DataPath::Kernel | DataPath::Direct => "write algorithm = \"source-hash\"",
@@ -14,7 +40,7 @@ pub(super) fn warnings(cluster: &ClusterConfig) -> impl Iterator<Item = Problem>
     })
 }
 
-fn splits_clients(service: &Service) -> bool {
+fn lacks_affinity(service: &Service) -> bool {
     let has_range = service.listen.iter().any(|at| matches!(at, Endpoint::Range(_)));
     let active: Vec<_> = service.servers.iter().filter(|server| server.tier == 0).collect();
     let has_choice = active.len() > 1 || active.iter().any(|server| expands_to_many(server));

@@ -1,6 +1,6 @@
 //! Services and their load-balancing settings.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
@@ -221,6 +221,34 @@ impl Service {
     pub fn is_data_port(&self, server: &Server, port: u16) -> bool {
         server.same_port
             && !matches!(self.listen.first(), Some(Endpoint::Inet(first)) if first.port() == port)
+    }
+
+    /// Whether clients of this listening port may reach a data port.
+    #[must_use]
+    pub fn has_data_port(&self, port: u16) -> bool {
+        self.all_servers().any(|server| self.is_data_port(server, port))
+    }
+
+    /// Whether any server has the port `*`.
+    #[must_use]
+    pub fn has_same_port(&self) -> bool {
+        self.all_servers().any(|server| server.same_port)
+    }
+
+    /// The [`Server::address`] of the server that a client of the port `listen` has `reached`, which may have been removed since.
+    #[must_use]
+    pub fn server_address(&self, listen: u16, reached: SocketAddr) -> SocketAddr {
+        let Some(first) = self.listen.first().and_then(Endpoint::inet) else { return reached };
+        let is_other_port = reached.port() == listen && listen != first.port();
+        let is_fixed = || self.all_servers().any(|server| server.address.inet() == Some(reached));
+        if is_other_port && self.has_same_port() && !is_fixed() {
+            return SocketAddr::new(reached.ip(), first.port());
+        }
+        reached
+    }
+
+    pub(crate) fn all_servers(&self) -> impl Iterator<Item = &Server> {
+        self.servers.iter().chain(&self.emergency).chain(&self.abuse)
     }
 
     /// The names of the services that its routes, rules and forward authentication lead to.

@@ -122,6 +122,25 @@ fn a_service_that_may_split_a_client_gets_a_warning() {
 }
 
 #[test]
+fn a_wildcard_among_the_ephemeral_ports_gets_a_warning() {
+    for (listen, warns) in
+        [("0.0.0.0:32000-32768", true), ("0.0.0.0:32000-32767", false), ("10.0.0.100:40000-40999", false)]
+    {
+        let warnings = printed(&ineffective_settings(&parsed(&ftp(&format!("'{listen}'"), ""))));
+        assert_eq!(warnings.contains("ip_local_reserved_ports"), warns, "{listen}");
+    }
+}
+
+#[test]
+fn a_connection_to_a_data_port_belongs_to_the_server_with_the_first_port() {
+    let service = parsed(&ftp(FTP, "servers = ['10.1.0.11:*', '10.1.0.12:30005']")).services.remove(0);
+    let server = |listen, reached: &str| service.server_address(listen, reached.parse().unwrap()).to_string();
+    assert_eq!(server(30005, "10.1.0.11:30005"), "10.1.0.11:21");
+    assert_eq!(server(30005, "10.1.0.12:30005"), "10.1.0.12:30005");
+    assert_eq!(server(30005, "10.1.0.13:2121"), "10.1.0.13:2121");
+}
+
+#[test]
 fn the_new_forms_need_newer_nodes() {
     let fixed = "servers = ['ftp-1.test:21']";
     assert!(!needs_port_ranges(&ftp("'10.0.0.100:21', 'unix:/run/ftp-1'", fixed)));

@@ -328,5 +328,5 @@ fn refuse_unix_sockets(section: &Section<'_>, service: &Service, report: &mut Re
 
 /// The regular servers of a service, then its emergency and abuse servers.
 pub fn all_servers(service: &Service) -> impl Iterator<Item = &Server> {
-    service.servers.iter().chain(&service.emergency).chain(&service.abuse)
+    service.all_servers()
 }

@@ -10,7 +10,8 @@ use cygnet_netlink::netfilter::conntrack;
 
 use crate::CLUSTER_FILE;
 use crate::model::{
-    Algorithm, ClusterConfig, DataPath, Endpoint, NodeConfig, Referrers, Service, StickyBy, Transport, Vip,
+    Algorithm, ClusterConfig, DataPath, Endpoint, NodeConfig, PortRange, Referrers, Service, StickyBy,
+    Transport, Vip,
 };
 use crate::text::problem::{Fault, Problem, Report};
 use crate::text::section::Section;
@@ -103,22 +104,25 @@ pub(crate) fn ports(cluster: &ClusterConfig, vip: &Vip) -> Ports {
     let mut ports = Ports::default();
     for service in &cluster.services {
         let listeners = service.listeners().filter_map(Endpoint::range);
-        let listeners = listeners.flat_map(|range| {
-            sockets_of(vip, range.first()).flat_map(move |at| range.with_ip(at.ip()).addresses())
-        });
+        let listeners =
+            listeners.flat_map(|range| sockets_of(vip, range.first()).map(move |at| range.with_ip(at.ip())));
         match (service.data_path(), service.transport) {
             (DataPath::Proxy, Transport::Tcp) => {
-                ports.proxied.extend(listeners.map(|at| (conntrack::Transport::Tcp, at)));
+                ports.proxied.extend(
+                    listeners.flat_map(PortRange::addresses).map(|at| (conntrack::Transport::Tcp, at)),
+                );
             }
             (DataPath::Proxy, Transport::Udp) => {
-                ports.proxied.extend(listeners.map(|at| (conntrack::Transport::Udp, at)));
+                ports.proxied.extend(
+                    listeners.flat_map(PortRange::addresses).map(|at| (conntrack::Transport::Udp, at)),
+                );
             }
             (_, Transport::Tcp) => ports.of_holder.extend(listeners),
             (_, Transport::Udp) => {}
         }
     }
     let page = cluster.page.iter().flat_map(|page| &page.listen);
-    ports.of_holder.extend(page.flat_map(|at| sockets_of(vip, *at)));
+    ports.of_holder.extend(page.flat_map(|at| sockets_of(vip, *at)).map(PortRange::from));
     ports
 }
 

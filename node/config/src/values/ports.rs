@@ -18,7 +18,7 @@ pub(super) fn range(value: &DeValue<'_>) -> Option<Checked<Endpoint>> {
         return Some(Err(Fault::new(what, "write a port or a range, such as \"192.0.2.100:30000-30999\"")));
     }
     let (first, last) = ports.split_once('-')?;
-    Some(read_range(given, host, first, last))
+    first.bytes().all(|byte| byte.is_ascii_digit()).then(|| read_range(given, host, first, last))
 }
 
 fn read_range(given: &str, host: &str, first: &str, last: &str) -> Checked<Endpoint> {

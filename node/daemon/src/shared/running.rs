@@ -147,7 +147,10 @@ impl Running {
         if self.listen_problems.is_empty() {
             return (wanted, wanted);
         }
-        let open = all().filter(|(service, at)| self.listen_problem(service, at).is_none()).count();
+        // A range is open while any of its ports is.
+        let closed: HashSet<_> =
+            self.listen_problems.iter().map(|it| (it.address.transport, &it.address.endpoint)).collect();
+        let open = all().filter(|(service, at)| !closed.contains(&(service.transport, *at))).count();
         (open, wanted)
     }
 
@@ -159,7 +162,7 @@ impl Running {
     /// Why a service cannot listen on one of its addresses. Sites share the problem of their port.
     pub(crate) fn listen_problem(&self, service: &Service, at: &Endpoint) -> Option<String> {
         let is_here = |problem: &&ListenProblem| {
-            problem.address.transport == service.transport && problem.address.endpoint == *at
+            problem.address.transport == service.transport && at.includes(&problem.address.endpoint)
         };
         let problem = self
             .listen_problems
@@ -175,7 +178,7 @@ impl Running {
     pub(crate) fn occupied_port(&self, service: &Service) -> Option<String> {
         let is_occupied = |at: &&Endpoint| {
             let mut occupied = self.listen_problems.iter().filter(|problem| problem.occupant.is_some());
-            occupied.any(|it| it.address.transport == service.transport && it.address.endpoint == **at)
+            occupied.any(|it| it.address.transport == service.transport && at.includes(&it.address.endpoint))
         };
         self.listen_problem(service, service.listen.iter().find(is_occupied)?)
     }
@@ -191,7 +194,8 @@ impl Running {
     /// Whether an address is still configured to be listened on.
     pub(crate) fn wants(&self, address: &ListenAt) -> bool {
         let at = |service: &Service| {
-            service.transport == address.transport && service.listeners().any(|at| *at == address.endpoint)
+            service.transport == address.transport
+                && service.listeners().any(|at| at.includes(&address.endpoint))
         };
         self.cluster.services.iter().any(at)
     }
@@ -210,7 +214,7 @@ pub(crate) fn withheld_listeners(plan: &Plan) -> Vec<ListenProblem> {
         {
             let text = format!("service {} does not listen on {address}: {why}", service.name);
             let service = Arc::clone(&service.name);
-            problems.push(ListenProblem { service, address, text, occupant: None });
+            problems.push(ListenProblem { service, address, further: 0, text, occupant: None });
         }
     }
     problems

@@ -249,6 +249,7 @@ pub(crate) fn facts() -> Facts {
 
 pub(crate) fn server(name: &str, last: u8) -> ServerView {
     ServerView {
+        same_port: false,
         service: "web".into(),
         name: name.into(),
         address: format!("10.1.0.{last}:8080").parse().unwrap(),

@@ -163,6 +163,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
         service: "web".into(),
         name: "s1".into(),
         address: "[2001:db8::1]:80".parse().unwrap(),
+        same_port: false,
         host: None,
         target: None,
         weight: 1,

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use cygnet_config::model::PortRange;
 use cygnet_ha::connections::{Figures, NodeFigures};
 use serde::{Deserialize, Serialize};
 
@@ -83,4 +84,18 @@ pub struct FormerService {
     pub address: SocketAddr,
     /// Whether the service uses UDP instead of TCP.
     pub is_udp: bool,
+    /// The last port, if `address` begins a range.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_port: Option<u16>,
+}
+
+impl FormerService {
+    pub(crate) fn new(name: String, range: PortRange, is_udp: bool) -> Self {
+        let last_port = (!range.is_single()).then_some(range.last_port());
+        Self { name, address: range.first(), is_udp, last_port }
+    }
+
+    pub(crate) fn range(&self) -> PortRange {
+        self.last_port.and_then(|last| PortRange::new(self.address, last)).unwrap_or(self.address.into())
+    }
 }

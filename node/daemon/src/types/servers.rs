@@ -25,7 +25,11 @@ pub struct ServerView {
     /// The name of the server's service.
     pub service: String,
     pub name: String,
+    /// With `same_port`, it has the service's first port.
     pub address: String,
+    /// Whether the port is `*`: each client reaches the port that it has used itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub same_port: bool,
     /// The host name that the address belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
@@ -92,6 +96,15 @@ pub struct ServerView {
 }
 
 impl ServerView {
+    /// The address for people, whose port may be `*`.
+    #[must_use]
+    pub fn shown_address(&self) -> String {
+        match self.address.rsplit_once(':') {
+            Some((host, _)) if self.same_port => format!("{host}:*"),
+            _ => self.address.clone(),
+        }
+    }
+
     /// The server's state. For an older node it is derived from the other fields.
     #[must_use]
     pub fn health(&self) -> Health {

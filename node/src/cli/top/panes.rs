@@ -250,7 +250,7 @@ pub(super) fn servers(overview: &Overview, service: &str, order: Order) -> Pane 
     };
     let before: [ColumnSpec<'_, ServerView>; 2] = [
         (">FOR", &|it| Cell::from(or_dash(since(it).map(age)))),
-        ("+ADDRESS", &|it| Cell::from(&it.address)),
+        ("+ADDRESS", &|it| Cell::from(it.shown_address())),
     ];
     let after: [ColumnSpec<'_, ServerView>; 2] = [
         ("+>WEIGHT", &|it| Cell::from(it.weight)),

@@ -25,6 +25,8 @@ pub(super) struct Client {
     pub(super) hash: Option<u64>,
     /// Whether a server that stays in the rotation has failed this request.
     pub(super) is_resent: bool,
+    /// The port that the client has used, if a server has the port `*`.
+    pub(super) port: Option<u16>,
 }
 
 impl Client {
@@ -101,6 +103,8 @@ pub struct NoServer {
     pub denied: bool,
     /// This client has exceeded `client_rate`.
     pub rate_limited: Option<IpAddr>,
+    /// The client's server has not accepted it at a data port, which no other server would have open.
+    pub closed_port: bool,
     /// The service is stubborn, and tries one server only.
     pub stubborn: bool,
     /// The service is at its `max`, or others wait already.

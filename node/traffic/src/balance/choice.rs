@@ -74,8 +74,16 @@ impl Choice {
         unix: u32,
     ) -> Self {
         let remembered = bound.or_else(|| sticky_server(service, clients, name, unix));
-        let mut client =
-            Client { peer, name, remembered, permitted: true, rate_limited, hash: None, is_resent: false };
+        let mut client = Client {
+            peer,
+            name,
+            remembered,
+            permitted: true,
+            rate_limited,
+            hash: None,
+            is_resent: false,
+            port: None,
+        };
         client.permitted = !rate_limited && client.may_pass(service.clients.as_ref());
         Self {
             client,
@@ -134,6 +142,11 @@ impl Choice {
     /// Sets the hash of the request, by which some algorithms select.
     pub fn set_hash(&mut self, hash: Option<u64>) {
         self.client.hash = hash;
+    }
+
+    /// Sets the port that the client has used, if a server has the port `*`.
+    pub fn set_port(&mut self, port: Option<u16>) {
+        self.client.port = port;
     }
 
     /// The server that the client belongs to, as long as that binding holds.

@@ -116,6 +116,10 @@ impl Inputs<'_> {
         {
             return Standing::Good;
         }
+        // A data port cannot show that the server is back, and the client's session is at another server.
+        if standing == Standing::OnTrial && self.service.is_data_port(position, self.client.port) {
+            return Standing::LastResort;
+        }
         standing
     }
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use cygnet_config::diff::{describe_policy, describe_rule};
-use cygnet_config::model::{ClusterConfig, Endpoint};
+use cygnet_config::model::{ClusterConfig, Endpoint, PortRange};
 use cygnet_config::{all_servers, shortened};
 use cygnet_ha::time::Time;
 use http::Uri;
@@ -227,18 +227,18 @@ fn find_entry<'p>(
     is_tls: bool,
 ) -> Result<(&'p Arc<ServicePlan>, SocketAddr), (String, &'static str)> {
     let services = plan.services.iter().filter(|service| service.settings.site.is_none());
-    let fits = |at: &SocketAddr| {
-        at.port() == port && address.is_none_or(|ip| at.ip() == ip || at.ip().is_unspecified())
+    let fits = |at: &PortRange| {
+        at.ports().contains(&port) && address.is_none_or(|ip| at.ip() == ip || at.ip().is_unspecified())
     };
     let listening = plan.ports.iter().chain(services).filter_map(|entry| {
-        let at = entry.settings.listen.iter().filter_map(Endpoint::inet).find(fits)?;
+        let at = entry.settings.listen.iter().filter_map(Endpoint::range).find(fits)?;
         // Browsers and curl offer these protocols.
         let routed = entry
             .routes
             .as_ref()
             .filter(|_| is_tls)
             .and_then(|routes| routes.service(host, &["h2", "http/1.1"]));
-        Some((routed.unwrap_or(entry), at))
+        Some((routed.unwrap_or(entry), SocketAddr::new(at.ip(), port)))
     });
     let rank = |(entry, _): &(&Arc<ServicePlan>, SocketAddr)| {
         let lacks_host = entry.sites.as_ref().is_some_and(|sites| sites.host(host.as_bytes()).is_none());

@@ -268,7 +268,9 @@ impl Registry {
             .filter(|service| service.settings.site.is_none())
             .chain(&ports)
             .filter(|service| service.may_listen && service.settings.data_path() != DataPath::Kernel)
-            .flat_map(|service| service.addresses().map(|at: ListenAt| (at, Arc::clone(service))))
+            .flat_map(|service| {
+                service.addresses().flat_map(ListenAt::expand).map(|at| (at, Arc::clone(service)))
+            })
             .collect();
         let faults = std::mem::take(&mut kept.faults);
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
@@ -378,6 +380,7 @@ impl Registry {
             may_listen: !matches!(tls, Some(Err(_))),
             tls,
             observer: self.observer.clone(),
+            has_same_port: service.has_same_port(),
             is_logged: service.log.is_some(),
             routes: (!service.routes.is_empty()).then(|| Routes::new(&service.routes, targets)),
             rules: service.http.as_ref().filter(|_| service.balances_requests()).map(|http| {

@@ -40,6 +40,8 @@ impl Counter {
 pub struct ServerShard {
     /// Connects that succeeded.
     pub connected: Counter,
+    /// UDP flows to data ports. They are not in `connected`, by which silent servers are found.
+    pub data_flows: Counter,
     /// Connects that failed or took too long.
     pub failed: Counter,
     /// Bytes from clients to the server.

@@ -139,7 +139,12 @@ fn icmp_too_big_reaches_the_server_of_the_client() {
             let direct = Some(["eth0".to_owned()].into());
             let _forward = open(
                 "a",
-                &[Service { direct, with_port, listen: listen.clone(), ..services(&all).remove(0) }],
+                &[Service {
+                    direct,
+                    with_port,
+                    listen: listen.iter().copied().map(PortRange::from).collect(),
+                    ..services(&all).remove(0)
+                }],
             );
             for vip in listen.iter().cycle().take(12) {
                 _ = ["d1", "d2"]

@@ -19,6 +19,10 @@ pub(super) fn listed() -> String {
     run("nft", "list ruleset")
 }
 
+pub(super) fn ranges(texts: &[&str]) -> Vec<PortRange> {
+    texts.iter().map(|text| text.parse().expect("a range")).collect()
+}
+
 pub(super) fn addresses(texts: &[&str]) -> Vec<SocketAddr> {
     texts.iter().map(|text| text.parse().expect("an address")).collect()
 }
@@ -42,10 +46,11 @@ pub(super) fn services(servers: &[&str]) -> Vec<Service> {
     let service = |transport| Service {
         name: "web".to_owned(),
         transport,
-        listen: addresses(&[VIP, VIP6]),
+        listen: ranges(&[VIP, VIP6]),
         with_port: true,
         buckets: buckets(servers),
         servers: addresses(&SERVERS),
+        same_port: BTreeSet::new(),
         local_servers: Vec::new(),
         sources: Vec::new(),
         clients: None,

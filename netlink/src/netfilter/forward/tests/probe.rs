@@ -112,8 +112,7 @@ fn later_segments_to_a_rejected_server_are_reset_and_a_saved_copy_of_that_rule_d
         let _forward = open("a", &services(&SERVERS[..1]));
         let mut stream = connect(VIP);
         let mut rejector = inside("a", || Rejector::open().expect("opened"));
-        let rejected =
-            Rejected::from([(addresses(&[VIP])[0], addresses(&SERVERS[..1]).into_iter().collect())]);
+        let rejected = Rejected::from([(ranges(&[VIP])[0], ranges(&SERVERS[..1]).into_iter().collect())]);
         inside("a", || rejector.set(&rejected).expect("set"));
         stream.write_all(b"?").expect("written");
         assert_reset(stream);

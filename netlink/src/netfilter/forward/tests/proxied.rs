@@ -5,7 +5,7 @@ use super::*;
 const PROXY: &str = "192.0.2.100:80";
 
 fn proxied(listen: &str) -> Proxied {
-    let tcp = |at| [(Transport::Tcp, addresses(&[at])[0])].into();
+    let tcp = |at| [(Transport::Tcp, ranges(&[at])[0])].into();
     Proxied { listen: tcp(listen), servers: tcp(SERVERS[0]), sources: [IpAddr::from([192, 0, 2, 1])].into() }
 }
 

@@ -179,8 +179,9 @@ fn expiry(renewal: &Renewal) -> Option<i64> {
 
 /// Whether a service responds to tls-alpn-01 on port 443, and whether one responds to http-01 on port 80.
 pub(super) fn responders(cluster: &ClusterConfig) -> (bool, bool) {
-    let is_on =
-        |service: &Service, port| service.listeners().filter_map(Endpoint::inet).any(|at| at.port() == port);
+    let is_on = |service: &Service, port: u16| {
+        service.listeners().filter_map(Endpoint::range).any(|at| at.ports().contains(&port))
+    };
     let services = cluster.services_by_name();
     let terminates_validations = |service: &Service| {
         for route in &service.routes {

@@ -1,14 +1,15 @@
 //! Lists, counts and ends the connections that this node's kernel forwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::all_servers;
+use cygnet_config::model::Service;
 use cygnet_ha::clock::unix_ms;
-use cygnet_netlink::netfilter::conntrack::{Counted, Table};
+use cygnet_netlink::netfilter::conntrack::{Connection, Counted, Table};
 use cygnet_netlink::netfilter::forward::reset;
 use cygnet_traffic::ending::By;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
@@ -41,13 +42,15 @@ pub(super) fn list(
         .collect();
     let names: BTreeMap<&String, Arc<str>> =
         services.all().map(|(_, name)| (name, name.as_str().into())).collect();
+    let configured = running.cluster.services_by_name();
     // The kernel also knows the connections of the other nodes, whose addresses are not here.
     let held = forward::held(node);
-    let is_selected = |connection: &cygnet_netlink::netfilter::conntrack::Connection| {
+    let is_selected = |connection: &Connection| {
         services.of(connection).is_some_and(|service| {
-            let server = servers.get(&(service.as_str(), connection.server)).map(|name| &**name);
+            let address = server_address(&configured, service, connection);
+            let server = servers.get(&(service.as_str(), address)).map(|name| &**name);
             held.contains(&connection.service.ip())
-                && to.is_none_or(|to| to == connection.server)
+                && to.is_none_or(|to| to == address)
                 && which.has(Some(number(connection)), connection.client, service, server)
         })
     };
@@ -64,7 +67,9 @@ pub(super) fn list(
             id: Some(number(&counted.connection)),
             client: counted.connection.client,
             service: Arc::clone(names.get(service)?),
-            server: servers.get(&(service.as_str(), counted.connection.server)).cloned(),
+            server: servers
+                .get(&(service.as_str(), server_address(&configured, service, &counted.connection)))
+                .cloned(),
             age: counted.begun.map_or(Duration::ZERO, |begun| now.saturating_sub(begun)),
             idle: Duration::ZERO,
             from_client,
@@ -104,11 +109,21 @@ pub(super) fn count(
     let (services, held) = (forward.services(), forward::held(node));
     let mut counts = BTreeMap::new();
     if services.all().any(|((_, address), _)| held.contains(&address.ip())) {
+        let running = Arc::clone(&node.running.borrow());
+        let configured = running.cluster.services_by_name();
         for connection in Table::open()?.list(|connection| held.contains(&connection.service.ip()))? {
             if let Some(service) = services.of(&connection) {
-                *counts.entry((service.clone(), connection.server)).or_default() += 1;
+                *counts
+                    .entry((service.clone(), server_address(&configured, service, &connection)))
+                    .or_default() += 1;
             }
         }
     }
     Ok(counts)
+}
+
+/// The address that a connection's server has in the configuration.
+fn server_address(services: &HashMap<&str, &Service>, service: &str, connection: &Connection) -> SocketAddr {
+    let Connection { service: listen, server, .. } = *connection;
+    services.get(service).map_or(server, |service| service.server_address(listen.port(), server))
 }

@@ -172,6 +172,6 @@ pub(super) async fn own_addresses(node: &NodeContext, configured: &ClusterConfig
     let listen = configured.services.iter().flat_map(Service::listeners);
     OwnAddresses {
         virtual_addresses: virtual_addresses(configured, &node.known_virtual(), &*read_network().await),
-        listeners: listen.filter_map(Endpoint::inet).collect(),
+        listeners: listen.filter_map(Endpoint::range).collect(),
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use cygnet_config::model::PortRange;
 use cygnet_ha::state::ResolvedAddress;
 
 /// This node's own addresses, to which no host name may lead.
@@ -12,7 +13,7 @@ pub struct OwnAddresses {
     /// The virtual addresses.
     pub virtual_addresses: BTreeSet<IpAddr>,
     /// The addresses on which services listen.
-    pub listeners: BTreeSet<SocketAddr>,
+    pub listeners: BTreeSet<PortRange>,
 }
 
 /// Checks the addresses of a name. `is_own`: they are from this node's `/etc/hosts`. `ports`: the ports of the name's
@@ -42,7 +43,9 @@ pub(super) fn validate(
             return Err(format!("the SRV record for {address} says port 0"));
         }
         let listener = ports.iter().map(|port| SocketAddr::new(address, *port));
-        if let Some(own) = listener.into_iter().find(|at| known.listeners.contains(at)) {
+        if let Some(own) =
+            listener.into_iter().find(|at| known.listeners.iter().any(|range| range.contains(*at)))
+        {
             return Err(format!("a service listens on {own}: the balancer would connect to itself"));
         }
     }

@@ -21,11 +21,27 @@ pub(crate) fn number(connection: &Connection) -> u64 {
     number_of_forwarded(connection.client, connection.service, connection.transport == Transport::Udp)
 }
 
+/// The services with a log.
+#[derive(Default)]
+struct LoggedServices {
+    addresses: Services,
+    plans: BTreeMap<String, Arc<ServicePlan>>,
+}
+
+impl LoggedServices {
+    fn get(&self, at: &(Transport, SocketAddr)) -> Option<&Arc<ServicePlan>> {
+        if self.plans.is_empty() {
+            return None;
+        }
+        self.plans.get(self.addresses.at(at)?)
+    }
+}
+
 pub(super) struct ConnectionLog<'w> {
     workers: &'w Workers,
     queue: Queue,
-    /// The services with a log, by their addresses, and the plan that they are from.
-    services: BTreeMap<(Transport, SocketAddr), Arc<ServicePlan>>,
+    services: LoggedServices,
+    /// The plan that the services are from.
     generation: u64,
     ledger: Ledger,
     /// The closed connections whose counters are still to be read.
@@ -50,7 +66,7 @@ impl<'w> ConnectionLog<'w> {
     }
 
     fn is_logged(&self, connection: &Connection) -> bool {
-        self.services.contains_key(&(connection.transport, connection.service))
+        self.services.get(&(connection.transport, connection.service)).is_some()
     }
 
     /// Handles an event. `is_new`: a connection that begins is no copy from another node.
@@ -88,7 +104,7 @@ impl<'w> ConnectionLog<'w> {
     pub(super) fn listed(&mut self, connections: &[Connection], held: &BTreeSet<IpAddr>) {
         let before = self.held.replace(held.clone());
         let is_here = |transport, at: SocketAddr| {
-            self.services.contains_key(&(transport, at)) && held.contains(&at.ip())
+            self.services.get(&(transport, at)).is_some() && held.contains(&at.ip())
         };
         let is_gained = |at: SocketAddr| before.as_ref().is_some_and(|before| !before.contains(&at.ip()));
         for service in self.ledger.listed(self.workers.now(), connections, is_here, is_gained) {
@@ -107,8 +123,9 @@ impl<'w> ConnectionLog<'w> {
         if std::mem::replace(&mut self.generation, plan.generation) != plan.generation {
             let logged =
                 |name: &str| plan.services.iter().find(|service| service.is_logged && *service.name == *name);
-            self.services =
-                services.all().filter_map(|(at, name)| Some((*at, Arc::clone(logged(name)?)))).collect();
+            let plans =
+                services.all().filter_map(|(_, name)| Some((name.clone(), Arc::clone(logged(name)?))));
+            self.services = LoggedServices { addresses: services.clone(), plans: plans.collect() };
         }
         for counted in table.count(&std::mem::take(&mut self.closed))? {
             let line = self.ledger.counted(counted);
@@ -132,8 +149,8 @@ impl<'w> ConnectionLog<'w> {
         let ended = self.workers.now();
         let lasted = begun.and_then(|begun| SystemTime::now().duration_since(UNIX_EPOCH + begun).ok());
         let lasted = lasted.unwrap_or_else(|| ended.since(seen.unwrap_or(ended)));
-        let server =
-            service.servers.iter().position(|server| server.address.inet() == Some(connection.server));
+        let address = service.settings.server_address(connection.service.port(), connection.server);
+        let server = service.servers.iter().position(|server| server.address.inet() == Some(address));
         let [from_client, to_client] = bytes.unwrap_or_default();
         let record = Record {
             kind: Kind::Forwarded { taken_over, lasted },

@@ -89,8 +89,14 @@ impl Ports {
             Event::Begun(connection) | Event::Stream(connection) => self.set(connection, None),
             Event::Closed { connection, .. } => self.set(connection, Some(now + AFTER_FINISH)),
             Event::Ended(counted) | Event::Unreplied(counted) => {
-                if let Some(pool) = self.key(&counted.connection).and_then(|key| self.pools.get_mut(&key)) {
+                if let Some(key) = self.key(&counted.connection)
+                    && let Some(pool) = self.pools.get_mut(&key)
+                {
                     pool.remove(counted.connection.source.port());
+                    // Each port of a range has a pool of its own.
+                    if pool.ports.is_empty() {
+                        self.pools.remove(&key);
+                    }
                 }
             }
             Event::Lost => {}

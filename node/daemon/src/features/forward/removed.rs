@@ -7,16 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use cygnet_config::model::PortRange;
 use cygnet_ha::events::Severity;
 use cygnet_netlink::netfilter::conntrack::{Connection, Table, Transport};
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::Plan;
 
+use super::rules::server_address;
 use super::state::Services;
 use super::{Handles, SUBJECT};
 
 /// The servers for each UDP address of a service.
-type Servers = BTreeMap<SocketAddr, Addresses>;
+type Servers = BTreeMap<PortRange, Addresses>;
 
 /// `None` stands for a name without an address.
 type Addresses = BTreeSet<Option<SocketAddr>>;
@@ -36,9 +38,10 @@ impl RemovedServers {
         if !has_rules {
             return Ok(());
         }
-        let servers = servers(&plan, &handles.state.services(), held);
+        let services = handles.state.services();
+        let servers = servers(&plan, &services, held);
         if servers != self.swept && !servers.is_empty() {
-            end_other_flows(handles, &self.swept, &servers)?;
+            end_other_flows(handles, &plan, &services, &self.swept, &servers)?;
         }
         self.swept = servers;
         Ok(())
@@ -65,14 +68,17 @@ fn is_removed(server: SocketAddr, before: Option<&Addresses>, now: &Addresses) -
 
 fn end_other_flows(
     Handles { node, state, .. }: &Handles,
+    plan: &Plan,
+    services: &Services,
     before: &Servers,
     servers: &Servers,
 ) -> io::Result<()> {
     let is_stale = |flow: &Connection| {
-        flow.transport == Transport::Udp
-            && servers
-                .get(&flow.service)
-                .is_some_and(|now| is_removed(flow.server, before.get(&flow.service), now))
+        let Some(((Transport::Udp, ports), service)) = services.find(&(flow.transport, flow.service)) else {
+            return false;
+        };
+        let server = server_address(plan, service, flow.service, flow.server);
+        servers.get(ports).is_some_and(|now| is_removed(server, before.get(ports), now))
     };
     let table = Table::open()?;
     let stale = table.counted(usize::MAX, is_stale)?;

@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use cygnet_config::model::{
-    Acl, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Role, Transport, Vip,
+    Acl, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, PortRange, Role, Transport, Vip,
 };
 use cygnet_ha::time::Time;
-use cygnet_netlink::netfilter::conntrack;
+use cygnet_netlink::netfilter::conntrack::{self, Connection};
 use cygnet_netlink::netfilter::forward::{
     Access, BUCKETS, Buckets, Network, Proxied, Rate, Rejected, ServerTrial, Service,
 };
@@ -77,9 +77,13 @@ impl Serving {
 }
 
 fn is_rejected(service: &ServicePlan, positions: &[Vec<usize>; 2], rejected: &Rejected) -> bool {
-    let serving = || positions.iter().flatten().filter_map(|at| service.servers[*at].address.inet());
-    let mut lists = service.settings.listen.iter().filter_map(|at| rejected.get(&at.inet()?));
-    service.settings.transport == Transport::Tcp && lists.any(|list| serving().any(|it| list.contains(&it)))
+    let has_serving = |listen: PortRange| {
+        let mut serving =
+            positions.iter().flatten().filter_map(|at| service.servers[*at].settings.ports_for(listen));
+        rejected.get(&listen).is_some_and(|list| serving.any(|it| list.contains(&it)))
+    };
+    let mut listen = service.settings.listen.iter().filter_map(Endpoint::range);
+    service.settings.transport == Transport::Tcp && listen.any(has_serving)
 }
 
 /// A server whose sessions must end.
@@ -88,8 +92,31 @@ pub(super) struct Dead {
     pub(super) service: String,
     pub(super) name: String,
     pub(super) address: SocketAddr,
+    pub(super) same_port: bool,
     /// The server was drained with `--move`; otherwise it is down, or has another role.
     pub(super) is_away: bool,
+}
+
+impl Dead {
+    /// The ports at which it has the clients of `listen`.
+    pub(super) fn ports_for(&self, listen: PortRange) -> PortRange {
+        if self.same_port { listen.with_ip(self.address.ip()) } else { self.address.into() }
+    }
+
+    /// Whether a connection of its service goes to this server.
+    pub(super) fn has(&self, connection: &Connection) -> bool {
+        self.ports_for(connection.service.into()).contains(connection.server)
+    }
+}
+
+/// The address that a connection's server has in the plan. With `*`, that has another port than the connection.
+pub(super) fn server_address(
+    plan: &Plan,
+    service: &str,
+    listen: SocketAddr,
+    reached: SocketAddr,
+) -> SocketAddr {
+    plan.service(service).map_or(reached, |service| service.settings.server_address(listen.port(), reached))
 }
 
 /// The services of a plan that the kernel forwards.
@@ -122,7 +149,7 @@ fn serving_by_family(service: &ServicePlan, now: Time) -> [Vec<usize>; 2] {
 pub(super) fn listen<'p>(services: impl Iterator<Item = &'p ServicePlan>) -> Listen {
     let of = |service: &ServicePlan| {
         let (transport, name) = (transport(service.settings.transport), service.name.to_string());
-        let all: Vec<SocketAddr> = service.settings.listen.iter().filter_map(Endpoint::inet).collect();
+        let all: Vec<PortRange> = service.settings.listen.iter().filter_map(Endpoint::range).collect();
         all.into_iter().map(move |address| ((transport, address), name.clone()))
     };
     services.flat_map(of).collect()
@@ -134,12 +161,18 @@ pub(super) fn proxied(plan: &Plan, cluster: &ClusterConfig) -> Proxied {
     let vips: Vec<IpAddr> = cluster.vips.iter().flat_map(Vip::all_addresses).collect();
     for service in plan.services.iter().filter(|service| service.settings.data_path() == DataPath::Proxy) {
         let transport = transport(service.settings.transport);
-        for at in service.settings.listen.iter().filter_map(Endpoint::inet) {
+        let listen = || service.settings.listen.iter().filter_map(Endpoint::range);
+        for at in listen() {
             let addresses = if at.ip().is_unspecified() { &vips[..] } else { &[at.ip()] };
-            all.listen.extend(addresses.iter().map(|ip| (transport, SocketAddr::new(*ip, at.port()))));
+            all.listen.extend(addresses.iter().map(|ip| (transport, at.with_ip(*ip))));
         }
         for server in &service.servers {
-            all.servers.extend(server.address.inet().map(|at| (transport, at)));
+            all.servers.extend(server.address.range().map(|at| (transport, at)));
+            if server.settings.same_port {
+                all.servers.extend(
+                    listen().filter_map(|at| server.settings.ports_for(at)).map(|at| (transport, at)),
+                );
+            }
             all.sources.extend(server.source.as_ref().ok().and_then(|start| start.address()));
         }
     }
@@ -206,13 +239,19 @@ fn rule(service: &ServicePlan, cluster: &ClusterConfig, (v4, v6): (&[usize], &[u
     Service {
         name: settings.name.clone(),
         transport: transport(settings.transport),
-        listen: settings.listen.iter().filter_map(Endpoint::inet).collect(),
+        listen: settings.listen.iter().filter_map(Endpoint::range).collect(),
         with_port: settings.algorithm != Algorithm::SourceHash { with_port: false },
         buckets: Buckets {
             v4: owners(v4).into_iter().filter_map(as_v4).collect(),
             v6: owners(v6).into_iter().filter_map(as_v6).collect(),
         },
         servers: service.servers.iter().filter_map(|server| server.address.inet()).collect(),
+        same_port: service
+            .servers
+            .iter()
+            .filter(|it| it.settings.same_port)
+            .filter_map(|it| it.address.inet())
+            .collect(),
         sources: settings.source.into_iter().collect(),
         clients: list.map(access),
         rate: settings.client_rate.map(|rate| Rate { connections: rate.connections, within: rate.within }),
@@ -255,8 +294,19 @@ pub(super) fn dead(ending: &Ending, known: &BTreeSet<&str>) -> Vec<Dead> {
     });
     let failed = ending.servers.iter().map(|((service, name), address)| (service, name, address, false));
     let all = away.chain(failed).filter(|(service, ..)| known.contains(&***service));
+    let with_same_port: Vec<_> = ending.services.iter().filter(|it| it.settings.has_same_port()).collect();
     all.filter_map(|(service, name, address, is_away)| {
-        Some(Dead { service: service.to_string(), name: name.to_string(), address: address.inet()?, is_away })
+        // A server that has left the plan is taken to have been like those that remain.
+        let same_port = with_same_port.iter().find(|it| it.name == *service).is_some_and(|plan| {
+            plan.servers.iter().find(|it| it.address == *address).is_none_or(|it| it.settings.same_port)
+        });
+        Some(Dead {
+            service: service.to_string(),
+            name: name.to_string(),
+            address: address.inet()?,
+            same_port,
+            is_away,
+        })
     })
     .collect()
 }

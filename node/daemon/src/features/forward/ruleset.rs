@@ -244,9 +244,9 @@ impl Ruleset {
     fn adopt_former_services(&mut self, Handles { node, state, .. }: &Handles) {
         let reported = node.peer_reports().into_iter().flat_map(|peer| peer.report.former_services);
         let transport = |is_udp| rules::transport(if is_udp { Transport::Udp } else { Transport::Tcp });
-        let former: Listen = reported.map(|it| ((transport(it.is_udp), it.address), it.name)).collect();
+        let former: Listen = reported.map(|it| ((transport(it.is_udp), it.range()), it.name)).collect();
         let services = state.services();
-        let new: Listen = former.clone().into_iter().filter(|(at, _)| services.at(at).is_none()).collect();
+        let new: Listen = former.clone().into_iter().filter(|(at, _)| !services.covers(at)).collect();
         if !new.is_empty() {
             self.has_traces = Some(true);
             self.inherited.extend(new);
@@ -429,7 +429,7 @@ fn update_addresses(forward: &mut Forward, Handles { node, state, .. }: &Handles
     forward.set_copy_timeout(if traffic_nodes(node).1 > 1 { COPY_TIMEOUT } else { Duration::ZERO });
     let former = state.services.borrow().former.clone();
     // The source of a former service is not known any more, so all virtual addresses of its family count.
-    let is_used = |address: &IpAddr| former.keys().any(|(_, at)| at.is_ipv4() == address.is_ipv4());
+    let is_used = |address: &IpAddr| former.keys().any(|(_, at)| at.ip().is_ipv4() == address.is_ipv4());
     let addresses =
         node.vip_views().iter().flat_map(|view| &view.addresses).copied().filter(is_used).collect();
     forward.set_former(former.into_keys(), addresses);
@@ -457,7 +457,7 @@ fn find_silent_services(
         let established =
             established.iter().filter(|((name, _), _)| **name == *service.name).map(|(_, count)| count);
         detector.update(&service.name, counted.begun, established.sum(), now)
-            && has_unreplied(handles, &service.name)
+            && has_unreplied(handles, service)
     };
     let found: Vec<String> =
         rules::forwarded(plan).filter(&mut is_silent).map(|it| it.name.to_string()).collect();
@@ -469,11 +469,13 @@ fn find_silent_services(
 }
 
 /// Whether connections of a service wait for their server. Those of an address that has moved away do not count, because
-/// their responses go to the new holder.
-fn has_unreplied(Handles { node, state, .. }: &Handles, service: &str) -> bool {
+/// their responses go to the new holder. Nor do those to data ports, which anyone can try while they are closed.
+fn has_unreplied(Handles { node, state, .. }: &Handles, service: &ServicePlan) -> bool {
     let (services, held) = (state.services(), held(node));
     let matches = |it: &Connection| {
-        held.contains(&it.service.ip()) && services.of(it).is_some_and(|name| name == service)
+        held.contains(&it.service.ip())
+            && services.of(it).is_some_and(|name| **name == *service.name)
+            && !service.settings.has_data_port(it.service.port())
     };
     Table::open().and_then(|table| table.unreplied(matches)).is_ok_and(|waiting| !waiting.is_empty())
 }

@@ -123,8 +123,7 @@ impl Sessions {
             entry.is_closed()
                 && self.held.contains(&entry.connection.service.ip())
                 && servers.iter().any(|server| {
-                    server.address == entry.connection.server
-                        && services.of(&entry.connection) == Some(&server.service)
+                    server.has(&entry.connection) && services.of(&entry.connection) == Some(&server.service)
                 })
         })?;
         Ok(entries.into_iter().map(|entry| entry.connection).collect())
@@ -146,7 +145,7 @@ fn reset_connections(
         let service = services
             .of(connection)
             .filter(|_| held.contains(&connection.service.ip()) || is_private(node, connection))?;
-        servers.iter().find(|server| server.address == connection.server && server.service == *service)
+        servers.iter().find(|server| server.has(connection) && server.service == *service)
     };
     let counted = Table::open()?.counted(usize::MAX, |connection| server_of(connection).is_some())?;
     let connections: Vec<Connection> = counted.iter().map(|counted| counted.connection).collect();
@@ -176,8 +175,9 @@ fn reset_connections(
 fn rejected(services: &Services, dead: &[Dead]) -> Rejected {
     let tcp = services.all().filter(|((transport, _), _)| *transport == Transport::Tcp);
     let rejected = tcp.map(|((_, at), service)| {
-        let servers = dead.iter().filter(|server| server.service == *service).map(|server| server.address);
-        (*at, servers.filter(|server| server.is_ipv4() == at.is_ipv4()).collect::<BTreeSet<_>>())
+        let servers = dead.iter().filter(|server| server.service == *service);
+        let servers = servers.filter(|server| server.address.is_ipv4() == at.ip().is_ipv4());
+        (*at, servers.map(|server| server.ports_for(*at)).collect::<BTreeSet<_>>())
     });
     rejected.filter(|(_, servers)| !servers.is_empty()).collect()
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service};
 use cygnet_ha::connections::{CONNECTIONS_MAX, Figures};
 use cygnet_netlink::netfilter::conntrack::{Connection, Counted, Transport, Usage};
-use cygnet_netlink::netfilter::forward::{Counters, Rejected, TableCounters};
+use cygnet_netlink::netfilter::forward::{self, Counters, Rejected, TableCounters, find_endpoint};
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::{ListenAt, Plan, ServicePlan};
 use cygnet_traffic::proxy::Stats;
@@ -61,7 +61,7 @@ pub(crate) struct KernelTally {
 }
 
 /// The names of services, by their addresses.
-pub(crate) type Listen = BTreeMap<(Transport, SocketAddr), String>;
+pub(crate) type Listen = BTreeMap<forward::Endpoint, String>;
 
 /// The services whose conntrack entries belong to Cygnet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,7 +102,7 @@ pub(super) struct Shared {
     /// The connections that began through this node since its start, by service and server.
     pub(super) begun: BTreeMap<(String, SocketAddr), u64>,
     /// Since when the kernel has forwarded new clients of these addresses.
-    pub(super) forwarded_since: BTreeMap<(Transport, SocketAddr), Instant>,
+    pub(super) forwarded_since: BTreeMap<forward::Endpoint, Instant>,
     /// The services whose servers respond to no client.
     pub(super) no_response: Vec<String>,
     /// The services and servers of the TCP connections that have just ended without a handshake.
@@ -152,11 +152,27 @@ impl Services {
     }
 
     pub(super) fn at(&self, at: &(Transport, SocketAddr)) -> Option<&String> {
-        self.listen.get(at).or_else(|| self.former.get(at))
+        self.find(at).map(|(_, name)| name)
+    }
+
+    /// The ports that include this one, and their service. A former range may overlap a current one.
+    pub(super) fn find(
+        &self,
+        &(transport, address): &(Transport, SocketAddr),
+    ) -> Option<(&forward::Endpoint, &String)> {
+        find_endpoint(&self.listen, transport, address)
+            .or_else(|| find_endpoint(&self.former, transport, address))
+    }
+
+    /// Whether all of these ports are known.
+    pub(super) fn covers(&self, &(transport, range): &forward::Endpoint) -> bool {
+        let found = self.find(&(transport, range.first()));
+        self.former.contains_key(&(transport, range))
+            || found.is_some_and(|((_, it), _)| it.last_port() >= range.last_port())
     }
 
     /// All addresses at which the kernel may have connections, with their services.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&(Transport, SocketAddr), &String)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&forward::Endpoint, &String)> {
         self.listen.iter().chain(&self.former)
     }
 
@@ -194,7 +210,7 @@ impl Services {
         let mut services = cluster.services.iter().filter(|service| service.data_path() == DataPath::Kernel);
         services.all(|service| {
             let transport = rules::transport(service.transport);
-            let mut listen = service.listen.iter().filter_map(Endpoint::inet);
+            let mut listen = service.listen.iter().filter_map(Endpoint::range);
             listen.all(|at| self.listen.contains_key(&(transport, at)))
         })
     }
@@ -246,7 +262,10 @@ impl ForwardState {
     pub(super) fn forget_unused(&self, former: &Listen, listed: &[Connection]) {
         let mut unused = former.clone();
         self.shared().peers_former.keys().for_each(|at| _ = unused.remove(at));
-        listed.iter().for_each(|connection| _ = unused.remove(&(connection.transport, connection.service)));
+        let services = self.services();
+        for (at, _) in listed.iter().filter_map(|it| services.find(&(it.transport, it.service))) {
+            unused.remove(at);
+        }
         if !unused.is_empty() {
             self.services.send_modify(|services| services.former.retain(|at, _| !unused.contains_key(at)));
         }
@@ -321,8 +340,8 @@ impl ForwardState {
     /// ended.
     pub(crate) fn has_taken_over(&self, at: &ListenAt) -> bool {
         let Some(address) = at.endpoint.inet() else { return false };
-        let since = self.shared().forwarded_since.get(&(rules::transport(at.transport), address)).copied();
-        since.is_some_and(|since| since.elapsed() >= HANDSHAKE)
+        find_endpoint(&self.shared().forwarded_since, rules::transport(at.transport), address)
+            .is_some_and(|(_, since)| since.elapsed() >= HANDSHAKE)
     }
 
     /// Why the kernel of this node could not forward a new client of a service now.

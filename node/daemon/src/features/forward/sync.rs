@@ -13,12 +13,14 @@ use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::{
     Connection, Entry, Event, Events, Table, Timeouts, Transport, Usage,
 };
+use cygnet_netlink::netfilter::forward::find_endpoint;
 use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 use super::log::ConnectionLog;
 use super::ports::Ports;
+use super::rules::server_address;
 use super::ruleset::{traffic_nodes, udp_ports};
 use super::state::{Services, SyncState};
 use super::{Handles, SUBJECT, held, is_private};
@@ -223,8 +225,9 @@ impl<'h> Driver<'h> {
             }
             Event::Closed { .. } | Event::Ended(_) => self.machine.ended(now, connection),
             Event::Unreplied(_) if transport == Transport::Tcp => {
-                let (state, name) = (&self.handles.state, self.services.listen.get(&(transport, service)));
-                state.shared().unreplied.extend(name.map(|name| (name.clone(), server)));
+                let (state, found) =
+                    (&self.handles.state, find_endpoint(&self.services.listen, transport, service));
+                state.shared().unreplied.extend(found.map(|(_, name)| (name.clone(), server)));
                 state.has_unreplied.notify_one();
             }
             _ => {}
@@ -332,9 +335,11 @@ impl<'h> Driver<'h> {
         let is_held = |entry: &&Entry| self.held.contains(&entry.connection.service.ip());
         self.ports.on_list(now, udp_ports(node), entries.iter().filter(is_held));
         self.one_way.clear();
+        let plan = self.handles.traffic.workers.plan();
         for Entry { connection, .. } in entries.iter().filter(is_held).filter(|entry| entry.is_one_way()) {
             if let Some(service) = self.services.of(connection) {
-                *self.one_way.entry((service.clone(), connection.server)).or_default() += 1;
+                let server = server_address(&plan, service, connection.service, connection.server);
+                *self.one_way.entry((service.clone(), server)).or_default() += 1;
             }
         }
         log.listed(&open, &self.held);
@@ -355,10 +360,13 @@ impl<'h> Driver<'h> {
         self.peers = traffic_nodes(&self.handles.node).1.saturating_sub(1);
         // A standby reports its copies, so that its report is complete at the moment of a take-over.
         let mut connections = self.one_way.clone();
-        let mut in_use = self.listed.clone();
-        for ((transport, service, server), count) in self.machine.by_server() {
-            in_use.insert((transport, service));
-            if let Some(service) = self.services.at(&(transport, service)) {
+        let mut in_use: BTreeSet<_> =
+            self.listed.iter().filter_map(|at| Some(*self.services.find(at)?.0)).collect();
+        let plan = self.handles.traffic.workers.plan();
+        for ((transport, listen, server), count) in self.machine.by_server() {
+            if let Some((ports, service)) = self.services.find(&(transport, listen)) {
+                in_use.insert(*ports);
+                let server = server_address(&plan, service, listen, server);
                 *connections.entry((service.clone(), server)).or_default() += count;
             }
         }
@@ -368,15 +376,14 @@ impl<'h> Driver<'h> {
         (shared.connections, shared.scarce_ports) = (connections, scarce);
         let former = self.services.former.iter().filter(|(at, _)| in_use.contains(at)).take(FORMER_REPORTED);
         shared.own_former = former
-            .map(|(&(transport, address), name)| FormerService {
-                name: name.clone(),
-                address,
-                is_udp: transport == Transport::Udp,
+            .map(|(&(transport, range), name)| {
+                FormerService::new(name.clone(), range, transport == Transport::Udp)
             })
             .collect();
         shared.begun.retain(|(service, _), _| self.services.all().any(|(_, known)| known == service));
         for ((at, server), count) in std::mem::take(&mut self.begun) {
             if let Some(service) = self.services.at(&at) {
+                let server = server_address(&plan, service, at.1, server);
                 *shared.begun.entry((service.clone(), server)).or_default() += count;
             }
         }

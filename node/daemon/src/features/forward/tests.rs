@@ -169,12 +169,30 @@ fn an_address_that_leaves_the_rules_stays_ours_until_its_last_connection_has_end
 }
 
 #[test]
+fn the_part_that_a_range_loses_stays_ours_only_for_its_own_connections() {
+    let listen =
+        |range: &str| Listen::from([((conntrack::Transport::Tcp, range.parse().unwrap()), "ftp".to_owned())]);
+    let open = |port| {
+        let [client, service, server] = [9, 100, 11].map(|host| SocketAddr::from(([192, 0, 2, host], port)));
+        Connection { transport: conntrack::Transport::Tcp, client, service, server, source: service }
+    };
+    let (state, wide) = (ForwardState::new(false), listen("192.0.2.100:30000-30999"));
+    state.services.send_modify(|services| _ = services.update(wide.clone()));
+    state.services.send_modify(|services| _ = services.update(listen("192.0.2.100:30100-30199")));
+    let are_ours = || [29999, 30150, 30999].map(|port| state.services().of(&open(port)).is_some());
+    state.forget_unused(&wide, &[open(30999)]);
+    assert_eq!(are_ours(), [false, true, true]);
+    state.forget_unused(&wide, &[open(30150)]);
+    assert_eq!(are_ours(), [false, true, false]);
+}
+
+#[test]
 fn only_the_traffic_of_the_proxy_is_kept_out_of_the_connection_table() {
     let cluster = parse_cluster(&CLUSTER.replace("192.0.2.100:80", "0.0.0.0:80"), "c").unwrap();
     let own: IpAddr = "192.0.2.1".parse().unwrap();
     let start = |_: &_, _: &_| Ok(SourceAddress::Fixed(own));
     let plan = Registry::new(1).plan(&cluster, &ClientTable::new(64), &|_, _| Admin::Ready, &start);
-    let only = |text| BTreeSet::from([(conntrack::Transport::Tcp, at(text))]);
+    let only = |text| BTreeSet::from([(conntrack::Transport::Tcp, at(text).into())]);
     let expected =
         Proxied { listen: only("192.0.2.100:80"), servers: only("192.0.2.11:80"), sources: [own].into() };
     assert_eq!(proxied(&plan, &cluster), expected);
@@ -186,7 +204,7 @@ async fn a_node_stops_only_after_its_last_connections_are_synced() {
     let state = ForwardState::new(false);
     state.flush().now_or_never().expect("no service needs it");
     state.services.send_modify(|services| {
-        services.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443")), "web".to_owned());
+        services.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443").into()), "web".to_owned());
     });
     let began = Instant::now();
     let mut flush = pin!(state.flush());
@@ -207,7 +225,7 @@ async fn a_planned_move_waits_for_the_connection_sync_up_to_a_timeout() {
     let state = ForwardState::new(false);
     state.prepare_move().now_or_never().expect("no service needs it");
     state.services.send_modify(|services| {
-        services.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443")), "web".to_owned());
+        services.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443").into()), "web".to_owned());
     });
     let told = |own, knows_all| {
         let node = NodeFigures { node: 2, connected: true, knows_all, ..NodeFigures::default() };
@@ -235,7 +253,10 @@ fn writers_wait_while_their_new_primary_is_still_rejected() {
     plan.services[1].servers[1].state.set_admission(Admission::Open);
     let is_pending = |rejected: &str| {
         let mut serving = serving_now(&plan, Time::ZERO);
-        serving.hold_back_rejected_writers(&plan, &[(at("192.0.2.100:5432"), [at(rejected)].into())].into());
+        serving.hold_back_rejected_writers(
+            &plan,
+            &[(at("192.0.2.100:5432").into(), [at(rejected).into()].into())].into(),
+        );
         rules(&plan, &cluster, &serving, &BTreeSet::new(), &BTreeSet::new())[0].is_pending
     };
     assert!(is_pending("192.0.2.12:5432") && !is_pending("192.0.2.11:5433"));

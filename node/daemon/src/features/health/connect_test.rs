@@ -94,8 +94,11 @@ impl TestTarget {
             return None;
         }
         let server = service.regular().get(position).filter(|server| !server.settings.on_demand)?;
+        let is_data_port = |address: &SocketAddr| settings.is_data_port(&server.settings, address.port());
         match &server.address {
-            Endpoint::Inet(address) if settings.transport == Transport::Udp => Some(Self::Host(address.ip())),
+            Endpoint::Inet(address) if settings.transport == Transport::Udp || is_data_port(address) => {
+                Some(Self::Host(address.ip()))
+            }
             Endpoint::Inet(address) => {
                 let source = match &server.source {
                     Ok(source) => Some(source.address()?),

@@ -456,6 +456,9 @@ impl Core {
         let Some(position) = plan.servers.iter().position(|it| it.address.inet() == Some(address)) else {
             return;
         };
+        if plan.settings.is_data_port(&plan.servers[position].settings, address.port()) {
+            return;
+        }
         servers[position].forwarded.add(flows);
         // The counts arrive late, so outside a trial they may be older than the failure.
         if plan.servers[position].state.availability(&plan.settings, worker_time)

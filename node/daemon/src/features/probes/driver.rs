@@ -369,7 +369,7 @@ impl Driver {
         let running = Arc::clone(&probes.node.running.borrow());
         let is_server = |address: SocketAddr| {
             let mut servers = running.cluster.services.iter().flat_map(all_servers);
-            servers.any(|server| server.address.inet() == Some(address))
+            servers.any(|server| server.ports_for(address.into()) == Some(address.into()))
         };
         let outcome = |packet: &ProbePacket| {
             let points = traces.get(&packet.id).map(Vec::as_slice).unwrap_or_default();

@@ -64,9 +64,15 @@ pub(super) fn listens_on(service: &Service, port: Port) -> bool {
         && service.listeners().filter_map(Endpoint::inet).any(covers)
 }
 
+/// The ports of a service that are probed: of a range the first, and with `*` only the first of each address.
 pub(crate) fn ports_of(service: &Service, vip: &Vip) -> Vec<Port> {
     let udp = service.transport == Transport::Udp;
-    let numbers: BTreeSet<u16> = service.listeners().filter_map(Endpoint::inet).map(|at| at.port()).collect();
+    let mut listeners: Vec<SocketAddr> = service.listeners().filter_map(Endpoint::inet).collect();
+    if service.has_same_port() {
+        let mut seen = BTreeSet::new();
+        listeners.retain(|at| seen.insert(at.ip()));
+    }
+    let numbers: BTreeSet<u16> = listeners.iter().map(SocketAddr::port).collect();
     let on =
         |address| numbers.iter().map(move |number| Port { address: SocketAddr::new(address, *number), udp });
     vip.all_addresses().flat_map(on).filter(|port| listens_on(service, *port)).collect()
@@ -192,6 +198,8 @@ impl Host<'_> {
         target.is_spread = vip.spread.is_some() && !is_forwarded;
         target.serves = if target.is_spread { view.gets_clients() } else { holds };
         target.may_stall &= !is_forwarded || (service.client_rate.is_none() && service.clients.is_none());
+        // The kernel passes a server's refusal on, which is normal for a data port.
+        target.may_stall &= !is_forwarded || !service.has_data_port(target.port.address.port());
         target.hops = match (is_tunnelled, vip.routed) {
             (false, true) => Hops::FromAll,
             (false, false) if !holds => Hops::FromHolder,

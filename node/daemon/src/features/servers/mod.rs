@@ -80,7 +80,10 @@ impl Servers {
         let by_name = running.cluster.services_by_name();
         let of_service = |service: &ServiceStats| {
             let configured = by_name.get(service.name.as_str()).copied();
-            let named = configured.into_iter().flat_map(all_servers).filter(|server| server.host.is_some());
+            let named = configured
+                .into_iter()
+                .flat_map(all_servers)
+                .filter(|server| server.host.is_some() || server.same_port);
             let named: HashMap<&str, &Server> = named.map(|server| (server.name.as_str(), server)).collect();
             let view = |server: &ServerStats| {
                 let (named, decision) =
@@ -89,6 +92,7 @@ impl Servers {
                     service: service.name.clone(),
                     name: server.name.clone(),
                     address: server.address.clone(),
+                    same_port: named.is_some_and(|named| named.same_port),
                     host: named.and_then(|named| Some(named.host.as_ref()?.name.clone())),
                     target: named.and_then(|named| named.target.clone()),
                     weight: server.weight,

@@ -258,7 +258,10 @@ fn probe_targets(node: &NodeContext, vips: &[String]) -> Vec<SocketAddr> {
         let mut moved = running.cluster.vips.iter().filter(|vip| vips.contains(&vip.name));
         moved.any(|vip| vip.addresses.contains(&listener.ip()))
     };
-    let all = services.flat_map(|service| &service.listen).filter_map(Endpoint::inet).filter(moved);
+    let all = services.flat_map(|service| {
+        service.listen.iter().filter_map(Endpoint::inet).filter(|at| !service.has_data_port(at.port()))
+    });
+    let all = all.filter(moved);
     // Sites share their addresses.
     let mut seen = std::collections::HashSet::new();
     all.filter(|listener| seen.insert(*listener)).take(probe::LISTENERS_MAX).collect()

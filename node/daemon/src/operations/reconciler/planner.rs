@@ -116,7 +116,7 @@ impl Planner {
         let failed = workers.apply(&plan).err().unwrap_or_default();
         let before = &running.listen_problems;
         let mut problems = withheld_listeners(&plan);
-        problems.extend(failed.into_iter().map(|failed| ListenProblem::new(failed, before)));
+        problems.extend(ListenProblem::of_all(failed, &plan, before));
         let known: HashSet<_> = running.faults.iter().collect();
         certificates::reload::record(&self.node.events, plan.faults.iter().filter(|it| !known.contains(it)));
         running.faults.clone_from(&plan.faults);

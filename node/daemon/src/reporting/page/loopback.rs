@@ -16,10 +16,10 @@ const FILE: &str = "page-port.json";
 
 /// The page on the first free port, with the [`claim`] to it; `None` if there is none.
 pub(super) fn choose(cluster: &ClusterConfig, files: &StateFiles) -> Option<(Page, UnixDatagram)> {
-    let listeners = || cluster.services.iter().flat_map(Service::listeners).filter_map(Endpoint::inet);
+    let listeners = || cluster.services.iter().flat_map(Service::listeners).filter_map(Endpoint::range);
     // The page's own socket has SO_REUSEPORT, and would share a port with another node of this user unnoticed.
     let claim_if_free = |port: u16| {
-        let claim = claim(port).filter(|_| listeners().all(|at| at.port() != port))?;
+        let claim = claim(port).filter(|_| listeners().all(|at| !at.ports().contains(&port)))?;
         TcpListener::bind(address(port)).is_ok().then_some((port, claim))
     };
     let (port, claim) = PORTS.into_iter().find_map(claim_if_free)?;

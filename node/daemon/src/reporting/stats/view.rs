@@ -52,7 +52,7 @@ pub(super) fn server(view: &ServerView, last_check: Option<(Duration, LastCheck)
     let elsewhere = view.check.iter().flat_map(|check| &check.elsewhere);
     ServerStats {
         name: view.name.clone(),
-        address: view.address.clone(),
+        address: view.shown_address(),
         host: view.target.clone().or_else(|| view.host.clone()),
         weight: view.weight,
         max: view.max,

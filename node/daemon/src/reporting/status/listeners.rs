@@ -1,7 +1,8 @@
 //! Addresses in `listen` that no living node has. Pure.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
+use cygnet_config::model::PortRange;
 use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::names::FirstNames;
 use cygnet_ha::vip::Role;
@@ -60,7 +61,7 @@ fn may_live(facts: &Facts, member: &MemberFacts) -> bool {
 
 /// The IP address in an entry of [`ServiceFacts::listen`], such as `udp 192.0.2.1:53`.
 fn ip_of(listener: &str) -> Option<IpAddr> {
-    let address: SocketAddr = listener.rsplit(' ').next()?.parse().ok()?;
+    let address: PortRange = listener.rsplit(' ').next()?.parse().ok()?;
     Some(address.ip().to_canonical())
 }
 

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
-use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Transport};
+use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, PortRange, Transport};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_netlink::sockets::occupant;
 use cygnet_netlink::sockets::stream::{self, Listening};
@@ -76,7 +76,7 @@ fn ports(cluster: &ClusterConfig) -> Vec<Port> {
         let (table, transport) = (format!("service[{}]", service.name), service.transport);
         let redirects = service.site.as_ref().map_or(&[][..], |site| &site.redirect_listen);
         for (key, endpoints) in [("listen", &service.listen[..]), ("redirect_listen", redirects)] {
-            let addresses = endpoints.iter().filter_map(Endpoint::inet);
+            let addresses = endpoints.iter().filter_map(Endpoint::range).flat_map(PortRange::addresses);
             all.extend(addresses.map(|address| Port { table: table.clone(), key, address, transport }));
         }
     }

@@ -1,12 +1,13 @@
 //! Explains why an address cannot be listened on, and finds the program that occupies it.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use cygnet_config::model::Transport;
+use cygnet_config::model::{Endpoint, Transport};
 use cygnet_netlink::process::privilege::Privilege;
 use cygnet_netlink::sockets::occupant::{self, Occupant};
-use cygnet_traffic::plan::ListenAt;
+use cygnet_traffic::plan::{ListenAt, Plan};
 use cygnet_traffic::proxy::ListenError;
 
 /// An address that cannot be listened on.
@@ -14,6 +15,8 @@ use cygnet_traffic::proxy::ListenError;
 pub(crate) struct ListenProblem {
     pub(crate) service: Arc<str>,
     pub(crate) address: ListenAt,
+    /// The number of other ports of its range that have failed too.
+    pub(crate) further: usize,
     /// The whole problem in one line.
     pub(crate) text: String,
     /// The socket of another program that has the port.
@@ -28,14 +31,41 @@ impl PartialEq for ListenProblem {
 }
 
 impl ListenProblem {
-    /// `before`: the problems of the last attempt. The program that has the port is only looked up when it is
-    /// another one.
-    pub(crate) fn new(failed: ListenError, before: &[Self]) -> Self {
+    /// One problem for each failed entry of `listen`. A range has that of its first failed port, or its own if all have failed.
+    pub(crate) fn of_all(errors: Vec<ListenError>, plan: &Plan, before: &[Self]) -> Vec<Self> {
+        let mut problems = Vec::new();
+        let mut ranges = BTreeMap::new();
+        for error in errors {
+            match plan.service(&error.service).and_then(|service| service.range_of(&error.address)) {
+                Some(range) => ranges.entry((error.address.transport, range)).or_insert((error, 0)).1 += 1,
+                None => problems.push(Self::new(error, 0, before)),
+            }
+        }
+        for ((_, range), (mut first, failed)) in ranges {
+            let mut further = failed - 1;
+            if failed == range.ports().len() {
+                first.address.endpoint = Endpoint::Range(range);
+                further = 0;
+            }
+            problems.push(Self::new(first, further, before));
+        }
+        problems
+    }
+
+    /// `further`: the other failed ports of the same range. `before`: the problems of the last attempt. The program that has
+    /// the port is only looked up when it is another one.
+    fn new(failed: ListenError, further: usize, before: &[Self]) -> Self {
         let ListenError { service, address, error } = failed;
+        let ports = match further {
+            0 => address.to_string(),
+            _ => format!("{address} and {further} more of its range"),
+        };
         let datagrams = address.transport == Transport::Udp;
         let taken = address.endpoint.inet().filter(|_| error.kind() == ErrorKind::AddrInUse);
         let occupant = taken.and_then(|at| occupant::of(at, datagrams));
-        let same = |known: &&Self| known.address == address && known.occupant == occupant;
+        let same = |known: &&Self| {
+            known.address == address && known.occupant == occupant && known.further == further
+        };
         if occupant.is_some()
             && let Some(known) = before.iter().find(same)
         {
@@ -53,8 +83,8 @@ impl ListenProblem {
             Some(occupant) => occupant.has_the_port(),
             None => Privilege::NetBindService.explain(&error),
         };
-        let text = format!("service {service} cannot listen on {address}: {why}");
-        Self { service, address, text, occupant }
+        let text = format!("service {service} cannot listen on {ports}: {why}");
+        Self { service, address, further, text, occupant }
     }
 }
 
@@ -72,20 +102,20 @@ mod tests {
             let error = ErrorKind::AddrInUse.into();
             ListenError { service: "web".into(), address: address.clone(), error }
         };
-        let problem = ListenProblem::new(failed(), &[]);
+        let problem = ListenProblem::new(failed(), 0, &[]);
         let who = format!("(process {}) has the port", std::process::id());
         assert!(problem.text.starts_with("service web cannot listen on 127.0.0.1:"), "{}", problem.text);
         assert!(problem.text.ends_with(&who), "{}", problem.text);
         let known = ListenProblem { text: "known".into(), ..problem };
         assert_eq!(
-            ListenProblem::new(failed(), std::slice::from_ref(&known)),
+            ListenProblem::new(failed(), 0, std::slice::from_ref(&known)),
             known,
             "it is not looked up again"
         );
         drop(listener);
-        let left = ListenProblem::new(failed(), std::slice::from_ref(&known));
+        let left = ListenProblem::new(failed(), 0, std::slice::from_ref(&known));
         assert_eq!(left, known, "nobody is told again when it leaves in between");
-        let text = ListenProblem::new(failed(), &[left]).text;
+        let text = ListenProblem::new(failed(), 0, &[left]).text;
         assert!(!text.contains("process") && text != "known", "{text}");
     }
 }

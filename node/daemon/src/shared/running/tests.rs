@@ -89,7 +89,7 @@ fn running(replicated: &Arc<Replicated>) -> Running {
 fn problem(last: u16) -> ListenProblem {
     let address = ListenAt::tcp(([10, 0, 0, 1], last).into());
     let text = format!("{address}: taken");
-    ListenProblem { service: "web".into(), address, text, occupant: None }
+    ListenProblem { service: "web".into(), address, further: 0, text, occupant: None }
 }
 
 #[test]

@@ -65,6 +65,7 @@ fn stranger() -> Client {
         rate_limited: false,
         hash: None,
         is_resent: false,
+        port: None,
     }
 }
 

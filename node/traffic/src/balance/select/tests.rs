@@ -43,7 +43,16 @@ fn pick(
 
 pub(super) fn client(address: [u8; 4], remembered: Option<usize>) -> Client {
     let (peer, name) = (SocketAddr::from((address, 40_000)), address.into());
-    Client { peer, name, remembered, permitted: true, rate_limited: false, hash: None, is_resent: false }
+    Client {
+        peer,
+        name,
+        remembered,
+        permitted: true,
+        rate_limited: false,
+        hash: None,
+        is_resent: false,
+        port: None,
+    }
 }
 
 fn new_client(service: &ServicePlan) -> Result<Pick, NoServer> {
@@ -205,6 +214,21 @@ fn one_client_tries_a_server_whose_blacklisting_has_expired() {
     assert_eq!(servers.iter().filter(|server| **server == 0).count(), 1, "{servers:?}");
     service.report(0, Evidence::Works, over);
     assert_eq!(shares(service, 6), [3, 3]);
+}
+
+#[test]
+fn no_client_of_a_data_port_tries_a_blacklisted_server() {
+    let mut config = config(2, Algorithm::RoundRobin);
+    config.services[0].servers.iter_mut().for_each(|server| server.same_port = true);
+    let plan = plan(&config, &[]);
+    let service = &plan.services[0];
+    service.report(0, Evidence::Failed(Failure::Refused), NOW);
+    let trials = |port| {
+        let client = Client { port: Some(port), ..client([192, 0, 2, 7], None) };
+        let picks = (0..6).map(|_| super::pick(service, &client, &Tried::default(), NOW + REST).unwrap());
+        picks.filter(|pick| pick.server == 0).count()
+    };
+    assert_eq!([trials(30_000), trials(80)], [0, 1]);
 }
 
 #[test]

@@ -57,6 +57,8 @@ const NO_LOG_THREAD: Fault = Fault::alert(
 pub const BACKLOG: i32 = 65_535;
 /// Descriptors that are not for connections: listeners, pipes for splicing, the log, the API, the store.
 const DESCRIPTORS_RESERVED: usize = 256;
+/// The listeners of port ranges may take one in this many descriptors. An upgrade needs a copy of each.
+const RANGES_SHARE: usize = 4;
 /// The most connections, unless the limit on descriptors allows fewer. With two sockets and some 300 bytes of
 /// our own memory for each, the kernel's memory runs out long before.
 const CONNECTIONS_MAX: usize = 1 << 20;
@@ -269,8 +271,15 @@ impl Workers {
     pub fn apply(&self, plan: &Arc<Plan>) -> Result<(), Vec<ListenError>> {
         let mut listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut opened, mut errors) = (Vec::new(), Vec::new());
+        let of_ranges = || plan.listeners().filter(|(at, service)| service.range_of(at).is_some());
+        let range_sockets = of_ranges().count() * self.threads.len();
+        let descriptors = descriptors();
         for (address, service) in plan.listeners().filter(|(address, _)| !listeners.contains(*address)) {
-            match self.prepare(address, service, plan.generation) {
+            let prepared = match service.range_of(address) {
+                Some(_) if range_sockets > descriptors / RANGES_SHARE => Err(too_many_sockets(range_sockets)),
+                _ => self.prepare(address, service, plan.generation),
+            };
+            match prepared {
                 Ok(commands) => opened.push((address, commands)),
                 Err(error) => {
                     errors.push(ListenError {
@@ -300,6 +309,9 @@ impl Workers {
                 None => self.send_each(commands),
             }
         }
+        self.capacity.set_listeners(
+            of_ranges().filter(|(at, _)| listeners.contains(*at)).count() * self.threads.len(),
+        );
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
@@ -615,6 +627,13 @@ fn spawn(
     let run = move || reusing_memory(|| EventLoop::new(reactor, own, plans, receiver, &limits, log).run());
     let join = std::thread::Builder::new().name(name).spawn(run)?;
     Ok((Thread { worker, commands, waker }, join))
+}
+
+fn too_many_sockets(sockets: usize) -> io::Error {
+    io::Error::other(format!(
+        "the port ranges need {sockets} sockets; raise the limit on open files (LimitNOFILE=) to {}, or write forward = \"kernel\"",
+        sockets * RANGES_SHARE
+    ))
 }
 
 /// One worker's part of the limit on connects in progress.

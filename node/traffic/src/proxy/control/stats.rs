@@ -203,7 +203,7 @@ fn server_stats(service: &ServicePlan, position: usize, now: Time) -> ServerStat
         source: server.source.as_ref().ok().and_then(|start| start.address()),
         source_missing: server.source.as_ref().err().map(ToString::to_string),
         connections: state.connections(),
-        connected: state.sum(|shard| &shard.connected),
+        connected: state.sum(|shard| &shard.connected) + state.sum(|shard| &shard.data_flows),
         failed: state.sum(|shard| &shard.failed),
         to_server: state.sum(|shard| &shard.to_server),
         to_client: state.sum(|shard| &shard.to_client),

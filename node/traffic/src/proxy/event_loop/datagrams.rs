@@ -139,12 +139,8 @@ impl Datagrams {
 
     /// Gives each listener its service of a new plan.
     pub(super) fn follow(&mut self, plan: &Plan, now: Time) {
-        for at in self.udp.listening().collect::<Vec<_>>() {
-            // When the plan lacks this address, the listener is about to be closed.
-            if let Some(service) = plan.service_at(&listen_at(at)) {
-                self.udp.serve(at, service, now);
-            }
-        }
+        // When the plan lacks an address, its listener is about to be closed.
+        self.udp.serve(|at| plan.service_at(&listen_at(at)), now);
     }
 
     fn log_ended_flows(&mut self, local: &mut WorkerLocal) {

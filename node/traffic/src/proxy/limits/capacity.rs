@@ -19,6 +19,8 @@ pub(crate) struct Capacity {
     max: AtomicUsize,
     /// The open sockets of UDP flows, and the open files of requests.
     singles: AtomicUsize,
+    /// The listening sockets of port ranges, which are too many for the reserve of descriptors.
+    listeners: AtomicUsize,
     /// The descriptors that connections and flows share.
     descriptors: usize,
     /// When a client last had to wait for a permit or a descriptor.
@@ -41,6 +43,7 @@ impl Capacity {
             used,
             max: AtomicUsize::new(max.max(1)),
             singles,
+            listeners: AtomicUsize::new(0),
             descriptors: usize::MAX,
             exhausted: LastTime::default(),
         }
@@ -54,6 +57,11 @@ impl Capacity {
     /// Changes the limit. Connections that are open stay open.
     pub(crate) fn set_max(&self, max: usize) {
         self.max.store(max.max(1), Ordering::Relaxed);
+    }
+
+    /// Sets the number of descriptors that the listeners of port ranges take.
+    pub(crate) fn set_listeners(&self, sockets: usize) {
+        self.listeners.store(sockets, Ordering::Relaxed);
     }
 
     /// A permit, if one is free. Workers that request the last one at the same moment may all be refused, and then
@@ -81,7 +89,8 @@ impl Capacity {
 
     /// Whether the descriptors suffice for the flows and these connections, which take two each.
     fn fits(&self, connections: usize) -> bool {
-        2 * connections + self.singles.load(Ordering::Relaxed) <= self.descriptors
+        2 * connections + self.singles.load(Ordering::Relaxed) + self.listeners.load(Ordering::Relaxed)
+            <= self.descriptors
     }
 
     /// The number of connections, while new clients have to wait.

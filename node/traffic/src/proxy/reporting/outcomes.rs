@@ -22,6 +22,8 @@ pub(crate) fn record(outcome: Outcome, service: &ServicePlan, worker: usize, now
 pub(crate) fn of_refusal(why: &NoServer, has_local_error: bool, last_attempt: Option<Outcome>) -> Outcome {
     if why.denied || why.rate_limited.is_some() {
         Outcome::Denied
+    } else if why.closed_port {
+        Outcome::ClosedPort
     } else if has_local_error {
         Outcome::CannotConnect
     } else if why.is_full() || why.queue.is_some() {

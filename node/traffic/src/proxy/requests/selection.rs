@@ -114,6 +114,7 @@ impl Selection {
         call: impl FnOnce(&mut Upstream, &mut Downstream<'_>, &mut WorkerLocal) -> Option<Progress>,
     ) -> Option<Progress> {
         let mut downstream = Downstream {
+            port: None,
             requester: Requester::Exchange(request.exchange),
             service: &request.route.service,
             peer: client.peer(),

@@ -48,6 +48,8 @@ pub(crate) struct Client {
 struct Details {
     front: Option<SocketAddr>,
     destination: Option<SocketAddr>,
+    /// The port of the listener, for servers with the port `*`.
+    port: Option<u16>,
     sticky_key: Option<IpAddr>,
     routed_by: Option<Arc<ServicePlan>>,
 }
@@ -67,6 +69,17 @@ impl Client {
             self.peer = source;
             details.destination = Some(destination);
         }
+    }
+
+    /// Looks up the listener's port. The port in a PROXY protocol header does not count: it could be any port of a server.
+    pub(super) fn read_port(&mut self) {
+        let address = Destination::OfSocket(self.stream.socket.fd()).address().ok().flatten();
+        self.details.get_or_insert_default().port = address.map(|address| address.port());
+    }
+
+    /// The result of [`Self::read_port`].
+    pub(super) fn port(&self) -> Option<u16> {
+        self.details.as_ref()?.port
     }
 
     /// The address of the proxy in front, if the connection began with a PROXY protocol header.
@@ -135,6 +148,7 @@ impl Client {
             peer: self.peer,
             sticky_key: self.sticky_key(),
             destination: destination(self.details.as_deref(), socket),
+            port: self.port(),
             presence,
             host: tls.map(|tls| tls.version_and_name().1),
             alpn: tls.and_then(Session::alpn),

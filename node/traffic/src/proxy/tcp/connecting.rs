@@ -28,6 +28,9 @@ impl Connecting {
         key: Key,
         local: &mut WorkerLocal,
     ) -> (Self, Progress) {
+        if client.service.has_same_port {
+            client.read_port();
+        }
         let downstream = &mut client.as_downstream(key, &early_data);
         let mut upstream = Box::new(Upstream::new(downstream, local));
         let progress = upstream.connect(downstream, local);
@@ -81,6 +84,10 @@ impl Connecting {
         if let Some(newer) = same.filter(|service| !Arc::ptr_eq(service, &client.service)) {
             self.upstream.change_service(&client.service, newer);
             client.service = Arc::clone(newer);
+            if newer.has_same_port {
+                client.read_port();
+                self.upstream.choice().set_port(client.port());
+            }
         }
     }
 
@@ -94,7 +101,9 @@ impl Connecting {
     ) -> Step {
         let Unavailable { why, local_error } = unavailable;
         let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
-        events::no_server(&client.service, &local.worker, local.now, client.peer, why, local_error);
+        if !why.closed_port {
+            events::no_server(&client.service, &local.worker, local.now, client.peer, why, local_error);
+        }
         let outcome = client.lifecycle.blame_refusal(why, local_error.is_some());
         client.record(outcome, 0, local);
         let is_denied = why.denied || why.rate_limited.is_some();

@@ -100,7 +100,9 @@ impl Udp {
         host: &impl Host,
         now: Time,
     ) -> Option<FlowId> {
-        let service = Arc::clone(&self.listeners.get(index)?.as_ref()?.service);
+        let listening = self.listeners.get(index)?.as_ref()?;
+        let service = Arc::clone(&listening.service);
+        let port = service.has_same_port.then_some(listening.at.port());
         service.state.shard(self.worker).accepted.add(1);
         if let Some(observer) = &service.observer {
             observer.opened(self.worker, key.client);
@@ -108,7 +110,7 @@ impl Udp {
         if self.flows >= self.flows_max {
             self.recycle(now);
         }
-        let Some(flow) = self.choose(&service, key, continuation, host, now) else {
+        let Some(flow) = self.choose(&service, key, port, continuation, host, now) else {
             if let Some(observer) = &service.observer {
                 observer.closed(self.worker, key.client, None, 0, 0);
             }
@@ -131,6 +133,7 @@ impl Udp {
         &mut self,
         service: &ServicePlan,
         key: Key,
+        port: Option<u16>,
         continuation: Option<Continuation>,
         host: &impl Host,
         now: Time,
@@ -145,6 +148,7 @@ impl Udp {
                 Choice::for_request(service, &clients, client, preferred, rate_limited, self.unix)
             }
         };
+        choice.set_port(port);
         if let Some(server) = continuation.and_then(|it| it.refused_by) {
             choice.skip(server);
         }
@@ -158,16 +162,19 @@ impl Udp {
                     }
                 };
             let server = service.servers.get(position)?;
-            match self.connect(server, service, key.client, host, now) {
+            let is_data = service.is_data_port(position, port);
+            match self.connect(server, service, key.client, port, host, now) {
                 Ok(socket) => {
-                    server.state.shard(self.worker).connected.add(1);
+                    let shard = server.state.shard(self.worker);
+                    let counter = if is_data { &shard.data_flows } else { &shard.connected };
+                    counter.add(1);
                     let has_failed_over =
                         choice.connected(service, &clients, position, &mut lease, self.unix);
                     if has_failed_over {
                         service.state.shard(self.worker).failovers.add(1);
                     }
                     let home = continuation.and_then(|it| it.home).filter(|home| *home != position);
-                    return Some(Flow { home, ..Flow::new(socket, lease, position, now) });
+                    return Some(Flow { is_data, home, ..Flow::new(socket, lease, position, now) });
                 }
                 Err(error) => {
                     server.state.shard(self.worker).failed.add(1);
@@ -187,10 +194,11 @@ impl Udp {
         server: &ServerPlan,
         service: &ServicePlan,
         client: SocketAddr,
+        port: Option<u16>,
         host: &impl Host,
         now: Time,
     ) -> io::Result<SocketId> {
-        let target = server.address.inet().ok_or(io::ErrorKind::Unsupported)?;
+        let target = server.target(server.address.inet().ok_or(io::ErrorKind::Unsupported)?, port);
         let origins = [origin(server, service, target, client)?, Origin::Kernel { v6: target.is_ipv6() }];
         let connect = |sockets: &mut Sockets| {
             let connect = |origin| sockets.connect(Peer { target, origin }, host.returned_all_events(), now);
@@ -245,12 +253,15 @@ impl Udp {
         let service = &listening.service;
         let server = &service.servers[flow.server];
         let failure = Failure::of(error);
-        let is_evidence = !service.settings.quirks.fixed_blacklist && !is_local(error);
-        server.state.shard(self.worker).failed.add(1);
+        let is_closed_port = flow.is_data && !is_local(error);
+        let is_evidence = !service.settings.quirks.fixed_blacklist && !is_local(error) && !is_closed_port;
         if is_evidence {
             service.report(flow.server, Evidence::Failed(failure), now);
         }
-        host.failed(service, flow.server, error, now);
+        if !is_closed_port {
+            server.state.shard(self.worker).failed.add(1);
+            host.failed(service, flow.server, error, now);
+        }
         // The path to a host may return in a moment (RFC 1122 section 3.2.2.1), so such a flow stays until it is stranded.
         let is_unreachable =
             matches!(error.kind(), io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable);
@@ -298,7 +309,7 @@ impl Udp {
             let failed = after == Some(AfterFlow::Close);
             let end = if failed { End::new(By::Server, Phase::Data) } else { End::NORMAL };
             service.state.shard(self.worker).count_end(now.since(flow.begun), end);
-            outcomes::record(Outcome::of_end(end.by), service, self.worker, now);
+            outcomes::record(outcome(&flow, end), service, self.worker, now);
             if service.is_logged {
                 self.log_records.push((Arc::clone(service), record(key.client, Some(&flow), end, now)));
             }
@@ -329,6 +340,10 @@ fn next_retry(service: &ServicePlan, flow: &Flow, now: Time) -> Option<Continuat
     })
 }
 
+fn outcome(flow: &Flow, end: End) -> Outcome {
+    if flow.is_data && end.by == By::Server { Outcome::ClosedPort } else { Outcome::of_end(end.by) }
+}
+
 /// The log record of a flow; `flow` is `None` if no server took the client.
 fn record(client: SocketAddr, flow: Option<&Flow>, end: End, now: Time) -> Record {
     let response = flow.filter(|flow| flow.responses > 0).map(|flow| flow.first_response.since(flow.begun));
@@ -345,7 +360,7 @@ fn record(client: SocketAddr, flow: Option<&Flow>, end: End, now: Time) -> Recor
         to_client: flow.map_or(0, |flow| flow.to_client),
         from_client: flow.map_or(0, |flow| flow.from_client),
         end,
-        outcome: flow.map(|_| Outcome::of_end(end.by)),
+        outcome: flow.map(|flow| outcome(flow, end)),
         status: 0,
         tls: "",
     }

@@ -105,6 +105,8 @@ struct Flow {
     lease: Lease,
     /// The position of the flow's server in the service.
     server: usize,
+    /// Whether it goes to a data port, so that its fate says nothing about the server.
+    is_data: bool,
     /// The failed server that the flow has left, and returns to unless it gets a response first.
     home: Option<usize>,
     /// Bytes so far.
@@ -130,6 +132,7 @@ impl Flow {
             socket,
             lease,
             server,
+            is_data: false,
             home: None,
             to_client: 0,
             from_client: 0,
@@ -342,14 +345,24 @@ impl Udp {
         self.listeners.iter().flatten().map(|listening| (listening.at, &listening.socket))
     }
 
-    /// Makes `service` the service for new flows at this address. Flows whose server it still has continue;
-    /// the others end.
-    pub(super) fn serve(&mut self, at: SocketAddr, service: &Arc<ServicePlan>, now: Time) {
+    /// Gives each listener the service that `service_at` has for its address, if any. Flows whose server that still has
+    /// continue; the others end.
+    pub(super) fn serve<'p>(
+        &mut self,
+        service_at: impl Fn(SocketAddr) -> Option<&'p Arc<ServicePlan>>,
+        now: Time,
+    ) {
         for index in 0..self.listeners.len() {
-            let Some(known) = self.listeners[index].as_ref().filter(|known| known.at == at) else { continue };
+            let Some(known) = self.listeners[index].as_ref() else { continue };
+            let Some(service) = service_at(known.at) else { continue };
             let before = Arc::clone(&known.service);
-            let position =
-                |former: usize| service.servers.iter().position(|server| server.is(&before.servers[former]));
+            let position = |former: usize| {
+                let former = &before.servers[former];
+                service
+                    .servers
+                    .iter()
+                    .position(|it| it.is(former) && it.settings.same_port == former.settings.same_port)
+            };
             // The flows end with the old service, because their server positions refer to it.
             self.end_matching(index, now, |_, flow| position(flow.server).is_none());
             if let Some(listening) = &mut self.listeners[index] {
@@ -522,9 +535,13 @@ impl Udp {
             if flow.responses == 0 {
                 flow.first_response = now;
                 listening.service.state.shard(self.worker).first_byte.add(now.since(flow.begun));
-                flow.lease.server().shard(self.worker).count_first_byte(now.since(flow.begun));
+                if !flow.is_data {
+                    flow.lease.server().shard(self.worker).count_first_byte(now.since(flow.begun));
+                }
             }
-            flow.lease.server().report(Evidence::Works, &listening.service.settings, now);
+            if !flow.is_data {
+                flow.lease.server().report(Evidence::Works, &listening.service.settings, now);
+            }
             flow.home = None;
             flow.pending = None;
             flow.waiting_since = None;

@@ -20,6 +20,8 @@ pub(crate) struct Downstream<'a> {
     pub(crate) peer: SocketAddr,
     pub(crate) sticky_key: IpAddr,
     pub(crate) destination: Destination<'a>,
+    /// The port that the client has used, if a server has the port `*`.
+    pub(crate) port: Option<u16>,
     pub(crate) presence: Presence<'a>,
     /// The protocol that a relayed client has negotiated, which its server has to speak too.
     pub(crate) alpn: Option<&'a [u8]>,

@@ -104,7 +104,9 @@ impl Upstream {
     /// Looks the client up in the sticky table, and counts it against `client_rate`.
     pub(crate) fn new(downstream: &Downstream<'_>, local: &WorkerLocal) -> Self {
         let (service, client) = (downstream.service, (downstream.peer, downstream.sticky_key));
-        let choice = Choice::begin(service, &local.worker.clients, client, local.now, local.unix(service));
+        let mut choice =
+            Choice::begin(service, &local.worker.clients, client, local.now, local.unix(service));
+        choice.set_port(downstream.port);
         Self::with_choice(choice)
     }
 
@@ -256,7 +258,7 @@ impl Upstream {
             if let Some(reuse) = downstream.reuse
                 && let Some(connection) = local.requests.pool.checkout(service, position, reuse, local.now)
             {
-                self.confirm(&mut lease, service, local);
+                self.confirm(&mut lease, downstream, local);
                 return Progress::Pooled { connection, lease, position };
             }
             downstream.lifecycle.on_select(local.now);
@@ -279,6 +281,9 @@ impl Upstream {
                 }
                 Err(failure) => {
                     drop(lease);
+                    if let Some(refusal) = self.closed_data_port(&failure, downstream) {
+                        return refusal;
+                    }
                     self.record_failure(&failure, downstream, local);
                     if let Failure::Local(error) = failure {
                         local_error = Some(error);
@@ -345,7 +350,10 @@ impl Upstream {
         match local.with_buffers(|buffers, _| attempt.tls_handshake(&mut buffers.scratch)) {
             Ok(tls::Handshake::NeedsInput) => Progress::Pending,
             Ok(tls::Handshake::Done) => self.establish(downstream, local),
-            Err(Failure::Server(error)) if sends_host(self.server(downstream.service)) => {
+            Err(Failure::Server(error))
+                if sends_host(self.server(downstream.service))
+                    && !downstream.service.is_data_port(self.position as usize, downstream.port) =>
+            {
                 self.skip_for_host(&error, downstream, local)
             }
             Err(failure) => self.fail_over(&failure, downstream, local),
@@ -382,16 +390,18 @@ impl Upstream {
         let worker = local.worker.index;
         downstream.lifecycle.on_connect(local.now, service.http.is_some(), service.state.shard(worker));
         self.server(service).state.shard(worker).connected.add(1);
-        self.confirm(&mut lease, service, local);
+        self.confirm(&mut lease, downstream, local);
         Progress::Connected(ServerConnection::new(stream, lease, self.position, service, local))
     }
 
     /// Records that the client has got the selected server.
-    fn confirm(&self, lease: &mut Lease, service: &ServicePlan, local: &WorkerLocal) {
-        let (worker, position) = (&local.worker, self.position as usize);
+    fn confirm(&self, lease: &mut Lease, downstream: &Downstream<'_>, local: &WorkerLocal) {
+        let (service, worker, position) = (downstream.service, &local.worker, self.position as usize);
         let has_failed_over =
             self.choice.connected(service, &worker.clients, position, lease, local.unix(service));
-        if lease.server().report(Evidence::Works, &service.settings, local.now) == Change::Recovered {
+        if !service.is_data_port(position, downstream.port)
+            && lease.server().report(Evidence::Works, &service.settings, local.now) == Change::Recovered
+        {
             events::server_recovered(service, self.server(service), worker);
         }
         if has_failed_over {
@@ -407,8 +417,23 @@ impl Upstream {
         local: &mut WorkerLocal,
     ) -> Progress {
         self.take_attempt(local);
+        if let Some(refusal) = self.closed_data_port(failure, downstream) {
+            return refusal;
+        }
         self.record_failure(failure, downstream, local);
         self.connect(downstream, local)
+    }
+
+    /// The end of a client whose server has failed it at a data port. That says nothing about the server, and no other
+    /// one has the client's session. A firewall may turn the refusal into a timeout.
+    fn closed_data_port(&self, failure: &Failure, downstream: &mut Downstream<'_>) -> Option<Progress> {
+        let is_data_port = downstream.service.is_data_port(self.position as usize, downstream.port);
+        if !is_data_port || matches!(failure, Failure::Local(_)) {
+            return None;
+        }
+        downstream.lifecycle.on_connect_failure(failure.blame());
+        let why = NoServer { closed_port: true, ..NoServer::default() };
+        Some(Progress::Unavailable(Unavailable { why, local_error: None }))
     }
 
     fn record_failure(
@@ -522,7 +547,9 @@ fn open_socket(
     let source =
         *server.source.as_ref().map_err(|reason| Failure::Local(io::Error::other(reason.to_string())))?;
     let fd = match &server.address {
-        Endpoint::Inet(address) => connect_tcp(server, *address, source, downstream, local)?,
+        Endpoint::Inet(address) => {
+            connect_tcp(server, server.target(*address, downstream.port), source, downstream, local)?
+        }
         Endpoint::Unix(path) => stream::connect_unix(path).map_err(Failure::classify)?,
         Endpoint::Range(_) | Endpoint::Named(_) => {
             return Err(Failure::Local(io::ErrorKind::AddrNotAvailable.into()));
@@ -549,7 +576,8 @@ fn connect_tcp(
     let sends_first = server.settings.proxy_protocol
         || server.tls.is_some()
         || downstream.has_data
-        || service.state.shard(local.worker.index).is_client_first();
+        // The ports of one server may differ in who speaks first.
+        || (!server.settings.same_port && service.state.shard(local.worker.index).is_client_first());
     let connect = if sends_first { stream::connect_to_speak } else { stream::connect };
     let connect = |origin| connect(address, origin);
     let connected = match origin {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::Connection;
+use cygnet_netlink::netfilter::forward::find_endpoint;
 use cygnet_traffic::availability::{Change, Evidence, Failure};
 use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServicePlan};
 
@@ -31,15 +32,16 @@ struct Upstream<'p> {
 }
 
 impl<'p> Upstream<'p> {
-    /// `None` if the plan lacks the server, or its service has no blacklist.
+    /// `None` if the plan lacks the server, its service has no blacklist, or `address` is a data port.
     fn find(plan: &'p Plan, service: &str, address: SocketAddr) -> Option<Self> {
         let service = plan.service(service).filter(|service| !service.settings.blacklist.is_zero())?;
         let server = service.regular().iter().find(|server| server.address.inet() == Some(address))?;
-        Some(Self { service, server, address })
+        let is_data_port = service.settings.is_data_port(&server.settings, address.port());
+        (!is_data_port).then_some(Self { service, server, address })
     }
 
     fn of(plan: &'p Plan, listen: &Listen, flow: &Connection) -> Option<Self> {
-        Self::find(plan, listen.get(&(flow.transport, flow.service))?, flow.server)
+        Self::find(plan, find_endpoint(listen, flow.transport, flow.service)?.1, flow.server)
     }
 
     /// Whether another server could take the clients, unless it is blacklisted.

@@ -8,7 +8,7 @@ use cygnet_config::model::Transport;
 use cygnet_ha::events::Fault;
 use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::{Connection, Table};
-use cygnet_netlink::netfilter::forward::{Sample, Sampler, Sampling};
+use cygnet_netlink::netfilter::forward::{Sample, Sampler, Sampling, find_endpoint};
 use cygnet_traffic::availability::Evidence;
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::{Plan, ServicePlan};
@@ -118,20 +118,28 @@ impl UdpFailures {
         });
         let stranded = self.flows.take_stranded(self.read_at, replaced);
         if stranded != Stranded::default()
-            && let Err(error) = end(handles, listen, &stranded)
+            && let Err(error) = end(handles, plan, listen, &stranded)
         {
             handles.node.events.raise(&NOT_MOVED, error);
         }
     }
 }
 
-fn end(Handles { node, state, .. }: &Handles, listen: &Listen, stranded: &Stranded) -> io::Result<()> {
+fn end(
+    Handles { node, state, .. }: &Handles,
+    plan: &Plan,
+    listen: &Listen,
+    stranded: &Stranded,
+) -> io::Result<()> {
     let table = Table::open()?;
     let mut flows = table.count(&stranded.flows)?;
     if !stranded.servers.is_empty() {
         let has_stopped = |flow: &Connection| {
-            let Some(service) = listen.get(&(flow.transport, flow.service)) else { return false };
-            stranded.servers.iter().any(|(name, server)| *server == flow.server && **name == **service)
+            let Some((_, service)) = find_endpoint(listen, flow.transport, flow.service) else {
+                return false;
+            };
+            let address = rules::server_address(plan, service, flow.service, flow.server);
+            stranded.servers.iter().any(|(name, server)| *server == address && **name == **service)
         };
         flows.extend(table.counted(usize::MAX, has_stopped)?);
     }

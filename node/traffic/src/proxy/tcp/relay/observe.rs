@@ -38,14 +38,16 @@ pub(super) fn after(
     local: &WorkerLocal,
 ) {
     let waited = client.lifecycle.waited(local.now);
+    let position = duplex.server.position() as usize;
     let observation = match filter {
         Some(filter) => of_http(filter, turn, duplex, client, waited),
         // The request that began a tunnel has its result already.
         None if client.service.http.is_some() || client.lifecycle.has_succeeded() => None,
+        // A server may close a data connection without a byte, as after an upload or for a stranger.
+        None if client.service.is_data_port(position, client.port()) => None,
         None => of_stream(turn, duplex, client, waited),
     };
     if let Some(observation) = observation {
-        let position = duplex.server.position() as usize;
         let status = if let Observation::Response(status) = observation { status } else { 0 };
         if let Some(outcome) =
             results::record(observation, &client.service, position, &mut client.lifecycle, local)

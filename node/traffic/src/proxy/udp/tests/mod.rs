@@ -120,7 +120,7 @@ impl Stand {
     /// Applies the configuration.
     fn apply(&mut self) {
         let service = self.service();
-        self.udp.serve(self.listen, &service, self.now);
+        self.udp.serve(|at| (at == self.listen).then_some(&service), self.now);
     }
 
     /// One round of the worker's loop; false if nothing was ready.
