@@ -222,6 +222,8 @@ want_examples() {
     want freeradius-utils have radclient
     want rsyslog have rsyslogd
     want xrdp have xrdp
+    want vsftpd have vsftpd
+    want coturn have turnserver
     want redis-sentinel have redis-sentinel
     want patroni have patroni
     want python3-etcd test -e /usr/lib/python3/dist-packages/etcd

@@ -68,7 +68,7 @@ cloud-check: ## the recipes for Hetzner and AWS, against mocks
 	@unshare --map-root-user --net python3 scripts/test/cloud_recipes.py
 
 examples-check: ## all examples with real servers (installs Postfix,
-## Patroni, RabbitMQ, FreeRADIUS, rsyslog and xrdp)
+## Patroni, RabbitMQ, FreeRADIUS, rsyslog, xrdp, vsftpd and coturn)
 	@scripts/deps.sh examples
 	@PROFILE=$(PROFILE) CYGNET_SWITCHES=20 TEST_ARGS="--run-ignored all deployments::" scripts/test/run.sh
 

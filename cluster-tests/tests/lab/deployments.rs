@@ -3,6 +3,7 @@
 mod deposed;
 mod failovers;
 mod others;
+mod port_ranges;
 mod primaries;
 
 use std::fs;

@@ -52,6 +52,7 @@ mod pen;
 mod pen_compat;
 mod pen_limits;
 mod pen_suite;
+mod port_ranges;
 mod ports;
 mod pressure;
 mod probes;
