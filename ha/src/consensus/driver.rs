@@ -250,6 +250,7 @@ impl Driver {
                     applied.config(state);
                 }
                 Outcome::Server { .. } => applied.servers(state),
+                Outcome::Bans { .. } => applied.bans(state),
                 Outcome::Names { .. } => applied.names(state),
                 Outcome::TicketKeyAnnounced { .. } | Outcome::TicketKeyUsed { .. } => {
                     applied.tickets(&self.secrets.tickets(&self.shared, state));

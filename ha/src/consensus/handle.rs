@@ -55,6 +55,8 @@ pub trait Applied: Send {
     fn certificates(&mut self, _certificates: CertificateSet) {}
     /// The addresses of servers' host names have changed.
     fn names(&mut self, _state: &State) {}
+    /// The bans have changed.
+    fn bans(&mut self, _state: &State) {}
     /// The state as a whole is new: at the start, after a snapshot from the leader, and when a fetched log is complete.
     /// No method gets the state of an incomplete log.
     fn restored(&mut self, state: &State);

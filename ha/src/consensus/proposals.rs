@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::handle::{Committed, Handle, ProposeError};
-use crate::state::{ConfirmConfig, Kind, PutConfig, ReturnConfig, SetNames};
+use crate::state::{ConfirmConfig, Kind, PutConfig, ReturnConfig, SetBans, SetNames};
 
 impl Handle {
     /// Makes `put` the configuration of the cluster. Returns when it is committed and applied here.
@@ -51,9 +51,25 @@ impl Handle {
         self.shared.published.load().profiles.get(id).map(|profile| profile.level)
     }
 
+    /// The real addresses of a member's machine in its stored profile.
+    #[must_use]
+    pub fn stored_host_addresses(&self, id: u64) -> Vec<IpAddr> {
+        let published = self.shared.published.load();
+        let addresses = published.profiles.get(id).into_iter().flat_map(|profile| &profile.host_addresses);
+        addresses.filter_map(|address| address.parse().ok()).collect()
+    }
+
     /// Sets the real addresses of the members' machines by node ID, for their profiles.
     pub fn set_host_addresses(&self, addresses: BTreeMap<u64, Vec<IpAddr>>) {
         self.shared.host_addresses.store(Arc::new(addresses));
+    }
+
+    /// Commits bans, or their removal.
+    ///
+    /// # Errors
+    /// The cause and its remedy, within a bounded time.
+    pub async fn set_bans(&self, set: SetBans) -> Result<Committed, ProposeError> {
+        self.propose(Kind::SetBans(set)).await
     }
 
     /// Commits the resolved addresses of servers' host names.

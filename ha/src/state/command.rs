@@ -12,6 +12,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use super::acme::PutAcme;
+use super::bans::{BANS_LEVEL, SetBans};
 use super::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
 use super::chronicle::{BATCH_EVENTS_MAX, TEXT_MAX, WireEvent};
 use super::clients::{ClientExpiry, ClientRecord};
@@ -92,7 +93,7 @@ pub struct Command {
     /// The command itself.
     #[prost(
         oneof = "Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 38"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 38, 39"
     )]
     pub kind: Option<Kind>,
 }
@@ -177,6 +178,9 @@ pub enum Kind {
     /// The same within the limits of level 16.
     #[prost(message, tag = "30")]
     PutLargeAcme(PutAcme),
+    /// Networks are banned, or their bans removed (level 18).
+    #[prost(message, tag = "39")]
+    SetBans(SetBans),
 }
 
 /// A member's listening addresses, and its profile.
@@ -543,6 +547,7 @@ impl Command {
             Some(Kind::SetAddresses(set)) => check_addresses(&set.addresses),
             Some(Kind::SetNames(set)) => set.check(),
             Some(Kind::SetDrain(set)) => set.change.as_ref().map_or(Ok(()), DrainChange::check),
+            Some(Kind::SetBans(set)) => set.check(),
             Some(Kind::SetMachine(set)) => set.check(),
             Some(Kind::PutAcme(put) | Kind::PutLargeAcme(put)) => put.check(),
             Some(
@@ -578,6 +583,7 @@ impl Kind {
             Self::PutConfig(put) if put.text.len() > SMALL_CONFIG_TEXT_MAX => LARGE_LEVEL,
             Self::PutAcme(_) => ACME_LEVEL,
             Self::SetDrain(_) => DRAIN_ORDER_LEVEL,
+            Self::SetBans(_) => BANS_LEVEL,
             Self::SetMachine(_) => MACHINES_LEVEL,
             Self::SetNames(set) => set.level(),
             Self::PutConfig(put) if !put.names.is_empty() => NAMES_LEVEL,

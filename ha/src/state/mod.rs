@@ -4,6 +4,7 @@
 //! equal states.
 
 pub mod acme;
+pub mod bans;
 pub mod certificates;
 pub mod chronicle;
 pub mod clients;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use acme::{AcmeRecord, AcmeRecords, PutAcme};
+pub use bans::{BANS_LEVEL, BANS_MAX, Ban, BanWrite, Bans, SetBans};
 pub use certificates::{Certificates, EncryptedCertificate};
 pub use chronicle::{Chronicle, Remembered, WireEvent};
 pub use clients::{CLIENTS_MAX, ClientExpiry, ClientRecord, Clients};
@@ -71,6 +73,8 @@ pub struct State {
     acme: Arc<AcmeRecords>,
     machines: Machines,
     drain_stamps: DrainStamps,
+    /// Shared with readers, and copied on write.
+    bans: Arc<Bans>,
     results: VecDeque<(Origin, Result<u64, Refusal>)>,
 }
 
@@ -139,6 +143,11 @@ pub enum Outcome {
         /// The configuration version at that moment.
         version: u64,
     },
+    /// The bans have changed.
+    Bans {
+        /// The configuration version at that moment.
+        version: u64,
+    },
     /// These client records were stored; those older than the known ones were dropped.
     Clients(Vec<ClientRecord>),
     /// These clients were removed.
@@ -197,6 +206,15 @@ pub enum Refusal {
     /// Too many machines are drained.
     #[error("{} machines are drained already; make some of them ready first", machines::MACHINES_DRAINED_MAX)]
     TooManyMachines,
+    /// The bans would exceed their limit.
+    #[error(
+        "that would make {wanted} bans, and the limit is {BANS_MAX}; ban whole networks or for a shorter time, or \
+         remove some with `cygnet ban remove`"
+    )]
+    TooManyBans {
+        /// The number of bans with the refused ones.
+        wanted: usize,
+    },
     /// An administrative state that this version does not know.
     #[error("a server state with the number {0} is not known to this version")]
     UnknownAdmin(i32),
@@ -378,6 +396,7 @@ impl State {
     pub fn level(&self) -> u32 {
         match (self.configuration.unconfirmed(), self.members.is_empty()) {
             _ if !self.drain_stamps.is_empty() => DRAIN_ORDER_LEVEL,
+            _ if !self.bans.is_unused() => BANS_LEVEL,
             _ if self.configuration.has_files() => FILES_LEVEL,
             _ if self.configuration.is_large() || self.acme.is_large() => LARGE_LEVEL,
             _ if self.acme.revision() > 0 => ACME_LEVEL,
@@ -418,6 +437,12 @@ impl State {
     #[must_use]
     pub fn drain_stamps(&self) -> &DrainStamps {
         &self.drain_stamps
+    }
+
+    /// The banned networks.
+    #[must_use]
+    pub fn bans(&self) -> &Arc<Bans> {
+        &self.bans
     }
 
     /// Sticky clients.
@@ -577,6 +602,7 @@ impl State {
                 if done { Ok(Outcome::Server { version }) } else { Err(Refusal::TooManyDrained) }
             }
             Kind::SetDrain(set) => self.set_drain(set),
+            Kind::SetBans(set) => Arc::make_mut(&mut self.bans).set(set).map(|()| Outcome::Bans { version }),
             Kind::SetMachine(set) => match self.machines.set(set) {
                 true => Ok(Outcome::Server { version }),
                 false => Err(Refusal::TooManyMachines),
@@ -682,6 +708,7 @@ impl Outcome {
             | Self::Certificates { version }
             | Self::Acme { version }
             | Self::Names { version }
+            | Self::Bans { version }
             | Self::TicketKeyAnnounced { version, .. }
             | Self::TicketKeyUsed { version, .. } => Some(Ok(*version)),
             Self::Refused(refusal) => Some(Err(refusal.clone())),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::acme::{AcmeRecords, WireAcme};
+use super::bans::{Bans, WireBans};
 use super::certificates::{Certificates, WireCertificates};
 use super::chronicle::{Chronicle, WireHistory};
 use super::command::{Dictionary, Origin, WireClientRecord};
@@ -122,6 +123,9 @@ struct Content {
     /// Since snapshot format 9.
     #[prost(message, optional, tag = "17")]
     acme: Option<WireAcme>,
+    /// Since snapshot format 11.
+    #[prost(message, optional, tag = "26")]
+    bans: Option<WireBans>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -287,6 +291,7 @@ impl State {
             drain_stamps: (!self.drain_stamps.is_empty()).then(|| self.drain_stamps.clone()),
             machines: self.machines.to_wire(),
             acme: (self.acme.revision() > 0).then(|| self.acme.to_wire()),
+            bans: (!self.bans.is_unused()).then(|| self.bans.to_wire()),
         }
     }
 
@@ -339,6 +344,7 @@ impl State {
             return Err(wrong("too many drained machines"));
         }
         state.drain_stamps = content.drain_stamps.unwrap_or_default();
+        state.bans = Arc::new(content.bans.as_ref().map(Bans::from_wire).unwrap_or_default());
         if let Some(acme) = content.acme {
             state.acme = Arc::new(AcmeRecords::from_wire(acme).ok_or_else(|| wrong("the ACME records"))?);
         }

@@ -129,6 +129,7 @@ fn name(kind: &Kind) -> &'static str {
         Kind::SetAddresses(_) => "set-addresses",
         Kind::SetNames(_) => "set-names",
         Kind::SetDrain(_) => "set-drain",
+        Kind::SetBans(_) => "set-bans",
         Kind::SetMachine(_) => "set-machine",
         Kind::PutAcme(_) => "put-acme",
         Kind::PutLargeAcme(_) => "put-large-acme",
