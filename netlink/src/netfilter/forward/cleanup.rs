@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use super::endpoint::overlaps;
+use super::bans::BAN_TABLE;
 use super::journal::Journal;
 use super::reject::REJECT_TABLE;
 use super::router::Router;
@@ -12,7 +13,7 @@ use super::{Change, OURS};
 use crate::netfilter::nft::{Kernel, Table};
 use crate::netfilter::{conntrack, steer};
 
-const TABLES: [Table; 3] = [OURS, REJECT_TABLE, TAP_TABLE];
+const TABLES: [Table; 4] = [OURS, REJECT_TABLE, TAP_TABLE, BAN_TABLE];
 
 /// The result of a clean-up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

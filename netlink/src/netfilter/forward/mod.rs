@@ -6,6 +6,7 @@
 //! name without our comment belongs to another program, and is never changed.
 
 mod access;
+mod bans;
 mod cleanup;
 mod counters;
 mod direct;
@@ -38,6 +39,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use bans::{BanRules, BanSettings, ServicePorts};
 pub use cleanup::{Removed, has_traces, remove, remove_all, stop_forwarding};
 pub use endpoint::{Endpoint, find_endpoint};
 pub use firewall::Firewall;

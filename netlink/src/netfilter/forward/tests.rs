@@ -1,3 +1,4 @@
+mod bans;
 mod direct;
 mod guesses;
 mod lab;

@@ -198,6 +198,14 @@ impl<'a, 'b> Rule<'a, 'b> {
         })
     }
 
+    /// Matches if the first register is in the set with this name.
+    pub(crate) fn lookup_named(&mut self, set: &str) -> &mut Self {
+        self.expression("lookup", |it| {
+            it.text(1, set);
+            it.number(2, FIRST);
+        })
+    }
+
     /// Looks up register `from` in a map, and loads the value into `to`.
     pub(crate) fn map(&mut self, map: Anonymous, from: u32, to: u32) -> &mut Self {
         self.expression("lookup", |it| {

@@ -189,17 +189,51 @@ pub(crate) fn new_dynamic(
     key: Type,
     (size, timeout): (u32, Option<Duration>),
 ) {
-    let (id, (kind, length)) = (batch.sequence(), key.layout(family));
-    batch.push(MessageType::NewSet, family, |it| {
-        it.text(2, name);
+    create_named(batch, family, name, key, |it| {
         it.number(3, DYNAMIC | timeout.map_or(0, |_| TIMEOUT));
-        it.number(4, kind);
-        it.number(5, length);
         it.nest(9, |description| description.number(1, size));
-        it.number(10, id);
         if let Some(timeout) = timeout {
             it.bytes(11, &u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).to_be_bytes());
         }
+    });
+}
+
+/// Creates an empty set with a name, which grows with [`change_named`].
+pub(crate) fn new_named(batch: &mut Batch, family: Family, name: &str, key: Type) {
+    create_named(batch, family, name, key, |_| {});
+}
+
+/// Adds keys to a set with a name, or deletes them.
+pub(crate) fn change_named(
+    batch: &mut Batch,
+    family: Family,
+    change: MessageType,
+    name: &str,
+    keys: &[Vec<u8>],
+) {
+    for some in keys.chunks(ELEMENTS_IN_MESSAGE) {
+        batch.push(change, family, |it| {
+            it.text(2, name);
+            it.nest(3, |list| some.iter().for_each(|key| list.nest(ITEM, |element| value(element, 1, key))));
+        });
+    }
+}
+
+fn create_named(
+    batch: &mut Batch,
+    family: Family,
+    name: &str,
+    key: Type,
+    more: impl FnOnce(&mut Attributes<'_>),
+) {
+    let id = batch.sequence();
+    let (kind, length) = key.layout(family);
+    batch.push(MessageType::NewSet, family, |it| {
+        it.text(2, name);
+        it.number(4, kind);
+        it.number(5, length);
+        it.number(10, id);
+        more(it);
     });
 }
 
