@@ -178,6 +178,11 @@ pub(super) fn file_error(verb: &str, path: &Path, error: &std::io::Error) -> Api
 
 /// Reads up to the maximum length of a configuration, also from a pipe.
 fn read_file(path: &Path) -> Result<ConfigText, ApiError> {
+    Ok(ConfigText::new(read_text(path)?, path.display().to_string()))
+}
+
+/// Reads a text in any usual encoding; `-` is standard input.
+pub(super) fn read_text(path: &Path) -> Result<String, ApiError> {
     let file = path.display().to_string();
     let fail = |what: &str, remedy: &str| {
         ApiError::new(ErrorCode::Error, format!("cannot read {file}: {what}"), remedy)
@@ -194,8 +199,7 @@ fn read_file(path: &Path) -> Result<ConfigText, ApiError> {
         let what = format!("it has more than {} MiB, which is the limit", TEXT_BYTES_MAX >> 20);
         return Err(fail(&what, "is it the right file?"));
     }
-    let text = cygnet_config::text_of(bytes).map_err(|reason| fail(reason, "save it as UTF-8"))?;
-    Ok(ConfigText::new(text, file))
+    cygnet_config::text_of(bytes).map_err(|reason| fail(reason, "save it as UTF-8"))
 }
 
 /// Notes about settings that are valid but probably mistakes.

@@ -11,7 +11,7 @@ use super::{Cli, Session};
 pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Run and configure", &["run", "reload", "config", "certificate", "password", "hook"]),
     ("Observe", &["status", "top", "events", "why"]),
-    ("Traffic", &["service", "server", "connections", "clients"]),
+    ("Traffic", &["service", "server", "connections", "clients", "ban"]),
     ("Failover and maintenance", &["vip", "node", "switchover", "drill", "upgrade", "forward"]),
     ("Cluster and access", &["cluster", "token", "access"]),
     ("Other", &["report", "completions", "version"]),

@@ -4,6 +4,7 @@
 //! `guard` to the crates below.
 
 mod access;
+mod ban;
 mod certificate;
 mod client;
 mod clients;
@@ -140,6 +141,8 @@ enum Command {
     Clients(clients::ClientsArgs),
     /// List and close open connections
     Connections(connections::ConnectionsArgs),
+    /// Refuse clients on all nodes for a time
+    Ban(ban::BanArgs),
     /// Show problems, services, the busiest clients and events, live
     Top(top::TopArgs),
     /// Show the events of this node or of the cluster
@@ -404,6 +407,7 @@ fn dispatch(command: &Command, session: &mut Session<'_>) -> Outcome {
         Command::Server(args) => server::run(args, session),
         Command::Clients(args) => clients::run(args, session),
         Command::Connections(args) => connections::run(args, session),
+        Command::Ban(args) => ban::run(args, session),
         Command::Top(args) => top::run(args, session),
         Command::Events(args) => events::run(args, session),
         Command::Why(args) => why::run(args, session),

@@ -37,7 +37,7 @@ mod tls_stamps;
 mod unknown_hosts;
 mod warnings;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -47,6 +47,7 @@ use std::time::Duration;
 
 use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Http, PortRange, Server, Service, Transport};
 use cygnet_ha::time::Time;
+use ipnet::IpNet;
 
 use crate::access::Permits;
 use crate::availability::{self, Change, Evidence, Trial};
@@ -372,6 +373,26 @@ impl Plan {
     #[must_use]
     pub fn identities(&self) -> Identities {
         Identities::of(self.services.iter().map(|service| &*service.settings))
+    }
+
+    /// The networks in `trusted_proxies` and `accept_proxy`, each with a service that trusts it. A network of all
+    /// addresses names no proxy, and is left out.
+    #[must_use]
+    pub fn trusted_networks(&self) -> BTreeMap<IpNet, Arc<str>> {
+        let mut networks = BTreeMap::new();
+        let mut seen = HashSet::new();
+        for service in &self.services {
+            let mut add = |list: &dyn Permits| {
+                if seen.insert(std::ptr::from_ref(list).cast::<()>()) {
+                    for network in list.named_networks().into_iter().filter(|it| it.prefix_len() > 0) {
+                        networks.entry(network).or_insert_with(|| Arc::clone(&service.name));
+                    }
+                }
+            };
+            service.fronts.iter().for_each(|list| add(&**list));
+            service.rules.iter().for_each(|rules| rules.for_each_proxy_list(&mut add));
+        }
+        networks
     }
 
     /// Why a service refuses clients on this node although it listens. `now`: seconds since 1970.

@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod acme;
+pub(crate) mod bans;
 pub mod certificates;
 pub mod clients;
 pub mod cluster;

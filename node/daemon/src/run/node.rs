@@ -16,6 +16,9 @@ use super::start::Parts;
 use crate::base::api;
 use crate::base::costly;
 use crate::features::acme::{self, Acme};
+use crate::features::bans::enforcer::Enforcer;
+use crate::features::bans::store::BanStore;
+use crate::features::bans::{self, BanCommands};
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::certificates::lifecycle::CertificatesInUse;
 use crate::features::certificates::store::CertificateStore;
@@ -71,6 +74,7 @@ pub(super) struct Node {
     acme: Arc<Acme>,
     /// Taken when the tasks start.
     acme_driver: Mutex<Option<acme::Driver>>,
+    bans: Arc<BanCommands>,
     pub(super) cluster_file: Arc<ClusterFile>,
     configuration: Arc<ConfigManager>,
     connections: Arc<OpenConnections>,
@@ -102,7 +106,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(parts: Parts, upgrade: Arc<UpgradeState>, layout: Layout) -> Self {
-        let Parts { node, traffic, security, kept, health, overlay, sockets } = parts;
+        let Parts { node, traffic, security, kept, health, overlay, bans, sockets } = parts;
         let is_upgrade = node.is_upgrade();
         let (node, old) = (Arc::new(node), upgrade.old.clone());
         let (health, forward) = (Arc::new(health), Arc::new(ForwardState::new(is_upgrade)));
@@ -111,12 +115,23 @@ impl Node {
         let (transparent, unserved_vips) = (Arc::<Transparent>::default(), watch::Sender::default());
         let cluster_file = Arc::new(ClusterFile::new(node.clone(), layout.source.clone()));
         let peers = Arc::new(Peers::new(node.clone()));
-        let probes = Arc::new(Probes::new(node.clone(), peers.clone()));
+        let probes = Arc::new(Probes::new(node.clone(), traffic.clone(), peers.clone()));
         let names = Arc::new(HostNames::new(node.clone()));
         let hooks = Arc::new(Hooks::new(node.clone(), kept.clone()));
         certificates::local::restore(&node, &kept.local);
         let (acme_driver, acme) = acme::Driver::new(node.clone(), kept.clone());
         let acme = Arc::new(acme);
+        let ban_store = Arc::new(BanStore::new(node.clone(), bans));
+        let enforcer = traffic.clone().map(|traffic| {
+            Enforcer::start(
+                node.clone(),
+                traffic,
+                ban_store.clone(),
+                dsr.clone(),
+                forward.clone(),
+                old.clone(),
+            )
+        });
         let connections = Arc::new(OpenConnections {
             node: node.clone(),
             traffic: traffic.clone(),
@@ -144,6 +159,7 @@ impl Node {
             traffic: traffic.clone(),
             servers: servers.clone(),
             health: health.clone(),
+            bans: ban_store.clone(),
             local_files: Arc::default(),
             expiry: expiry.clone(),
             acme: acme.clone(),
@@ -219,6 +235,12 @@ impl Node {
                 switchover: switchover.clone(),
                 connections: connections.clone(),
                 upgrade: upgrade.clone(),
+            }),
+            bans: Arc::new(BanCommands {
+                node: node.clone(),
+                peers: peers.clone(),
+                store: ban_store,
+                enforcer,
             }),
             drills: Arc::new(Drills::new(node.clone(), switchover.clone(), peers.clone(), upgrade.clone())),
             load: Arc::new(LoadHistory {
@@ -297,6 +319,7 @@ impl Node {
                 acme: self.acme.clone(),
             })),
             acme::routes::routes(self.acme.clone()),
+            bans::routes::routes(self.bans.clone()),
             clients::routes::routes(self.traffic.as_ref().map(|traffic| traffic.clients.clone())),
             cluster::routes::routes(node.clone(), self.drain.clone()),
             configuration::routes::routes(self.configuration.clone()),
@@ -413,6 +436,10 @@ impl Node {
         tasks.spawn(self.when_in_charge(probes::driver::run(self.probes.clone())));
         tasks.spawn(servers::losses::report(self.servers.clone(), self.peers.clone()));
         tasks.spawn(self.when_in_charge(self.servers.drains.clone().commit_pending()));
+        tasks.spawn(self.when_in_charge(self.bans.store.clone().commit_pending()));
+        if let Some(enforcer) = self.bans.enforcer.clone() {
+            tasks.spawn(self.when_in_charge(enforcer.run()));
+        }
         tasks.spawn(self.when_in_charge(self.transparent.clone().run(node())));
         tasks.spawn(watch_mode::run(node(), self.unserved_vips.clone()));
         tasks.spawn(node_check::run(node(), self.kept.clone(), self.servers.unassignable.clone()));
@@ -505,6 +532,9 @@ impl Node {
             PeerRequest::CheckDrain => Ok(PeerResponse::DrainObjection(self.drain.objection())),
             PeerRequest::PendingDrain(drain) => {
                 self.servers.drains.receive(drain).await.map(|()| PeerResponse::DrainApplied)
+            }
+            PeerRequest::EnforceBans(pending) => {
+                self.bans.serve_peer(pending).await.map(PeerResponse::BansEnforced)
             }
             PeerRequest::Responses => Ok(PeerResponse::Responses(self.responses.recent_here())),
             PeerRequest::Stats => return self.stats.read_for_peer(None).await.map(PeerResponse::Stats),

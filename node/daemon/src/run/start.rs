@@ -11,7 +11,7 @@ use cygnet_config::model::{Member, NodeConfig, Source};
 use cygnet_config::virtual_source;
 use cygnet_ha::consensus;
 use cygnet_ha::events::EventLog;
-use cygnet_ha::state::FEATURE_LEVEL;
+use cygnet_ha::state::{Bans, FEATURE_LEVEL};
 use cygnet_ha::vip::driver::{DriverSettings, SendMessage, VipHandle};
 use cygnet_netlink::guard::Guard;
 use cygnet_traffic::clients::ClientTable;
@@ -47,6 +47,7 @@ pub(super) struct Parts {
     pub(super) kept: Arc<KeptCertificates>,
     pub(super) health: Monitor,
     pub(super) overlay: Overlay,
+    pub(super) bans: watch::Receiver<Arc<Bans>>,
     pub(super) sockets: InheritedSockets,
 }
 
@@ -65,6 +66,7 @@ pub(super) async fn open(
     let kept: Arc<KeptCertificates> = Arc::default();
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
     let overlay = replica.overlay();
+    let bans = replica.committed_bans();
     let Inheritance { sockets, peers, state: inherited, sticky, level } = inheritance;
     kept.inherited.store(Arc::new(inherited.of::<CertificatesInUse>().unwrap_or_default()));
     let security = identity::security(config)?;
@@ -121,7 +123,7 @@ pub(super) async fn open(
         observer: Observer::new(inherited.of::<NodeContext>().unwrap_or_default()).into(),
         inherited,
     };
-    Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health, overlay, sockets })
+    Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health, overlay, bans, sockets })
 }
 
 fn open_log(

@@ -3,6 +3,7 @@
 
 pub mod ability;
 pub mod context;
+pub(crate) mod deferred;
 pub mod drained_machines;
 pub mod handover;
 pub mod lifecycle;

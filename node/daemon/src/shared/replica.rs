@@ -4,8 +4,8 @@ use std::sync::{Arc, Weak};
 
 use cygnet_ha::consensus::{Applied, CertificateSet, TicketSet};
 use cygnet_ha::state::{
-    Admin, ClientExpiry, ClientRecord, Configuration, DrainChange, DrainStamps, Machines, Names, Servers,
-    State,
+    Admin, Bans, ClientExpiry, ClientRecord, Configuration, DrainChange, DrainStamps, Machines, Names,
+    Servers, State,
 };
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan;
@@ -99,6 +99,8 @@ impl Overlay {
 /// Receives applied entries on the log's own thread: it only swaps a pointer or fills slots, and never waits.
 pub(crate) struct Replica {
     published: Arc<watch::Sender<Arc<Replicated>>>,
+    /// Apart from `published`, so that a ban does not wake the reconciler.
+    bans: watch::Sender<Arc<Bans>>,
     clients: Option<Arc<ClientTable>>,
     tickets: Option<Arc<Tickets>>,
     kept: Arc<KeptCertificates>,
@@ -113,11 +115,18 @@ impl Replica {
         kept: Arc<KeptCertificates>,
     ) -> (Self, watch::Receiver<Arc<Replicated>>) {
         let (published, replicated) = watch::channel(Arc::default());
-        (Self { published: Arc::new(published), clients, tickets, kept }, replicated)
+        (
+            Self { published: Arc::new(published), bans: watch::Sender::default(), clients, tickets, kept },
+            replicated,
+        )
     }
 
     pub(crate) fn overlay(&self) -> Overlay {
         Overlay(Arc::downgrade(&self.published))
+    }
+
+    pub(crate) fn committed_bans(&self) -> watch::Receiver<Arc<Bans>> {
+        self.bans.subscribe()
     }
 
     fn publish(&self, state: &State) {
@@ -153,6 +162,10 @@ impl Applied for Replica {
         self.publish(state);
     }
 
+    fn bans(&mut self, state: &State) {
+        self.bans.send_replace(Arc::clone(state.bans()));
+    }
+
     fn clients(&mut self, facts: &[ClientRecord]) {
         self.insert_clients(facts.iter());
     }
@@ -174,6 +187,8 @@ impl Applied for Replica {
     }
 
     fn restored(&mut self, state: &State) {
+        // The start waits for the configuration, and must find the bans then.
+        self.bans(state);
         self.publish(state);
         for entry in state.clients().iter() {
             self.insert_clients(std::iter::once(&entry));

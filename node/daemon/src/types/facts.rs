@@ -170,6 +170,9 @@ pub struct ConfigFacts {
     /// The settings of servers that are in effect here, and wait for a quorum.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_drains: Vec<String>,
+    /// The number of such bans and removals of bans.
+    #[serde(default, skip_serializing_if = "crate::types::report::is_zero")]
+    pub pending_bans: u64,
 }
 
 impl ConfigFacts {

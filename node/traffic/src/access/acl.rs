@@ -10,10 +10,11 @@
 //! networks have at most 33 masks (IPv6: 129 prefixes); with many odd masks it becomes a linear search. The
 //! country is looked up at most once, and only if an entry with a country could still decide.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use cygnet_config::model::{Acl, AclMatch};
+use ipnet::IpNet;
 
 use super::Permits;
 use super::geo::Countries;
@@ -86,6 +87,26 @@ impl Permits for AccessList {
 
     fn lacks_countries(&self) -> bool {
         !self.country_entries.is_empty() && self.countries.as_ref().is_some_and(|it| !it.is_known())
+    }
+
+    fn named_networks(&self) -> Vec<IpNet> {
+        let mut networks = Vec::new();
+        let mut add = |address: IpAddr, prefix: u32, entry: u32| {
+            if self.permits.get(entry as usize) == Some(&true) {
+                networks.extend(IpNet::new(address, prefix as u8));
+            }
+        };
+        for group in &self.v4 {
+            for &(address, entry) in &group.entries {
+                add(Ipv4Addr::from_bits(address).into(), group.mask.leading_ones(), entry);
+            }
+        }
+        for group in &self.v6 {
+            for &(address, entry) in &group.entries {
+                add(Ipv6Addr::from_bits(address).into(), group.mask.leading_ones(), entry);
+            }
+        }
+        networks
     }
 
     fn verdict(&self, client: IpAddr) -> Option<bool> {

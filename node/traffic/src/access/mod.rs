@@ -1,10 +1,13 @@
-//! Access control for services: access lists by address and by country, and passwords.
+//! Access control for services: access lists by address and by country, bans, and passwords.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use ipnet::IpNet;
+
 pub mod acl;
+pub mod bans;
 pub mod geo;
 pub(crate) mod leaks;
 pub mod passwords;
@@ -22,6 +25,11 @@ pub trait Permits: fmt::Debug + Send + Sync {
     /// Whether the list names countries, and their database could not be read.
     fn lacks_countries(&self) -> bool {
         false
+    }
+
+    /// The networks of the entries that permit.
+    fn named_networks(&self) -> Vec<IpNet> {
+        Vec::new()
     }
 }
 

@@ -101,6 +101,8 @@ pub enum QueueEnd {
 pub struct NoServer {
     /// The service does not permit this client.
     pub denied: bool,
+    /// The client is denied because it is banned.
+    pub is_banned: bool,
     /// This client has exceeded `client_rate`.
     pub rate_limited: Option<IpAddr>,
     /// The client's server has not accepted it at a data port, which no other server would have open.
@@ -131,6 +133,9 @@ impl fmt::Display for NoServer {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(client) = self.rate_limited {
             return write!(out, "{client} makes more connections than its `client_rate` allows");
+        }
+        if self.is_banned {
+            return out.write_str("the client is banned (`cygnet ban list`)");
         }
         if self.denied {
             return out.write_str("the access list of the service denies the client");
@@ -167,6 +172,12 @@ impl fmt::Display for NoServer {
 }
 
 impl NoServer {
+    /// The refusal of a banned client.
+    #[must_use]
+    pub fn banned() -> Self {
+        Self { denied: true, is_banned: true, ..Self::default() }
+    }
+
     /// Whether a server would be available if some connections ended.
     #[must_use]
     pub fn is_full(&self) -> bool {

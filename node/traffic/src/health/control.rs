@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::probe::{Target, http_status};
+use crate::access::bans::BanList;
 use crate::http::message::{ParsedRequest, RequestChanges, fields};
 use crate::http::rules::{FileRequest, History, Origin, Request, Scratch};
 use crate::outcome::{Area, Outcome};
@@ -95,7 +96,7 @@ fn route(
         history: &history,
     };
     let mut scratch = Scratch::default();
-    match (dispatch(site, &request, &mut scratch, now).action, area) {
+    match (dispatch(site, &request, &BanList::default(), &mut scratch, now).action, area) {
         (Action::Serve(file, _), Area::Files) if *site.name == *service && !file.has_servers => {
             Some(Destination::File(file))
         }

@@ -7,6 +7,7 @@ use cygnet_ha::time::Time;
 
 use super::ServicePlan;
 use super::admission::{Coverage, coverage_of, leads_elsewhere};
+use crate::access::bans::BanList;
 use crate::access::may_pass;
 use crate::http::rules::{
     self, Denial, LocalResponse, Matched, Origin, Request, Rules, Scratch, Target, path,
@@ -35,6 +36,7 @@ pub fn dispatch_routed<'a>(
     front: &ServicePlan,
     entry: &'a Arc<ServicePlan>,
     request: &Request<'_>,
+    bans: &BanList,
     scratch: &'a mut Scratch,
     now: Time,
 ) -> Decision<'a> {
@@ -45,13 +47,14 @@ pub fn dispatch_routed<'a>(
     if request.url().is_some_and(|url| leads_elsewhere(front, entry, url.name())) {
         return refuse(entry, Denial::OtherRoute, request, scratch);
     }
-    dispatch(entry, request, scratch, now)
+    dispatch(entry, request, bans, scratch, now)
 }
 
 /// Decides on a request. `entry` is the service or the port of sites that the client has connected to.
 pub fn dispatch<'a>(
     entry: &'a Arc<ServicePlan>,
     request: &Request<'_>,
+    bans: &BanList,
     scratch: &'a mut Scratch,
     now: Time,
 ) -> Decision<'a> {
@@ -95,6 +98,10 @@ pub fn dispatch<'a>(
         Err(denial) => return refuse(site, denial, request, scratch),
     };
     let request = &Request { origin, ..*request };
+    // Any other client was checked when it connected.
+    if origin.is_proxied && bans.refuses(origin.client.ip()) {
+        return refuse(site, Denial::Banned, request, scratch);
+    }
     // A client that uses HTTPS with the proxy in front would be redirected forever.
     let verifies_clients = || site.settings.tls.as_ref().is_some_and(TlsListen::verifies_clients);
     let redirect = redirect.filter(|_| !origin.is_https || verifies_clients());

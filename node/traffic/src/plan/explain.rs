@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::{
     Action, Admin, Decision, Forward, Plan, Registry, ServicePlan, SourceAddress, check_rule_files, dispatch,
 };
+use crate::access::bans::BanList;
 use crate::clients::ClientTable;
 use crate::http::compression::Negotiation;
 use crate::http::message::fields as fields_of;
@@ -125,7 +126,7 @@ pub fn explain(config: &ClusterConfig, query: &Query<'_>) -> Result<Explanation,
             tls,
             history: &history,
         };
-        let decision = dispatch(entry, &request, &mut scratch, Time(0));
+        let decision = dispatch(entry, &request, &BanList::default(), &mut scratch, Time(0));
         found.site = decision.site.sites.is_none().then(|| decision.site.name.to_string());
         found.rule = decision.matched.rule.map(|position| position + 1);
         found.rule_text =
@@ -192,7 +193,8 @@ fn policies(
     for file in files {
         let history = History { files: vec![file.clone()], ..History::uncounted() };
         let request = Request { history: &history, ..*request };
-        let with_file = dispatch(entry, &request, &mut Scratch::default(), Time(0)).matched.policies;
+        let with_file =
+            dispatch(entry, &request, &BanList::default(), &mut Scratch::default(), Time(0)).matched.policies;
         for position in with_file.positions().filter(|position| !certain.contains(*position)) {
             all.push(explained(position, Some(root.join(file).display().to_string())));
         }

@@ -11,6 +11,7 @@ use cygnet_config::model::{Algorithm, DsrBinding};
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::{Role, VipView};
+use cygnet_traffic::access::bans::BanList;
 use cygnet_traffic::plan::{DirectPlan, Plan, ServicePlan};
 use cygnet_traffic::proxy::dsr::{self, Clock, Dsr, Settings};
 use tokio::time::{MissedTickBehavior, interval};
@@ -40,6 +41,15 @@ impl DsrState {
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Entry>> {
         // Each change is one insertion or removal, so a poisoned lock guards a consistent map.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Passes the bans to the running services. One that starts later takes those of the workers.
+    pub(crate) fn set_bans(&self, bans: &Arc<BanList>) {
+        for entry in self.entries().values() {
+            if let Entry::Serves(_, dsr) = entry {
+                dsr.set_bans(Arc::clone(bans));
+            }
+        }
     }
 
     /// The state of a service; `None` if it has no direct server return, or was not started yet.
@@ -127,6 +137,9 @@ fn reconcile(node: &NodeContext, traffic: &Traffic, state: &DsrState, views: &[V
                 node.events.record(severity, &subject, what, "direct server return");
             },
         );
+        if let Entry::Serves(_, dsr) = &now {
+            dsr.set_bans(traffic.workers.bans());
+        }
         entries.insert(Arc::clone(&service.name), now);
     }
 }

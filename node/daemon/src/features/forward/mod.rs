@@ -12,6 +12,7 @@
 //! | `keepalive` | keeps the entries of quiet connections from expiring, and ends those that are dead |
 //! | `readiness` | finds firewalls and a full table, which keep this node from forwarding |
 
+pub(crate) mod bans;
 mod clean;
 pub(crate) mod failures;
 pub(crate) mod keepalive;

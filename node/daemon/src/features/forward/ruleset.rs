@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::task::block_in_place;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
+use super::bans::KernelBans;
 use super::failures::udp::UdpFailures;
 use super::no_response::NoResponse;
 use super::refusals::Refusals;
@@ -89,6 +90,7 @@ pub(crate) async fn run(handles: Handles) {
                 }
             }
             () = failure(&handles, &ruleset.failures, pause) => {}
+            () = handles.state.has_new_bans.notified() => {}
             // A saved ruleset can bring the rules of a removed service back.
             Some(()) = transaction => ruleset.has_traces = ruleset.has_traces.filter(|has| *has),
             _ = tick.tick() => {}
@@ -133,6 +135,7 @@ struct Ruleset {
     listen: Listen,
     paths: Paths,
     failures: UdpFailures,
+    bans: KernelBans,
     refusals: Refusals,
     no_response: NoResponse,
     /// Whether the host has rules or sysctls from this process or an earlier one; `None`: unknown.
@@ -184,6 +187,7 @@ impl Ruleset {
             match self.has_traces {
                 Some(true) if is_slow_poll || self.installed.is_some() => {
                     self.paths.interfaces.extend(node.vip_views().iter().flat_map(VipView::all_interfaces));
+                    block_in_place(|| self.bans.update(handles, plan, &self.paths.interfaces, true));
                     block_in_place(|| self.wind_down(handles));
                 }
                 Some(true) => self.forward.iter_mut().for_each(|(_, it)| _ = block_in_place(|| it.repair())),
@@ -199,6 +203,7 @@ impl Ruleset {
                 (self.paths, self.installed) = (paths, None);
             }
         }
+        block_in_place(|| self.bans.update(handles, plan, &self.paths.interfaces, is_slow_poll));
         block_in_place(|| self.failures.read(handles, plan, &listen));
         let serving = self.serving(handles, plan).await;
         let failed = state.shared().problem.is_some();
@@ -328,11 +333,12 @@ impl Ruleset {
         let (Some((_, forward)), Some(installed)) = (&mut self.forward, &self.installed) else { return };
         // `dropped` reads the kernel too, so it must not come between the counters and those of the tables.
         let (Ok(dropped), Ok(counters)) = (forward.dropped(), forward.counters()) else { return };
-        let counters: BTreeMap<String, Counters> = installed.names().cloned().zip(counters).collect();
+        let mut counters: BTreeMap<String, Counters> = installed.names().cloned().zip(counters).collect();
+        self.bans.add_refused(&mut counters);
         for (name, counted) in &counters {
             if let Some(refused) = self.refusals.update(name, counted.refused, Instant::now()) {
                 let what = format!("the kernel has refused clients ({refused} packets)");
-                let why = "`clients` or `client_rate` does not admit them, or no server can serve";
+                let why = "a ban, `clients` or `client_rate` does not admit them, or no server can serve";
                 handles.node.events.record(Severity::Info, &format!("service {name}"), what, why);
             }
         }

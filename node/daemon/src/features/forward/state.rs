@@ -15,6 +15,7 @@ use cygnet_traffic::proxy::Stats;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
+use super::bans::BanResult;
 use super::readiness::Dropping;
 use super::{PERMIT, rules};
 use crate::shared::context::{APPLY_TIMEOUT, NodeContext};
@@ -43,6 +44,9 @@ pub(crate) struct ForwardState {
     pub(super) has_unreplied: Notify,
     /// Wakes the task that installs the rules.
     pub(super) has_blacklisted: Notify,
+    /// Wakes that task too.
+    pub(super) has_new_bans: Notify,
+    pub(super) ban_result: watch::Sender<BanResult>,
     /// The generation of the last plan whose rules were installed, or have failed.
     pub(super) generation: watch::Sender<u64>,
     shared: Mutex<Shared>,
@@ -229,6 +233,8 @@ impl ForwardState {
             rejected_is_stale,
             has_unreplied,
             has_blacklisted,
+            has_new_bans: Notify::new(),
+            ban_result: watch::Sender::default(),
             generation,
             shared,
             is_upgrade,

@@ -7,7 +7,7 @@ pub(crate) mod admissions;
 pub(crate) mod names;
 pub(crate) mod query;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_ha::time::milliseconds;
+use cygnet_traffic::access::bans::BanList;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Stats, Sweep};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -389,6 +390,38 @@ impl OldProcesses {
     /// Resets connections, and returns how many there were. `only`: in this process alone.
     pub(crate) async fn end(&self, which: &ConnectionFilter, only: Option<u32>) -> (usize, Vec<Missing>) {
         sum_ended(self.select(which, only, Request::End).await)
+    }
+
+    /// Ends the connections of banned clients, and returns the processes that may still have some.
+    pub(crate) async fn close_banned(&self, bans: &BanList) -> Vec<Missing> {
+        let request = || Request::Ban {
+            banned: bans.banned().iter().map(ToString::to_string).collect(),
+            exempt: bans.exempt().iter().map(ToString::to_string).collect(),
+        };
+        let calls = self.all().await.into_iter().map(|process| (process, request())).collect();
+        let mut missing = Vec::new();
+        for (process, response) in call_all(calls).await {
+            let pid = process.program.pid;
+            match response {
+                Ok(Response::Begun) => {}
+                Ok(Response::Unsupported) => missing.extend(self.close_by_client(pid, bans).await),
+                other => missing.push(failure(pid, other)),
+            }
+        }
+        missing
+    }
+
+    /// The same for a process of a version without bans.
+    async fn close_by_client(&self, pid: u32, bans: &BanList) -> Option<Missing> {
+        let (open, mut missing) = self.list(&ConnectionFilter::default(), Some(pid), usize::MAX).await;
+        let clients: BTreeSet<_> = open.iter().map(|open| open.client.ip().to_canonical()).collect();
+        for client in clients.into_iter().filter(|client| bans.refuses(*client)) {
+            if missing.is_empty() {
+                let filter = ConnectionFilter { client: Some(client.into()), ..ConnectionFilter::default() };
+                (_, missing) = self.end(&filter, Some(pid)).await;
+            }
+        }
+        missing.pop()
     }
 
     /// Passes a sweep on. A process that hangs or is too old for it keeps its connections.

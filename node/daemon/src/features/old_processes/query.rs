@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::milliseconds;
+use cygnet_traffic::access::bans::{BanList, NetworkSet};
 use cygnet_traffic::plan::Identities;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Sweep};
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,8 @@ pub(crate) enum Request {
     Admit(Vec<Admissions>),
     /// These are the current services, to which later admissions and counts refer.
     Services(Identities),
+    /// Refuse these clients, and end their connections and requests.
+    Ban { banned: Vec<String>, exempt: Vec<String> },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -217,10 +220,19 @@ fn respond(traffic: &Traffic, names: &mut ServiceNames, request: Request) -> Opt
             names.follow(identities);
             Response::Begun
         }
+        Request::Ban { banned, exempt } => {
+            let bans = BanList::new(network_set(&banned), network_set(&exempt));
+            workers.set_bans(&Arc::new(bans), true).ok()?;
+            Response::Begun
+        }
         Request::End(filter) => Response::Ended(workers.close_matching(&filter.which()?)),
         Request::CloseServers(upstreams) => {
             let meant = servers().filter(|(upstream, _)| upstreams.contains(upstream));
             Response::Ended(meant.map(|(_, state)| workers.close_server(&state)).sum())
         }
     })
+}
+
+fn network_set(networks: &[String]) -> NetworkSet {
+    networks.iter().filter_map(|network| network.parse().ok()).collect()
 }

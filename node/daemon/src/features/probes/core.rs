@@ -137,6 +137,11 @@ impl Core {
         Some(due.clone())
     }
 
+    /// Forgets the clients that are banned, whose failure would say nothing about a port.
+    pub(super) fn forget_clients(&mut self, is_banned: impl Fn(IpAddr) -> bool) {
+        self.paths.values_mut().for_each(|path| path.forget_clients(&is_banned));
+    }
+
     /// The firewall or the routes of this host have changed.
     pub fn on_host_changed(&mut self) {
         self.paths.values_mut().for_each(|path| path.is_outdated = true);

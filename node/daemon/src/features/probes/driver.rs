@@ -19,6 +19,7 @@ use cygnet_netlink::netfilter::probes::{
 };
 use cygnet_netlink::network::source::{RouteError, resolve_route};
 use cygnet_netlink::process::privilege::Privilege;
+use cygnet_traffic::access::bans::BanList;
 use tokio::task::block_in_place;
 use tokio::time::{sleep_until, timeout};
 
@@ -149,8 +150,10 @@ async fn turn(
     block_in_place(|| driver.configure(probes, running, ports))?;
     let pause = (start.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, PAUSE_MAX);
     driver.receive(probes);
+    let bans = probes.bans();
+    probes.state().core.forget_clients(|client| bans.refuses(client));
     driver.test_move_paths(probes).await;
-    if let Some(round) = plan(probes)
+    if let Some(round) = plan(probes, &bans)
         && let Some((outcomes, served)) = driver.run_round(probes, &round).await
     {
         let (now, view) = (probes.node.now(), probes.node.view());
@@ -180,7 +183,7 @@ async fn undo_move(probes: &Probes) {
 }
 
 /// Sends the beacons that are due, and returns the next round.
-fn plan(probes: &Probes) -> Option<Round> {
+fn plan(probes: &Probes, bans: &BanList) -> Option<Round> {
     let (now, view) = (probes.node.now(), probes.node.view());
     let mut state = probes.state();
     let State { core, ways, .. } = &mut *state;
@@ -192,7 +195,10 @@ fn plan(probes: &Probes) -> Option<Round> {
             tracing::debug!(%error, %port, "cannot send a beacon");
         }
     }
-    core.plan(now, &view)
+    let mut round = core.plan(now, &view)?;
+    // The address next to a client's may be banned, and so may the one that another node wants tested.
+    round.probes.retain(|probe| !probe.test.borrowed_address().is_some_and(|address| bans.refuses(address)));
+    Some(round)
 }
 
 pub(super) struct Driver {

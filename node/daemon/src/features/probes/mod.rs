@@ -41,12 +41,13 @@ use cygnet_ha::vip::VipView;
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::probes::{IDS, Kind, Packet, Sender};
 use cygnet_netlink::wire::Mac;
+use cygnet_traffic::access::bans::BanList;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
 
 use self::core::Core;
 use crate::shared::ability::{Inabilities, Inability};
-use crate::shared::context::NodeContext;
+use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::{End, Lifecycle};
 use crate::shared::peer::Peers;
 use crate::types::obstacle::Obstacle;
@@ -61,6 +62,7 @@ const MOVE_TEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Probes {
     node: Arc<NodeContext>,
+    traffic: Option<Arc<Traffic>>,
     peers: Arc<Peers>,
     state: Mutex<State>,
     closed: watch::Sender<Vec<Closed>>,
@@ -91,7 +93,7 @@ enum Activity {
 }
 
 impl Probes {
-    pub(crate) fn new(node: Arc<NodeContext>, peers: Arc<Peers>) -> Self {
+    pub(crate) fn new(node: Arc<NodeContext>, traffic: Option<Arc<Traffic>>, peers: Arc<Peers>) -> Self {
         let core = Core::new(node.inherited.of::<Self>().unwrap_or_default());
         let closed = watch::Sender::new(core.closed());
         let state = State {
@@ -105,6 +107,7 @@ impl Probes {
         };
         Self {
             node,
+            traffic,
             peers,
             state: Mutex::new(state),
             closed,
@@ -115,6 +118,10 @@ impl Probes {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn bans(&self) -> Arc<BanList> {
+        self.traffic.as_ref().map(|traffic| traffic.workers.bans()).unwrap_or_default()
     }
 
     /// Notifies of changes of the closed ports.

@@ -141,6 +141,17 @@ pub enum Test {
     Source { is_virtual: bool },
 }
 
+impl Test {
+    /// The source address of the probe, unless that belongs to the cluster.
+    pub(super) fn borrowed_address(self) -> Option<IpAddr> {
+        match self {
+            Self::Client(address) | Self::Segment(address) => Some(address),
+            Self::Walk(address) | Self::Hop(address) => address,
+            Self::Peer | Self::Size { .. } | Self::Mac { .. } | Self::Source { .. } => None,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Passed,

@@ -324,6 +324,19 @@ fn a_standby_that_drops_one_of_the_served_clients_is_not_verified() {
 }
 
 #[test]
+fn a_banned_client_is_no_longer_borrowed_or_held_against_a_standby() {
+    let mut pair =
+        Pair::new([OPEN, |test| if test == Test::Client(CLIENT.into()) { INPUT } else { Outcome::Passed }]);
+    pair.run(1, &[(Sign::Data, STRANGER)]);
+    pair.serve();
+    assert!(pair.report(1).unverified.is_some() && !pair.borrowed[1].is_empty());
+    pair.cores.iter_mut().for_each(|core| core.forget_clients(|client| client == IpAddr::from(CLIENT)));
+    pair.borrowed[1].clear();
+    pair.assert_stays([None; 2], &[]);
+    assert!(pair.report(1).verified_ms.is_some() && pair.borrowed[1].is_empty());
+}
+
+#[test]
 fn a_standby_is_tested_with_the_newest_clients_before_a_move() {
     let mut pair = Pair::with_client();
     pair.targets.iter_mut().for_each(|target| target.may_count_probes = true);

@@ -1,23 +1,20 @@
 //! Commits the drains of servers and machines.
 //!
-//! Deployments must go on while one node of a pair is dead. So without a quorum, the nodes that can be reached apply and store a
-//! setting, and commit it later. The log ignores it then if it has a newer one.
+//! Deployments must go on while one node of a pair is dead, so a setting may wait for a quorum (`shared/deferred.rs`).
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::state::SetDrain;
 use cygnet_ha::state::command::MACHINES_LEVEL;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
-use tokio::time::sleep;
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::shared::context::{APPLY_TIMEOUT, NodeContext};
+use crate::shared::deferred;
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::PeerRequest;
 use crate::shared::replica::Overlay;
@@ -25,9 +22,6 @@ use crate::types::servers::DrainSetting;
 
 /// The file with the pending settings, in the state directory.
 const FILE: &str = "pending-drains";
-/// The delay after a failed commit doubles, because each attempt may add an entry to the log.
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 const REFUSED: Fault = Fault::warning(
     "node",
@@ -48,25 +42,12 @@ impl Drains {
         Self { node, peers, overlay: Mutex::new(overlay) }
     }
 
-    /// Whether settings become pending. They would only seem to work if the missing nodes had the clients, or a quorum.
-    pub(super) fn is_deferring(&self) -> bool {
-        let status = self.node.log.status();
-        let missing =
-            status.members.iter().filter(|member| member.voter).count().saturating_sub(status.reachable);
-        status.reachable.max(missing) < status.needed
-            && status.stopped.is_none()
-            && self.node.reaches_all_holders()
-    }
-
     /// Stamps the setting, and waits until this node runs with it.
     pub(super) async fn set(&self, setting: DrainSetting) -> ApiResult<()> {
         let overlay = self.overlay.lock().await;
         let setting = self.stamped(setting);
-        if !self.is_deferring() {
-            match self.commit(&overlay, &setting).await {
-                Err(error) if error.code == ErrorCode::NoQuorum && self.is_deferring() => {}
-                result => return result,
-            }
+        if deferred::try_commit(&self.node, self.commit(&overlay, &setting)).await? {
+            return Ok(());
         }
         self.defer(&overlay, &setting).await?;
         drop(overlay);
@@ -89,22 +70,9 @@ impl Drains {
     pub(crate) async fn commit_pending(self: Arc<Self>) {
         // The old process of an upgrade has written the file until now.
         self.overlay.lock().await.set(block_in_place(|| self.node.files.read_json(FILE)));
-        let mut replicated = self.node.replicated.clone();
-        let mut leader = self.node.log.leader_changes();
-        let mut delay = RETRY_DELAY_MIN;
-        loop {
-            let pending = replicated.borrow().pending.clone();
-            let is_due = leader.borrow_and_update().is_some() && !pending.is_empty();
-            let refusal = if is_due { self.commit_all().await } else { None };
-            self.node.events.set_fault(&REFUSED, refusal);
-            let has_changed = async { replicated.wait_for(|state| state.pending != pending).await.is_ok() };
-            delay = tokio::select! {
-                true = has_changed => RETRY_DELAY_MIN,
-                Ok(()) = leader.changed() => RETRY_DELAY_MIN,
-                () = sleep(delay), if is_due => (delay * 2).min(RETRY_DELAY_MAX),
-                else => return std::future::pending().await,
-            };
-        }
+        let replicated = self.node.replicated.clone();
+        deferred::commit_pending(&self.node, replicated, |it| &it.pending, &REFUSED, || self.commit_all())
+            .await;
     }
 
     /// Returns the first refusal. A refused setting stays pending, because its server may be under maintenance.
@@ -136,7 +104,7 @@ impl Drains {
     /// Gives a new setting a stamp above all that this node knows for its server or machine.
     fn stamped(&self, setting: DrainSetting) -> DrainSetting {
         let last = self.node.replicated.borrow().last_stamp(&setting);
-        setting.with_stamp(unix_ms().max(last.saturating_add(1)))
+        setting.with_stamp(deferred::next_stamp(last))
     }
 
     async fn commit(&self, overlay: &Overlay, setting: &DrainSetting) -> ApiResult<()> {
@@ -164,11 +132,7 @@ impl Drains {
         let others = before.iter().filter(|known| !setting.replaces(known));
         let pending: Vec<_> = others.chain(is_pending.then_some(setting)).cloned().collect();
         if pending != before {
-            if let Err(error) = block_in_place(|| self.node.files.write_json(FILE, &pending)) {
-                let what =
-                    "the drains that wait for a quorum cannot be stored yet, and a restart would lose them";
-                self.node.events.record(Severity::Warning, "node", what, error.to_string());
-            }
+            deferred::store(&self.node, FILE, "drains", &pending);
             overlay.set(pending.clone());
         }
         self.node

@@ -36,6 +36,7 @@ use crate::features::probes::Probes;
 use crate::features::spread::holder_problem;
 use crate::shared::ability::{Inabilities, Inputs, inabilities_of};
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::deferred::is_deferring;
 use crate::shared::drained_machines;
 use crate::shared::running::Running;
 use crate::types::machines::{MachineFacts, SetMachine};
@@ -215,7 +216,7 @@ impl ServersApi for Servers {
     }
 
     async fn refresh(&self) -> ApiResult<()> {
-        if self.drains.is_deferring() { Ok(()) } else { self.node.refresh().await }
+        if is_deferring(&self.node) { Ok(()) } else { self.node.refresh().await }
     }
 
     async fn set_server(&self, change: SetServer) -> ApiResult<()> {
@@ -226,7 +227,7 @@ impl ServersApi for Servers {
         let setting =
             DrainSetting::Server { service: change.service, server: change.server, admin, stamp: 0 };
         // Without a quorum, this node's state may be outdated. An absent node may return with an older, deferred write.
-        if self.drains.is_deferring()
+        if is_deferring(&self.node)
             || self.node.view().balancers().any(|peer| !peer.has_link)
             || !self.node.running.borrow().made_from.has(&setting)
         {

@@ -32,6 +32,10 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     if let Some(what) = config.describe_pending_drains() {
         found.add_line(note(what, ""));
     }
+    if config.pending_bans > 0 {
+        let what = format!("changes of bans that wait for a quorum: {}", config.pending_bans);
+        found.add_line(note(what, ""));
+    }
     if let Some(waiting) = &config.confirmation {
         // An operator is at work and nothing is broken, so this does not change the verdict.
         let (version, back_to, left) = (waiting.version, waiting.back_to, age(waiting.left_ms));

@@ -21,6 +21,7 @@ use super::Status;
 use super::focus::Focus;
 use crate::base::costly::{Throttle, aside};
 use crate::features::acme::Acme;
+use crate::features::bans::store::BanStore;
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::clients::rates;
 use crate::features::cluster::former;
@@ -70,6 +71,7 @@ pub(crate) struct StatusCollector {
     pub(crate) servers: Arc<Servers>,
     pub(crate) health: Arc<Monitor>,
     pub(crate) expiry: Arc<ExpiryMonitor>,
+    pub(crate) bans: Arc<BanStore>,
     pub(crate) local_files: Arc<LocalFiles>,
     pub(crate) acme: Arc<Acme>,
     pub(crate) names: Arc<HostNames>,
@@ -113,6 +115,7 @@ impl FactSource for StatusCollector {
                 fetching: status.fetching,
                 confirmation: status.confirmation,
                 pending_drains: running.made_from.pending.iter().map(ToString::to_string).collect(),
+                pending_bans: self.bans.pending_count() as u64,
                 file: self.cluster_file.facts(),
             },
             quorum: quorum_facts(&status),

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use cygnet_ha::state::BanWrite;
 use cygnet_traffic::health::control::ControlResult;
 use serde::{Deserialize, Serialize};
 
@@ -71,6 +72,8 @@ pub(crate) enum PeerRequest {
     CheckDrain,
     /// Apply a setting that cannot be committed now.
     PendingDrain(DrainSetting),
+    /// Enforce the committed bans, or this write that cannot be committed now.
+    EnforceBans(Option<BanWrite>),
     /// Send these control requests too.
     SendControls(Box<ControlTest>),
     /// List the control requests for a node that starts.
@@ -100,6 +103,7 @@ impl PeerRequest {
             | Self::AdoptBaselines(_)
             | Self::CheckPrograms(_)
             | Self::ReviewVips(_)
+            | Self::EnforceBans(_)
             | Self::CheckDrain => 7,
         }
     }
@@ -130,6 +134,8 @@ pub(crate) enum PeerResponse {
     Unreachable(Vec<String>),
     DrainObjection(Option<String>),
     DrainApplied,
+    /// What has failed, if anything.
+    BansEnforced(Option<String>),
     ControlResults(Vec<ControlResult>),
     ControlTests(Vec<ControlTest>),
     BaselinesAdopted,

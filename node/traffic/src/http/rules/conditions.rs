@@ -233,6 +233,17 @@ impl ClientSet {
         Self { networks: List::new(ListOf::Networks, own, entries, resources), acls }
     }
 
+    /// Passes on each part of the set. Several services may share a part.
+    pub(super) fn for_each_list(&self, mut visit: impl FnMut(&dyn Permits)) {
+        self.acls.iter().for_each(|acl| visit(&**acl));
+        let files: Vec<_> = self.networks.files.iter().filter_map(|file| file.load_full()).collect();
+        for content in files.iter().map(Arc::as_ref).chain([&self.networks.own]) {
+            if let Content::Networks(list) = content {
+                visit(list);
+            }
+        }
+    }
+
     pub(super) fn contains(&self, client: SocketAddr) -> Result<bool, Denial> {
         // A client of a Unix socket has no address, and so is in no list.
         if is_unix(client) {

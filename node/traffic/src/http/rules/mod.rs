@@ -216,6 +216,13 @@ impl<T: Target> Rules<T> {
         self.proxies.as_ref().map_or(Ok(request.origin), |proxies| proxies.origin(request))
     }
 
+    /// Passes on the lists that make up `trusted_proxies`.
+    pub fn for_each_proxy_list(&self, visit: impl FnMut(&dyn Permits)) {
+        if let Some(proxies) = &self.proxies {
+            proxies.set().for_each_list(visit);
+        }
+    }
+
     fn handling(&self, position: Option<usize>) -> &Handling<T> {
         position.map_or(&self.default, |position| &self.rules[position].1)
     }

@@ -43,6 +43,10 @@ impl TrustedProxies {
         })
     }
 
+    pub(super) fn set(&self) -> &ClientSet {
+        &self.proxies
+    }
+
     /// A request without the header is the proxy's own, such as its health check.
     pub(super) fn origin(&self, request: &Request<'_>) -> Result<Origin, Denial> {
         let peer = request.origin;

@@ -40,6 +40,7 @@ pub enum Denial {
     AuthFailed,
     Unauthorized,
     ClientDenied,
+    Banned,
     /// By `deny` or `allow_clients` of a policy.
     Forbidden,
     NoRule,
@@ -64,6 +65,7 @@ impl Denial {
         match self {
             Self::Unauthorized
             | Self::ClientDenied
+            | Self::Banned
             | Self::Forbidden
             | Self::Delayed
             | Self::NoRule
@@ -101,6 +103,7 @@ impl Denial {
             Self::AuthFailed => (503, "the authentication service is unavailable\n"),
             Self::Unauthorized => (401, "a valid user and password are required\n"),
             Self::ClientDenied => (403, "the access list of the service denies the client\n"),
+            Self::Banned => (403, "the client is banned\n"),
             Self::Forbidden => (403, "a policy refuses the request\n"),
             Self::NoRule => (404, "no rule matches the request\n"),
             Self::BodyTooLarge => (413, "the request body is too large\n"),

@@ -74,7 +74,7 @@ impl Node {
         };
         let on_port = |port: &&Arc<ServicePlan>| port.settings.listen[0].inet().unwrap().port() == self.port;
         let entry = self.plan.ports.iter().find(on_port).unwrap();
-        inspect(dispatch(entry, &request, &mut Scratch::default(), self.now))
+        inspect(dispatch(entry, &request, &BanList::default(), &mut Scratch::default(), self.now))
     }
 
     /// The service and the new target of a forwarded request, or the status and `Location` of a response.

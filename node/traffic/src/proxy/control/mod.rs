@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use cygnet_config::model::{Endpoint, LogTo, Transport};
 use cygnet_ha::events::{EventLog, Fault};
 use cygnet_ha::time::Time;
@@ -23,6 +24,7 @@ use cygnet_netlink::tls::ssl::reusing_memory;
 
 use self::inherited::InheritedSockets;
 use self::stats::{ServiceTimings, Stats};
+use crate::access::bans::BanList;
 use crate::clients::ClientTable;
 use crate::log::{Log, Queue, WriterContext};
 use crate::plan::{ListenAt, Plan, ServerState, ServicePlan};
@@ -117,6 +119,7 @@ pub struct StopReport {
 pub struct Workers {
     clock: Clock,
     plans: Arc<Plans>,
+    bans: ArcSwap<BanList>,
     capacity: Arc<Capacity>,
     backlog: i32,
     threads: Vec<Thread>,
@@ -210,6 +213,7 @@ impl Workers {
         Ok(Self {
             clock,
             plans,
+            bans: ArcSwap::default(),
             capacity,
             backlog: settings.backlog.unwrap_or(BACKLOG),
             threads,
@@ -463,6 +467,28 @@ impl Workers {
     pub fn set_spread(&self, addresses: &[IpAddr]) -> io::Result<()> {
         let set = |thread: &Thread| thread.try_query(|reply| Command::Spread(addresses.to_vec(), reply));
         self.threads.iter().try_for_each(set)
+    }
+
+    /// Replaces the banned clients. With `close_open`, the workers also go through their connections, flows and requests,
+    /// and end those of banned clients.
+    ///
+    /// # Errors
+    /// A worker does not reply within a second. The others have the list.
+    pub fn set_bans(&self, bans: &Arc<BanList>, close_open: bool) -> io::Result<()> {
+        self.bans.store(Arc::clone(bans));
+        let mut result = Ok(());
+        for thread in &self.threads {
+            let set =
+                thread.try_query(|reply| Command::SetBans { bans: Arc::clone(bans), close_open, reply });
+            result = result.and(set);
+        }
+        result
+    }
+
+    /// The banned clients.
+    #[must_use]
+    pub fn bans(&self) -> Arc<BanList> {
+        self.bans.load_full()
     }
 
     /// Ends the connections whose clients are gone, within seconds. Waits only while a worker's queue is full.

@@ -1,6 +1,7 @@
 //! Handles frames without socket and clock: decides where each goes.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::Transport;
@@ -11,6 +12,7 @@ use cygnet_netlink::wire::tcp::flag::{ACK, FIN, RST, SYN};
 use cygnet_netlink::wire::{Mac, ethernet, tcp, transit};
 
 use super::table::{SLOTS, Table, hash};
+use crate::access::bans::BanList;
 
 /// The interval between ARP requests for a server that has not replied.
 const ARP_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,12 +72,23 @@ pub(super) struct Core {
     table: Table,
     /// When the first announcement was due, and how many were sent.
     announced: Option<(Time, usize)>,
+    bans: Arc<BanList>,
+    /// The frames of banned clients that are not counted yet.
+    refused: u64,
 }
 
 impl Core {
     /// `mac` is the hardware address of the interface.
     pub(super) fn new(served: Served, mac: Mac) -> Self {
-        Self { served, mac, servers: Vec::new(), table: Table::new(std::iter::empty()), announced: None }
+        Self {
+            served,
+            mac,
+            servers: Vec::new(),
+            table: Table::new(std::iter::empty()),
+            announced: None,
+            bans: Arc::default(),
+            refused: 0,
+        }
     }
 
     /// Sets the hardware address of the interface. A new one is announced.
@@ -83,6 +96,15 @@ impl Core {
         if std::mem::replace(&mut self.mac, mac) != mac {
             self.announced = None;
         }
+    }
+
+    pub(super) fn set_bans(&mut self, bans: Arc<BanList>) {
+        self.bans = bans;
+    }
+
+    /// The frames of banned clients that were dropped since the last call.
+    pub(super) fn take_refused(&mut self) -> u64 {
+        std::mem::take(&mut self.refused)
     }
 
     /// Replaces the servers, [`SLOTS`] at most. Those that were there before keep their ARP state.
@@ -261,6 +283,10 @@ impl Core {
         client: Ipv4Addr,
         ports: Option<(u16, u16)>,
     ) -> Verdict {
+        if self.bans.refuses(client.into()) {
+            self.refused += 1;
+            return Verdict::Drop;
+        }
         let port = ports.map(|(source, _)| source).filter(|_| self.served.with_port);
         let Some(position) = self.table.server(hash(client, port)) else { return Verdict::Drop };
         let Some(neighbour) = self.servers.get_mut(position) else { return Verdict::Drop };

@@ -29,6 +29,7 @@ use cygnet_netlink::sockets::frames::{Frames, Wanted};
 
 use self::core::{Core, Served, Target};
 use crate::access::Permits;
+use crate::access::bans::BanList;
 use crate::plan::{Admin, ServicePlan};
 
 /// How often the state of the servers is checked, ARP requests are sent, and bytes are counted.
@@ -84,6 +85,7 @@ pub struct Dsr {
 struct Shared {
     service: ArcSwap<ServicePlan>,
     pit: ArcSwapOption<Pit>,
+    bans: ArcSwap<BanList>,
     stop: AtomicBool,
     received: AtomicU64,
     sent: AtomicU64,
@@ -103,6 +105,7 @@ pub fn start(settings: Settings, service: Arc<ServicePlan>, clock: Clock) -> io:
     let shared = Arc::new(Shared {
         service: ArcSwap::new(service),
         pit: ArcSwapOption::empty(),
+        bans: ArcSwap::default(),
         stop: AtomicBool::new(false),
         received: AtomicU64::new(0),
         sent: AtomicU64::new(0),
@@ -119,6 +122,11 @@ impl Dsr {
     /// Replaces the servers (within a tenth of a second).
     pub fn serve(&self, service: Arc<ServicePlan>) {
         self.shared.service.store(service);
+    }
+
+    /// Drops the frames of these clients from now on.
+    pub fn set_bans(&self, bans: Arc<BanList>) {
+        self.shared.bans.store(bans);
     }
 
     /// Sets the tarpit. This node replies to ARP requests for its addresses, unless they belong to a server.
@@ -189,6 +197,7 @@ impl Driver {
             return Ok(());
         }
         let Self { core, shared, .. } = self;
+        core.set_bans(shared.bans.load_full());
         let pit = shared.pit.load();
         let is_in_the_pit =
             |address| pit.as_ref().is_some_and(|pit| pit.permits(std::net::IpAddr::V4(address)));
@@ -219,6 +228,7 @@ impl Driver {
         for (position, bytes) in positions.into_iter().zip(self.core.take_bytes()) {
             service.servers[position].state.shard(SHARD).to_server.add(bytes);
         }
+        service.state.shard(SHARD).refused.add(self.core.take_refused());
         self.shared.reachable.store(self.core.reachable(), Ordering::Relaxed);
     }
 

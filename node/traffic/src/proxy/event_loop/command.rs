@@ -9,6 +9,7 @@ use std::sync::mpsc::SyncSender;
 use super::datagrams::Receiver;
 use super::listeners::Listener;
 use super::open::{ConnectionFilter, OpenConnection};
+use crate::access::bans::BanList;
 use crate::plan::{ListenAt, ServerState};
 use crate::proxy::tcp::connection::ConnectionInfo;
 use crate::proxy::tcp::sweep::Sweep;
@@ -45,6 +46,8 @@ pub(crate) enum Command {
     HurryReconnects,
     /// Probe or close the connections to some addresses.
     Sweep(Arc<Sweep>),
+    /// Refuse these clients from now on. With `close_open`, also end their connections, flows and requests.
+    SetBans { bans: Arc<BanList>, close_open: bool, reply: SyncSender<io::Result<()>> },
     /// Mark the listeners of these spread addresses, and no others.
     Spread(Vec<IpAddr>, SyncSender<io::Result<()>>),
 }

@@ -12,6 +12,7 @@ use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::Listener;
 
+use crate::access::bans::BanList;
 use crate::balance::NoServer;
 use crate::log::ClientText;
 use crate::plan::{ListenAt, Plan, ServicePlan, Standing};
@@ -37,11 +38,12 @@ pub(crate) struct Receiver {
 struct WorkerHost<'a> {
     worker: &'a WorkerShared,
     reactor: &'a reactor::Reactor,
+    bans: &'a BanList,
 }
 
 impl<'a> WorkerHost<'a> {
     fn of(local: &'a WorkerLocal) -> Self {
-        Self { worker: &local.worker, reactor: &local.reactor }
+        Self { worker: &local.worker, reactor: &local.reactor, bans: &local.bans }
     }
 }
 
@@ -52,6 +54,10 @@ impl Host for WorkerHost<'_> {
 
     fn returned_all_events(&self) -> bool {
         self.reactor.returned_all_events()
+    }
+
+    fn is_banned(&self, client: SocketAddr) -> bool {
+        self.bans.refuses(client.ip())
     }
 
     fn refused(&self, service: &ServicePlan, client: SocketAddr, why: &NoServer, now: Time) {

@@ -397,6 +397,13 @@ impl EventLoop {
                 Command::Spread(addresses, reply) => {
                     let _ = reply.try_send(self.listeners.set_spread(addresses));
                 }
+                Command::SetBans { bans, close_open, reply } => {
+                    self.local.bans = bans;
+                    if close_open {
+                        self.close_banned();
+                    }
+                    let _ = reply.try_send(Ok(()));
+                }
                 Command::Sweep(sweep) => self.sweeper.begin(&sweep, &self.connections.table),
                 Command::HurryReconnects => {
                     let clients = self.connections.http_clients().map(|(key, _)| key);
@@ -465,6 +472,19 @@ impl EventLoop {
         let count = keys.len() + flows;
         self.to_end.extend(keys);
         count
+    }
+
+    /// Ends all that banned clients have open: flows and requests now, connections in this turn and the next ones.
+    fn close_banned(&mut self) {
+        let bans = &self.local.bans;
+        let banned = self.connections.table.iter().filter(|(_, it)| bans.refuses(it.client().peer.ip()));
+        self.to_end.extend(banned.map(|(key, _)| key));
+        self.datagrams.udp.end_flows(self.local.now, |client, _, _| bans.refuses(client.ip()));
+        let (requests, tunnels) = self.connections.exchanges.fail_banned(&mut self.local);
+        self.to_end.extend(tunnels);
+        for exchange in requests {
+            self.connections.signal(exchange, Signal::Wake, &mut self.local);
+        }
     }
 
     /// Applies a new plan to the listeners of TCP and UDP.

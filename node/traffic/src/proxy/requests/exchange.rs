@@ -39,6 +39,7 @@ use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 
 const BODY_TOO_LARGE: Fault = Fault { status: 413, reason: "the request's body is too large" };
+const BANNED: Fault = Fault { status: 403, reason: "the client is banned" };
 
 pub(super) struct Exchange {
     tx: Transaction,
@@ -247,6 +248,7 @@ impl Exchange {
             request: ParsedRequest { head: &tx.head, facts: tx.facts },
             connection: tx.owner.connection,
             history: &tx.history,
+            bans: &local.bans,
             head: &mut tx.outgoing.head,
             responder: &mut tx.responder,
         };
@@ -359,6 +361,17 @@ impl Exchange {
             self.forwarding.fail(&mut self.tx, fault, end, local);
             self.enter_error(fault, local);
         }
+    }
+
+    /// Fails the request if a trusted proxy has sent it for a banned client, and returns whether that is so.
+    pub(super) fn fail_if_banned(&mut self, local: &mut WorkerLocal) -> bool {
+        let origin = self.tx.route.as_ref().map(|route| route.origin);
+        let is_banned = origin.is_some_and(|it| it.is_proxied && local.bans.refuses(it.client.ip()));
+        if is_banned {
+            self.tx.outcome = Some(Outcome::Denied);
+            self.fail(BANNED, End::new(By::Operator, self.phase()), local);
+        }
+        is_banned
     }
 
     fn error_response(

@@ -11,6 +11,7 @@ use super::client::{ClientFacts, ClientState};
 use super::handle::ExchangeId;
 use super::responder::Responder;
 use super::sink::ClientReuse;
+use crate::access::bans::BanList;
 use crate::access::is_unix;
 use crate::balance::NoServer;
 use crate::http::Fault;
@@ -98,6 +99,7 @@ pub(super) struct Routing<'a> {
     pub(super) request: ParsedRequest<'a>,
     pub(super) connection: Key,
     pub(super) history: &'a History,
+    pub(super) bans: &'a BanList,
     pub(super) head: &'a mut Vec<u8>,
     pub(super) responder: &'a mut Responder,
 }
@@ -162,7 +164,7 @@ impl Router {
         worker: &WorkerShared,
         now: Time,
     ) -> (Route, Verdict) {
-        let Routing { request, connection, history, head, responder } = routing;
+        let Routing { request, connection, history, bans, head, responder } = routing;
         head.clear();
         let entry = entry(&mut self.clients, connection);
         if entry.generation != plan.generation {
@@ -183,8 +185,8 @@ impl Router {
             history,
         };
         let decision = match client.routed_by() {
-            Some(front) => dispatch_routed(front, client.service(), &view, &mut self.scratch, now),
-            None => dispatch(client.service(), &view, &mut self.scratch, now),
+            Some(front) => dispatch_routed(front, client.service(), &view, bans, &mut self.scratch, now),
+            None => dispatch(client.service(), &view, bans, &mut self.scratch, now),
         };
         let site = decision.site;
         entry.visit(site, client, worker);
@@ -268,6 +270,10 @@ impl Router {
 
     pub(super) fn keep_tunnel(&mut self, connection: Key, exchange: ExchangeId) {
         entry(&mut self.clients, connection).tunnel = Some(exchange);
+    }
+
+    pub(super) fn is_tunnel(&self, connection: Key) -> bool {
+        self.clients.get(connection.index()).is_some_and(|entry| entry.tunnel.is_some())
     }
 
     /// Forgets a connection that ends. Returns its last site, and the request of its tunnel.

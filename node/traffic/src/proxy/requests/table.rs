@@ -265,6 +265,26 @@ impl ExchangeTable {
             .collect()
     }
 
+    /// Fails the requests that trusted proxies have sent for banned clients. Returns the exchanges, which have to be
+    /// advanced, and the connections that such a request has turned into a tunnel.
+    pub(crate) fn fail_banned(&mut self, local: &mut WorkerLocal) -> (Vec<Key>, Vec<Key>) {
+        let mut failed = Vec::new();
+        let mut tunnels = Vec::new();
+        for key in self.entries.iter().map(|(key, _)| key).collect::<Vec<_>>() {
+            if let Some(exchange) = self.entries.get(key)
+                && exchange.fail_if_banned(local)
+            {
+                let connection = exchange.owner().connection;
+                if self.router.is_tunnel(connection) {
+                    tunnels.push(connection);
+                } else {
+                    failed.push(key);
+                }
+            }
+        }
+        (failed, tunnels)
+    }
+
     pub(crate) fn in_flight(&self) -> impl Iterator<Item = InFlight<'_>> {
         self.entries.iter().filter_map(|(_, exchange)| exchange.in_flight())
     }

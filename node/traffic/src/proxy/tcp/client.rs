@@ -114,11 +114,20 @@ impl Client {
         });
     }
 
-    /// Records that an access list or `client_rate` has refused the connection.
+    /// Records that an access list, a ban or `client_rate` has refused the connection.
     pub(super) fn deny(&mut self, why: &NoServer, local: &WorkerLocal) {
         events::no_server(&self.service, &local.worker, local.now, self.peer, why, None);
         let outcome = self.lifecycle.blame_refusal(why, false);
         self.record(outcome, 0, local);
+    }
+
+    /// Denies the connection if its client is banned, and returns whether it is.
+    pub(super) fn deny_if_banned(&mut self, local: &WorkerLocal) -> bool {
+        let is_banned = local.bans.refuses(self.peer.ip());
+        if is_banned {
+            self.deny(&NoServer::banned(), local);
+        }
+        is_banned
     }
 
     /// The site that a client has named in its handshake, or else the service or port that it has connected to.

@@ -121,6 +121,9 @@ impl Connection {
         if client.service.is_logged || client.service.routes.is_some() || client.service.balances_requests() {
             local.log.on_accept(key, local.now);
         }
+        if client.deny_if_banned(local) {
+            return Some(Termination::Refused);
+        }
         let termination = if Handshake::is_needed(client) {
             let Some(handshake) = Handshake::start(client, key, local) else {
                 return Some(Termination::Refused);

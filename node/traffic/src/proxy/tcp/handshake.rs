@@ -194,7 +194,7 @@ impl Handshake {
                 Parsed::Complete(length, addresses) => {
                     self.input.drain(..length);
                     client.set_proxied(addresses.map(|addresses| (addresses.source, addresses.destination)));
-                    return Ok(());
+                    return if client.deny_if_banned(local) { Err(Interrupted::Refused) } else { Ok(()) };
                 }
             }
         };

@@ -139,3 +139,15 @@ async fn an_address_in_use_and_a_unix_socket_are_errors() {
     let errors = stand.workers.apply(&stand.plan()).unwrap_err();
     assert_eq!(errors[0].error.kind(), io::ErrorKind::Unsupported);
 }
+
+#[tokio::test]
+async fn a_ban_ends_a_flow_and_refuses_the_next() {
+    let stand = stand(&[echo()], None);
+    let client = peer();
+    ask(&client, stand.listen, "before");
+    stand.ban("127.0.0.0/8");
+    client.send_to(b"banned", stand.listen).unwrap();
+    until("the refusal", || stand.stats().refused == 1).await;
+    stand.ban("192.0.2.0/24");
+    ask(&client, stand.listen, "after");
+}

@@ -167,3 +167,19 @@ async fn http_and_tls_come_after_the_header() {
     });
     assert!(answer.await.contains("X-Forwarded-For: 203.0.113.5\r\n"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ban_applies_to_the_client_in_the_proxy_header() {
+    let stand = behind_a_front(polite().await).await;
+    stand.apply();
+    assert_eq!(Vec::from_iter(stand.plan().trusted_networks().into_keys()), [FRONT.into()]);
+    let mut open = stand.connect_from(FRONT).await;
+    open.write_all(LINE.as_bytes()).await.unwrap();
+    open.read_exact(&mut [0; 4]).await.unwrap();
+    stand.ban("203.0.113.5/32");
+    assert_eq!(open.read(&mut [0]).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+    talk(stand.connect_from(FRONT).await, LINE.as_bytes()).await.unwrap_err();
+    let other = LINE.replace("113.5", "113.6");
+    assert_eq!(talk(stand.connect_from(FRONT).await, other.as_bytes()).await.unwrap(), "220 ");
+    assert_eq!((stand.stats().refused, stand.events_with("client 203.0.113.5 was refused")), (1, 1));
+}

@@ -35,6 +35,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::{ServerStats, ServiceStats, ServiceTimings, Settings, Stage, Workers};
+use crate::access::bans::{BanList, NetworkSet};
 use crate::clients::ClientTable;
 use crate::plan::tests::one_service;
 use crate::plan::{Admin, ListenAt, Plan, Registry, SourceAddress};
@@ -138,6 +139,14 @@ impl Stand {
 
     fn apply(&self) {
         self.workers.apply(&self.plan()).unwrap();
+    }
+
+    /// Makes this network the only banned one.
+    fn ban(&self, network: &str) {
+        let banned = [network.parse::<ipnet::IpNet>().unwrap()].into_iter().collect();
+        let bans = Arc::new(BanList::new(banned, NetworkSet::default()));
+        // A slow worker replies late, and applies the list all the same.
+        while self.workers.set_bans(&bans, true).is_err() {}
     }
 
     fn stats(&self) -> ServiceStats {

@@ -14,7 +14,7 @@ use super::sockets::{AfterFlow, Peer, SocketId, Sockets};
 use super::table::{FlowId, GRAIN, Key};
 use super::{Flow, Host, Token, Udp, is_transient};
 use crate::availability::{Evidence, Failure};
-use crate::balance::{Choice, Pick, may_retry_datagram, refresh};
+use crate::balance::{Choice, NoServer, Pick, may_retry_datagram, refresh};
 use crate::ending::{By, End, Phase};
 use crate::log::{Kind, Record, Spans};
 use crate::outcome::Outcome;
@@ -107,10 +107,16 @@ impl Udp {
         if let Some(observer) = &service.observer {
             observer.opened(self.worker, key.client);
         }
-        if self.flows >= self.flows_max {
-            self.recycle(now);
-        }
-        let Some(flow) = self.choose(&service, key, port, continuation, host, now) else {
+        let flow = if host.is_banned(key.client) {
+            host.refused(&service, key.client, &NoServer::banned(), now);
+            None
+        } else {
+            if self.flows >= self.flows_max {
+                self.recycle(now);
+            }
+            self.choose(&service, key, port, continuation, host, now)
+        };
+        let Some(flow) = flow else {
             if let Some(observer) = &service.observer {
                 observer.closed(self.worker, key.client, None, 0, 0);
             }

@@ -87,6 +87,9 @@ pub(super) trait Host {
     /// Whether the kernel has reported all descriptors with input in this turn.
     fn returned_all_events(&self) -> bool;
 
+    /// Whether all services refuse this client.
+    fn is_banned(&self, client: SocketAddr) -> bool;
+
     /// Counts and logs that there is no server for a client.
     fn refused(&self, service: &ServicePlan, client: SocketAddr, why: &NoServer, now: Time);
 

@@ -14,6 +14,7 @@ use self::queues::LocalQueues;
 use self::reconnect::Reconnects;
 use self::requester::Requester;
 use self::requests::RequestResources;
+use crate::access::bans::BanList;
 use crate::http2::Wakeups;
 use crate::log::Queue;
 use crate::plan::ServicePlan;
@@ -59,6 +60,7 @@ pub(crate) struct WorkerLocal {
     pub(crate) disk: Disk,
     pub(crate) reconnects: Reconnects,
     pub(crate) log: AccessLog,
+    pub(crate) bans: Arc<BanList>,
     /// The number of connects in progress.
     pub(crate) connecting: usize,
     /// The round-robin counter for services with several source addresses.
@@ -96,6 +98,7 @@ impl WorkerLocal {
             requests: RequestResources::new(plans, wakeups.clone()),
             wakeups,
             reconnects: Reconnects::default(),
+            bans: Arc::default(),
             connecting: 0,
             next_source: 0,
         }

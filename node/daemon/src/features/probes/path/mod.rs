@@ -178,6 +178,17 @@ impl Path {
         }
     }
 
+    pub(super) fn forget_clients(&mut self, is_banned: impl Fn(IpAddr) -> bool) {
+        let known = self.served.clients.len();
+        self.served.clients.retain(|client| !is_banned(*client));
+        // A probe that was under way when its ban began may have failed for that.
+        let has_lost_failure = self.failure.take_if(|failure| is_banned(failure.client)).is_some();
+        if has_lost_failure || self.served.clients.len() < known {
+            self.drops_some_clients = false;
+            self.clients_due = Time::ZERO;
+        }
+    }
+
     /// Records a packet of a real client.
     pub(super) fn observe(&mut self, now: Time, unix_ms: u64, sign: Sign, client: IpAddr) {
         if sign == Sign::Data {

@@ -2,6 +2,7 @@ use cygnet_netlink::wire::checksum::with_pseudo_header;
 use proptest::prelude::*;
 
 use super::*;
+use crate::access::bans::NetworkSet;
 
 const SERVICE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 80);
 const CLIENT: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
@@ -320,4 +321,14 @@ fn a_node_that_begins_to_serve_sends_two_announcements() {
     assert_eq!(core.announcement(at(5)), None);
     assert_eq!(core.announcement(at(6)), Some(expected));
     assert_eq!(core.announcement(at(60)), None);
+}
+
+#[test]
+fn the_frames_of_a_banned_client_are_dropped_and_counted() {
+    let mut core = ready(&[1]);
+    let banned = [ipnet::Ipv4Net::from(CLIENT).into()].into_iter().collect();
+    core.set_bans(Arc::new(BanList::new(banned, NetworkSet::default())));
+    assert_eq!(goes_to(&mut core, syn_from(CLIENT)), None);
+    assert_eq!(goes_to(&mut core, syn_from(Ipv4Addr::new(198, 51, 100, 2))), Some(1));
+    assert_eq!(core.take_refused(), 1);
 }

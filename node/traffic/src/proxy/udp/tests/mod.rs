@@ -46,6 +46,10 @@ impl Host for Poll {
         self.returned_all_events.get()
     }
 
+    fn is_banned(&self, _client: SocketAddr) -> bool {
+        false
+    }
+
     fn refused(&self, service: &ServicePlan, _client: SocketAddr, _why: &NoServer, _now: Time) {
         service.state.shard(0).refused.add(1);
     }

@@ -1,6 +1,7 @@
 //! The optional stages of a request, for all four pairs of versions.
 
 mod authentication;
+mod bans;
 mod buffering;
 mod compression;
 mod edits;

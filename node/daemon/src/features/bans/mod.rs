@@ -1,0 +1,46 @@
+//! Bans: clients that all nodes refuse for a time. They are in the log, but are no version of the configuration.
+//!
+//! | module | job |
+//! |---|---|
+//! | `routes` | checks a request, writes it, and collects the nodes' confirmations |
+//! | `store` | commits the writes, or keeps them until there is a quorum |
+//! | `enforcer` | compiles the bans in force, and passes them to each data path |
+//! | `protected` | finds the addresses that no ban applies to |
+
+pub(crate) mod enforcer;
+mod protected;
+pub(crate) mod routes;
+pub(crate) mod store;
+
+use std::sync::Arc;
+
+use cygnet_ha::state::BanWrite;
+
+use self::enforcer::Enforcer;
+use self::store::BanStore;
+use crate::base::api::ApiResult;
+use crate::shared::context::NodeContext;
+use crate::shared::peer::Peers;
+
+/// The handles of the commands.
+pub(crate) struct BanCommands {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) store: Arc<BanStore>,
+    /// `None` on a witness.
+    pub(crate) enforcer: Option<Arc<Enforcer>>,
+}
+
+impl BanCommands {
+    /// Enforces the change that another node has made: a `pending` write, or else a committed one.
+    pub(crate) async fn serve_peer(&self, pending: Option<BanWrite>) -> ApiResult<Option<String>> {
+        match pending {
+            Some(write) => self.store.receive(write).await?,
+            None => drop(self.node.log.agreed().await?),
+        }
+        match &self.enforcer {
+            Some(enforcer) => Ok(enforcer.enforce().await),
+            None => Ok(None),
+        }
+    }
+}

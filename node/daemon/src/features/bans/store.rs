@@ -1,0 +1,272 @@
+//! The committed bans, and the writes that wait for a quorum (`shared/deferred.rs`).
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use cygnet_ha::clock::unix_ms;
+use cygnet_ha::consensus::ProposeError;
+use cygnet_ha::events::{Fault, Severity};
+use cygnet_ha::state::bans::BAN_WRITES_MAX;
+use cygnet_ha::state::{BANS_LEVEL, BANS_MAX, Ban, BanWrite, Bans, SetBans};
+use ipnet::IpNet;
+use tokio::sync::{Mutex, MutexGuard, watch};
+use tokio::task::block_in_place;
+
+use crate::base::api::ApiResult;
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::shared::context::NodeContext;
+use crate::shared::deferred;
+
+/// The file with the pending writes, in the state directory.
+const FILE: &str = "pending-bans";
+
+/// Maximum number of networks in the pending writes: enough to replace a full list.
+const PENDING_MAX: usize = 2 * BANS_MAX;
+
+const REFUSED: Fault = Fault::warning(
+    "bans",
+    "the cluster refuses bans that were made without a quorum, so not all nodes enforce them",
+    "remove the cause; it is retried every minute",
+);
+
+pub(crate) struct BanStore {
+    node: Arc<NodeContext>,
+    committed: watch::Receiver<Arc<Bans>>,
+    /// The oldest first. Each network is only in its newest write.
+    pending: watch::Sender<Arc<Vec<BanWrite>>>,
+    /// Locked during a change, so that each sees the one before and gets its own stamp.
+    changing: Mutex<()>,
+}
+
+/// The bans as this node knows them at one moment.
+#[derive(Clone, Default)]
+pub(super) struct Known {
+    pub(super) committed: Arc<Bans>,
+    pending: Arc<Vec<BanWrite>>,
+}
+
+impl Known {
+    /// The committed bans, with the pending writes that are newer.
+    pub(super) fn merged(&self) -> Arc<Bans> {
+        let mut bans = Arc::clone(&self.committed);
+        self.pending.iter().for_each(|write| Arc::make_mut(&mut bans).merge(write));
+        bans
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        self.committed.is_unused() && self.pending.is_empty()
+    }
+
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.committed, &other.committed) && Arc::ptr_eq(&self.pending, &other.pending)
+    }
+}
+
+/// The right to make the next write.
+pub(super) struct Change<'s> {
+    store: &'s BanStore,
+    /// The bans before it.
+    pub(super) bans: Arc<Bans>,
+    _lock: MutexGuard<'s, ()>,
+}
+
+impl Change<'_> {
+    /// Stamps and writes `ban`. Returns the write if it has to wait for a quorum.
+    pub(super) async fn write(self, ban: Ban, networks: &[IpNet]) -> ApiResult<Option<BanWrite>> {
+        let Self { store, bans, _lock } = self;
+        store.check_level().await?;
+        let write = BanWrite {
+            ban: Ban { stamp: deferred::next_stamp(bans.newest_stamp()), ..ban },
+            networks: networks.iter().map(IpNet::to_string).collect(),
+        };
+        // The log's own check of the limit would miss the pending writes.
+        let set = SetBans { writes: vec![write.clone()], unix_ms: unix_ms(), is_deferred: false };
+        block_in_place(|| Arc::unwrap_or_clone(bans).set(&set)).map_err(ProposeError::Refused)?;
+        let commit = async { Ok(store.node.log.set_bans(set).await.map(drop)?) };
+        let is_committed = match deferred::try_commit(&store.node, commit).await {
+            // The other node has died meanwhile. Should the entry still be committed, its copy has no effect.
+            Err(error) if error.code == ErrorCode::TimedOut && deferred::is_deferring(&store.node) => false,
+            result => result?,
+        };
+        if is_committed {
+            return Ok(None);
+        }
+        store.defer(write.clone())?;
+        Ok(Some(write))
+    }
+}
+
+impl BanStore {
+    pub(crate) fn new(node: Arc<NodeContext>, committed: watch::Receiver<Arc<Bans>>) -> Self {
+        let pending = watch::Sender::new(Arc::new(node.files.read_json(FILE)));
+        Self { node, committed, pending, changing: Mutex::default() }
+    }
+
+    pub(super) fn known(&self) -> Known {
+        // A write leaves `pending` after its commit, so in this order it is in at least one of the two.
+        let pending = Arc::clone(&self.pending.borrow());
+        let committed = Arc::clone(&self.committed.borrow());
+        Known { committed, pending }
+    }
+
+    /// Notifies of commits.
+    pub(super) fn commits(&self) -> watch::Receiver<Arc<Bans>> {
+        self.committed.clone()
+    }
+
+    /// The number of bans and removals that wait for a quorum.
+    pub(crate) fn pending_count(&self) -> usize {
+        count_networks(&self.pending.borrow())
+    }
+
+    /// Waits until this node has all earlier changes.
+    pub(super) async fn begin_change(&self) -> ApiResult<Change<'_>> {
+        let lock = self.changing.lock().await;
+        if !deferred::is_deferring(&self.node) {
+            self.node.refresh().await?;
+        }
+        Ok(Change { store: self, bans: self.known().merged(), _lock: lock })
+    }
+
+    /// Stores the pending write of another node.
+    pub(super) async fn receive(&self, write: BanWrite) -> ApiResult<()> {
+        let _lock = self.changing.lock().await;
+        self.defer(write)
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn commit_pending(self: Arc<Self>) {
+        // The old process of an upgrade has written the file until now.
+        let lock = self.changing.lock().await;
+        self.pending.send_replace(Arc::new(block_in_place(|| self.node.files.read_json(FILE))));
+        drop(lock);
+        let pending = self.pending.subscribe();
+        deferred::commit_pending(&self.node, pending, |it| it, &REFUSED, || self.commit_all()).await;
+    }
+
+    /// Commits the pending writes in their order, and returns the first refusal.
+    async fn commit_all(&self) -> Option<String> {
+        let _lock = self.changing.lock().await;
+        let mut left = Vec::clone(&self.pending.borrow());
+        let mut refusal = None;
+        let mut refused = Vec::new();
+        let mut committed = Vec::new();
+        while !left.is_empty() {
+            let writes = left[..batch_length(&left)].to_vec();
+            let count = writes.len();
+            match self.node.log.set_bans(SetBans { writes, unix_ms: unix_ms(), is_deferred: true }).await {
+                Ok(_) => committed.extend(left.drain(..count)),
+                Err(error @ (ProposeError::Refused(_) | ProposeError::TooOld { .. })) => {
+                    refusal.get_or_insert_with(|| error.to_string());
+                    // A later removal may make room for these.
+                    refused.extend(left.drain(..count));
+                }
+                // The status already shows why the log commits nothing.
+                Err(_) => break,
+            }
+        }
+        if !committed.is_empty() {
+            self.set_pending([refused, left].concat());
+            self.record_commit(&committed);
+        }
+        refusal
+    }
+
+    fn record_commit(&self, writes: &[BanWrite]) {
+        let bans = Arc::clone(&self.committed.borrow());
+        let mut dropped = 0;
+        for BanWrite { ban, networks } in writes {
+            let networks = networks.iter().filter_map(|network| network.parse().ok());
+            dropped += networks.filter(|network| bans.last_stamp(*network) > ban.stamp).count();
+        }
+        let mut why = format!("changes: {}", count_networks(writes));
+        if dropped > 0 {
+            why += &format!("; dropped for newer ones: {dropped}");
+        }
+        self.node.events.record(
+            Severity::Info,
+            "bans",
+            "the bans that were made without a quorum are committed",
+            why,
+        );
+    }
+
+    fn defer(&self, write: BanWrite) -> ApiResult<()> {
+        let pending = with_write(&self.pending.borrow(), write);
+        if count_networks(&pending) > PENDING_MAX {
+            let what = format!("more than {PENDING_MAX} bans and removals would wait for a quorum");
+            let remedy = "start the missing nodes, or run `cygnet cluster recover`";
+            return Err(ApiError::new(ErrorCode::NoQuorum, what, remedy));
+        }
+        self.set_pending(pending);
+        Ok(())
+    }
+
+    fn set_pending(&self, pending: Vec<BanWrite>) {
+        deferred::store(&self.node, FILE, "bans", &pending);
+        self.pending.send_replace(Arc::new(pending));
+    }
+
+    async fn check_level(&self) -> ApiResult<()> {
+        let older = self.node.older_than(BANS_LEVEL).await;
+        if older.is_empty() {
+            return Ok(());
+        }
+        let what = format!("{} may run a version before 0.4.0, which has no bans", older.join(", "));
+        let remedy =
+            "update all nodes first, and have each connected once; until then, deny the client in `clients`";
+        Err(ApiError::new(ErrorCode::Refused, what, remedy))
+    }
+}
+
+fn count_networks(writes: &[BanWrite]) -> usize {
+    writes.iter().map(|write| write.networks.len()).sum()
+}
+
+/// Adds a write, and leaves each network only in its newest one.
+fn with_write(pending: &[BanWrite], write: BanWrite) -> Vec<BanWrite> {
+    let mut writes = pending.to_vec();
+    writes.insert(writes.partition_point(|known| known.ban.stamp <= write.ban.stamp), write);
+    let mut seen = HashSet::new();
+    for write in writes.iter_mut().rev() {
+        write.networks.retain(|network| seen.insert(network.clone()));
+    }
+    writes.retain(|write| !write.networks.is_empty());
+    writes
+}
+
+/// How many of the first writes fit into one entry of the log.
+fn batch_length(writes: &[BanWrite]) -> usize {
+    let mut networks = 0;
+    let fitting = writes.iter().take(BAN_WRITES_MAX).take_while(|write| {
+        networks += write.networks.len();
+        networks <= BANS_MAX
+    });
+    fitting.count().max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(stamp: u64, networks: &[&str]) -> BanWrite {
+        let networks = networks.iter().map(|network| (*network).to_owned()).collect();
+        BanWrite { ban: Ban { stamp, ..Ban::default() }, networks }
+    }
+
+    #[test]
+    fn a_network_stays_in_its_newest_write_whichever_arrives_first() {
+        let older = write(1, &["a", "b"]);
+        let newer = write(2, &["b", "c"]);
+        let expected = [write(1, &["a"]), newer.clone()];
+        assert_eq!(with_write(std::slice::from_ref(&older), newer.clone()), expected);
+        assert_eq!(with_write(&[newer], older), expected);
+        assert_eq!(with_write(&expected, write(3, &["a", "b", "c"])), [write(3, &["a", "b", "c"])]);
+    }
+
+    #[test]
+    fn a_batch_keeps_to_both_limits_of_an_entry() {
+        assert_eq!(batch_length(&vec![write(1, &["a"]); BAN_WRITES_MAX + 1]), BAN_WRITES_MAX);
+        assert_eq!(batch_length(&vec![write(1, &vec!["a"; BANS_MAX / 2]); 3]), 2);
+    }
+}
