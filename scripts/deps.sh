@@ -69,7 +69,7 @@ want_test() {
     want bind9-dnsutils have dig
     # An imported configuration runs beside the original.
     want haproxy have haproxy
-    # Runs the shipped filter on the access log.
+    # Runs the shipped filter and action.
     want fail2ban have fail2ban-regex
     # An independent validator for `config schema`.
     want python3-jsonschema test -e /usr/lib/python3/dist-packages/jsonschema

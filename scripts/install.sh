@@ -64,6 +64,7 @@ sed "s|/usr/bin/pen|$PREFIX/bin/pen|" "$ROOT/packaging/systemd/pen@.service" \
 install -D -m 0644 "$ROOT/packaging/sysctl.conf" "$DESTDIR/usr/lib/sysctl.d/50-cygnet.conf"
 install -D -m 0755 "$ROOT/packaging/needrestart/cygnet.service" "$DESTDIR/etc/needrestart/restart.d/cygnet.service"
 install -D -m 0644 "$ROOT/packaging/fail2ban/cygnet.conf" "$DESTDIR/etc/fail2ban/filter.d/cygnet.conf"
+install -D -m 0644 "$ROOT/packaging/fail2ban/action.conf" "$DESTDIR/etc/fail2ban/action.d/cygnet.conf"
 # An existing file may have been edited.
 [ -e "$DESTDIR/etc/logrotate.d/cygnet" ] || install -D -m 0644 "$ROOT/packaging/logrotate/cygnet" "$DESTDIR/etc/logrotate.d/cygnet"
 install -d -m 0755 "$DESTDIR/etc/cygnet"

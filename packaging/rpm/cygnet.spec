@@ -76,6 +76,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 %dir /etc/cygnet
 %config /etc/cygnet/node.toml.example
 %config(noreplace) /etc/fail2ban/filter.d/cygnet.conf
+%config(noreplace) /etc/fail2ban/action.d/cygnet.conf
 %config(noreplace) /etc/logrotate.d/cygnet
 %config(noreplace) /etc/needrestart/restart.d/cygnet.service
 

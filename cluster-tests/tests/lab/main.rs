@@ -5,6 +5,7 @@ mod acme;
 mod addresses;
 mod agreement;
 mod attack;
+mod bans;
 mod certificates;
 mod change_over;
 mod cloud;
