@@ -77,6 +77,7 @@ pub use values::host_patterns;
 pub use values::http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, compile_regex, list_entry};
 pub use values::name_problem;
 pub use values::patterns::regex_patterns;
+pub use values::static_files::{LINK_TARGETS_MAX, TRY_FILES_MAX};
 pub use values::{
     HOST_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX,
 };

@@ -252,6 +252,22 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     protect = true
     protect = boolean, since: SITES_LEVEL, inheritable: true;
 
+    /// Responds to the method TRACE with status 405, before any rule.
+    /// Values: `true` or `false`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    ///     refuse_trace = true
+    refuse_trace = boolean, since: RELEASE_0_4_LEVEL, inheritable: true;
+
+    /// Merges the repeated slashes that make a path ambiguous, even if rules restrict paths.
+    /// Values: `true` or `false`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// Rules and servers then get `//admin` as `/admin`. Otherwise such a site responds with status 400.
+    ///
+    ///     merge_slashes = true
+    merge_slashes = boolean, since: RELEASE_0_4_LEVEL, inheritable: true;
+
     /// The bodies of the error responses that Cygnet itself sends.
     /// Values: a table of statuses from 400 to 599, each with `"shared:PATH"` or the absolute path of a file of at most 1 MiB.
     /// Applies to: sites, and services with `balance = "request"`.

@@ -116,6 +116,12 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     ///     response_type = ["text/css", "image/*"]
     response_type = |v| list(v, LIST_ENTRIES_MAX, |one| http::media_range(one, "write \"text/html\" or \"image/*\"")),
         default: Some("all"), since: RELEASE_0_4_LEVEL;
+
+    /// Limits `response_headers` to the responses with this static file, whichever path has led to it.
+    /// Values: an absolute path that begins with the directory of a rule's `files`.
+    ///
+    ///     response_file = "/srv/www/index.html"
+    response_file = http::directory, default: Some("all"), since: RELEASE_0_4_LEVEL;
 };
 
 /// In nginx, `deny` takes addresses.

@@ -161,7 +161,9 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     files = http::directory, since: RELEASE_0_3_LEVEL;
 
     /// The names under which `files` looks for a file, in this order.
-    /// Values: up to 8 names, each `{path}` with an optional extension or index.
+    /// Values: up to 8 names, each `{path}` with an optional extension or index, or a file such as `"/index.html"`.
+    ///
+    /// Unlike `fallback`, such a file is served for every path, and without `Cache-Control`.
     ///
     ///     files = "/srv/www"
     ///     try_files = ["{path}", "{path}.html", "{path}/index.html"]
@@ -170,6 +172,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Sets the `Content-Type` of static files.
     /// Values: a table of extensions, each with a media type.
     ///
+    /// `""` stands for the files without an extension, and `"*"` for all that are not listed.
     /// A script whose extension is listed here is served like any other file.
     ///
     ///     files = "/srv/www"
@@ -337,7 +340,10 @@ fn header_condition(HeaderCondition { name, test }: &HeaderCondition) -> (&Strin
 
 impl Show for TryFile {
     fn show(&self) -> Option<Value> {
-        Some(format!("{{path}}{}", self.suffix).into())
+        match self {
+            Self::Suffix(suffix) => Some(format!("{{path}}{suffix}").into()),
+            Self::Fixed(file) => Some(file.as_str().into()),
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use regex::Regex;
 
 use crate::model::{
     Change, CheckKind, Conditions, Fallback, HeaderEdit, HeaderTest, Listed, Piece, Policy, Rule, Selector,
-    Service, Template, Variable,
+    Service, Template, TryFile, Variable,
 };
 use crate::text::problem::Fault;
 use crate::{CLUSTER_FILE, Problem};
@@ -137,7 +137,8 @@ impl Findings {
         if let Some(Fallback::File(file)) = &rule.fallback {
             self.add(&format!("{key}.fallback"), in_fallback(file));
         }
-        if rule.try_files.iter().any(|name| name.suffix.ends_with(".php")) {
+        if rule.try_files.iter().any(|(TryFile::Suffix(name) | TryFile::Fixed(name))| name.ends_with(".php"))
+        {
             self.add(&format!("{key}.try_files"), Some(runs_no_php()));
         }
         if let Some(location) = &rule.redirect {

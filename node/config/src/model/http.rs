@@ -54,6 +54,10 @@ pub struct Http {
     pub response_headers: Vec<HeaderEdit>,
     /// Whether responses get the usual security headers where the server has not set them.
     pub protect: bool,
+    /// Whether TRACE gets status 405.
+    pub refuse_trace: bool,
+    /// Whether repeated slashes are merged also where rules restrict paths.
+    pub merge_slashes: bool,
     /// The files for the bodies of Cygnet's own responses, by status.
     pub pages: BTreeMap<u16, PathBuf>,
     /// The request rate limit for each client.
@@ -107,6 +111,8 @@ impl Default for Http {
             request_headers: Vec::new(),
             response_headers: Vec::new(),
             protect: false,
+            refuse_trace: false,
+            merge_slashes: false,
             pages: BTreeMap::new(),
             request_rate: None,
             max_body: None,

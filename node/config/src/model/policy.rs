@@ -42,6 +42,8 @@ pub struct Policy {
     pub response_status: Option<Statuses>,
     /// Their media types, in which `*` matches any text; empty for all.
     pub response_type: Vec<String>,
+    /// The static file that they send; `None` for all responses.
+    pub response_file: Option<PathBuf>,
 }
 
 impl Policy {

@@ -306,9 +306,22 @@ pub enum HeaderTest {
 
 /// An entry of `try_files`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TryFile {
+pub enum TryFile {
     /// The text after `{path}`. With a leading slash, it names the index of a directory.
-    pub suffix: String,
+    Suffix(String),
+    /// This file below the root, whatever the request's path is.
+    Fixed(String),
+}
+
+impl TryFile {
+    /// The text after `{path}`, unless the name is fixed.
+    #[must_use]
+    pub fn suffix(&self) -> Option<&str> {
+        match self {
+            Self::Suffix(suffix) => Some(suffix),
+            Self::Fixed(_) => None,
+        }
+    }
 }
 
 /// The response to a request for a file that does not exist.

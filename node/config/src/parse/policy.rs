@@ -55,7 +55,7 @@ fn refuse_contradictions(section: &Section<'_>, policy: &Policy, report: &mut Re
             section.fault(report, key, fault);
         }
     }
-    for key in ["response_status", "response_type"] {
+    for key in ["response_status", "response_type", "response_file"] {
         if section.has(key) && (policy.restricts() || !policy.request_headers.is_empty()) {
             let what = "only `response_headers` can depend on the response";
             section.fault(report, key, Fault::new(what, "write a second policy for the other keys"));

@@ -110,7 +110,7 @@ pub(crate) fn network(given: &str) -> Checked<IpNet> {
     }
 }
 
-fn path(given: &str) -> Checked<String> {
+pub(super) fn path(given: &str) -> Checked<String> {
     if !given.starts_with('/') {
         return Err(Fault::new(format!("{} is not a path", quoted(given)), "begin it with `/`"));
     }

@@ -5,15 +5,16 @@ use std::path::PathBuf;
 
 use toml::de::DeValue;
 
-use super::http_values::{LIST_ENTRIES_MAX, directory, list, token_text};
+use super::http_values::{LIST_ENTRIES_MAX, directory, list, path, token_text};
 use super::{quoted, text_of};
 use crate::model::TryFile;
 use crate::text::problem::Fault;
 use crate::text::section::wrong_type;
 
-/// Each name costs system calls in every request for a missing file.
-const TRY_FILES_MAX: usize = 8;
-const LINK_TARGETS_MAX: usize = 16;
+/// Maximum number of names in `try_files`. Each costs system calls in every request for a missing file.
+pub const TRY_FILES_MAX: usize = 8;
+/// Maximum number of `link_targets` of one rule.
+pub const LINK_TARGETS_MAX: usize = 16;
 const ENTRY_BYTES_MAX: usize = 255;
 
 pub(crate) fn try_files(value: &DeValue<'_>) -> Result<Vec<TryFile>, Fault> {
@@ -22,8 +23,16 @@ pub(crate) fn try_files(value: &DeValue<'_>) -> Result<Vec<TryFile>, Fault> {
 
 fn try_file(given: &str) -> Result<TryFile, Fault> {
     let example = r#"write a list such as ["{path}", "{path}.html", "{path}/index.html"]"#;
+    if given.starts_with('/') {
+        let is_file = !given.ends_with('/') && !given.contains("/.") && !given.contains(['{', '$']);
+        let what = format!("{} is not a file below the directory of `files`", quoted(given));
+        return match path(given) {
+            Ok(file) if is_file => Ok(TryFile::Fixed(file)),
+            _ => Err(Fault::new(what, example)),
+        };
+    }
     let Some(suffix) = given.strip_prefix("{path}") else {
-        let is_last_resort = given.starts_with(['/', '=', '@']);
+        let is_last_resort = given.starts_with(['=', '@']);
         let remedy = if is_last_resort { "remove it: `fallback` applies if no file exists" } else { example };
         return Err(Fault::new(format!("{} does not begin with {{path}}", quoted(given)), remedy));
     };
@@ -33,7 +42,7 @@ fn try_file(given: &str) -> Result<TryFile, Fault> {
         let what = format!("{} adds neither an extension nor the name of an index", quoted(given));
         return Err(Fault::new(what, example));
     }
-    Ok(TryFile { suffix: suffix.to_owned() })
+    Ok(TryFile::Suffix(suffix.to_owned()))
 }
 
 pub(crate) fn link_targets(value: &DeValue<'_>) -> Result<Vec<PathBuf>, Fault> {
@@ -51,7 +60,7 @@ pub(crate) fn media_types(value: &DeValue<'_>) -> Result<BTreeMap<String, String
     for (key, value) in table {
         let key: &str = key.get_ref();
         let extension = key.strip_prefix('.').unwrap_or(key).to_ascii_lowercase();
-        if extension.is_empty() || !extension.chars().all(|c| c.is_alphanumeric() || "_-+".contains(c)) {
+        if extension != "*" && !extension.chars().all(|c| c.is_alphanumeric() || "_-+".contains(c)) {
             return Err(Fault::new(format!("{} is not the last extension of a file", quoted(key)), remedy));
         }
         let media_type = text_of(value.get_ref(), ENTRY_BYTES_MAX, "\"text/plain\"")?;

@@ -70,6 +70,7 @@ fn of_policy(policy: &Policy) -> RuleSummary {
     let mut when = selection(policy.selector());
     when.extend(policy.response_status.as_ref().map(|statuses| format!("response status is {statuses}")));
     when.extend(phrase("response type is", &policy.response_type));
+    when.extend(policy.response_file.as_ref().map(|file| format!("response file is {}", file.display())));
     let actions = [
         policy.deny.then(|| "refuse the request".to_owned()),
         listed("admit only", &policy.allow_clients, clients),

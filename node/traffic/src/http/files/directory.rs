@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cygnet_config::model::{Fallback, Rule};
+use cygnet_config::model::{Fallback, Rule, TryFile};
 use percent_encoding::percent_decode;
 
 use super::{PRECOMPRESSED, media_types, scripts};
@@ -17,8 +17,7 @@ use crate::http::{compression, lines};
 /// The settings with which a rule serves its directory.
 #[derive(Debug)]
 pub struct Directory {
-    /// The texts that `try_files` appends to the path.
-    suffixes: Vec<String>,
+    try_files: Vec<TryFile>,
     media_types: BTreeMap<String, String>,
     pub fallback: Option<PathBuf>,
     pub has_servers: bool,
@@ -58,17 +57,17 @@ pub enum Role {
 impl Directory {
     #[must_use]
     pub fn of(rule: &Rule) -> Arc<Self> {
-        let suffixes = if rule.try_files.is_empty() {
-            vec![String::new(), "/index.html".to_owned()]
+        let try_files = if rule.try_files.is_empty() {
+            ["", "/index.html"].map(|suffix| TryFile::Suffix(suffix.to_owned())).to_vec()
         } else {
-            rule.try_files.iter().map(|name| name.suffix.clone()).collect()
+            rule.try_files.clone()
         };
         let fallback = match &rule.fallback {
             Some(Fallback::File(file)) => relative(file.as_bytes()),
             _ => None,
         };
         Arc::new(Self {
-            suffixes,
+            try_files,
             media_types: rule.media_types.clone(),
             fallback,
             has_servers: rule.fallback == Some(Fallback::Servers),
@@ -81,8 +80,12 @@ impl Directory {
     pub fn wanted(self: &Arc<Self>, path: &[u8], fields: &[u8]) -> Wanted {
         let decoded = decode(path);
         let mut candidates = Vec::new();
-        if let Some(path) = &decoded {
-            candidates.extend(self.suffixes.iter().filter_map(|suffix| self.candidate(path, suffix)));
+        for name in &self.try_files {
+            candidates.extend(match name {
+                TryFile::Suffix(suffix) => decoded.as_ref().and_then(|path| self.candidate(path, suffix)),
+                TryFile::Fixed(file) => relative(file.as_bytes())
+                    .map(|path| Candidate { path, role: Role::Fallback { depends_on_accept: false } }),
+            });
         }
         if let Some(fallback) = &self.fallback {
             // A missing image or style sheet must not get a page with status 200.
@@ -107,7 +110,8 @@ impl Directory {
             .iter()
             .find_map(|stored| path.strip_suffix(stored.extension.as_bytes())?.strip_suffix(b"."));
         let file = uncompressed.unwrap_or(path);
-        let shortened = self.suffixes.iter().filter(|suffix| !suffix.is_empty()).filter_map(move |suffix| {
+        let suffixes = self.try_files.iter().filter_map(TryFile::suffix);
+        let shortened = suffixes.filter(|suffix| !suffix.is_empty()).filter_map(move |suffix| {
             let stem = file.strip_suffix(suffix.as_bytes())?;
             // An index is requested with a final slash.
             Some(&file[..stem.len() + usize::from(suffix.starts_with('/'))])
@@ -137,7 +141,7 @@ impl Directory {
     #[must_use]
     pub fn media_type(&self, file: &Path) -> Cow<'static, str> {
         let extension = file.extension().and_then(OsStr::to_str).unwrap_or_default().to_ascii_lowercase();
-        match self.media_types.get(&extension) {
+        match self.media_types.get(&extension).or_else(|| self.media_types.get("*")) {
             Some(configured) => configured.clone().into(),
             None => media_types::of_extension(&extension).unwrap_or("application/octet-stream").into(),
         }

@@ -4,7 +4,8 @@
 const DECLARATION_BYTES_MAX: usize = 1024;
 
 /// The type for an extension in lower case. `mime_guess` lacks the listed ones, or has obsolete types for them.
-pub(crate) fn of_extension(extension: &str) -> Option<&'static str> {
+#[must_use]
+pub fn of_extension(extension: &str) -> Option<&'static str> {
     Some(match extension {
         "cjs" | "mjs" => "text/javascript",
         "deb" => "application/vnd.debian.binary-package",

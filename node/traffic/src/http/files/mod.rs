@@ -1,9 +1,9 @@
 //! The HTTP of static files: the file that a request names, and the response to its conditions and range.
 
 mod directory;
-pub(crate) mod media_types;
+pub mod media_types;
 mod response;
-mod scripts;
+pub mod scripts;
 
 pub use directory::{Candidate, Directory, Role, Wanted};
 pub use response::{Representation, Selected};

@@ -18,7 +18,8 @@ const PUBLIC: &[&str] = &[
 
 /// The extension that makes a file a script or a copy of one, in lower case. Any other suffix than a [`PUBLIC`] one makes a
 /// copy, as in `a.php.before-upgrade` or `a.php_old`, because there is no list of the names that people give it.
-pub(super) fn extension(file: &Path, has_servers: bool) -> Option<&'static str> {
+#[must_use]
+pub fn extension(file: &Path, has_servers: bool) -> Option<&'static str> {
     let name = file.file_name()?.as_bytes();
     let extensions = &name[memchr::memchr(b'.', name)?..];
     let parts = extensions.rsplit(|byte| b".~# ".contains(byte));

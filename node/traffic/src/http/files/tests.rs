@@ -27,6 +27,21 @@ fn names_are_tried_in_their_order_and_a_directory_has_only_indexes() {
 }
 
 #[test]
+fn a_fixed_name_is_tried_for_every_path() {
+    let keys = "try_files = ['{path}', '/app.html']";
+    assert_eq!(tried(keys, "/gone.js"), ["gone.js", "app.html"]);
+    assert_eq!(tried(keys, "/.git/config"), ["app.html"]);
+}
+
+#[test]
+fn a_type_for_all_other_files_publishes_no_script() {
+    let keys = "media_types = { txt = 'a/txt', '' = 'a/none', '*' = 'a/other' }";
+    let types = ["a.txt", "a", "a.html"].map(|file| directory(keys).media_type(Path::new(file)));
+    assert_eq!(types, ["a/txt", "a/none", "a/other"]);
+    assert_eq!(tried(keys, "/a.php"), ["a.php/index.html"]);
+}
+
+#[test]
 fn a_path_names_its_own_file_or_none() {
     let keys = "try_files = '{path}'";
     for path in ["/a%3Bb.txt", "/a;b.txt"] {

@@ -3,7 +3,7 @@
 //! HTTP/1, HTTP/2 and `cygnet config explain` all call [`Rules::decide`]. It takes these steps, and the first that
 //! refuses the request ends them:
 //!
-//! 1. the service's access list and request rate;
+//! 1. the service's access list, request rate and `refuse_trace`;
 //! 2. the first rule that matches, which must be the same for all readings of the [`path`];
 //! 3. the policies that match, and the clients that they admit;
 //! 4. the rule's request rate, and the client certificates, the access list and request rate of the service that it names;
@@ -128,6 +128,7 @@ pub struct Rules<T> {
     reads_path: bool,
     /// Whether a path that repeated slashes make ambiguous loses them, instead of being refused.
     merges_slashes: bool,
+    refuses_trace: bool,
     clients: Option<Arc<dyn Permits>>,
     rate: Option<RateLimit>,
     pages: Box<[(u16, SharedContent)]>,
@@ -170,7 +171,8 @@ impl<T: Target> Rules<T> {
             rules,
             checked,
             reads_path,
-            merges_slashes: !service.rules.iter().any(restricts_path),
+            merges_slashes: http.merge_slashes || !service.rules.iter().any(restricts_path),
+            refuses_trace: http.refuse_trace,
             policies: Policies::new(service, &targets, resources).map(Box::new),
             sends_host: all_servers(service)
                 .filter_map(|server| server.tls.as_ref())
@@ -441,12 +443,16 @@ impl<T: Target> Rules<T> {
         Responder::new(self.default.response_edits(&variables), variables, &mut scratch.out)
     }
 
-    /// Applies the access list and the request rate of the service.
+    /// Applies the access list, the request rate and `refuse_trace` of the service.
     fn admit(&self, request: &Request<'_>, now: Time) -> Result<(), Denial> {
         if !may_pass(self.clients.as_ref(), request.origin.client) {
             return Err(Denial::ClientDenied);
         }
-        guards::count(self.rate.as_ref(), request, now)
+        guards::count(self.rate.as_ref(), request, now)?;
+        if self.refuses_trace && request.method.eq_ignore_ascii_case(b"TRACE") {
+            return Err(Denial::Trace);
+        }
+        Ok(())
     }
 
     /// Finds the first rule that matches, and the length of the prefix that it matched, without a final slash.

@@ -15,6 +15,10 @@ impl PolicySet {
         Self(self.0 | (1 << position))
     }
 
+    pub(super) fn without(self, others: Self) -> Self {
+        Self(self.0 & !others.0)
+    }
+
     #[must_use]
     pub fn contains(self, position: usize) -> bool {
         self.0 & (1 << position) != 0

@@ -37,6 +37,7 @@ pub enum Denial {
     AmbiguousQuery,
     InvalidClient,
     NotReadOnly,
+    Trace,
     AuthFailed,
     Unauthorized,
     ClientDenied,
@@ -76,6 +77,7 @@ impl Denial {
             | Self::AmbiguousQuery
             | Self::InvalidClient
             | Self::NotReadOnly
+            | Self::Trace
             | Self::BodyTooLarge
             | Self::UnknownHost
             | Self::OtherHandshake
@@ -100,6 +102,7 @@ impl Denial {
             }
             Self::InvalidClient => (400, "the proxy in front has sent an invalid client address\n"),
             Self::NotReadOnly => (405, "files allow only GET and HEAD\n"),
+            Self::Trace => (405, "TRACE is not allowed\n"),
             Self::AuthFailed => (503, "the authentication service is unavailable\n"),
             Self::Unauthorized => (401, "a valid user and password are required\n"),
             Self::ClientDenied => (403, "the access list of the service denies the client\n"),

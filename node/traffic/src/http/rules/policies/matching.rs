@@ -24,7 +24,7 @@ impl<T: Target> Policies<T> {
     ) -> Result<PolicySet, Denial> {
         self.add_readings(
             PolicySet::default(),
-            PolicySet::ALL,
+            PolicySet::ALL.without(self.name_file),
             &Subject { request, host: url.name(), path: url.path },
             reading,
         )
@@ -43,12 +43,12 @@ impl<T: Target> Policies<T> {
         if url.has_merged_slashes {
             found = self.add_readings(
                 found,
-                PolicySet::ALL,
+                PolicySet::ALL.without(self.name_file),
                 &Subject { request, host, path: url.path },
                 reading,
             )?;
         }
-        if self.follow_route == PolicySet::default() {
+        if self.follow_route == PolicySet::default() && self.name_file == PolicySet::default() {
             return Ok(found);
         }
         if let Some(rewrite) = &handling.rewrite {
@@ -73,7 +73,12 @@ impl<T: Target> Policies<T> {
         buffer: &mut Vec<u8>,
     ) -> Option<Vec<PathBuf>> {
         let passed = variables.policies;
-        if self.follow_route.positions().all(|position| passed.contains(position)) {
+        if self
+            .follow_route
+            .positions()
+            .chain(self.name_file.positions())
+            .all(|position| passed.contains(position))
+        {
             return None;
         }
         let mut permitted = variables.request.history.files.clone();
@@ -107,6 +112,10 @@ impl<T: Target> Policies<T> {
             found = self.add(found, among, &subject)?;
         }
         let file = root.join(file);
+        let names_file = |at: &usize| self.entries[*at].response_file.as_ref() == Some(&file);
+        let of_file = self.name_file.positions().filter(names_file).collect();
+        found =
+            self.add_readings(found, of_file, &Subject { request, host, path: variables.url.path }, path)?;
         for mount in &self.mounts {
             let Ok(below) = file.strip_prefix(&mount.directory) else { continue };
             for prefix in &mount.prefixes {

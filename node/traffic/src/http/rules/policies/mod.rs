@@ -6,6 +6,7 @@
 mod matching;
 mod mounts;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub(super) struct Policies<T> {
     follow_route: PolicySet,
     /// The restrictions that name their paths. A file that one of them names is restricted under every path.
     name_paths: PolicySet,
+    /// The policies with `response_file`, which apply only once that file is found.
+    name_file: PolicySet,
     /// Whether a condition or a login depends on the path.
     reads_path: bool,
     mounts: Box<[Mount]>,
@@ -43,6 +46,7 @@ struct Policy<T> {
     passwords: Option<SharedContent>,
     authenticator: Option<Authenticator<T>>,
     max_body: Option<u64>,
+    response_file: Option<PathBuf>,
 }
 
 /// An exception keeps a request's headers unchanged also after a rewrite, but lifts no restriction of the new path.
@@ -88,11 +92,13 @@ impl<T> Policies<T> {
                 service: targets(&auth.service),
             }),
             max_body: policy.max_body.map(|size| size.0),
+            response_file: policy.response_file.clone(),
         });
         Some(Self {
             entries: entries.collect(),
             follow_route: all_that(follows_route),
             name_paths,
+            name_file: (0..policies.len()).filter(|at| policies[*at].response_file.is_some()).collect(),
             reads_path: policies.iter().any(|policy| policy.selector().has_path() || policy.auth.is_some()),
             mounts: mounts.into(),
         })

@@ -104,6 +104,18 @@ fn repeated_slashes_are_merged_where_they_matter_and_no_rule_restricts_paths() {
 }
 
 #[test]
+fn a_site_can_merge_slashes_before_its_restrictions_and_refuse_trace() {
+    let keys = "http = { merge_slashes = true, refuse_trace = true }
+        rule = [{ path = '/admin', respond = 403 }, { path = '/api', service = 'api' }]";
+    Node::new(&site(keys)).expect(&[
+        ("GET //api/items", "api /api/items"),
+        ("GET //admin", "403"),
+        ("GET //%61dmin", "400"),
+        ("TRACE /api", "405"),
+    ]);
+}
+
+#[test]
 fn the_explanation_has_all_policies_with_the_files_and_responses_that_they_depend_on() {
     let config = parse(&site(
         "rule = [{ files = '/srv' }]

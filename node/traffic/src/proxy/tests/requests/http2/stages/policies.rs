@@ -101,6 +101,22 @@ fn a_restriction_holds_for_the_file_that_is_sent_and_for_no_other() {
 }
 
 #[test]
+fn the_headers_of_a_file_follow_it_to_every_path() {
+    let root = tempfile::tempdir().unwrap();
+    for name in ["index.html", "other.html"] {
+        fs::write(root.path().join(name), name).unwrap();
+    }
+    let keys = "rule = [{ files = '@', try_files = ['{path}', '/index.html'], response_headers.Page = 'no' }]
+        policy = [{ response_file = '@/index.html', response_headers.Page = 'yes' }]";
+    for_each_pair(&keys.replace('@', root.path().to_str().unwrap()), |pair| {
+        for (path, page) in [("/index.html", "yes"), ("/users/j.doe", "yes"), ("/other.html", "no")] {
+            let mut client = pair.request(&head(&format!("GET {path}"), ""));
+            expect(&response(&mut client).head, &format!(" 200|page: {page}"));
+        }
+    });
+}
+
+#[test]
 fn a_request_beyond_the_rate_is_delayed_and_then_forwarded() {
     for_each_pair("policy = [{ request_rate = '1/1s', max_delay = '5s' }]", |pair| {
         let start = Instant::now();
