@@ -311,6 +311,10 @@ pub struct Draft {
     pub(crate) files: Vec<OutputFile>,
     /// The paths of the single files, by their content and whether it is private.
     file_paths: HashMap<(Vec<u8>, bool), String>,
+    /// The files that each node must read itself, because a deployment replaces them.
+    pub(crate) local_files: HashSet<String>,
+    /// Whether the services and sites of each source file get a file of their own.
+    pub(crate) is_split: bool,
     pub(crate) steps: Vec<String>,
     known_steps: HashSet<String>,
 }

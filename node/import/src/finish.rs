@@ -9,7 +9,7 @@ use crate::pair::Node;
 use crate::prune::{itemize, prune};
 use crate::render::{self, Itemized};
 use crate::{
-    Context, Error, Outcome, OutputFile, Table, certificates, defaults, hashed_names, protection, sharing,
+    Context, Error, Outcome, OutputFile, Table, certificates, defaults, hashed_names, parts, protection,
     summary,
 };
 
@@ -44,8 +44,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
     let print = |path: &str, table: &Table| {
         OutputFile::new(path, render::readable(table, &notes), table.has_secret())
     };
-    let text = sharing::share_files(&render::readable(&draft.cluster, &notes), &mut draft, &files);
-    let mut files = vec![OutputFile::new("cluster.toml", text, draft.cluster.has_secret())];
+    let mut files = parts::print(&mut draft, &files, &notes);
     files.extend(nodes.iter().map(|node| print(&format!("{}/node.toml", node.name), &node.table)));
     files.append(&mut draft.files);
     let (virtual_addresses, services) = (draft.cluster.tables("vip").len(), draft.cluster.services().count());

@@ -21,6 +21,7 @@ mod nginx;
 pub mod notes;
 mod outcome;
 mod pair;
+pub mod parts;
 mod pcre;
 mod protection;
 mod prune;
@@ -72,6 +73,7 @@ pub struct Context {
 /// A file cannot be read, is a template, or has a syntax that its own program would refuse.
 pub fn import(sources: &Sources) -> Result<Outcome, Error> {
     let mut context = Context::new(&sources.root);
+    context.draft.is_split = sources.splits_result;
     let (configurations, mut machines) = keepalived::read(sources, &mut context)?;
     let (ucarps, carp_machines) = ucarp::read(sources, &mut context);
     machines.extend(carp_machines);

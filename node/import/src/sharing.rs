@@ -34,7 +34,7 @@ fn name_and_size(path: &str, draft: &Draft, files: &Files) -> Option<(String, us
         return Some((written.path.clone(), written.content.len()));
     }
     // Below another root, the file is a copy from another machine.
-    if files.resolve(path, Path::new("")) != Path::new(path) {
+    if draft.local_files.contains(path) || files.resolve(path, Path::new("")) != Path::new(path) {
         return None;
     }
     Some((path.to_owned(), files.read_uncounted(Path::new(path)).ok()?.len()))

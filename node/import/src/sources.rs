@@ -62,6 +62,8 @@ pub struct Sources {
     pub members: Vec<(String, IpAddr)>,
     /// This machine, if it is the first node.
     pub host: Option<Host>,
+    /// Whether the services and sites of each source file get a file of their own.
+    pub splits_result: bool,
 }
 
 impl Sources {
@@ -77,6 +79,7 @@ impl Sources {
             ucarp: Vec::new(),
             members: Vec::new(),
             host: None,
+            splits_result: false,
         }
     }
 

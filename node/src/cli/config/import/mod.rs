@@ -31,6 +31,9 @@ pub(super) struct ImportArgs {
     /// Replace files that exist there
     #[arg(long)]
     force: bool,
+    /// Write the services and sites of each source file to a file of their own, in conf.d
+    #[arg(long)]
+    split: bool,
     /// Report, but write nothing
     #[arg(long, conflicts_with = "force")]
     dry_run: bool,
@@ -102,6 +105,7 @@ fn gather(args: &ImportArgs, session: &Session<'_>) -> Result<(Sources, Vec<Stri
     let mut sources = Sources::new(&args.root);
     sources.members.clone_from(&args.members);
     sources.haproxy_version = args.haproxy_version;
+    sources.splits_result = args.split;
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     sources.environment = variables.collect();

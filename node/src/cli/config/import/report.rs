@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 
 use cygnet_import::draft::INSTALL_DIRECTORY;
+use cygnet_import::parts::PARTS_DIRECTORY;
 use cygnet_import::{Note, Outcome, Severity, SiteSummary, Sources, Verdict};
 use serde::Serialize;
 
@@ -65,7 +66,13 @@ impl<'r> Report<'r> {
         if let Some(directory) = directory {
             written.extend(outcome.files.iter().map(|file| shown(directory, &file.path)));
             let files = shown(directory, "files");
-            let cluster = outcome.text("cluster.toml").unwrap_or_default();
+            let parts = outcome.files.iter().filter(|file| file.path.starts_with(PARTS_DIRECTORY));
+            let parts: Vec<_> = parts.map(|file| String::from_utf8_lossy(&file.content)).collect();
+            if !parts.is_empty() {
+                let directory = directory.display();
+                steps.push(format!("Name the directory {directory} wherever a guide has cluster.toml."));
+            }
+            let cluster = parts.concat() + outcome.text("cluster.toml").unwrap_or_default();
             if cluster.contains("shared:files/") {
                 steps.push(format!("Keep {files} beside cluster.toml: `cygnet config apply` reads it."));
             }

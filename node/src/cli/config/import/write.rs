@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_import::OutputFile;
+use cygnet_import::parts::PARTS_DIRECTORY;
 
 use crate::cli::config::AS_ROOT;
 
@@ -40,12 +41,14 @@ pub(super) fn write_all(files: &[OutputFile], directory: &Path, force: bool) -> 
     result
 }
 
-/// The files of an earlier import that lie in the same folders as `files`, below `files/`. A node would still read a
-/// certificate there.
+/// The files of an earlier import that lie in the same folders as `files`, below `files/` and `conf.d/`. A node would
+/// still read a certificate or a site there.
 pub(super) fn left_over(files: &[OutputFile], directory: &Path) -> Vec<PathBuf> {
     let written: BTreeSet<PathBuf> = files.iter().map(|file| directory.join(&file.path)).collect();
     let folders: BTreeSet<&Path> = written.iter().filter_map(|path| path.parent()).collect();
-    let folders = folders.into_iter().filter(|folder| folder.starts_with(directory.join("files")));
+    let is_read =
+        |folder: &&Path| ["files", PARTS_DIRECTORY].iter().any(|it| folder.starts_with(directory.join(it)));
+    let folders = folders.into_iter().filter(is_read);
     let present = folders.filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten();
     present.map(|entry| entry.path()).filter(|path| path.is_file() && !written.contains(path)).collect()
 }
