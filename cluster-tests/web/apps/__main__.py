@@ -63,8 +63,10 @@ def main() -> int:
         with machine.proxy("nginx", "nginx.conf"):
             expected, faults = visit_all(machine, "nginx")
         command = [str(machine.program), "config", "import", str(WWW / "nginx.conf"), "--to", str(WWW / "imported")]
-        if status := subprocess.run(command).returncode:
-            faults.append(f"the import exits with {status}")
+        report = json.loads(subprocess.run([*command, "-o", "json"], stdout=subprocess.PIPE).stdout)
+        # Only requests for HTML are redirected to the login.
+        losses = [note for note in report["notes"] if note["verdict"] == "lost"]
+        faults += [f"the import loses {it}" for it in losses if not it["directive"].startswith("error_page 401")]
         with machine.proxy("Cygnet", "imported/cluster.toml"):
             found, own_faults = visit_all(machine, "Cygnet")
             faults += [*own_faults, *redbot(machine)]

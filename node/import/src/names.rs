@@ -27,6 +27,12 @@ impl Names {
         }
     }
 
+    /// Returns the first of these names that is not in use, or else one close to the last.
+    pub fn first_unused(&mut self, wanted: &[String]) -> String {
+        let unused = wanted.iter().find(|name| !self.taken.contains(&valid(name)));
+        self.unique(unused.or(wanted.last()).map_or("", String::as_str))
+    }
+
     /// Returns an unused name as close to `wanted` as the rules for names allow.
     pub fn unique(&mut self, wanted: &str) -> String {
         let mut name = valid(wanted);

@@ -2,7 +2,7 @@
 
 use super::tree::{Block, Statement};
 use crate::Notes;
-use crate::Severity::{self, Different, Lost, Minor, NotNeeded, Open};
+use crate::Severity::{self, Broken, Different, Lost, Minor, NotNeeded, Open};
 
 pub(super) const BALANCING_METHODS: [&str; 5] = ["least_conn", "least_time", "random", "ip_hash", "hash"];
 
@@ -28,22 +28,35 @@ pub(super) const RESTRICTIONS: [&str; 16] = [
 
 /// The directives that a translator uses wherever they have an effect. `*` stands for any text.
 const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basic_user_file break client_body_timeout client_header_timeout \
-    client_max_body_size deny fastcgi_pass grpc_bind grpc_connect_timeout grpc_hide_header grpc_next_upstream grpc_pass \
+    client_max_body_size deny empty_gif grpc_bind grpc_connect_timeout grpc_hide_header grpc_next_upstream grpc_pass \
     grpc_read_timeout grpc_set_header grpc_socket_keepalive grpc_ssl_* hash health_check http2 if include ip_hash \
     keepalive_timeout least_conn least_time limit_except limit_req limit_req_zone listen location proxy_bind \
     proxy_connect_timeout proxy_half_close proxy_hide_header proxy_next_upstream proxy_pass proxy_protocol \
     proxy_read_timeout proxy_set_header proxy_socket_keepalive proxy_ssl proxy_ssl_certificate proxy_ssl_certificate_key \
     proxy_ssl_name proxy_ssl_server_name proxy_ssl_trusted_certificate proxy_ssl_verify proxy_timeout random return \
-    rewrite root satisfy scgi_pass server server_name server_tokens ssl ssl_certificate ssl_certificate_key ssl_ciphers \
+    rewrite root satisfy server server_name server_tokens ssl ssl_certificate ssl_certificate_key ssl_ciphers \
     ssl_client_certificate ssl_crl ssl_ecdh_curve proxy_ssl_crl ssl_prefer_server_ciphers ssl_preread ssl_protocols ssl_reject_handshake \
-    ssl_trusted_certificate ssl_verify_client ssl_verify_depth sticky try_files upstream uwsgi_pass valid_referers \
+    ssl_trusted_certificate ssl_verify_client ssl_verify_depth sticky try_files upstream valid_referers \
     error_page http stream stub_status check check_http_send check_http_expect_alive check_status \
     vhost_traffic_status_display auth_request autoindex* default_type disable_symlinks expires grpc_pass_header gzip \
     gzip_types ignore_invalid_headers index proxy_cookie_* proxy_pass_header proxy_redirect proxy_request_buffering \
-    underscores_in_headers";
+    underscores_in_headers charset etag types";
 
 /// The directives with a verdict for which `off` is what changes a response.
-const ON_BY_DEFAULT: &str = "chunked_transfer_encoding etag if_modified_since merge_slashes";
+const ON_BY_DEFAULT: &str = "chunked_transfer_encoding if_modified_since merge_slashes";
+
+/// The values with which a directive says what Cygnet does anyway.
+const AS_CYGNET: [(&str, &str); 7] = [
+    ("limit_req_status", "429"),
+    ("if_modified_since", "exact"),
+    ("max_ranges", "1"),
+    ("gzip_static", "on"),
+    ("brotli_static", "on"),
+    ("chunked_transfer_encoding", "on"),
+    ("merge_slashes", "on"),
+];
+
+pub(super) const UNTRUSTED_PROXY: &str = "the proxy counts as the client: `trusted_proxies` holds for a whole site, is recursive, and cannot have all addresses";
 
 /// Verdicts, each with its message and its directives. The first match counts.
 const VERDICTS: &[(Severity, &str, &str)] = &[
@@ -67,14 +80,14 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
          uninitialized_variable_warn",
     ),
     (NotNeeded, "a format has no effect by itself", "log_format"),
-    (
-        Minor,
-        "files have Cygnet's media types and validators, one range, and their compressed siblings",
-        "types etag gzip_static brotli_static if_modified_since max_ranges",
-    ),
+    (Broken, "Cygnet has no FastCGI (docs/web/php.md)", "fastcgi_pass"),
+    (Broken, "Cygnet only passes requests on over HTTP", "uwsgi_pass scgi_pass"),
+    (Minor, "a client that accepts it gets a file's compressed sibling", "gzip_static brotli_static"),
+    (Lost, "a file counts as unmodified if its time equals that in the request", "if_modified_since"),
+    (Lost, "a request for one range gets it, and one for several gets the whole file", "max_ranges"),
     (Different, "Cygnet's own limit on the size of a request's head applies", "large_client_header_buffers"),
     (Minor, "a response of unknown length is sent in chunks", "chunked_transfer_encoding"),
-    (Different, "a request beyond the rate gets status 429", "limit_req_status"),
+    (Lost, "a request beyond the rate gets 429", "limit_req_status"),
     (
         NotNeeded,
         "Cygnet has its own defaults for TLS sessions and key exchange",
@@ -98,13 +111,9 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     (Different, "Cygnet's own TLS versions and ciphers apply", "proxy_ssl_protocols proxy_ssl_ciphers"),
     (Lost, "Cygnet's own choice of groups, signatures and options applies", "ssl_conf_command"),
     (Different, "Cygnet staples only an OCSP response from a file (docs/reference/tls.md)", "ssl_stapling"),
-    (
-        Minor,
-        "a redirect to a path stays relative",
-        "absolute_redirect port_in_redirect server_name_in_redirect",
-    ),
-    (Different, "repeated slashes reach the server as they are", "merge_slashes"),
-    (Different, "`Content-Type` stays as the server sends it", "charset"),
+    (Minor, "a redirect to a path stays relative", "absolute_redirect port_in_redirect"),
+    (Lost, "a redirect to a path keeps the client's host", "server_name_in_redirect"),
+    (Different, "repeated slashes are merged where they would select another rule", "merge_slashes"),
     (Lost, "Cygnet compresses only with gzip", "brotli zstd"),
     (Lost, "Cygnet does not decompress responses", "gunzip"),
     (Lost, "Cygnet has no cache, so all requests reach the servers", "proxy_cache proxy_store slice"),
@@ -123,11 +132,7 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
         "Cygnet does not limit bandwidth",
         "limit_rate proxy_limit_rate proxy_download_rate proxy_upload_rate",
     ),
-    (
-        Lost,
-        "the proxy counts as the client: `trusted_proxies` holds for a whole site, is recursive, and cannot have all addresses",
-        "set_real_ip_from",
-    ),
+    (Lost, UNTRUSTED_PROXY, "set_real_ip_from"),
     (Lost, "requests are not mirrored", "mirror"),
     (Lost, "the server gets the client's method, headers and body", "proxy_method proxy_pass_request_*"),
     (
@@ -183,7 +188,9 @@ pub(super) fn is_known(name: &str) -> bool {
 
 /// Gives a verdict to each known directive that no translator has judged.
 pub(super) fn judge_remaining(main: &Block, notes: &mut Notes) {
+    let mut has_error_pages = false;
     main.walk(&mut |statement: &Statement| {
+        has_error_pages |= statement.name == "error_page";
         if statement.name == "location" {
             judge_server_settings(&statement.block, notes);
         }
@@ -204,7 +211,16 @@ pub(super) fn judge_remaining(main: &Block, notes: &mut Notes) {
                 notes.lost(*directive, "the query and the bandwidth of a request stay as they are");
             }
             Some((NotNeeded, why)) => notes.not_needed(*directive, why),
-            _ if name == "limit_req_status" && statement.arg(0) == "429" => notes.translated(*directive),
+            _ if AS_CYGNET
+                .iter()
+                .any(|(known, value)| known == name && statement.args.peek() == [*value]) =>
+            {
+                statement.args.ignore_all();
+                notes.translated(*directive);
+            }
+            _ if name == "proxy_intercept_errors" && !has_error_pages => {
+                notes.not_needed(*directive, "no `error_page` would replace a server's response");
+            }
             _ if statement.is_off() && is_known(name) && !lists(ON_BY_DEFAULT, name) => {
                 notes.not_needed(*directive, "the feature is off");
             }

@@ -65,7 +65,15 @@ fn add_request(upstream: &Statement, check: &mut Table, notes: &mut Notes) {
         if let Some(host) = words.skip_while(|word| !word.eq_ignore_ascii_case("host:")).nth(1) {
             check.set("host", host, None);
         }
-        notes.different(send.directive, "the check uses HTTP/1.1, and of these headers only `Host`");
+        let how = "the check uses HTTP/1.1, and of these headers only `Host`";
+        let mut names = send.arg(0).lines().skip(1).filter_map(|line| line.split_once(':'));
+        if names.all(|(name, _)| name.eq_ignore_ascii_case("host") || name.eq_ignore_ascii_case("connection"))
+            && check.get("host").is_some()
+        {
+            notes.different(send.directive, how);
+        } else {
+            notes.lost(send.directive, format!("{how}, which by default is the server's address"));
+        }
     }
     if let Some(expect) = upstream.block.get("check_http_expect_alive") {
         let classes = (2..=5).filter(|class| expect.has(&format!("http_{class}xx")));

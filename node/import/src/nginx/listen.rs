@@ -1,9 +1,10 @@
 //! Reads the `listen` directives of a server.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 
-use cygnet_config::LISTENS_MAX;
-use cygnet_config::model::Endpoint;
+use cygnet_config::model::{Endpoint, PortRange};
+use cygnet_config::{LISTENS_MAX, PROXIED_RANGE_PORTS_MAX};
 
 use super::tree::Statement;
 use super::values;
@@ -14,8 +15,19 @@ const HTTP_PORT: u16 = 80;
 const TUNING: [&str; 9] =
     ["backlog", "bind", "deferred", "fastopen", "ipv6only", "rcvbuf", "reuseport", "sndbuf", "so_keepalive"];
 
-/// The addresses of one `listen`; none if it is lost.
+/// The addresses of one `listen` in `http`, each with one port; none if it is lost.
 pub(super) fn addresses(listen: &Statement, context: &mut Context) -> Vec<Endpoint> {
+    let ranges = ranges(listen, context);
+    let addresses: Vec<_> = ranges.iter().flat_map(Endpoint::expand).collect();
+    if addresses.len() > LISTENS_MAX {
+        context.notes.broken(listen.directive, format!("a site listens on up to {LISTENS_MAX} ports"));
+        return Vec::new();
+    }
+    addresses
+}
+
+/// The addresses of one `listen`, which may have a range of ports; none if it is lost.
+pub(super) fn ranges(listen: &Statement, context: &mut Context) -> Vec<Endpoint> {
     let notes = &mut context.notes;
     listen.args.ignore(&TUNING);
     if listen.has("quic") {
@@ -26,14 +38,22 @@ pub(super) fn addresses(listen: &Statement, context: &mut Context) -> Vec<Endpoi
         return vec![Endpoint::Unix(path.into())];
     }
     let Some((ip, ports)) = parse(listen.arg(0)) else {
-        let message = format!("Cygnet listens on IP addresses, and on up to {LISTENS_MAX} ports of a range");
-        notes.broken(listen.directive, message);
+        notes.broken(listen.directive, "Cygnet listens on IP addresses and Unix sockets");
         return Vec::new();
     };
-    context.proxy_ports.extend(&ports);
+    if ports.len() > PROXIED_RANGE_PORTS_MAX {
+        let message = format!(
+            "a node proxies up to {PROXIED_RANGE_PORTS_MAX} ports of ranges; forward more in the kernel (docs/services/port-ranges.md)"
+        );
+        notes.broken(listen.directive, message);
+        return Vec::new();
+    }
+    context.proxy_ports.extend(ports.clone());
     let takes_ipv4 = ip.is_ipv6() && ip.is_unspecified() && listen.has("ipv6only=off");
     let ips = std::iter::once(ip).chain(takes_ipv4.then_some(Ipv4Addr::UNSPECIFIED.into()));
-    ips.flat_map(|ip| ports.iter().map(move |port| SocketAddr::new(ip, *port).into())).collect()
+    ips.filter_map(|ip| PortRange::new(SocketAddr::new(ip, *ports.start()), *ports.end()))
+        .map(Endpoint::from)
+        .collect()
 }
 
 /// The address of an HTTP server that has no `listen`.
@@ -46,7 +66,7 @@ pub(super) fn list(addresses: &[Endpoint]) -> Value {
     Value::list(addresses.iter().map(ToString::to_string))
 }
 
-fn parse(text: &str) -> Option<(IpAddr, Vec<u16>)> {
+fn parse(text: &str) -> Option<(IpAddr, RangeInclusive<u16>)> {
     let (host, ports) = match values::split_port(text) {
         (ports, None) if ports.chars().all(|it| it.is_ascii_digit() || it == '-') => ("*", Some(ports)),
         split => split,
@@ -56,8 +76,8 @@ fn parse(text: &str) -> Option<(IpAddr, Vec<u16>)> {
         "localhost" => Ipv4Addr::LOCALHOST.into(),
         _ => host.trim_matches(['[', ']']).parse().ok()?,
     };
-    let Some(ports) = ports else { return Some((ip, vec![HTTP_PORT])) };
+    let Some(ports) = ports else { return Some((ip, HTTP_PORT..=HTTP_PORT)) };
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
     let range = first.parse::<u16>().ok()?..=last.parse().ok()?;
-    (1..=LISTENS_MAX).contains(&range.len()).then(|| (ip, range.collect()))
+    (!range.is_empty()).then_some((ip, range))
 }

@@ -10,6 +10,7 @@ mod http;
 mod listen;
 mod log;
 mod passive;
+mod preread;
 mod reader;
 mod scope;
 mod stream;

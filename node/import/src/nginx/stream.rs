@@ -1,4 +1,4 @@
-//! Translates the servers of `stream`: TCP and UDP, and TLS passed through by its server name.
+//! Translates the servers of `stream`: TCP and UDP, and TLS passed through by its server name or protocols.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use cygnet_config::model::Service;
 
 use super::access::{self, Access};
+use super::preread::{Choice, Choices};
 use super::scope::Scope;
 use super::tree::Statement;
 use super::upstream::{self, Destination};
 use super::values::{self, MONTH};
-use super::{listen, log, tls};
-use crate::names::precedence;
+use super::{listen, log, preread, tls};
 use crate::protection::{self, NOBODY};
 use crate::{Context, Table};
 
@@ -53,7 +53,7 @@ pub(super) fn translate(stream: &Scope<'_>, context: &mut Context) {
 fn leave_out(server: &Statement, cause: &str, context: &mut Context) {
     context.notes.broken(server.directive, format!("the server is left out, because {cause}"));
     let listens = server.block.named("listen").filter(|listen| !listen.has("udp"));
-    let addresses: Vec<_> = listens.flat_map(|listen| listen::addresses(listen, context)).collect();
+    let addresses: Vec<_> = listens.flat_map(|listen| listen::ranges(listen, context)).collect();
     let mut service = Table::new([server.directive]);
     service.set("listen", listen::list(&addresses), None);
     context.draft.leave_out(service);
@@ -68,10 +68,10 @@ fn add_service(
     context: &mut Context,
 ) -> Option<()> {
     let first = listens.first()?;
-    let addresses: Vec<_> = listens.iter().flat_map(|it| listen::addresses(it, context)).collect();
+    let addresses: Vec<_> = listens.iter().flat_map(|it| listen::ranges(it, context)).collect();
     let (transport, port) = (if first.has("udp") { "udp" } else { "tcp" }, addresses.first()?.inet());
     let tls = if first.has("ssl") { Some(tls::for_clients(scope, (scope, scope), context)?) } else { None };
-    let (routes, name) = match server_name_map(pass, scope) {
+    let (routes, name) = match preread::map_of(pass.arg(0), scope) {
         Some(map) => (Some(map), None),
         None => (None, Some(pass.arg(0)).filter(|name| !name.contains(':'))),
     };
@@ -130,52 +130,43 @@ fn set_idle_timeout(service: &mut Table, scope: &Scope<'_>, context: &mut Contex
     }
 }
 
-/// The `map` from the TLS server name to the variable in `proxy_pass`.
-fn server_name_map<'a>(pass: &Statement, scope: &Scope<'a>) -> Option<&'a Statement> {
-    scope.enabled("ssl_preread")?;
-    let mut maps = scope.blocks().flat_map(|block| block.named("map"));
-    maps.find(|map| map.arg(0) == "$ssl_preread_server_name" && map.arg(1) == pass.arg(0))
-}
-
 /// Adds a service for each destination of the map, and returns the routes to them with the servers of the default.
-fn routed(map: &Statement, pass: &Statement, scope: &Scope<'_>, context: &mut Context) -> Option<Table> {
-    let takes_wildcards = map.block.get("hostnames").is_some();
-    // The first route wins, and in a map an exact name wins. So the key puts the routes with wildcards last.
-    let mut routes: BTreeMap<(_, &str), Vec<String>> = BTreeMap::new();
-    // The destinations of entries that match more names than a route can.
-    let mut wider = Vec::new();
-    for entry in map.block.statements() {
-        if matches!(&*entry.name, "default" | "hostnames" | "volatile") {
-            continue;
+fn routed<'a>(
+    map: &'a Statement,
+    pass: &Statement,
+    scope: &Scope<'a>,
+    context: &mut Context,
+) -> Option<Table> {
+    let Choices { ordered: mut routes, unmatched } = preread::choices(map, scope, &mut context.notes);
+    let mut default = Some(routes.pop()?.authority).filter(|authority| !authority.is_empty());
+    if unmatched.iter().any(|authority| servers(pass, authority, scope, context).is_none()) {
+        let has_defaults = default.is_some() || routes.iter().any(|route| route.source != map.directive);
+        if has_defaults {
+            let consequence =
+                "an entry refuses clients that no route can match, so those without a route are refused too";
+            context.notes.closed(map.directive, consequence);
         }
-        let (authority, mut names) = (entry.arg(0), values::host_names(&entry.name));
-        if names.is_empty() {
-            context
-                .notes
-                .lost(map.directive, "only host names select a route, so other entries do not apply");
-        }
-        wider.extend(names.is_empty().then_some(authority));
-        // Without `hostnames`, a wildcard is an ordinary character.
-        names.retain(|_| takes_wildcards || !(entry.name.contains('*') || entry.name.starts_with('.')));
-        for name in names {
-            routes.entry((precedence(&name), authority)).or_default().push(name);
-        }
-    }
-    let mut default = map.block.get("default").map(|entry| entry.arg(0)).filter(|it| !it.is_empty());
-    if default.is_some() && wider.iter().any(|authority| servers(pass, authority, scope, context).is_none()) {
-        let consequence =
-            "an entry refuses names that no route can match, so the names without a route are refused too";
-        context.notes.closed(map.directive, consequence);
         default = None;
+        // The default of an inner map could take those clients too.
+        for route in routes.iter_mut().filter(|it| it.names.is_empty() || it.alpn.is_empty()) {
+            if route.source != map.directive {
+                route.authority = "";
+            }
+        }
     }
     let default = default.and_then(|authority| servers_of_entry(pass, authority, scope, context));
     let (has_default, mut service) = (default.is_some(), default.unwrap_or_default());
     set_idle_timeout(&mut service, scope, context);
     let mut targets: BTreeMap<&str, String> = BTreeMap::new();
-    for ((_, authority), names) in routes {
+    for Choice { names, alpn, authority, source } in routes {
         let target = targets.entry(authority).or_insert_with(|| add_target(pass, authority, scope, context));
-        let mut route = Table::new([map.directive]);
-        route.set("names", names, None).set("service", &*target, None);
+        let mut route = Table::new([source]);
+        for (key, list) in [("names", names), ("alpn", alpn)] {
+            if !list.is_empty() {
+                route.set(key, list, None);
+            }
+        }
+        route.set("service", &*target, None);
         service.push("route", route);
     }
     context.notes.translated(scope.get("ssl_preread")?.directive);

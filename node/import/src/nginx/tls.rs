@@ -168,7 +168,7 @@ pub(super) fn for_servers(scope: &Scope<'_>, module: &str, name: &str, context: 
             );
         }
         Some(given) if given.arg(0).contains('$') => {
-            context.notes.different(given.directive, "the TLS server name is that of the server's address");
+            context.notes.lost(given.directive, "the TLS server name is that of the server's address");
         }
         Some(given) => drop(tls.set("name", given.arg(0), [given.directive])),
         None if get("verify").or(get("server_name")).is_some() && !name.starts_with("unix:") => {

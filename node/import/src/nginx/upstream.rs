@@ -10,12 +10,16 @@ use cygnet_config::WEIGHT_MAX;
 use super::passive::Passive;
 use super::scope::Scope;
 use super::tree::Statement;
-use super::values::{self, HOUR, MINUTE};
+use super::values::{self, HOUR, MINUTE, MONTH};
 use super::{catalog, check, tls};
 use crate::{Context, Directive, Names, Notes, Table};
 
 /// The time in which the failed connects of one client take the regular servers out, so that it gets a backup.
 const BACKUP_RETRY: Duration = Duration::from_secs(2);
+/// How long `sticky learn` remembers a client by default.
+const LEARN_TIMEOUT: Duration = Duration::from_secs(600);
+/// The number of servers that `retry_statuses` tries.
+const STATUS_TRIES_MAX: usize = 5;
 const REASSIGNED: &str = "Cygnet has another hash function, so clients change their server once";
 
 pub(super) struct Destination<'d> {
@@ -103,12 +107,16 @@ pub(super) fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Con
             set_algorithm(&mut service, upstream, notes);
         }
         passive.inspect(|passive| passive.add(&mut service, next, notes));
-        set_cookie(&mut service, upstream, notes);
+        set_slow_start(&mut service, upstream, notes);
+        set_sticky(&mut service, upstream, notes);
     }
     let (timeout, source) = scope.timeout(&format!("{}_connect_timeout", to.module()), (MINUTE, HOUR), notes);
     service.set("connect_timeout", timeout, source);
     service.set("connect_retry", if keeps_backups { BACKUP_RETRY } else { Duration::ZERO }, None);
     set_retries(&mut service, next, notes);
+    if let Some(tries) = scope.get(&format!("{}_next_upstream_tries", to.module())) {
+        limit_tries(&mut service, tries, notes);
+    }
     set_source(&mut service, scope.enabled(&format!("{}_bind", to.module())), notes);
     if let Some(keepalive) = scope.enabled(&format!("{}_socket_keepalive", to.module())) {
         service.set("keepalive", true, [keepalive.directive]);
@@ -171,11 +179,8 @@ fn servers(upstream: &Statement, is_http: bool, notes: &mut Notes) -> Vec<Table>
         }
         // Cygnet follows every name in DNS.
         statement.args.ignore(&["resolve"]);
-        if statement.parameter("slow_start").is_some() || statement.has("drain") {
-            notes.different(
-                directive,
-                "the server gets its full share at once; see `slow_start` and `cygnet server drain`",
-            );
+        if statement.has("drain") {
+            notes.lost(directive, "the server gets new clients, until you run `cygnet server drain`");
         }
         servers.push(server);
     }
@@ -193,8 +198,14 @@ fn server(address: &str, default_port: Option<&str>, source: Directive) -> Optio
         return Some(named(address, source));
     }
     let (host, port) = values::split_port(address);
-    let port =
-        port.or(default_port)?.parse::<u16>().ok().filter(|_| !host.is_empty() && !host.contains('$'))?;
+    let port = match port.or(default_port)? {
+        // Only `stream` has no default port, and one connection to a server for each client.
+        "$server_port" | "${server_port}" if default_port.is_none() => "*".to_owned(),
+        number => number.parse::<u16>().ok()?.to_string(),
+    };
+    if host.is_empty() || host.contains('$') {
+        return None;
+    }
     let host = if matches!(host, "localhost" | "0.0.0.0") { "127.0.0.1" } else { host };
     let mut server = named(&format!("{host}:{port}"), source);
     // nginx makes a server of each address of a name.
@@ -289,38 +300,127 @@ fn hashed_value(key: &str) -> Option<String> {
     }
 }
 
-fn set_cookie(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
-    let Some((sticky, http)) = upstream.block.get("sticky").zip(service.table_mut("http")) else { return };
-    let name = if sticky.arg(0) == "cookie" { sticky.arg(1) } else { "cygnet" };
-    sticky.args.ignore_all();
-    http.set("cookie", name, [sticky.directive]);
-    let message = "Cygnet sets a session cookie with its own values, so clients change their server once";
-    notes.different(sticky.directive, message);
+fn set_slow_start(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
+    let times: Vec<_> = upstream
+        .block
+        .named("server")
+        .map(|it| it.parameter("slow_start").and_then(values::duration))
+        .collect();
+    let Some(longest) = times.iter().flatten().max().filter(|time| !time.is_zero()) else { return };
+    service.set("slow_start", (*longest).clamp(Duration::from_secs(1), HOUR), None);
+    if times.iter().any(|time| *time != Some(*longest)) {
+        notes.different(upstream.directive, "all servers get the longest `slow_start`");
+    }
+}
+
+fn set_sticky(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
+    let Some(sticky) = upstream.block.get("sticky") else { return };
+    let is_address = |name| matches!(sticky.parameter(name), Some("$remote_addr" | "$binary_remote_addr"));
+    if sticky.arg(0) == "learn" && is_address("create") && is_address("lookup") {
+        let timeout = sticky.parameter("timeout").and_then(values::duration).unwrap_or(LEARN_TIMEOUT);
+        sticky.args.ignore(&["zone", "header", "sync"]);
+        service.set("sticky", timeout.clamp(Duration::from_secs(1), MONTH), [sticky.directive]);
+        return;
+    }
+    let Some(http) = service.table_mut("http") else { return };
+    let source = [sticky.directive];
+    if sticky.arg(0) != "cookie" {
+        sticky.args.ignore_all();
+        http.set("cookie", "cygnet", source);
+        return notes
+            .lost(sticky.directive, "a cookie of Cygnet binds the clients instead, if they keep cookies");
+    }
+    http.set("cookie", sticky.arg(1), source);
+    let same_site = match sticky.parameter("samesite").map(str::to_ascii_lowercase).as_deref() {
+        Some("lax") => "lax",
+        Some("strict") => "strict",
+        Some("none") if sticky.has("secure") => "none",
+        Some(_) => {
+            notes.lost(sticky.directive, "the cookie has no `SameSite`");
+            "unset"
+        }
+        None => "unset",
+    };
+    http.set("cookie_same_site", same_site, source).set("cookie_secure", sticky.has("secure"), source);
+    if let Some(domain) = sticky.parameter("domain").filter(|domain| *domain != "$host") {
+        http.set("cookie_domain", domain.trim_start_matches('.'), source);
+    }
+    // The cookie of an upstream binds a client in all its locations.
+    http.set("cookie_scope", Names::default().unique(upstream.arg(0)), source);
+    sticky.args.ignore(&["httponly", "path"]);
+    if sticky.parameter("expires").is_some() {
+        notes.lost(sticky.directive, "the cookie ends with the browser's session");
+    }
+    let how = "the cookie has Cygnet's values and the path `/`, so clients change their server once";
+    notes.different(sticky.directive, how);
+}
+
+/// The number of servers, unless a name can stand for several.
+fn count_servers(service: &Table) -> Option<usize> {
+    let tables = service.tables("server");
+    let count =
+        service.texts("servers").len() + tables.len() + usize::from(service.item("emergency").is_some());
+    tables.iter().all(|server| server.get("resolve").is_none()).then_some(count)
+}
+
+fn turn_retries_off(service: &mut Table, source: Directive) {
+    service.set("stubborn", true, [source]);
+    if let Some(http) = service.table_mut("http") {
+        http.set("retry", "unsent", [source]).remove("retry_statuses");
+    }
 }
 
 fn set_retries(service: &mut Table, next: Option<&Statement>, notes: &mut Notes) {
     let Some(next) = next else { return };
     notes.translated(next.directive);
     if next.is_off() {
-        service.set("stubborn", true, [next.directive]);
-        if let Some(http) = service.table_mut("http") {
-            http.set("retry", "unsent", [next.directive]);
-        }
-        return;
+        return turn_retries_off(service, next.directive);
     }
     let cases = next.args.words_from(0);
+    let count = count_servers(service);
+    if count == Some(1) {
+        return;
+    }
+    if next.has("non_idempotent") {
+        notes.lost(next.directive, "a POST or PATCH that a server has received is not sent again");
+    }
+    if next.has("invalid_header") {
+        notes.minor(next.directive, "a request is not sent again after a malformed response");
+    }
     let mut statuses: Vec<u16> =
         cases.iter().filter_map(|case| case.strip_prefix("http_")?.parse().ok()).collect();
     statuses.sort_unstable();
     statuses.dedup();
-    if !statuses.is_empty()
-        && let Some(http) = service.table_mut("http")
-    {
+    if statuses.is_empty() {
+        return;
+    }
+    let has_backup = service.item("emergency").is_some()
+        || service.tables("server").iter().any(|server| server.get("backup").is_some());
+    if has_backup {
+        notes.lost(next.directive, "after one of these statuses, a request is not sent again to a backup");
+    }
+    if count.is_some_and(|count| count > STATUS_TRIES_MAX) {
+        let consequence =
+            format!("after these statuses, a request goes to at most {STATUS_TRIES_MAX} servers");
+        // Any other status takes a server out, so that the next request finds the one that works.
+        if next.has("http_403") || next.has("http_404") {
+            notes.lost(next.directive, consequence);
+        } else {
+            notes.different(next.directive, consequence);
+        }
+    }
+    if let Some(http) = service.table_mut("http") {
         http.set("retry_statuses", statuses, [next.directive]);
     }
-    if cases.iter().any(|case| !matches!(case.as_str(), "on" | "error" | "timeout")) {
-        let message = "only idempotent or unsent requests are retried, and not after a malformed response";
-        notes.different(next.directive, message);
+}
+
+fn limit_tries(service: &mut Table, tries: &Statement, notes: &mut Notes) {
+    match tries.arg(0).parse::<usize>() {
+        Ok(1) => turn_retries_off(service, tries.directive),
+        Ok(limit) if limit == 0 || count_servers(service).is_some_and(|count| count <= limit) => {
+            notes.translated(tries.directive);
+        }
+        _ => notes.different(tries.directive, "each server is tried once"),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 
 use cygnet_config::host_patterns;
+use cygnet_config::model::PortRange;
 
 use super::{SERVICES, add_list, close, is_closed, note_closed, refusal};
 use crate::draft::{Item, same_values};
@@ -61,7 +62,12 @@ pub(crate) fn close_fallbacks(planned: &[Table], cluster: &mut Table, notes: &mu
 }
 
 fn addresses(service: &Table) -> Vec<SocketAddr> {
-    service.texts("listen").iter().filter_map(|address| address.parse().ok()).collect()
+    service
+        .texts("listen")
+        .iter()
+        .filter_map(|address| address.parse().ok())
+        .flat_map(PortRange::addresses)
+        .collect()
 }
 
 fn keeps_clients_out(service: &Table) -> bool {

@@ -56,6 +56,21 @@ fn model(outcome: &Outcome) -> ClusterConfig {
 }
 
 #[test]
+fn a_policy_that_cannot_stay_denies_its_requests_unless_it_only_edits_responses() {
+    for (key, denials) in [("basic_auth", 1), ("response_headers", 0)] {
+        let outcome = import(|service, culprit| {
+            http(service);
+            let mut policy = Table::new([culprit]);
+            policy.set("path", "/a", None).set(key, 7, None);
+            service.add_policy(policy);
+        });
+        let policies = model(&outcome).services.remove(0).policies;
+        assert_eq!((policies.len(), lost(&outcome)), (denials, vec!["culprit"]), "{key}");
+        assert!(policies.iter().all(|policy| policy.deny && policy.when.has_path()));
+    }
+}
+
+#[test]
 fn a_rule_that_cannot_stay_refuses_its_requests() {
     for (key, value, paths) in [("redirect", "no URL", 1), ("service", "missing", 1), ("path", "no path", 0)]
     {

@@ -85,9 +85,9 @@ fn login(scope: &Scope<'_>, constants: &Constants, notes: &mut Notes) -> Option<
         constants.template(target, scope)
     };
     match url {
-        Some(_) => notes.different(
+        Some(_) => notes.lost(
             page.directive,
-            "GET requests for HTML are redirected to the login, and others get status 401",
+            "only GET requests for HTML are redirected to the login, and others get 401",
         ),
         None => notes.broken(
             page.directive,

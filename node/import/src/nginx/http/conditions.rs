@@ -124,6 +124,17 @@ impl Conditions {
             && self.exceptions.iter().all(|it| other.excludes(it))
     }
 
+    /// Whether a request can meet both. When in doubt, it can.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        !other.tests.iter().any(|test| self.excludes(test)) && !self.tests.iter().any(|it| other.excludes(it))
+    }
+
+    /// Whether some request with this path matches.
+    pub(super) fn matches_path(&self, path: &str) -> bool {
+        self.paths().all(|test| test.matches(path))
+            && !self.exceptions.iter().any(|it| matches!(it, Test::Path(test) if test.matches(path)))
+    }
+
     /// Removes the test for these hosts, which a site has made already.
     pub(super) fn assume_hosts(&mut self, hosts: &[String]) {
         self.tests.retain(|test| !matches!(test, Test::Hosts(own) if own == hosts));

@@ -65,7 +65,7 @@ pub(super) fn for_requests(
         match template {
             Some(template) if !template.trim().is_empty() => {
                 if edits::has_optional_part(&template) {
-                    notes.different(statement.directive, edits::OPTIONAL_PART);
+                    notes.lost(statement.directive, edits::OPTIONAL_PART);
                 }
                 if template.contains("{cookie.") {
                     notes.minor(

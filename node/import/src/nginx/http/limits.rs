@@ -1,13 +1,20 @@
 //! Translates `limit_req` and `client_max_body_size`.
 
+use std::time::Duration;
+
 use cygnet_config::model::{ByteSize, ClientRate};
 
+use super::policies::{Effect, Kind};
 use crate::Notes;
+use crate::draft::duration_text;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::values;
 
 const DEFAULT_BODY_BYTES: u64 = 1 << 20;
+/// The range of `max_delay`.
+const DELAY_MIN: Duration = Duration::from_millis(100);
+const DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The size limit of a body; `None` for no limit.
 pub(super) fn max_body(scope: &Scope<'_>, notes: &mut Notes) -> Option<u64> {
@@ -27,49 +34,87 @@ pub(super) fn size_text(bytes: u64) -> String {
     ByteSize(bytes).to_string()
 }
 
-/// The value of `request_rate`.
-pub(super) fn request_rate(scope: &Scope<'_>, notes: &mut Notes) -> Option<String> {
-    let mut rate = None;
+/// The limits on the requests of a location.
+pub(super) fn rates(scope: &Scope<'_>, notes: &mut Notes) -> Vec<Effect> {
+    let mut rates = Vec::new();
     for limit in scope.all(&["limit_req"]) {
         if let Some(dry_run) = scope.enabled("limit_req_dry_run") {
             notes.not_needed(dry_run.directive, "the limit refuses no request, and is left out");
             continue;
         }
+        let name = limit.parameter("zone");
         let mut zones = scope.blocks().flat_map(|block| block.named("limit_req_zone"));
-        let zone = zones.find(|zone| {
-            zone.parameter("zone").and_then(|it| it.split(':').next()) == limit.parameter("zone")
-        });
+        let zone = zones.find(|zone| zone.parameter("zone").and_then(|it| it.split(':').next()) == name);
         let by_client = zone.filter(|zone| matches!(zone.arg(0), "$binary_remote_addr" | "$remote_addr"));
-        match by_client.and_then(|zone| Some((zone, window(zone, limit)?))) {
-            None => notes.open(
+        let Some((zone, bucket)) = by_client.and_then(|zone| Some((zone, Bucket::of(zone, limit)?))) else {
+            limit.args.ignore_all();
+            notes.open(
                 limit.directive,
                 "these requests are not limited: Cygnet counts by client address only",
-            ),
-            Some(_) if rate.is_some() => {
-                notes.open(limit.directive, "only the first limit of a location applies");
-            }
-            Some((zone, window)) => {
-                let message = "requests beyond the rate get status 429 at once, and each rule counts its own in a window";
-                notes.different(limit.directive, message);
-                limit.args.ignore(&["nodelay", "delay"]);
-                zone.args.ignore(&["sync"]);
-                notes.translated(zone.directive);
-                rate = Some(window);
-            }
+            );
+            continue;
+        };
+        zone.args.ignore(&["sync"]);
+        notes.translated(zone.directive);
+        notes.different(limit.directive, "a request beyond the limit gets 429, and each site counts its own");
+        let (at_once, max_delay) = bucket.split();
+        let admitted = u128::from(at_once) + max_delay.as_nanos() / bucket.interval.as_nanos();
+        // nginx admits these further requests too, if the burst takes a moment.
+        let slack = DELAY_MIN.as_nanos() / bucket.interval.as_nanos();
+        if !(u128::from(bucket.size)..=u128::from(bucket.size) + slack).contains(&admitted) {
+            let size = bucket.size;
+            notes.lost(
+                limit.directive,
+                format!("a burst of {admitted} requests passes, and in nginx one of {size}"),
+            );
         }
+        let period = (bucket.interval * at_once).max(ClientRate::WITHIN_MIN);
+        let keys = vec![
+            ("request_rate", format!("{at_once}/{}", duration_text(period)).into()),
+            ("max_delay", max_delay.into()),
+        ];
+        let delays = bucket.undelayed < bucket.size;
+        let kind = Kind::Rate { zone: name.unwrap_or_default().to_owned(), delays };
+        rates.push(Effect { kind, keys, sources: vec![limit.directive] });
     }
-    rate
+    rates
 }
 
-/// The shortest window of whole seconds that has the zone's rate, and room for the burst.
-fn window(zone: &Statement, limit: &Statement) -> Option<String> {
-    let (count, unit) = zone.parameter("rate")?.split_once("r/")?;
-    let per_minute =
-        u64::from(count.parse::<u32>().ok().filter(|count| *count > 0)?) * if unit == "s" { 60 } else { 1 };
-    let at_once =
-        u64::from(limit.parameter("burst").and_then(|burst| burst.parse::<u32>().ok()).unwrap_or(0)) + 1;
-    let count_max = u64::from(ClientRate::CONNECTIONS_MAX);
-    let seconds_max = (count_max * 60 / per_minute).clamp(1, ClientRate::WITHIN_MAX.as_secs());
-    let seconds = (at_once * 60).div_ceil(per_minute).min(seconds_max);
-    Some(format!("{}/{seconds}s", (seconds * per_minute / 60).clamp(1, count_max)))
+/// The leaky bucket of a `limit_req`. A policy with `max_delay` has the same algorithm.
+struct Bucket {
+    /// The time between two requests at the zone's rate.
+    interval: Duration,
+    /// How many simultaneous requests are admitted, and how many of those do not wait.
+    size: u32,
+    undelayed: u32,
+}
+
+impl Bucket {
+    fn of(zone: &Statement, limit: &Statement) -> Option<Self> {
+        let (count, unit) = zone.parameter("rate")?.split_once("r/")?;
+        let period = Duration::from_secs(if unit == "s" { 1 } else { 60 });
+        let interval = period.checked_div(count.parse().ok()?).filter(|interval| !interval.is_zero())?;
+        let one_more =
+            |name| limit.parameter(name).and_then(|it| it.parse::<u32>().ok()).unwrap_or(0).saturating_add(1);
+        let size = one_more("burst");
+        let undelayed = if limit.has("nodelay") { size } else { one_more("delay").min(size) };
+        Some(Self { interval, size, undelayed })
+    }
+
+    /// The number of requests that pass at once, and how long further ones may wait. Together they are the bucket's size,
+    /// unless that is less than the requests of a second, which is the shortest period of a rate.
+    fn split(&self) -> (u32, Duration) {
+        let nanos = self.interval.as_nanos();
+        let within = |time: Duration| u32::try_from(time.as_nanos() / nanos).unwrap_or(u32::MAX);
+        let waiting = (self.size - self.undelayed).clamp(within(DELAY_MIN), within(DELAY_MAX));
+        // The interval is rounded down, so a second can seem to need one request more than it does.
+        let per_second = within(ClientRate::WITHIN_MIN);
+        let falls_short = self.interval * per_second + Duration::from_millis(1) < ClientRate::WITHIN_MIN;
+        let fewest = per_second + u32::from(falls_short);
+        let most = within(ClientRate::WITHIN_MAX).min(ClientRate::CONNECTIONS_MAX.into());
+        let at_once = self.size.saturating_sub(waiting).max(fewest).min(most);
+        // A client that sends one request after the other must never be refused.
+        let waiting = self.size.saturating_sub(at_once).max(u32::from(self.undelayed < self.size));
+        (at_once, (self.interval * waiting).clamp(DELAY_MIN, DELAY_MAX))
+    }
 }

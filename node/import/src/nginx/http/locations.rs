@@ -58,6 +58,13 @@ pub(super) fn routes<'a>(server: &'a Statement, scope: &Scope<'a>, when: &Condit
     routes
 }
 
+/// The one route that gets all these requests.
+pub(super) fn route_of<'r, 'a>(routes: &'r [Route<'a>], requests: &Conditions) -> Option<&'r Route<'a>> {
+    let path = requests.literal_path()?;
+    let route = routes.iter().find(|route| route.when.and(Test::Path(path.clone())).is_some())?;
+    route.when.covers(requests).then_some(route)
+}
+
 /// The modifier and the pattern of a location. nginx also accepts them as one word.
 fn split(location: &Statement) -> (&str, &str) {
     if location.args.peek().len() > 1 {

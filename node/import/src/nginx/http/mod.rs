@@ -3,17 +3,19 @@
 //! nginx selects a server by address and host, then a location, and then runs its phases. Cygnet runs the first rule that
 //! matches. So [`ports`] groups the servers by address, [`locations`] puts the locations of each into an order in which the first
 //! match is nginx's, and [`phases`] writes the rules of each location. [`services`] makes sites of
-//! them, and [`tables`] writes those.
+//! them, [`policies`] takes out what they repeat, and [`tables`] writes those.
 
 mod auth;
 mod branches;
 mod conditions;
+mod dependent;
 mod headers;
 mod limits;
 mod locations;
 mod pages;
 mod patterns;
 mod phases;
+mod policies;
 mod ports;
 mod proxy;
 mod real_ip;
@@ -21,6 +23,7 @@ mod responses;
 mod rewrite;
 mod rules;
 mod services;
+mod survey;
 mod tables;
 mod variables;
 
@@ -32,7 +35,7 @@ use crate::Severity::{self, Different, Minor};
 /// How every site differs, whatever its directives are.
 const DIFFERENCES: [(Severity, &str); 7] = [
     (Different, "responses are not buffered, and `X-Accel-` headers have no effect"),
-    (Different, "paths are not normalized: ambiguous ones can get status 400 where a rule reads the path"),
+    (Different, "paths are not normalized, apart from repeated slashes: ambiguous ones can get status 400"),
     (Minor, "rules with an error status ignore case, and malformed host names reach the servers"),
     (
         Minor,
@@ -49,9 +52,10 @@ const DIFFERENCES: [(Severity, &str); 7] = [
 /// `section` gets the notes that concern all servers.
 pub(super) fn translate(section: &Statement, http: &Scope<'_>, context: &mut Context) {
     let mut pools = proxy::Pools::new(http.own());
+    let mut survey = survey::Survey::default();
     let mut frontends = Vec::new();
     for port in ports::ports(http, context) {
-        services::add_frontends(&port, &mut frontends, &mut pools, context);
+        services::add_frontends(&port, &mut frontends, &mut pools, &mut survey, context);
     }
     if !frontends.is_empty() {
         for (severity, how) in DIFFERENCES {

@@ -5,11 +5,13 @@ use std::path::Path;
 use super::auth;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
-use crate::{Context, Value};
+use crate::{Context, Severity, Value};
 
 const PAGE_BYTES_MAX: usize = 1 << 20;
+/// nginx's prefix, whose files go with its package.
+const STOCK_DIRECTORY: &str = "/usr/share/nginx";
 
-/// The value of `pages` for a server, with copies of the files.
+/// The value of `pages` for a server. Only nginx's own pages are copied: a deployment may replace any other.
 pub(super) fn pages(scope: &Scope<'_>, context: &mut Context) -> Option<Value> {
     let mut pages: Vec<(u16, String)> = Vec::new();
     let mut has_auth = scope.enabled("auth_request").is_some();
@@ -22,7 +24,7 @@ pub(super) fn pages(scope: &Scope<'_>, context: &mut Context) -> Option<Value> {
         if statuses.first().is_some_and(|status| status == "497")
             && statuses[1..].iter().all(|it| it.starts_with('='))
         {
-            context.notes.different(
+            context.notes.lost(
                 statement.directive,
                 "a client that sends plain HTTP to the TLS port gets an error, and no redirect",
             );
@@ -36,16 +38,8 @@ pub(super) fn pages(scope: &Scope<'_>, context: &mut Context) -> Option<Value> {
                 .lost(statement.directive, "errors keep their status, and lead to no other location");
             continue;
         };
-        let path = context.files.resolve(path, Path::new(""));
-        match context.files.read_bytes(&path).ok().filter(|page| page.len() <= PAGE_BYTES_MAX) {
-            Some(page) => {
-                let copy = context.draft.file(uri.rsplit('/').next().unwrap_or_default(), page);
-                pages.extend(statuses.into_iter().map(|status| (status, copy.clone())));
-                context.notes.translated(statement.directive);
-            }
-            None => context
-                .notes
-                .different(statement.directive, "the page cannot be read, so errors have Cygnet's text"),
+        if let Some(path) = page(statement, path, context) {
+            pages.extend(statuses.into_iter().map(|status| (status, path.clone())));
         }
     }
     // Without a reachable server, Cygnet responds with 503 where nginx has 502.
@@ -55,9 +49,42 @@ pub(super) fn pages(scope: &Scope<'_>, context: &mut Context) -> Option<Value> {
         .then(|| Value::map(pages.into_iter().map(|(status, path)| (status.to_string(), path))))
 }
 
-/// Whether a location only holds the file of an `error_page`.
-pub(super) fn is_page(path: &str, scope: &Scope<'_>) -> bool {
-    scope.all(&["error_page"]).iter().any(|page| page.args.peek().last().is_some_and(|uri| uri == path))
+/// The path by which Cygnet finds the page of an `error_page`.
+fn page(statement: &Statement, path: String, context: &mut Context) -> Option<String> {
+    let is_stock = Path::new(&path).starts_with(STOCK_DIRECTORY);
+    let content = context.files.read_uncounted(&context.files.resolve(&path, Path::new("")));
+    let Some(content) = content.ok().filter(|page| page.len() <= PAGE_BYTES_MAX) else {
+        let consequence = "the page cannot be read here or exceeds 1 MiB, so errors have Cygnet's text";
+        let severity = if is_stock { Severity::Different } else { Severity::Lost };
+        context.notes.remark(statement.directive, severity, consequence);
+        return None;
+    };
+    context.notes.translated(statement.directive);
+    if is_stock {
+        return Some(context.draft.file(path.rsplit('/').next().unwrap_or_default(), content));
+    }
+    context.draft.step(keep_step(&path));
+    context.draft.local_files.insert(path.clone());
+    Some(path)
+}
+
+/// The step for a file or directory that Cygnet reads where nginx did.
+pub(super) fn keep_step(path: &str) -> String {
+    match ["/home", "/root", "/tmp"].into_iter().find(|hidden| Path::new(path).starts_with(hidden)) {
+        Some(hidden) => {
+            format!(
+                "Move {path} on each node, and change its path in the result: the systemd unit hides {hidden}."
+            )
+        }
+        None => format!("Keep {path} on each node, readable for the user cygnet."),
+    }
+}
+
+/// Whether a location only holds an `error_page` that comes with nginx.
+pub(super) fn is_stock_page(path: &str, scope: &Scope<'_>) -> bool {
+    let root = Path::new(STOCK_DIRECTORY).join(scope.get("root").map_or("html", |root| root.arg(0)));
+    let names_it = |page: &&Statement| page.args.peek().last().is_some_and(|uri| uri == path);
+    root.starts_with(STOCK_DIRECTORY) && scope.all(&["error_page"]).iter().any(names_it)
 }
 
 /// Whether the file of an `error_page` is at or below a path.
@@ -79,6 +106,6 @@ fn file(uri: &str, scope: &Scope<'_>) -> Option<String> {
         return None;
     }
     let root = location.and_then(|location| location.block.get("root")).or(scope.get("root"));
-    let root = Path::new("/usr/share/nginx").join(root.map_or("html", |root| root.arg(0)));
-    Some(format!("{}{uri}", root.display()))
+    let root = Path::new(STOCK_DIRECTORY).join(root.map_or("html", |root| root.arg(0)));
+    Some(root.join(uri.trim_start_matches('/')).display().to_string())
 }

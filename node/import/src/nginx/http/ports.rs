@@ -30,6 +30,16 @@ impl Server<'_> {
         self.statements().into_iter().filter(|it| catalog::is_gate(it)).map(|gate| gate.directive).collect()
     }
 
+    /// Whether a directive keeps some clients or paths out, as opposed to redirecting them.
+    pub(super) fn restricts_access(&self) -> bool {
+        self.statements().into_iter().any(|statement| match (&*statement.name, statement.args.peek()) {
+            ("return", [status, ..]) => status.starts_with('4'),
+            ("if" | "rewrite" | "return", _) => false,
+            ("internal", _) => true,
+            _ => catalog::is_gate(statement),
+        })
+    }
+
     /// All statements that apply to the server.
     pub(super) fn statements(&self) -> Vec<&Statement> {
         let mut statements = self.inherited.to_vec();

@@ -1,6 +1,7 @@
 //! Translates `proxy_pass` and `grpc_pass`.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::rules::Action;
@@ -11,15 +12,24 @@ use crate::nginx::scope::Scope;
 use crate::nginx::tree::{Block, Statement};
 use crate::nginx::upstream::{self, Destination};
 use crate::nginx::values::{DAY, MINUTE, MONTH};
-use crate::{Context, Notes, Table, Value, edits};
+use crate::{Context, Directive, Notes, Table, Value, edits};
 
 pub(super) const PASSES: [&str; 2] = ["proxy_pass", "grpc_pass"];
 
+/// A service that has servers.
+pub(super) struct Pool {
+    /// The name of its upstream or host; `None` if `proxy_pass` has only an address.
+    pub(super) name: Option<String>,
+    pub(super) service: Table,
+}
+
 /// The services that have servers. An upstream becomes several if its locations have different timeouts.
 pub(super) struct Pools<'a> {
-    services: Vec<(String, Table)>,
-    /// The services by the name of their upstream and their first server.
-    indexes: HashMap<(String, Option<String>), Vec<usize>>,
+    services: Vec<Pool>,
+    /// The services by their destination, and by the `server` that they belong to unless they have an `upstream`.
+    indexes: HashMap<(String, Option<Directive>), Vec<usize>>,
+    /// The `server` that is being translated.
+    server: Option<Directive>,
     /// A `health_check` stands in one location, and applies to the whole upstream.
     checks: HashMap<&'a str, &'a Statement>,
 }
@@ -52,11 +62,14 @@ impl<'a> Pools<'a> {
             let url = location.block.any_of(&PASSES).pop().map(|pass| split_url(pass.arg(0)));
             checks.extend(url.map(|(_, authority, _)| authority).zip(location.block.get("health_check")));
         });
-        Self { services: Vec::new(), indexes: HashMap::new(), checks }
+        Self { services: Vec::new(), indexes: HashMap::new(), server: None, checks }
     }
 
-    /// Each service with the name of its upstream.
-    pub(super) fn into_services(self) -> Vec<(String, Table)> {
+    pub(super) fn begin_server(&mut self, server: Directive) {
+        self.server = Some(server);
+    }
+
+    pub(super) fn into_services(self) -> Vec<Pool> {
         self.services
     }
 
@@ -86,7 +99,7 @@ impl<'a> Pools<'a> {
             Some(_) => Some((pass.arg(0).to_owned(), location)),
             None => Some((format!("{}/", pass.arg(0)), "/")),
         };
-        let mut response_headers =
+        let Action { mut response_headers, effects, .. } =
             responses::of_server(to.module(), default_redirect, scope, constants, notes);
         // Without an entry, Cygnet would correct the redirects to a `Host` that it has set.
         let host = edits::get(&request_headers.edits, "host").and_then(Value::as_str);
@@ -102,15 +115,17 @@ impl<'a> Pools<'a> {
         }
         let keys = [
             ("max_body", limits::max_body(scope, notes).map(limits::size_text).map(Value::from)),
-            ("request_rate", limits::request_rate(scope, notes).map(Value::from)),
             ("buffer", (to.module() == "proxy" && buffers(scope, notes)).then(|| true.into())),
             ("compress", responses::compression(scope, notes)),
         ];
+        let is_shared = scope.blocks().any(|block| block.upstream(to.authority).is_some());
+        let owner = if is_shared { None } else { self.server };
         let action = Action {
-            pool: Some(self.add(to.host(), service)),
+            pool: Some(self.add((to.authority.to_owned(), owner), Pool { name: name_of(&to), service })),
             keys: keys.into_iter().filter_map(|(key, value)| Some((key, value?))).collect(),
             request_headers,
             response_headers,
+            effects,
             ..Action::default()
         };
         Some(Proxy { action, uri })
@@ -136,21 +151,28 @@ impl<'a> Pools<'a> {
         if !headers.edits.is_empty() {
             service.table_mut("http")?.set("request_headers", Value::map(headers.edits), None);
         }
-        Some((self.add(&format!("{}-auth", to.host()), service), uri))
+        let name = name_of(&to).map_or_else(|| "auth".to_owned(), |host| format!("{host}-auth"));
+        let key = (format!("{} auth", to.authority), None);
+        Some((self.add(key, Pool { name: Some(name), service }), uri))
     }
 
-    fn add(&mut self, name: &str, service: Table) -> usize {
-        let servers = service.tables("server").iter().flat_map(|server| server.texts("address"));
-        let first = servers.chain(service.texts("servers")).next().map(str::to_owned);
-        let known = self.indexes.entry((name.to_owned(), first)).or_default();
-        known.iter().copied().find(|index| same_values(&self.services[*index].1, &service)).unwrap_or_else(
-            || {
-                known.push(self.services.len());
-                self.services.push((name.to_owned(), service));
-                self.services.len() - 1
-            },
-        )
+    fn add(&mut self, key: (String, Option<Directive>), pool: Pool) -> usize {
+        let known = self.indexes.entry(key).or_default();
+        let equal = known.iter().find(|index| same_values(&self.services[**index].service, &pool.service));
+        if let Some(index) = equal {
+            return *index;
+        }
+        known.push(self.services.len());
+        self.services.push(pool);
+        self.services.len() - 1
     }
+}
+
+/// The name of an upstream or a host, if it says more than an address.
+fn name_of(to: &Destination<'_>) -> Option<String> {
+    let host = to.host();
+    let is_address = host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    (!is_address).then(|| host.to_owned())
 }
 
 fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Context) -> Option<Table> {
@@ -160,6 +182,8 @@ fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Context) -> Op
     service.set("idle_timeout", timeout.max(Duration::from_secs(1)), None);
     let timeout = if timeout > DAY { "never".into() } else { Value::from(timeout) };
     service.table_mut("http")?.set("response_timeout", timeout, source);
+    let (timeout, source) = scope.timeout("client_body_timeout", (MINUTE, DAY), notes);
+    service.table_mut("http")?.set("body_timeout", timeout.max(Duration::from_secs(1)), source);
     notes.translated(to.pass.directive);
     Some(service)
 }

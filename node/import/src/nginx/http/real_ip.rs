@@ -1,7 +1,7 @@
 //! Translates `set_real_ip_from` and `real_ip_header`, where they take the client's address from an HTTP header.
 
 use super::ports::{Port, Server};
-use crate::nginx::values;
+use crate::nginx::{catalog, values};
 use crate::{Notes, Table, trusted_proxies};
 
 /// The value of `trusted_proxies`; `None` if the server has none, or Cygnet cannot find the same clients.
@@ -32,8 +32,19 @@ fn header<'a>(server: &Server<'a>) -> &'a str {
 }
 
 pub(super) fn add(port: &Port<'_>, server: &Server<'_>, http: &mut Table, notes: &mut Notes) {
-    let Some(networks) = proxies(port, server) else { return };
     let sources: Vec<_> = server.scope.all(&["set_real_ip_from"]).iter().map(|it| it.directive).collect();
+    let Some(networks) = proxies(port, server) else {
+        // Another server may translate the same directives, so this one needs a verdict of its own.
+        for source in sources {
+            match header(server) {
+                "proxy_protocol" => notes.not_needed(source, "it counts only where a PROXY header arrives"),
+                // `accept_proxy` has reported on these networks.
+                _ if port.proxy_protocol.is_some() && server.scope.get("real_ip_header").is_none() => {}
+                _ => notes.lost(source, catalog::UNTRUSTED_PROXY),
+            }
+        }
+        return;
+    };
     let source = server.scope.get("real_ip_header").map_or(sources[0], |it| it.directive);
     trusted_proxies::add(http, (networks, sources), (header(server), source), notes);
 }

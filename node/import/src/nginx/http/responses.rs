@@ -1,7 +1,9 @@
 //! Translates the changes to responses, in nginx's order: those of the proxy, `expires`, `add_header`, `gzip`.
 
+use super::dependent;
 use super::headers::editable_name;
 use super::patterns::Pattern;
+use super::rules::Action;
 use super::variables::{Constants, map_default};
 use crate::edits::{self, Edit, REMOVE};
 use crate::nginx::scope::Scope;
@@ -12,21 +14,35 @@ use crate::{Notes, Value, pcre};
 /// The headers of a server that nginx does not pass on by default.
 pub(super) const HIDDEN: [&str; 2] = ["Server", "X-Accel-*"];
 
-/// The edits for a response that no server has sent.
-pub(super) fn of_own(scope: &Scope<'_>, constants: &Constants, notes: &mut Notes) -> Vec<Edit> {
-    let mut edits = Vec::new();
-    add_headers(&mut edits, scope, constants, notes);
-    edits
+/// nginx's `charset_types`, beside `text/html`.
+const CHARSET_TYPES: [&str; 5] =
+    ["text/xml", "text/plain", "text/vnd.wap.wml", "application/javascript", "application/rss+xml"];
+
+/// Adds the changes to a response that no server has sent.
+pub(super) fn add_own(action: &mut Action, scope: &Scope<'_>, constants: &Constants, notes: &mut Notes) {
+    add_headers(action, scope, constants, notes);
+    add_charset(&mut action.response_headers, scope, true, notes);
 }
 
-/// The edits for a server's response. `default_redirect` is the pair of URLs that `proxy_redirect default` stands for.
+/// Adds the changes to the response with a static file.
+pub(super) fn add_for_file(action: &mut Action, scope: &Scope<'_>, constants: &Constants, notes: &mut Notes) {
+    if let Some(etag) = scope.get("etag") {
+        notes.translated(etag.directive);
+        if etag.is_off() {
+            edits::push(&mut action.response_headers, "ETag", REMOVE);
+        }
+    }
+    add_own(action, scope, constants, notes);
+}
+
+/// The changes to a server's response. `default_redirect` is the pair of URLs that `proxy_redirect default` stands for.
 pub(super) fn of_server(
     module: &str,
     default_redirect: Option<(String, &str)>,
     scope: &Scope<'_>,
     constants: &Constants,
     notes: &mut Notes,
-) -> Vec<Edit> {
+) -> Action {
     let mut edits: Vec<Edit> = HIDDEN.iter().map(|name| ((*name).to_owned(), REMOVE)).collect();
     for statement in scope.all(&[&format!("{module}_hide_header")]) {
         if let Some(name) = editable_name(statement, notes) {
@@ -44,8 +60,52 @@ pub(super) fn of_server(
         add_redirects(&mut edits, default_redirect, scope, constants, notes);
         add_cookies(&mut edits, scope, constants, notes);
     }
-    add_headers(&mut edits, scope, constants, notes);
-    edits
+    let mut action = Action { response_headers: edits, ..Action::default() };
+    add_headers(&mut action, scope, constants, notes);
+    add_charset(&mut action.response_headers, scope, false, notes);
+    action
+}
+
+/// `is_own`: whether the type is Cygnet's, which labels text as UTF-8. A server's own label stays.
+fn add_charset(edits: &mut Vec<Edit>, scope: &Scope<'_>, is_own: bool, notes: &mut Notes) {
+    let Some(charset) = scope.enabled("charset") else { return };
+    let name = charset.arg(0);
+    let recodes = scope.enabled("override_charset").is_some()
+        || scope.get("source_charset").is_some_and(|source| !source.arg(0).eq_ignore_ascii_case(name));
+    if recodes || !name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it)) {
+        return notes.lost(charset.directive, "no text is recoded, and `Content-Type` stays as it is");
+    }
+    notes.translated(charset.directive);
+    let mut types = vec!["text/html"];
+    match scope.get("charset_types") {
+        Some(given) => {
+            types.extend(given.args.peek().iter().map(String::as_str).filter(|it| *it != "text/html"));
+        }
+        None => types.extend(CHARSET_TYPES),
+    }
+    let escaped: Vec<_> = types.iter().map(|name| regex::escape(name)).collect();
+    let types = if types.contains(&"*") { "[^;]+".to_owned() } else { escaped.join("|") };
+    let label = if is_own && !name.eq_ignore_ascii_case("utf-8") { "(?:; charset=utf-8)?" } else { "" };
+    edits::push(
+        edits,
+        "Content-Type",
+        edits::replace(format!("^({types}){label}$"), format!("{{1}}; charset={name}")),
+    );
+}
+
+/// Whether a later line may match what an earlier one has written. nginx applies only the first that matches.
+fn may_chain(earlier: &Statement, later: &Statement) -> bool {
+    let (Some(written), Some(wanted)) = (earlier.args.peek().get(1), later.args.peek().first()) else {
+        // `proxy_redirect default` writes a URL of this site.
+        return later.args.peek().first().is_some_and(|it| it.starts_with('~') || it.ends_with("://"));
+    };
+    match &*later.name {
+        "proxy_cookie_flags" => wanted.starts_with('~') || earlier.args.peek()[0].starts_with('~'),
+        "proxy_redirect" if written.starts_with('/') || written.contains('$') => {
+            wanted.starts_with('~') || wanted.ends_with("://") || wanted.contains('$')
+        }
+        _ => wanted.starts_with('~') || written.starts_with(&**wanted) || wanted.starts_with(&**written),
+    }
 }
 
 fn add_redirects(
@@ -58,7 +118,7 @@ fn add_redirects(
     let default = default.and_then(|(from, to)| redirect(&from, to, scope, constants));
     let statements = scope.all(&["proxy_redirect"]);
     let mut changes = Vec::new();
-    for statement in &statements {
+    for (position, statement) in statements.iter().enumerate() {
         notes.translated(statement.directive);
         match statement.arg(0) {
             "off" => {}
@@ -71,8 +131,8 @@ fn add_redirects(
                 ),
             },
         }
-        if changes.len() > 1 {
-            notes.different(
+        if statements[..position].iter().any(|earlier| may_chain(earlier, statement)) {
+            notes.lost(
                 statement.directive,
                 "this also applies to a `Location` that an earlier line has changed",
             );
@@ -100,7 +160,8 @@ fn redirect(from: &str, to: &str, scope: &Scope<'_>, constants: &Constants) -> O
 
 fn add_cookies(edits: &mut Vec<Edit>, scope: &Scope<'_>, constants: &Constants, notes: &mut Notes) {
     for name in ["proxy_cookie_domain", "proxy_cookie_path", "proxy_cookie_flags"] {
-        for (position, statement) in scope.all(&[name]).into_iter().filter(|it| !it.is_off()).enumerate() {
+        let statements: Vec<_> = scope.all(&[name]).into_iter().filter(|it| !it.is_off()).collect();
+        for (position, statement) in statements.iter().enumerate() {
             let Some(changes) = cookie_changes(statement, scope, constants) else {
                 notes.lost(
                     statement.directive,
@@ -109,8 +170,8 @@ fn add_cookies(edits: &mut Vec<Edit>, scope: &Scope<'_>, constants: &Constants, 
                 continue;
             };
             notes.translated(statement.directive);
-            if position > 0 {
-                notes.different(
+            if statements[..position].iter().any(|earlier| may_chain(earlier, statement)) {
+                notes.lost(
                     statement.directive,
                     "this also applies to a cookie that an earlier line has changed",
                 );
@@ -180,13 +241,18 @@ fn add_expires(edits: &mut Vec<Edit>, expires: &Statement, notes: &mut Notes) {
     }
 }
 
-fn add_headers(edits: &mut Vec<Edit>, scope: &Scope<'_>, constants: &Constants, notes: &mut Notes) {
+fn add_headers(action: &mut Action, scope: &Scope<'_>, constants: &Constants, notes: &mut Notes) {
+    let Action { response_headers: edits, effects, .. } = action;
     if let Some(expires) = scope.enabled("expires") {
         add_expires(edits, expires, notes);
     }
     for statement in scope.all(&["add_header"]) {
         let Some(name) = editable_name(statement, notes) else { continue };
         let is_for_errors = statement.has("always");
+        if let Some(mut dependent) = dependent::effects(statement, scope, constants) {
+            effects.append(&mut dependent);
+            continue;
+        }
         let canonical = name.to_ascii_lowercase();
         let of_server = format!("$upstream_http_{}", canonical.replace('-', "_"));
         let default = statement
@@ -210,10 +276,12 @@ fn add_headers(edits: &mut Vec<Edit>, scope: &Scope<'_>, constants: &Constants, 
             continue;
         }
         if edits::has_optional_part(&template) {
-            notes.different(statement.directive, edits::OPTIONAL_PART);
+            notes.lost(statement.directive, edits::OPTIONAL_PART);
         }
+        // One edit cannot remove a header from all responses, and add it to some.
         if !is_for_errors && edits::get(edits, name) == Some(&REMOVE) {
-            notes.different(statement.directive, "error responses get the header too");
+            effects.push(dependent::for_successes(statement, template));
+            continue;
         }
         let verb = if default.is_some() {
             "default"
@@ -236,8 +304,7 @@ pub(super) fn compression(scope: &Scope<'_>, notes: &mut Notes) -> Option<Value>
         notes.translated(statement.directive);
         for name in statement.args.words_from(0).iter().map(|name| name.to_ascii_lowercase()) {
             if name == "*" {
-                notes.different(statement.directive, "only the usual types of text are compressed");
-                return Some(true.into());
+                return Some(vec!["*/*"].into());
             }
             if name.contains('/')
                 && !name.contains(['*', ';', ','])

@@ -163,7 +163,7 @@ fn listed_methods(operand: &str) -> Option<Vec<String>> {
     names.into_iter().map(|name| is_method(name).then(|| name.to_owned())).collect()
 }
 
-fn compile(operator: &str, operand: &str) -> Option<Regex> {
+pub(super) fn compile(operator: &str, operand: &str) -> Option<Regex> {
     let operand = pcre::expand_lookahead(operand).unwrap_or_else(|| operand.to_owned());
     let flags = if operator == "~*" { "(?i)" } else { "" };
     cygnet_config::compile_regex(&format!("{flags}{operand}"), false)

@@ -1,14 +1,15 @@
 //! The rules of a service before they are written.
 
+use cygnet_config::RULES_MAX;
+
 use super::auth::Auth;
 use super::conditions::{Conditions, Test};
 use super::headers::RequestHeaders;
 use super::patterns::{PathTest, Pattern};
+use super::policies::Effect;
 use crate::edits::Edit;
 use crate::{Directive, Notes, Table, Value};
 
-/// Maximum number of rules that come from directives. A service has room for one more, which refuses TRACE.
-pub(super) const RULES_MAX: usize = cygnet_config::RULES_MAX - 1;
 /// The status for requests whose handling has no translation.
 pub(super) const NOT_TRANSLATED: u16 = 501;
 /// Maximum length of a regular expression that stands for several rules.
@@ -24,11 +25,21 @@ pub(super) struct Action {
     pub(super) auth: Option<Auth>,
     /// The pattern whose groups the action uses. With one, `rewrite` replaces the whole path.
     pub(super) pattern: Option<Pattern>,
+    /// What policies may do for the rule's requests.
+    pub(super) effects: Vec<Effect>,
+    /// The access list whose denied clients this rule refuses.
+    pub(super) enforces: Option<Effect>,
+    /// Whether the response is none of nginx, but a refusal of what has no translation.
+    pub(super) is_stand_in: bool,
 }
 
 impl Action {
     pub(super) fn respond(status: u16) -> Self {
         Self { keys: vec![("respond", status.into())], ..Self::default() }
+    }
+
+    pub(super) fn stand_in(status: u16) -> Self {
+        Self { is_stand_in: true, ..Self::respond(status) }
     }
 
     pub(super) fn redirect(location: String, status: u16) -> Self {
@@ -49,6 +60,10 @@ impl Action {
         self.pool.is_some() || self.get("files").is_some()
     }
 
+    pub(super) fn refuses(&self) -> bool {
+        matches!(self.get("respond"), Some(Value::Integer(400..)))
+    }
+
     /// Whether the action uses the part of the path that its rule has matched.
     fn depends_on_match(&self) -> bool {
         self.get("rewrite").or(self.get("files")).is_some()
@@ -67,7 +82,7 @@ pub(super) struct Rule {
 impl Rule {
     /// `pool_names` has no name for a pool that is part of its site.
     pub(super) fn table(self, pool_names: &[Option<String>]) -> Table {
-        let Action { pool, keys, request_headers, response_headers, auth, pattern } = self.action;
+        let Action { pool, keys, request_headers, response_headers, auth, pattern, .. } = self.action;
         let mut table = Table::new(self.sources);
         let when = pattern.as_ref().and_then(|pattern| self.when.capturing(pattern)).unwrap_or(self.when);
         when.write(&mut table);
@@ -95,11 +110,35 @@ impl Rule {
     }
 }
 
-/// Whether an earlier rule takes all requests that meet these conditions. Of far more rules than a service can have, only
+/// The earlier rules that take all requests which meet these conditions. Of far more rules than a service can have, only
 /// the first and the last are compared, which keeps the time linear.
-pub(super) fn is_hidden(rules: &[Rule], when: &Conditions) -> bool {
+fn covering<'r>(rules: &'r [Rule], when: &Conditions) -> impl Iterator<Item = &'r Rule> {
     let (first, rest) = rules.split_at(rules.len().min(RULES_MAX));
-    first.iter().chain(rest.iter().rev().take(RULES_MAX)).any(|rule| rule.when.covers(when))
+    first.iter().chain(rest.iter().rev().take(RULES_MAX)).filter(|rule| rule.when.covers(when))
+}
+
+/// Whether no request gets past the earlier rules.
+pub(super) fn is_taken(rules: &[Rule], when: &Conditions) -> bool {
+    covering(rules, when).next().is_some()
+}
+
+/// Whether no request gets this far in nginx. What lies behind a stand-in is translated too, so that its losses are reported.
+pub(super) fn is_hidden(rules: &[Rule], when: &Conditions) -> bool {
+    covering(rules, when).any(|rule| !rule.action.is_stand_in)
+}
+
+/// Leaves out the rules behind a stand-in.
+pub(super) fn reachable(rules: Vec<Rule>) -> Vec<Rule> {
+    if !rules.iter().any(|rule| rule.action.is_stand_in) {
+        return rules;
+    }
+    let mut reachable = Vec::new();
+    for rule in rules {
+        if !is_taken(&reachable, &rule.when) {
+            reachable.push(rule);
+        }
+    }
+    reachable
 }
 
 /// Merges neighbors that have the same action.
@@ -122,11 +161,10 @@ pub(super) fn merge(rules: Vec<Rule>) -> Vec<Rule> {
 /// Cuts the rules down to the limit. First several redirects become one refusal, then the end does.
 pub(super) fn limit(rules: &mut Vec<Rule>, notes: &mut Notes) {
     let mut refuse = |lost: &[Rule], when: Conditions| {
-        let limit = cygnet_config::RULES_MAX;
         let message =
-            format!("a service has at most {limit} rules, so these requests get status {NOT_TRANSLATED}");
+            format!("a service has at most {RULES_MAX} rules, so these requests get status {NOT_TRANSLATED}");
         lost.iter().flat_map(|rule| &rule.sources).for_each(|source| notes.broken(*source, &message));
-        Rule { when, action: Action::respond(NOT_TRANSLATED), sources: Vec::new() }
+        Rule { when, action: Action::stand_in(NOT_TRANSLATED), sources: Vec::new() }
     };
     let mut end = rules.len();
     while rules.len() > RULES_MAX && end > 0 {

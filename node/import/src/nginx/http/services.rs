@@ -9,10 +9,11 @@ use super::conditions::{Conditions, Test};
 use super::patterns::PathTest;
 use super::ports::{Port, Server};
 use super::proxy::Pools;
-use super::rules::{self, Action, Rule};
+use super::rules::{Action, Rule};
+use super::survey::Survey;
 use super::tables::Frontend;
 use super::variables::Constants;
-use super::{pages, phases, real_ip};
+use super::{pages, phases, policies, real_ip};
 
 use crate::names::DEFAULT_SITE;
 use crate::nginx::values::{DAY, HOUR, MINUTE};
@@ -27,6 +28,7 @@ pub(super) fn add_frontends<'a>(
     port: &Port<'a>,
     frontends: &mut Vec<Frontend>,
     pools: &mut Pools<'a>,
+    survey: &mut Survey,
     context: &mut Context,
 ) {
     let with_certificate = port.servers.iter().find(|server| server.scope.get("ssl_certificate").is_some());
@@ -50,12 +52,15 @@ pub(super) fn add_frontends<'a>(
             continue;
         };
         for names in names.chunks(SITE_NAMES_MAX) {
+            let (rules, policies) = site_rules(port, server, names, pools, survey, context);
             sites.push(Frontend {
                 names: names.to_vec(),
                 addresses: port.addresses.clone(),
                 listens: server.statement.block.named("listen").map(|listen| listen.directive).collect(),
                 settings: settings.clone(),
-                rules: site_rules(port, server, names, pools, context),
+                rules,
+                policies,
+                restricts_access: server.restricts_access(),
                 gates: server.gates(),
                 related: server.statements().iter().map(|it| it.directive).collect(),
             });
@@ -77,9 +82,10 @@ fn merge(sites: Vec<Frontend>, port: &Port<'_>, frontends: &mut Vec<Frontend>) {
     }
     for site in sites {
         let mut namesakes = earlier.get(&site.names).into_iter().flatten().copied();
-        match namesakes
-            .find(|it| frontends[*it].settings == site.settings && frontends[*it].rules == site.rules)
-        {
+        let is_equal = |other: &Frontend| {
+            other.settings == site.settings && other.rules == site.rules && other.policies == site.policies
+        };
+        match namesakes.find(|it| is_equal(&frontends[*it])) {
             Some(index) => frontends[index].addresses.extend(site.addresses),
             None => frontends.push(site),
         }
@@ -104,13 +110,15 @@ fn add_refusing_site(port: &Port<'_>, server: &Server<'_>, names: &[String], con
     true
 }
 
+/// The rules and the policies of a site.
 fn site_rules<'a>(
     port: &Port<'a>,
     server: &Server<'a>,
     names: &[String],
     pools: &mut Pools<'a>,
+    survey: &mut Survey,
     context: &mut Context,
-) -> Vec<Rule> {
+) -> (Vec<Rule>, Vec<Table>) {
     let server_name = server.statement.block.named("server_name").next().map_or("", |names| names.arg(0));
     let constants = Constants {
         is_tls: port.is_tls,
@@ -123,17 +131,14 @@ fn site_rules<'a>(
     } else {
         (Vec::new(), Conditions::default().and(Test::Hosts(names.to_vec())).unwrap_or_default())
     };
-    rules.extend(rules::merge(phases::rules(
-        (server.statement, &server.scope),
-        &when,
-        &constants,
-        pools,
-        context,
-    )));
-    rules.iter_mut().for_each(|rule| rule.when.assume_hosts(names));
+    pools.begin_server(server.statement.directive);
+    let mut own = phases::rules((server.statement, &server.scope), &when, &constants, pools, survey, context);
+    own.iter_mut().for_each(|rule| rule.when.assume_hosts(names));
+    let policies = policies::extract(&mut own, &mut context.notes);
+    rules.append(&mut own);
     refuse_line_feeds(server, &mut rules, &mut context.notes);
     context.notes.translated(server.statement.directive);
-    rules
+    (rules, policies)
 }
 
 /// For PCRE, `$` also matches before a final line feed, and `.` matches none. So such a path could select another location.
@@ -146,7 +151,7 @@ fn refuse_line_feeds(server: &Server<'_>, rules: &mut Vec<Rule>, notes: &mut Not
     if let Some(when) = test.and_then(|test| Conditions::default().and(test)) {
         let source = server.statement.directive;
         notes.minor(source, "a path with a line feed gets status 400");
-        rules.insert(0, Rule { when, action: Action::respond(BAD_REQUEST), sources: vec![source] });
+        rules.insert(0, Rule { when, action: Action::stand_in(BAD_REQUEST), sources: vec![source] });
     }
 }
 
@@ -158,7 +163,7 @@ fn misdirected(port: &Port<'_>) -> Vec<Rule> {
         let when = Conditions::default().and(Test::Header("host".to_owned(), false.into()));
         rules.extend(when.map(|when| Rule {
             when,
-            action: Action::respond(MISDIRECTED),
+            action: Action::stand_in(MISDIRECTED),
             sources: vec![server],
         }));
     }
@@ -168,7 +173,7 @@ fn misdirected(port: &Port<'_>) -> Vec<Rule> {
             let exempt = (!default.names.is_empty()).then(|| Test::Hosts(default.names.clone()));
             let when = Conditions::default().and(test).and_then(|when| when.unless(exempt));
             let sources = vec![server.statement.directive];
-            rules.extend(when.map(|when| Rule { when, action: Action::respond(MISDIRECTED), sources }));
+            rules.extend(when.map(|when| Rule { when, action: Action::stand_in(MISDIRECTED), sources }));
         }
     }
     rules
@@ -214,6 +219,12 @@ fn settings(
         if let Some(source) = source.filter(|_| timeout < Duration::from_secs(1)) {
             context.notes.different(source, "the timeout is 1 s");
         }
+    }
+    // nginx refuses TRACE, and merges slashes, before it selects a location.
+    http.set("refuse_trace", true, None);
+    match scope.get("merge_slashes") {
+        Some(off) if off.is_off() => {}
+        on => _ = http.set("merge_slashes", true, on.map(|it| it.directive)),
     }
     real_ip::add(port, server, &mut http, &mut context.notes);
     if let Some(pages) = pages::pages(scope, context) {

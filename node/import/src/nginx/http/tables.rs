@@ -4,12 +4,27 @@ use std::collections::HashMap;
 
 use cygnet_config::model::Endpoint;
 
+use super::patterns::PathTest;
+use super::proxy::Pool;
 use super::responses;
 use super::rules::{self, Action, Rule};
 use crate::draft::{Item, same_values};
 use crate::edits::{self, Edit};
 use crate::nginx::listen;
 use crate::{Context, Directive, Notes, Table, Value};
+
+/// The headers from which some servers take their path. Cygnet removes them where a rule refuses a path.
+const PATH_HEADERS: [&str; 6] = [
+    "X-Forwarded-Prefix",
+    "X-Forwarded-Uri",
+    "X-Script-Name",
+    "X-Original-URL",
+    "X-Original-URI",
+    "X-Rewrite-URL",
+];
+const FORWARDING: [&str; 2] = ["X-Forwarded-For", "X-Forwarded-Proto"];
+/// Maximum number of a location's words in the name of its service.
+const NAME_WORDS_MAX: usize = 3;
 
 /// A site before it is written.
 pub(super) struct Frontend {
@@ -19,6 +34,9 @@ pub(super) struct Frontend {
     /// The keys that do not depend on the rules, with the table `http`.
     pub(super) settings: Table,
     pub(super) rules: Vec<Rule>,
+    pub(super) policies: Vec<Table>,
+    /// Whether the operator's own directives keep some requests out.
+    pub(super) restricts_access: bool,
     pub(super) gates: Vec<Directive>,
     pub(super) related: Vec<Directive>,
 }
@@ -26,10 +44,6 @@ pub(super) struct Frontend {
 impl Frontend {
     fn pools(&self) -> impl Iterator<Item = usize> {
         self.rules.iter().filter_map(|rule| rule.action.pool)
-    }
-
-    fn auth_pools(&self) -> impl Iterator<Item = usize> {
-        self.rules.iter().filter_map(|rule| Some(rule.action.auth.as_ref()?.pool))
     }
 
     pub(super) fn port(&self) -> Option<u16> {
@@ -51,7 +65,7 @@ fn site_names(frontends: &[Frontend], context: &mut Context) -> Vec<String> {
 }
 
 /// Adds the frontends to the draft. The pool of the last rule becomes part of its site, unless other sites use it too.
-pub(super) fn write(frontends: Vec<Frontend>, pools: Vec<(String, Table)>, context: &mut Context) {
+pub(super) fn write(frontends: Vec<Frontend>, pools: Vec<Pool>, context: &mut Context) {
     let mut users = vec![Vec::new(); pools.len()];
     for (index, frontend) in frontends.iter().enumerate() {
         frontend.pools().for_each(|pool| users[pool].push(index));
@@ -65,27 +79,33 @@ pub(super) fn write(frontends: Vec<Frontend>, pools: Vec<(String, Table)>, conte
             if let Some((pool, own)) = action.pool.zip(own)
                 && pool != own
                 && users[pool].len() == 1
-                && let Some(servers) = other_servers(&pools[pool].1, &pools[own].1)
+                && let Some(servers) = other_servers(&pools[pool].service, &pools[own].service)
             {
                 action.keys.insert(0, ("servers", servers.clone()));
                 action.pool = Some(own);
             }
         }
-        for pool in frontend.pools().filter(|pool| Some(*pool) != own).chain(frontend.auth_pools()) {
-            names[pool].get_or_insert_with(|| context.draft.service_names.unique(&pools[pool].0));
+        for rule in &frontend.rules {
+            let of_auth = rule.action.auth.as_ref().map(|auth| auth.pool);
+            for pool in rule.action.pool.filter(|pool| Some(*pool) != own).into_iter().chain(of_auth) {
+                names[pool].get_or_insert_with(|| {
+                    let wanted = service_names(&pools[pool], &frontend.names[0], rule);
+                    context.draft.service_names.first_unused(&wanted)
+                });
+            }
         }
-        let table =
-            frontend_table(name, frontend, own.map(|pool| pools[pool].1.clone()), &names, &mut context.notes);
+        let own = own.map(|pool| pools[pool].service.clone());
+        let table = frontend_table(name, frontend, own, &names, &mut context.notes);
         context.draft.cluster.push("site", table);
     }
-    let used = pools.iter().zip(&users).filter(|(_, users)| !users.is_empty()).map(|((_, pool), _)| pool);
+    let used = pools.iter().zip(&users).filter(|(_, users)| !users.is_empty()).map(|(pool, _)| &pool.service);
     let mut copies = HashMap::<_, usize>::new();
     used.clone().for_each(|pool| *copies.entry(&pool.sources).or_default() += 1);
     for pool in used.filter(|pool| copies[&pool.sources] > 1) {
         let message = "locations with different settings get a service each, and each is drained and counted separately";
         pool.sources.iter().for_each(|source| context.notes.different(*source, message));
     }
-    for (name, (_, mut pool)) in names.into_iter().zip(pools) {
+    for (name, Pool { service: mut pool, .. }) in names.into_iter().zip(pools) {
         let Some(name) = name else { continue };
         let mut service = Table::new(pool.sources);
         service.set("name", name, None).items.append(&mut pool.items);
@@ -94,6 +114,24 @@ pub(super) fn write(frontends: Vec<Frontend>, pools: Vec<(String, Table)>, conte
         }
         context.draft.cluster.push("service", service);
     }
+}
+
+/// The names that suit the service of a rule, from the best: that of its upstream, or those of its site and location.
+fn service_names(pool: &Pool, host: &str, rule: &Rule) -> Vec<String> {
+    let path = rule.when.paths().next().map(PathTest::regex).unwrap_or_default();
+    // A single letter is probably a class or a flag of a regular expression.
+    let words = path.split(|it: char| !it.is_ascii_alphanumeric()).filter(|word| word.len() > 1);
+    let location = words.take(NAME_WORDS_MAX).collect::<Vec<_>>().join("-");
+    let site = crate::names::of_site(host);
+    let mut names = Vec::new();
+    if let Some(name) = &pool.name {
+        names.push(name.clone());
+        names.extend((!location.is_empty()).then(|| format!("{name}-{location}")));
+        names.push(format!("{name}-{site}"));
+    } else {
+        names.push(format!("{site}-{}", if location.is_empty() { "servers" } else { &location }));
+    }
+    names
 }
 
 /// The list `servers` of a pool that has nothing else of its own, so that its rule can name them.
@@ -111,7 +149,17 @@ fn frontend_table(
     pool_names: &[Option<String>],
     notes: &mut Notes,
 ) -> Table {
-    let Frontend { names, addresses, listens, settings, mut rules, gates, related } = frontend;
+    let Frontend {
+        names,
+        addresses,
+        listens,
+        settings,
+        mut rules,
+        policies,
+        restricts_access,
+        gates,
+        related,
+    } = frontend;
     let (mut table, mut http) = (Table::new(settings.sources.clone()), Table::new(None));
     table.gates = gates;
     table.related = related;
@@ -124,23 +172,27 @@ fn frontend_table(
     } else {
         table.set("tls", false, None);
     }
-    let appends = forwarded(&rules, notes);
+    let appends = forwarded(&mut rules, notes);
     http.set("forwarded", if appends.is_some() { "append" } else { "keep" }, appends);
     for part in pool.into_iter().chain([settings]) {
         for (key, item) in part.items {
             match item {
-                Item::Table(mut inner) if key == "http" => http.items.append(&mut inner.items),
+                Item::Table(mut inner) if key == "http" => {
+                    // The timeout of the servers' location counts before that of the server.
+                    inner.items.retain(|(key, _)| http.item(key).is_none());
+                    http.items.append(&mut inner.items);
+                }
                 item => table.items.push((key, item)),
             }
         }
     }
+    if !restricts_access {
+        pass_path_headers(&mut rules, &policies);
+    }
     hoist(&mut rules, &mut http);
     table.set_table("http", http);
-    // nginx refuses TRACE before it selects a location.
-    if rules.iter().any(|rule| rule.action.pool.is_some()) {
-        let mut rule = Table::new(None);
-        rule.set("method", "TRACE", None).set("respond", 405, None);
-        table.push("rule", rule);
+    for policy in policies {
+        table.add_policy(policy);
     }
     for rule in rules {
         rule.sources.iter().for_each(|source| notes.translated(*source));
@@ -153,23 +205,50 @@ fn frontend_table(
     table
 }
 
-/// The directive that makes the service append to `X-Forwarded-For`, if there is one.
-fn forwarded(rules: &[Rule], notes: &mut Notes) -> Option<Directive> {
-    let all =
-        || rules.iter().filter(|rule| rule.action.pool.is_some()).map(|rule| &rule.action.request_headers);
-    let source = all().find_map(|headers| headers.appends)?;
-    if all().any(|it| it.appends.is_none() && edits::get(&it.edits, "x-forwarded-for").is_none()) {
-        notes.different(source, "the other locations of this server get `X-Forwarded-For` too");
-    }
-    if all().any(|it| edits::get(&it.edits, "x-forwarded-proto").is_none()) {
-        notes.different(source, "requests without `X-Forwarded-Proto` get that header too");
+/// The directive that makes the site append to `X-Forwarded-For`, if there is one. Cygnet would then do so in all rules, and
+/// add `X-Forwarded-Proto`, so the requests that got neither from nginx keep their own.
+fn forwarded(rules: &mut [Rule], notes: &mut Notes) -> Option<Directive> {
+    let source = rules.iter().find_map(|rule| rule.action.request_headers.appends)?;
+    for rule in rules.iter_mut().filter(|rule| rule.action.pool.is_some()) {
+        let headers = &mut rule.action.request_headers;
+        let names = if headers.appends.is_some() { &FORWARDING[1..] } else { &FORWARDING[..] };
+        for name in names {
+            if edits::get(&headers.edits, name).is_none() {
+                let own = format!("{{header.{}}}", name.to_ascii_lowercase());
+                headers.edits.push(((*name).to_owned(), own.into()));
+                notes.minor(
+                    source,
+                    "of another forwarding header that is sent in several lines, the first passes",
+                );
+            }
+        }
     }
     Some(source)
 }
 
+/// Keeps the importer's own refusals, such as that of a path without a location, from counting as a guard.
+fn pass_path_headers(rules: &mut [Rule], policies: &[Table]) {
+    let is_guard = |rule: &Rule| rule.action.refuses() || rule.action.get("request_rate").is_some();
+    let by_rules = rules.iter().any(is_guard) && rules.iter().any(|rule| rule.when.paths().next().is_some());
+    // Such a policy has `request_rate` and `max_delay`, and any further key is a condition.
+    let by_policies = policies.iter().any(|it| it.item("request_rate").is_some() && it.items.len() > 2);
+    if !by_rules && !by_policies {
+        return;
+    }
+    for rule in rules.iter_mut().filter(|rule| rule.action.pool.is_some()) {
+        let edits = &mut rule.action.request_headers.edits;
+        for name in PATH_HEADERS {
+            if edits::get(edits, name).is_none() {
+                edits.push((name.to_owned(), true.into()));
+            }
+        }
+    }
+}
+
 /// Moves what all rules have in common into the table `http`.
 fn hoist(rules: &mut [Rule], http: &mut Table) {
-    let mut common = take_common(rules.iter_mut().map(|rule| &mut rule.action.response_headers).collect());
+    let of_nginx = rules.iter_mut().map(|rule| &mut rule.action).filter(|action| !action.is_stand_in);
+    let mut common = take_common(of_nginx.map(|action| &mut action.response_headers).collect());
     hoist_key("compress", rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.serves()), http);
     hoist_key("buffer", rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.pool.is_some()), http);
     hoist_key("max_body", rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.pool.is_some()), http);

@@ -2,18 +2,28 @@
 
 use super::content::OTHER_HANDLERS;
 use super::{Logins, NewPath, Writer, other_methods};
-use crate::Directive;
 use crate::nginx::access::{self, Access, Permitted};
 use crate::nginx::http::auth::{self, Auth};
 use crate::nginx::http::conditions::{Conditions, Test};
 use crate::nginx::http::locations::Route;
 use crate::nginx::http::patterns::PathTest;
+use crate::nginx::http::policies::{Effect, Kind};
 use crate::nginx::http::proxy::PASSES;
-use crate::nginx::http::responses;
 use crate::nginx::http::rules::{self, Action};
+use crate::nginx::http::{limits, responses};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::protection::FORBIDDEN;
+use crate::{Directive, Value};
+
+/// The requests of a location, divided by `allow` and `deny`.
+struct Split {
+    permitted: Option<Conditions>,
+    denied: Option<Conditions>,
+    sources: Vec<Directive>,
+    /// The same as a policy, unless all clients fare alike.
+    effect: Option<Effect>,
+}
 
 impl<'a> Writer<'_, 'a> {
     /// Translates the access and content phases.
@@ -25,10 +35,19 @@ impl<'a> Writer<'_, 'a> {
         for restriction in access::lost_restrictions(scope) {
             self.refuse(when, FORBIDDEN, restriction, "Cygnet cannot apply this restriction");
         }
+        let first = self.rules.len();
         if let Some(limit) = scope.own().get("limit_except") {
             self.limit_methods(limit, when, route, rewritten);
         }
         self.admit(when, scope, route, rewritten);
+        let rates = limits::rates(scope, &mut self.context.notes);
+        if !rates.is_empty() {
+            // nginx counts a request only in the first location that has a limit.
+            for rule in &mut self.rules[first..] {
+                rule.action.effects.retain(|effect| !matches!(effect.kind, Kind::Rate { .. }));
+                rule.action.effects.extend(rates.iter().cloned());
+            }
+        }
     }
 
     /// Translates the access rules of `scope`, and the content for the requests that pass them.
@@ -53,24 +72,43 @@ impl<'a> Writer<'_, 'a> {
                 .notes
                 .closed(any.directive, "a client needs both a password and the consent of `auth_request`");
         }
-        let (permitted, denied, sources) = self.split_by_access(when, scope, !either_suffices);
-        match (either_suffices, permitted, denied) {
-            (true, Some(permitted), _) => self.add_content(&permitted, route, rewritten, &Logins::default()),
-            (false, _, Some(denied)) => {
-                let response_headers =
-                    responses::of_own(&route.scope, self.constants, &mut self.context.notes);
-                self.add(&denied, Action { response_headers, ..Action::respond(FORBIDDEN) }, &sources);
+        let Split { permitted, denied, sources, effect } =
+            self.split_by_access(when, scope, !either_suffices);
+        if either_suffices {
+            if let Some(permitted) = permitted {
+                self.add_content(&permitted, route, rewritten, &Logins::default());
             }
-            _ => {}
+            return self.require_logins(when, scope, route, rewritten);
         }
+        if let Some(denied) = denied {
+            let mut action = Action { enforces: effect.clone(), ..Action::respond(FORBIDDEN) };
+            responses::add_own(&mut action, &route.scope, self.constants, &mut self.context.notes);
+            self.add(&denied, action, &sources);
+        }
+        let first = self.rules.len();
+        self.require_logins(when, scope, route, rewritten);
+        if let Some(effect) = effect {
+            self.tag(first, &effect);
+        }
+    }
+
+    /// Translates the passwords and the `auth_request` of `scope`, and the content behind them.
+    fn require_logins(
+        &mut self,
+        when: &Conditions,
+        scope: &Scope<'a>,
+        route: &Route<'a>,
+        rewritten: Option<&NewPath>,
+    ) {
+        let passwords = scope.enabled("auth_basic").zip(scope.get("auth_basic_user_file"));
         let mut logins = Logins::default();
-        if let Some(subrequest) = subrequest {
+        if let Some(subrequest) = scope.enabled("auth_request") {
             let target = self.route_of(&when.with_path(PathTest::Exact(subrequest.arg(0).to_owned())));
             logins.auth = target.and_then(|target| {
                 Auth::of(subrequest, (scope, target), self.constants, self.pools, self.context)
             });
             if logins.auth.is_none() {
-                return self.lose_subrequest(subrequest, (scope, target), when);
+                self.lose_subrequest(subrequest, (scope, target), when);
             }
         }
         let Some((realm, file)) = passwords else {
@@ -78,7 +116,8 @@ impl<'a> Writer<'_, 'a> {
             return self.add_content(when, route, rewritten, &logins);
         };
         if file.arg(0).contains('$') {
-            return self.refuse(when, FORBIDDEN, file, "the name of a password file cannot have variables");
+            self.refuse(when, FORBIDDEN, file, "the name of a password file cannot have variables");
+            return self.add_content(when, route, rewritten, &logins);
         }
         if realm.arg(0).contains('$') {
             self.context
@@ -95,8 +134,14 @@ impl<'a> Writer<'_, 'a> {
             "Make {path} readable for the user cygnet; its hashes must be bcrypt, SHA-crypt or apr1."
         );
         self.context.draft.step(step);
+        let keys = vec![("basic_auth", Value::from(&path))];
         logins.passwords = Some(path);
+        let first = self.rules.len();
         self.add_content(when, route, rewritten, &logins);
+        self.tag(
+            first,
+            &Effect { kind: Kind::Passwords, keys, sources: vec![realm.directive, file.directive] },
+        );
     }
 
     /// Refuses the requests of an `auth_request`. The directives that belong to it get no loss of their own.
@@ -121,13 +166,7 @@ impl<'a> Writer<'_, 'a> {
         }
     }
 
-    /// The requests that `allow` and `deny` permit, those that they deny, and the directives.
-    fn split_by_access(
-        &mut self,
-        when: &Conditions,
-        scope: &Scope<'_>,
-        permits_others: bool,
-    ) -> (Option<Conditions>, Option<Conditions>, Vec<Directive>) {
+    fn split_by_access(&mut self, when: &Conditions, scope: &Scope<'_>, permits_others: bool) -> Split {
         let mut access = Access::of(scope, permits_others, self.context);
         if !self.constants.trusts_proxies {
             access = access.deny_proxies(scope, &mut self.context.notes);
@@ -135,16 +174,24 @@ impl<'a> Writer<'_, 'a> {
         let split = |clients: Vec<String>| {
             (when.and(Test::Clients(clients.clone())), when.unless([Test::Clients(clients)]))
         };
+        let mut keys = Vec::new();
         let (permitted, denied) = match access.permitted(self.context) {
             Permitted::All => (Some(when.clone()), None),
             Permitted::None => (None, Some(when.clone())),
-            Permitted::Only(clients) => split(clients),
+            Permitted::Only(clients) => {
+                keys.push(("allow_clients", clients.clone().into()));
+                split(clients)
+            }
             Permitted::AllBut(clients) => {
+                keys.extend([("clients", clients.clone().into()), ("deny", true.into())]);
                 let (denied, permitted) = split(clients);
                 (permitted, denied)
             }
         };
-        (permitted, denied, access.sources)
+        let sources = access.sources;
+        let effect =
+            (!keys.is_empty()).then(|| Effect { kind: Kind::Clients, keys, sources: sources.clone() });
+        Split { permitted, denied, sources, effect }
     }
 
     fn limit_methods(

@@ -1,8 +1,9 @@
 //! The last phase, for the locations that pass their requests to servers.
 
-use super::{Logins, NOT_FOUND, NewPath, WHOLE_SEGMENTS, Writer};
+use super::{Logins, NOT_FOUND, NewPath, ONE_SLASH, WHOLE_SEGMENTS, Writer};
 use crate::nginx::http::conditions::Conditions;
 use crate::nginx::http::locations::{Kind, Route};
+use crate::nginx::http::patterns::{PathTest, Pattern};
 use crate::nginx::http::proxy::{PASSES, Proxy, Uri};
 use crate::nginx::http::rewrite::Replacement;
 use crate::nginx::http::rules::{self, Action, NOT_TRANSLATED};
@@ -19,6 +20,8 @@ pub(super) const OTHER_HANDLERS: [&str; 7] = [
     "content_by_lua_block",
 ];
 const STATUS_PAGES: [&str; 3] = ["stub_status", "check_status", "vhost_traffic_status_display"];
+/// A transparent image of one pixel.
+const EMPTY_GIF: &[u8] = b"GIF89a\x01\0\x01\0\x80\0\0\0\0\0\xff\xff\xff!\xf9\x04\x01\0\0\0\0,\0\0\0\0\x01\0\x01\0\0\x02\x02D\x01\0;";
 
 impl<'a> Writer<'_, 'a> {
     pub(super) fn add_content(
@@ -33,18 +36,29 @@ impl<'a> Writer<'_, 'a> {
             return;
         }
         if let Some(page) = scope.own().any_of(&STATUS_PAGES).pop() {
-            let how =
-                "`cygnet status`, the page and the metrics replace it, and these requests get status 404";
-            self.context.notes.different(page.directive, how);
-            return self.add(when, Action::respond(NOT_FOUND), &[statement.directive]);
+            let consequence = "these requests count as missing; `cygnet status`, the page and the metrics have such figures";
+            self.context.notes.lost(page.directive, consequence);
+            return self.add(when, Action::stand_in(NOT_FOUND), &[statement.directive]);
         }
         if let Some(handler) = scope.own().any_of(&OTHER_HANDLERS).pop() {
-            return self.refuse(when, NOT_TRANSLATED, handler, "Cygnet only passes requests on over HTTP");
+            let cause = match &*handler.name {
+                "fastcgi_pass" => "Cygnet has no FastCGI (docs/web/php.md)",
+                _ => "Cygnet only passes requests on over HTTP",
+            };
+            return self.refuse(when, NOT_TRANSLATED, handler, cause);
+        }
+        if let Some(image) = scope.own().get("empty_gif") {
+            let mut action = Action::respond(200);
+            action.set("file", self.context.draft.file("empty.gif", EMPTY_GIF));
+            logins.apply(&mut action);
+            self.context.notes.minor(image.directive, "all methods get the image, without `Last-Modified`");
+            return self.add_response(when, action, image, scope);
         }
         match (scope.own().any_of(&PASSES).pop(), scope.own().get("try_files")) {
             (None, _) => self.add_files(when, route, rewritten, logins),
-            (Some(_), Some(try_files)) => {
+            (Some(pass), Some(try_files)) => {
                 self.refuse(when, NOT_TRANSLATED, try_files, "Cygnet tests only the files that it serves");
+                self.add_proxy(pass, when, route, rewritten, logins);
             }
             (Some(pass), None) => self.add_proxy(pass, when, route, rewritten, logins),
         }
@@ -83,27 +97,24 @@ impl<'a> Writer<'_, 'a> {
                     );
                 };
                 if path == uri {
-                    self.context.notes.different(pass.directive, "the server gets the request's query too");
+                    self.context.notes.lost(pass.directive, "the server gets the request's query too");
                 }
                 new_path.apply(&mut action);
             }
             (_, Some(rewritten)) => rewritten.clone().apply(&mut action),
             (Some(Uri::Prefix(uri)), None) if uri != prefix => {
-                let Some(replacement) = Replacement::new(whole, prefix, &uri) else {
+                let Some((narrowed, new_path)) = self.replace_prefix(pass, whole, prefix, &uri) else {
                     return self.refuse(whole, NOT_TRANSLATED, pass, "the prefix cannot be replaced");
                 };
-                if !replacement.is_exact {
-                    self.context.notes.different(pass.directive, WHOLE_SEGMENTS);
-                }
-                when = replacement.when;
-                NewPath { to: replacement.to, pattern: None }.apply(&mut action);
+                when = narrowed;
+                new_path.apply(&mut action);
             }
             _ => {}
         }
         if let Some(body) = scope.get("proxy_pass_request_body").filter(|body| body.is_off()) {
             self.context
                 .notes
-                .different(body.directive, "a request that a client sends to this location keeps its body");
+                .lost(body.directive, "a request that a client sends to this location keeps its body");
         }
         logins.apply(&mut action);
         self.add(&when, action, &[statement.directive, pass.directive]);
@@ -113,8 +124,32 @@ impl<'a> Writer<'_, 'a> {
             || scope.get("root").is_some()
             || self.routes.iter().any(|other| limit(other) != limit(route));
         if is_guarded && when != *whole {
-            self.add(whole, Action::respond(NOT_FOUND), &[statement.directive]);
+            self.add_not_found(whole, route);
         }
+    }
+
+    /// The conditions and the path with which a rule replaces the location's prefix by the URI of `proxy_pass`.
+    fn replace_prefix(
+        &mut self,
+        pass: &Statement,
+        when: &Conditions,
+        prefix: &str,
+        uri: &str,
+    ) -> Option<(Conditions, NewPath)> {
+        let replacement = Replacement::new(when, prefix, uri)?;
+        if !replacement.is_exact {
+            // nginx also cuts a segment, which takes a group.
+            let pattern =
+                Pattern::new(&format!("{}(.*)", PathTest::Prefix(prefix.to_owned()).regex()), false);
+            if let Some(pattern) = pattern.filter(|pattern| when.capturing(pattern).is_some()) {
+                if uri == "/" {
+                    self.context.notes.minor(pass.directive, ONE_SLASH);
+                }
+                return Some((when.clone(), NewPath { to: format!("{uri}{{1}}"), pattern: Some(pattern) }));
+            }
+            self.context.notes.lost(pass.directive, WHOLE_SEGMENTS);
+        }
+        Some((replacement.when, NewPath { to: replacement.to, pattern: None }))
     }
 
     /// Continues in the named location of a `try_files`. The logins of the first location still apply.
@@ -146,7 +181,7 @@ impl<'a> Writer<'_, 'a> {
                 let consequence =
                     "a rule has one login of each kind, so the requests that need two get status 403";
                 self.context.notes.closed(named.directive, consequence);
-                rule.action = Action::respond(FORBIDDEN);
+                rule.action = Action::stand_in(FORBIDDEN);
             } else {
                 logins.apply(&mut rule.action);
             }

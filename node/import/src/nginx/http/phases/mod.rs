@@ -14,8 +14,10 @@ use super::auth::Auth;
 use super::conditions::{Conditions, Test};
 use super::locations::{self, Kind, Route};
 use super::patterns::Pattern;
+use super::policies::Effect;
 use super::proxy::{Pools, is_plain_path};
 use super::rules::{self, Action, NOT_TRANSLATED, Rule};
+use super::survey::Survey;
 use super::variables::Constants;
 use super::{pages, responses};
 use crate::nginx::scope::Scope;
@@ -24,7 +26,9 @@ use crate::protection::FORBIDDEN;
 use crate::{Context, Directive, Value};
 
 const NOT_FOUND: u16 = 404;
-const WHOLE_SEGMENTS: &str = "whole segments of the path are matched and replaced, with one slash between them; other paths may get status 404";
+const WHOLE_SEGMENTS: &str = "whole segments of the path are matched and replaced, with one slash between them; other paths may count as missing";
+const ONE_SLASH: &str =
+    "a new path that would begin with `//` has only whole segments, with one slash before them";
 
 /// The rules for the requests of a server, which meet `when`. The last rule takes all that remain.
 pub(super) fn rules<'a>(
@@ -32,11 +36,19 @@ pub(super) fn rules<'a>(
     when: &Conditions,
     constants: &Constants,
     pools: &mut Pools<'a>,
+    survey: &mut Survey,
     context: &mut Context,
 ) -> Vec<Rule> {
     let routes = locations::routes(server, scope, when);
-    let mut writer =
-        Writer { routes: &routes, constants, pools, context, rules: Vec::new(), is_in_named_location: false };
+    let mut writer = Writer {
+        routes: &routes,
+        constants,
+        pools,
+        survey,
+        context,
+        rules: Vec::new(),
+        is_in_named_location: false,
+    };
     if let Some(reject) = scope.enabled("ssl_reject_handshake").filter(|_| constants.is_tls) {
         writer.context.notes.open(
             reject.directive,
@@ -49,13 +61,14 @@ pub(super) fn rules<'a>(
         locations.iter().for_each(|route| writer.add_location(route));
         writer.serve(when, whole_server, None);
     }
-    writer.rules
+    rules::reachable(writer.rules)
 }
 
 struct Writer<'w, 'a> {
     routes: &'w [Route<'a>],
     constants: &'w Constants,
     pools: &'w mut Pools<'a>,
+    survey: &'w mut Survey,
     context: &'w mut Context,
     rules: Vec<Rule>,
     is_in_named_location: bool,
@@ -76,7 +89,7 @@ impl<'w, 'a> Writer<'w, 'a> {
                 "a rule cannot have all these conditions, so the requests get status {NOT_TRANSLATED}"
             );
             sources.iter().for_each(|source| notes.broken(*source, &message));
-            return self.add(when, Action::respond(NOT_TRANSLATED), sources);
+            return self.add(when, Action::stand_in(NOT_TRANSLATED), sources);
         }
         self.rules.push(Rule { when: when.clone(), action, sources: sources.to_vec() });
     }
@@ -88,7 +101,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         } else {
             self.context.notes.broken(statement.directive, message);
         }
-        self.add(when, Action::respond(status), &[statement.directive]);
+        self.add(when, Action::stand_in(status), &[statement.directive]);
     }
 
     fn add_location(&mut self, route: &Route<'a>) {
@@ -101,7 +114,7 @@ impl<'w, 'a> Writer<'w, 'a> {
                 self.context.notes.translated(internal.directive);
             }
             if route.kind != Kind::Wider {
-                return self.add(when, Action::respond(NOT_FOUND), &[statement.directive]);
+                return self.add_not_found(when, route);
             }
         }
         match route.kind {
@@ -127,16 +140,36 @@ impl<'w, 'a> Writer<'w, 'a> {
         }
     }
 
-    fn add_response(&mut self, when: &Conditions, action: Action, statement: &Statement, scope: &Scope<'_>) {
-        let response_headers = responses::of_own(scope, self.constants, &mut self.context.notes);
-        self.add(when, Action { response_headers, ..action }, &[statement.directive]);
+    fn add_response(
+        &mut self,
+        when: &Conditions,
+        mut action: Action,
+        statement: &Statement,
+        scope: &Scope<'_>,
+    ) {
+        responses::add_own(&mut action, scope, self.constants, &mut self.context.notes);
+        self.add(when, action, &[statement.directive]);
     }
 
-    /// The one location that gets all these requests.
+    fn add_not_found(&mut self, when: &Conditions, route: &Route<'_>) {
+        self.add_response(when, Action::respond(NOT_FOUND), route.statement, &route.scope);
+    }
+
+    /// Gives the rules from `first` on an effect.
+    fn tag(&mut self, first: usize, effect: &Effect) {
+        for rule in self.rules[first..].iter_mut().filter(|rule| !rule.action.effects.contains(effect)) {
+            rule.action.effects.push(effect.clone());
+        }
+    }
+
+    /// Reports that the rules of a directive give some requests another response, although they admit no further ones.
+    fn lose_in_part(&mut self, statement: &Statement, consequence: &str) {
+        self.context.notes.lost(statement.directive, consequence);
+        self.context.notes.enforced(statement.directive);
+    }
+
     fn route_of(&self, requests: &Conditions) -> Option<&'w Route<'a>> {
-        let path = requests.literal_path()?;
-        let route = self.routes.iter().find(|route| route.when.and(Test::Path(path.clone())).is_some())?;
-        route.when.covers(requests).then_some(route)
+        locations::route_of(self.routes, requests)
     }
 
     /// Translates a text. The pattern is returned too if the text needs its groups.

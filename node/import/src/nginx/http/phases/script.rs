@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use super::{NOT_FOUND, NewPath, WHOLE_SEGMENTS, Writer};
+use cygnet_traffic::http::files::media_types;
+
+use super::{NOT_FOUND, NewPath, ONE_SLASH, WHOLE_SEGMENTS, Writer};
+use crate::edits;
 use crate::nginx::catalog;
 use crate::nginx::http::conditions::{Conditions, Test};
 use crate::nginx::http::locations::Route;
@@ -10,7 +13,7 @@ use crate::nginx::http::patterns::{PathTest, Pattern};
 use crate::nginx::http::proxy::{PASSES, is_plain_path, restores_uri};
 use crate::nginx::http::rewrite::{self, Condition, Replacement};
 use crate::nginx::http::rules::{self, Action, NOT_TRANSLATED};
-use crate::nginx::http::{branches, limits};
+use crate::nginx::http::{branches, limits, survey};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::{Block, Statement};
 use crate::protection::FORBIDDEN;
@@ -53,7 +56,7 @@ impl<'a> Writer<'_, 'a> {
             }
             self.context.notes.translated(statement.directive);
             self.run_rewrites(&scope.enter(statement), &narrowed, route);
-            if !rules::is_hidden(&self.rules, &narrowed) {
+            if !rules::is_taken(&self.rules, &narrowed) {
                 for inner in statement.block.statements().iter().filter(|inner| inner.name != "rewrite") {
                     self.context
                         .notes
@@ -83,9 +86,13 @@ impl<'a> Writer<'_, 'a> {
                 when.unless([test])
             }
             Condition::Narrower(test) if statement.block.get("rewrite").is_none() => {
-                self.context
-                    .notes
-                    .different(statement.directive, "Cygnet compares the decoded path, without the query");
+                let how = "Cygnet compares the decoded path, without the query";
+                // Only a pattern that reaches the end of the URI can fail because of a query.
+                if test_reaches_end(&test) {
+                    self.lose_in_part(statement, how);
+                } else {
+                    self.context.notes.different(statement.directive, how);
+                }
                 when.and(test)
             }
             Condition::Narrower(test) => {
@@ -116,7 +123,7 @@ impl<'a> Writer<'_, 'a> {
         let narrow = when.and(without_host.clone()).filter(Conditions::is_expressible);
         if let Some(when) = narrow.or_else(|| Conditions::default().and(without_host)) {
             self.context.notes.different(statement.directive, "requests without `Host` get status 421");
-            self.add(&when, Action::respond(421), &[statement.directive]);
+            self.add(&when, Action::stand_in(421), &[statement.directive]);
         }
     }
 
@@ -173,12 +180,12 @@ impl<'a> Writer<'_, 'a> {
                 location.map(|(location, pattern)| Action { pattern, ..Action::redirect(location, status) })
             }
             444 => {
-                self.context
-                    .notes
-                    .different(statement.directive, "the client gets status 403 instead of no response");
+                self.lose_in_part(statement, "the client gets 403 instead of no response");
                 Some(Action::respond(FORBIDDEN))
             }
-            200..=599 => self.constants.text(text, scope).map(|text| self.response(status, text, scope)),
+            200..=599 => {
+                self.constants.text(text, scope).map(|text| self.response(status, text, scope, when))
+            }
             _ => None,
         };
         match action {
@@ -187,11 +194,22 @@ impl<'a> Writer<'_, 'a> {
         }
     }
 
-    fn response(&mut self, status: u16, text: String, scope: &Scope<'_>) -> Action {
+    fn response(&mut self, status: u16, text: String, scope: &Scope<'_>, when: &Conditions) -> Action {
         let mut action = Action::respond(status);
         let added =
             scope.all(&["add_header"]).into_iter().find(|it| it.arg(0).eq_ignore_ascii_case("content-type"));
-        let content_type = added.map(|it| it.arg(1)).or(scope.get("default_type").map(|it| it.arg(0)));
+        // As for a file, the extension in the request selects the type.
+        let path = when.literal_path().and_then(PathTest::literal).unwrap_or_default();
+        let by_path = media_types::of_extension(&survey::extension(path));
+        let default = scope.get("default_type").map(|it| it.arg(0));
+        let content_type = added.map(|it| it.arg(1)).or(by_path).or(default);
+        if let Some(given) = content_type
+            && added.is_none()
+            && !text.is_empty()
+            && given != "text/plain"
+        {
+            action.response_headers.push(("Content-Type".to_owned(), edits::escape(given).into()));
+        }
         let extension =
             ["json", "html"].into_iter().find(|it| content_type.is_some_and(|given| given.contains(it)));
         match extension {
@@ -275,15 +293,21 @@ impl<'a> Writer<'_, 'a> {
     ) -> Option<()> {
         let (target, drops_query) =
             statement.arg(1).strip_suffix('?').map_or((statement.arg(1), false), |it| (it, true));
+        let by_groups = self.template(target, scope, Pattern::new(statement.arg(0), false));
+        let has_groups = by_groups.as_ref().is_some_and(|(location, groups)| {
+            is_url(location) && groups.as_ref().is_some_and(|it| when.capturing(it).is_some())
+        });
+        let replacement = prefixes
+            .and_then(|(from, to)| Replacement::new(when, &from, &self.constants.template(&to, scope)?))
+            .filter(|it| !has_groups || (it.is_exact && !drops_query));
         let mut pattern = None;
-        let (when, location) = match prefixes {
-            Some((from, to)) => {
-                let replacement = Replacement::new(when, &from, &self.constants.template(&to, scope)?)?;
+        let (when, location) = match replacement {
+            Some(replacement) => {
                 if !replacement.is_exact {
-                    self.context.notes.different(statement.directive, WHOLE_SEGMENTS);
+                    self.lose_in_part(statement, WHOLE_SEGMENTS);
                 }
                 if drops_query {
-                    self.context.notes.different(statement.directive, "the redirect keeps the query");
+                    self.lose_in_part(statement, "the redirect keeps the query");
                 }
                 match (replacement.when.literal_path(), replacement.to.strip_suffix('/')) {
                     (None, Some(origin)) => (replacement.when, format!("{origin}{{uri}}")),
@@ -291,13 +315,10 @@ impl<'a> Writer<'_, 'a> {
                 }
             }
             None => {
-                let (mut location, groups) =
-                    self.template(target, scope, Pattern::new(statement.arg(0), false))?;
+                let (mut location, groups) = by_groups?;
                 pattern = groups;
                 if !drops_query && location.contains(['?', '#']) {
-                    self.context
-                        .notes
-                        .different(statement.directive, "the redirect drops the request's query");
+                    self.lose_in_part(statement, "the redirect drops the request's query");
                 } else if !drops_query && (location.contains("{uri}") || location.contains("{query}")) {
                     self.context
                         .notes
@@ -337,15 +358,17 @@ impl<'a> Writer<'_, 'a> {
             (None, Some(PathTest::Exact(from))) => Replacement::new(when, from, given),
             _ => None,
         };
-        let (narrowed, rewritten, is_exact) =
-            match replacement.filter(|it| given == whole && is_plain_path(&it.to)) {
-                Some(Replacement { when, to, is_exact }) => (when, NewPath { to, pattern: None }, is_exact),
-                None => (
-                    when.clone(),
-                    self.whole_path(whole, when, &route.scope, Pattern::new(statement.arg(0), false))?,
-                    true,
-                ),
-            };
+        let by_groups = self.whole_path(whole, when, &route.scope, Pattern::new(statement.arg(0), false));
+        let has_groups = by_groups
+            .as_ref()
+            .and_then(|it| it.pattern.as_ref())
+            .is_some_and(|it| when.capturing(it).is_some());
+        let replacement =
+            replacement.filter(|it| given == whole && is_plain_path(&it.to) && (it.is_exact || !has_groups));
+        let (narrowed, rewritten, is_exact) = match replacement {
+            Some(Replacement { when, to, is_exact }) => (when, NewPath { to, pattern: None }, is_exact),
+            None => (when.clone(), by_groups?, true),
+        };
         let new_path = if given.contains('$') {
             PathTest::Prefix(rewritten.to.split(['{', '?']).next()?.to_owned())
         } else {
@@ -366,7 +389,9 @@ impl<'a> Writer<'_, 'a> {
                 .filter(|it| it.is_simple() && !has_uri(it.scope.own()))?,
         };
         if !is_exact {
-            self.context.notes.different(statement.directive, WHOLE_SEGMENTS);
+            self.lose_in_part(statement, WHOLE_SEGMENTS);
+        } else if rewritten.to.starts_with("/{") {
+            self.context.notes.minor(statement.directive, ONE_SLASH);
         }
         self.context.notes.translated(statement.directive);
         target.scope.get("internal").inspect(|internal| self.context.notes.translated(internal.directive));
@@ -381,6 +406,10 @@ impl<'a> Writer<'_, 'a> {
         }
         Some(())
     }
+}
+
+fn test_reaches_end(test: &Test) -> bool {
+    matches!(test, Test::Path(path) if path.regex().contains('$'))
 }
 
 fn has_uri(location: &Block) -> bool {

@@ -1,7 +1,12 @@
 //! Tests of the reader, and of what happens to restrictions that have no translation. `cases/nginx` has whole files.
 
+use cygnet_config::directory::{self, Part};
 use cygnet_config::model::{ClusterConfig, Rule};
 use proptest::prelude::*;
+
+mod files;
+mod policies;
+mod stream;
 
 use super::{syntax, values};
 use crate::tests::import_texts;
@@ -201,7 +206,7 @@ fn surplus_redirects_become_one_refusal_and_the_other_rules_stay() {
     let (outcome, rules) = rules(&format!("{redirects} location /admin/ {{ deny all; }}"));
     assert!(rules.iter().any(|rule| rule.respond == Some(403)));
     assert_eq!(rules.iter().filter(|rule| rule.respond == Some(501)).count(), 1);
-    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 4));
+    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 3));
 }
 
 #[test]
@@ -246,7 +251,7 @@ fn the_check_of_an_upstream_becomes_that_of_its_service() {
     let (outcome, _) = import(
         r#"upstream u { server 10.0.0.1; check interval=3000 fall=2 type=http port=81;
            check_http_send "HEAD /up HTTP/1.0\r\nHost: a.example\r\n\r\n"; check_http_expect_alive http_2xx http_4xx; }
-           server { location / { proxy_pass http://u; } location /status { stub_status; } }"#,
+           server { location / { proxy_pass http://u; } }"#,
     );
     let text = outcome.text("cluster.toml").unwrap();
     for expected in
@@ -290,6 +295,111 @@ fn a_missing_directory_of_includes_is_lost() {
     assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1);
 }
 
+/// The lost directives, each with its message.
+fn losses(outcome: &Outcome) -> Vec<String> {
+    outcome.notes_with(Verdict::Lost).map(|note| format!("{}: {}", note.directive, note.message)).collect()
+}
+
+#[test]
+fn a_directive_that_gives_another_status_or_header_is_lost() {
+    for (directives, lost) in [
+        ("location /a { return 444; }", "return 444"),
+        ("location /a { stub_status; }", "stub_status"),
+        ("limit_req_status 503;", "limit_req_status"),
+        ("error_page 497 https://$host;", "error_page"),
+        ("rewrite ^/a$ /b?c=1 permanent;", "rewrite"),
+        ("if ($request_uri ~ ^/a$) { return 410; }", "if"),
+        ("proxy_set_header X-Id id-$http_x_id;", "proxy_set_header"),
+        ("proxy_cookie_path /a/ /b/; proxy_cookie_path /b/ /c/;", "proxy_cookie_path /b/"),
+    ] {
+        let (outcome, _) = rules(directives);
+        assert!(matches!(&losses(&outcome)[..], [only] if only.starts_with(lost)), "{:?}", losses(&outcome));
+        assert!(!outcome.text("cluster.toml").unwrap().contains("nobody"), "{directives}");
+    }
+}
+
+#[test]
+fn a_loss_hides_no_other() {
+    let (outcome, rules) = rules(
+        "if ($outside) { return 403; }
+         location ~ \\.php$ { fastcgi_pass 10.0.0.2:9000; }
+         location /a/ { add_header X-Time $msec; proxy_pass http://10.0.0.1; }",
+    );
+    assert!(matches!(&rules[..], [only] if only.respond == Some(403)), "{rules:?}");
+    assert_eq!(losses(&outcome).len(), 3, "{:?}", losses(&outcome));
+    assert!(outcome.notes.iter().any(crate::Note::needs_fastcgi));
+}
+
+#[test]
+fn the_translation_for_one_server_hides_no_loss_of_another() {
+    let (outcome, _) = import(
+        "set_real_ip_from 10.0.0.9;
+         server { server_name a.test; location / { real_ip_header X-Client; proxy_pass http://10.0.0.1; } }
+         server { server_name b.test; location / { proxy_pass http://10.0.0.1; } }",
+    );
+    let verdicts: Vec<_> = losses(&outcome);
+    assert!(matches!(&verdicts[..], [only] if only.starts_with("set_real_ip_from")), "{verdicts:?}");
+}
+
+#[test]
+fn a_status_is_retried_unless_that_needs_a_post_or_a_backup() {
+    for (second, next, lost) in [("", "", 0), ("", "non_idempotent", 1), ("backup", "", 1)] {
+        let (outcome, cluster) = import(&format!(
+            "upstream u {{ server 10.0.0.1; server 10.0.0.2 {second}; }}
+             server {{ location / {{ proxy_pass http://u; proxy_next_upstream error http_503 http_404 {next}; }} }}"
+        ));
+        let mut statuses = cluster.services[0].http.as_ref().unwrap().retry_statuses.clone();
+        statuses.sort_unstable();
+        assert_eq!((statuses, losses(&outcome).len()), (vec![404, 503], lost));
+    }
+}
+
+#[test]
+fn defaults_stand_once_and_services_are_named_after_their_source() {
+    let site = |number| {
+        format!(
+            "server {{ server_name s{number}.test; proxy_set_header Host $host;
+               location / {{ proxy_pass http://10.0.0.1; }}
+               location /api/ {{ proxy_read_timeout 5; proxy_pass http://10.0.0.1:81; }} }}
+             server {{ server_name old{number}.test; return 301 http://s{number}.test; }}"
+        )
+    };
+    let (outcome, cluster) = import(&(0..6).map(site).collect::<String>());
+    let text = outcome.text("cluster.toml").unwrap();
+    for key in ["refuse_trace", "body_timeout", "connect_timeout", "max_body", "buffer", "*_*", "X-Accel-*"] {
+        assert_eq!(text.matches(key).count(), 1, "{key} in\n{text}");
+    }
+    let api = cluster.services.iter().find(|service| service.name == "s3.test-api").unwrap();
+    assert_eq!(api.connect_timeout.as_secs(), 60);
+}
+
+#[test]
+fn each_source_file_can_get_a_file_of_its_own() {
+    let server = |name: &str| format!("server {{ server_name {name}.test; location = /i {{ empty_gif; }} }}");
+    let dump = format!(
+        "# configuration file /etc/nginx/nginx.conf:\nhttp {{ include sites/*; }}\n\
+         # configuration file /etc/nginx/sites/node.conf:\n{}\n# configuration file /etc/nginx/sites/Shop:\n{}\n",
+        server("node"),
+        server("shop")
+    );
+    let mut sources = crate::Sources::new("/nonexistent");
+    sources.add(File::decode("dump", dump.as_bytes()).unwrap(), None).unwrap();
+    let whole = crate::import(&sources).unwrap();
+    sources.splits_result = true;
+    let split = crate::import(&sources).unwrap();
+    let paths: Vec<_> = split.files.iter().map(|file| file.path.as_str()).take(3).collect();
+    assert_eq!(paths, ["cluster.toml", "conf.d/shop.toml", "conf.d/node-2.toml"]);
+    let part = |path: &&str| Part { name: (*path).to_owned(), text: split.text(path).unwrap().to_owned() };
+    let joined = directory::join("d/", &paths.iter().map(part).collect::<Vec<_>>()).unwrap();
+    let parse = |text| {
+        let mut services = cygnet_config::parse_cluster(text, "").unwrap().services;
+        services.sort_by(|one, other| one.name.cmp(&other.name));
+        services
+    };
+    assert_eq!(parse(&joined), parse(whole.text("cluster.toml").unwrap()));
+    assert!(losses(&split).is_empty() && joined.contains("shared:files/empty.gif"));
+}
+
 fn location() -> impl Strategy<Value = String> {
     let head = prop::sample::select(vec![
         "/",
@@ -319,6 +429,9 @@ fn location() -> impl Strategy<Value = String> {
         "if ($request_method = POST) { return 405; }",
         "if ($host != a) { return 302 /; }",
         "limit_except GET { deny all; }",
+        "limit_req zone=z burst=5;",
+        "add_header A $by_status;",
+        "root /srv; try_files $uri $uri.html $uri/ /index.html;",
         "satisfy any; auth_basic a; auth_basic_user_file /u;",
         "location ~ b$ { deny all; }",
     ]);
@@ -332,8 +445,9 @@ proptest! {
     /// A rule that the parser refuses would be left out, and its requests would reach a later one.
     #[test]
     fn the_parser_accepts_every_rule(first in prop::collection::vec(location(), 0..5), second in location()) {
-        let (outcome, _) = import(&format!("server {{ {} }} server {{ server_name a *.b; {second} }}", first.concat()));
-        let pruned: Vec<_> = outcome.notes.iter().filter(|note| note.message.contains("service[")).collect();
+        let (outcome, _) = import(&format!("limit_req_zone $remote_addr zone=z:1m rate=1r/s; map $status $by_status {{ 200 a; }}
+            server {{ {} }} server {{ server_name a *.b; {second} }}", first.concat()));
+        let pruned: Vec<_> = outcome.notes.iter().filter(|note| note.message.contains("service[") || note.message.contains("site[")).collect();
         prop_assert!(pruned.is_empty(), "{pruned:?}");
     }
 }

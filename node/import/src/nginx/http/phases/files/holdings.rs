@@ -1,0 +1,100 @@
+//! The files that a location serves, as far as this machine shows them.
+
+use std::path::Path;
+use std::rc::Rc;
+
+use cygnet_config::LINK_TARGETS_MAX;
+
+use crate::nginx::http::locations::Route;
+use crate::nginx::http::survey::{self, Tree};
+use crate::nginx::tree::Statement;
+use crate::{Notes, Value};
+
+pub(super) struct Holdings<'h, 'a> {
+    pub(super) tree: Rc<Tree>,
+    pub(super) directory: String,
+    /// What precedes the path of a file in its request; `None` if a `rewrite` decides that.
+    pub(super) prefix: Option<&'h str>,
+    pub(super) route: &'h Route<'a>,
+    pub(super) routes: &'h [Route<'a>],
+}
+
+impl Holdings<'_, '_> {
+    /// Whether this location gets the request for a file.
+    fn gets(&self, file: &str) -> bool {
+        let Some(prefix) = self.prefix else { return true };
+        let path = format!("{prefix}{file}");
+        let first = || self.routes.iter().find(|route| route.when.matches_path(&path));
+        self.route.when.matches_path(&path)
+            && first().is_none_or(|first| std::ptr::eq(first.statement, self.route.statement))
+    }
+
+    /// The extensions of its files that meet a condition.
+    pub(super) fn extensions(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<&str> {
+        let groups = self.tree.files.iter().filter(|(extension, _)| is_wanted(extension));
+        let served = groups.filter(|(_, files)| files.iter().any(|file| self.gets(file)));
+        served.map(|(extension, _)| extension.as_str()).collect()
+    }
+
+    /// The directories of this location that have a file with this name, without their final slash.
+    pub(super) fn directories_with(&self, name: &str) -> Vec<&str> {
+        let files = self.tree.files.get(&survey::extension(name)).into_iter().flatten();
+        let directories = files.chain(&self.tree.scripts).filter_map(|file| file.strip_suffix(name));
+        directories.filter(|it| self.gets(it)).filter_map(|it| it.strip_suffix('/')).collect()
+    }
+
+    /// The value of `link_targets`.
+    pub(super) fn link_targets(&self, root: &Statement, notes: &mut Notes) -> Option<Value> {
+        if let Some(links) = self.route.scope.enabled("disable_symlinks") {
+            notes.open(links.directive, "links are followed as long as they stay in the directory");
+            return None;
+        }
+        let mut found: Vec<&Path> = self.tree.link_targets.iter().map(AsRef::as_ref).collect();
+        found.sort_unstable();
+        let mut targets: Vec<&Path> = Vec::new();
+        for target in found {
+            if targets.last().is_some_and(|parent| target.starts_with(parent)) {
+                continue;
+            }
+            if target.parent().is_some() && targets.len() < LINK_TARGETS_MAX {
+                targets.push(target);
+                continue;
+            }
+            let consequence = format!(
+                "the links into {} count as missing: `link_targets` takes {LINK_TARGETS_MAX} directories below /",
+                target.display()
+            );
+            notes.lost(root.directive, consequence);
+            if target.parent().is_some() {
+                break;
+            }
+        }
+        (!targets.is_empty()).then(|| Value::list(targets.iter().map(|it| it.display().to_string())))
+    }
+
+    /// Reports the files that nginx sends and Cygnet hides. `is_typed`: whether an extension is in `media_types`.
+    pub(super) fn judge(&self, root: &Statement, is_typed: impl Fn(&str) -> bool, notes: &mut Notes) {
+        let directory = &self.directory;
+        if let Some(name) = self.tree.hidden.iter().find(|name| self.gets(name)) {
+            notes.lost(root.directive, format!("dot files count as missing, such as {directory}{name}"));
+        }
+        let mut scripts = self.tree.scripts.iter().filter(|name| !is_typed(&survey::extension(name)));
+        if let Some(name) = scripts.find(|name| self.gets(name)) {
+            notes.lost(root.directive, format!("PHP files count as missing, such as {directory}{name}"));
+        }
+        if !self.tree.is_complete {
+            let doubt = format!(
+                "{directory} could not be examined in full here; if it has dot files, PHP files or links that leave it, they count as missing"
+            );
+            notes.different(root.directive, doubt);
+        }
+        notes.minor(
+            root.directive,
+            "directories without an index count as missing; media types and ETags are Cygnet's, unless `media_types` has them",
+        );
+        notes.minor(
+            root.directive,
+            "methods other than GET and HEAD get status 405 also where no file exists",
+        );
+    }
+}

@@ -1,0 +1,451 @@
+//! The last phase, for the locations that serve files: `root`, `alias`, `index` and `try_files`.
+//!
+//! nginx selects a location anew for an index or a fallback, and Cygnet does not. So neither is served where that
+//! other location could keep a client out.
+
+mod holdings;
+mod indexes;
+mod media_types;
+mod names;
+
+use std::path::Path;
+
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
+
+use super::content::OTHER_HANDLERS;
+use super::{ENCODED_IN_PATH, Logins, NewPath, Writer};
+use crate::edits::{self, Edit};
+use crate::nginx::catalog;
+use crate::nginx::http::conditions::Conditions;
+use crate::nginx::http::locations::{Kind, Route};
+use crate::nginx::http::patterns::PathTest;
+use crate::nginx::http::policies::{self, Effect};
+use crate::nginx::http::proxy::PASSES;
+use crate::nginx::http::rewrite::Replacement;
+use crate::nginx::http::rules::{Action, NOT_TRANSLATED};
+use crate::nginx::http::{pages, responses};
+use crate::nginx::scope::Scope;
+use crate::nginx::tree::Statement;
+use crate::protection::FORBIDDEN;
+use crate::{Directive, Value};
+use holdings::Holdings;
+use indexes::serves_alike;
+
+/// The directory and path of the files for some requests.
+struct Mapping {
+    when: Conditions,
+    directory: String,
+    path: Option<NewPath>,
+}
+
+/// How a location finds and labels its files, whichever of its rules sends them.
+struct Lookup<'w, 'a> {
+    /// The keys that accompany `files`.
+    keys: Vec<(&'static str, Value)>,
+    finds_index: bool,
+    /// The file for the last argument of `try_files`, and the location from which nginx sends it.
+    fallback: Option<(String, &'w Route<'a>)>,
+}
+
+impl<'w, 'a> Writer<'w, 'a> {
+    pub(super) fn add_files(
+        &mut self,
+        when: &Conditions,
+        route: &Route<'a>,
+        rewritten: Option<&NewPath>,
+        logins: &Logins,
+    ) {
+        let Route { statement, scope, kind, .. } = route;
+        if let Some(handler) = possible_handler(route) {
+            return self.refuse(
+                when,
+                NOT_TRANSLATED,
+                handler,
+                "this may produce the response instead of a file",
+            );
+        }
+        let try_files = scope.own().get("try_files");
+        let last = try_files.and_then(|it| it.args.words_from(0).last());
+        let named = last.filter(|name| name.starts_with('@')).and_then(|name| scope.named_location(name));
+        try_files.inspect(|it| self.context.notes.translated(it.directive));
+        let tries_files = named.is_none() || !try_files.is_some_and(names::finds_nothing);
+        let is_page = matches!(kind, Kind::Literal(path) if pages::is_stock_page(path, scope));
+        let root = root_of(route);
+        if root.is_none() && tries_files && !is_page && statement.name != "server" {
+            self.context
+                .notes
+                .different(statement.directive, "without `root`, nginx's own welcome page is not served");
+        }
+        let (Some(root), true, false) = (root, tries_files, is_page) else {
+            return match named {
+                Some(named) => self.add_named_location(when, named, rewritten, logins),
+                None => self.add_not_found(when, route),
+            };
+        };
+        let Some(mapping) = self.mapping(root, when, route, rewritten) else {
+            return self.refuse(when, NOT_TRANSLATED, root, "the path of the files has no translation");
+        };
+        let holdings = self.holdings(root, &mapping, route, rewritten);
+        let Some(lookup) = self.lookup(root, when, &holdings, named.is_some()) else {
+            return match named {
+                Some(named) => self.add_named_location(when, named, rewritten, logins),
+                None => self.add_not_found(when, route),
+            };
+        };
+        self.note_directory(route, &mapping.directory);
+        let others = if lookup.finds_index {
+            indexes::directories_of_others(self.routes, when, route, rewritten)
+        } else {
+            Vec::new()
+        };
+        for (directories, other) in others {
+            let own = self.mapping(root, &directories, route, rewritten).filter(|it| {
+                named.is_none()
+                    && rewritten.is_none()
+                    && it.when.is_expressible()
+                    && indexes::takes_each_index(other)
+            });
+            let source = other.statement.directive;
+            match (serves_alike(other, route), own, named) {
+                (true, Some(mapping), _) => {
+                    let mut action = self.files_action(&mapping, &lookup, other);
+                    logins.apply(&mut action);
+                    self.add(&mapping.when, action, &[source, root.directive]);
+                }
+                (true, None, _) if has_same(&HEADERS, &other.scope, scope) => {}
+                (true, None, _) => {
+                    self.context.notes.lost(source, "its headers do not apply to a request for a directory");
+                }
+                (false, _, Some(named)) if !indexes::is_guarded(other) => {
+                    let consequence = "a directory whose index it could get goes to the named location";
+                    self.context.notes.lost(source, consequence);
+                    self.add_named_location(&directories, named, rewritten, logins);
+                }
+                (false, ..) => self.refuse(
+                    &directories,
+                    FORBIDDEN,
+                    other.statement,
+                    "Cygnet cannot apply this location to the index of a directory",
+                ),
+            }
+        }
+        let mut action = self.files_action(&mapping, &lookup, route);
+        if let Some((try_files, named)) = try_files.zip(named) {
+            self.compare_with_named(try_files, scope, named);
+            let first = self.rules.len();
+            self.add_named_location(&mapping.when, named, rewritten, logins);
+            self.put_files_first(first, (&mapping.when, &action), try_files);
+        } else {
+            logins.apply(&mut action);
+            self.add(&mapping.when, action, &[statement.directive, root.directive]);
+        }
+        // An `alias` takes only whole segments.
+        self.add_not_found(when, route);
+    }
+
+    /// Examines the part of the directory that the location's requests can name.
+    fn holdings<'h>(
+        &mut self,
+        root: &Statement,
+        mapping: &Mapping,
+        route: &'h Route<'a>,
+        rewritten: Option<&NewPath>,
+    ) -> Holdings<'h, 'a>
+    where
+        'w: 'h,
+    {
+        let parent = |path: &str| path.rsplit_once('/').map_or("", |(parent, _)| parent).to_owned();
+        let literal = mapping.when.literal_path();
+        let start = match (&mapping.path, literal) {
+            (Some(NewPath { to, .. }), _) => {
+                let fixed = to.split_once('{').map_or_else(|| to.clone(), |(fixed, _)| parent(fixed));
+                percent_decode_str(&fixed).decode_utf8_lossy().into_owned()
+            }
+            (None, Some(PathTest::Exact(path))) if root.name == "root" => path.clone(),
+            (None, Some(PathTest::Prefix(path))) if root.name == "root" => parent(path),
+            (None, _) => String::new(),
+        };
+        let prefix = match route.kind {
+            // A named location gets the requests of another one.
+            _ if rewritten.is_some() || route.statement.args.peek().concat().starts_with('@') => None,
+            _ if root.name == "root" => Some(""),
+            Kind::Literal(prefix) if mapping.path.is_none() => Some(prefix.trim_end_matches('/')),
+            _ => None,
+        };
+        let tree = self.survey.tree(&mapping.directory, &start, &self.context.files);
+        Holdings { tree, directory: mapping.directory.clone(), prefix, route, routes: self.routes }
+    }
+
+    /// Returns `None` if no name has a translation.
+    fn lookup(
+        &mut self,
+        root: &Statement,
+        when: &Conditions,
+        holdings: &Holdings<'_, 'a>,
+        has_servers: bool,
+    ) -> Option<Lookup<'w, 'a>> {
+        let scope = &holdings.route.scope;
+        let mut names = names::of(holdings, has_servers, &mut self.context.notes);
+        let mut fallback = None;
+        if let Some(try_files) = scope.own().get("try_files") {
+            names::judge_slashes(try_files, &names, holdings, has_servers, &mut self.context.notes);
+            if !has_servers {
+                self.judge_redirect_loop(try_files);
+                fallback = self.fallback(try_files, when, holdings.route);
+            }
+        }
+        names.extend(fallback.iter().map(|(file, _)| file.clone()));
+        if names.is_empty() {
+            return None;
+        }
+        let notes = &mut self.context.notes;
+        let types = media_types::of(scope, holdings, notes);
+        holdings.judge(root, |extension| types.contains_key(extension), notes);
+        let finds_index = names.iter().any(|name| name == names::USUAL[1]);
+        let mut keys = Vec::new();
+        if names != names::USUAL {
+            keys.push(("try_files", names.into()));
+        }
+        if !types.is_empty() {
+            keys.push(("media_types", Value::map(types)));
+        }
+        keys.extend(holdings.link_targets(root, notes).map(|targets| ("link_targets", targets)));
+        Some(Lookup { keys, finds_index, fallback })
+    }
+
+    fn judge_redirect_loop(&mut self, try_files: &Statement) {
+        let removes_slash = self.rules.iter().any(|rule| {
+            rule.action.get("redirect").is_some()
+                && rule.when.paths().any(|test| test.matches("/a/") && !test.matches("/a"))
+        });
+        if removes_slash && names::skips_redirect(try_files) {
+            let consequence = "a directory with an index is redirected in a loop: Cygnet adds the slash that a `rewrite` removes";
+            self.context.notes.broken(try_files.directive, consequence);
+        }
+    }
+
+    /// The file that the last argument of `try_files` names, and the location that gets it.
+    fn fallback(
+        &mut self,
+        try_files: &Statement,
+        when: &Conditions,
+        route: &Route<'_>,
+    ) -> Option<(String, &'w Route<'a>)> {
+        let last = try_files.args.peek().last().filter(|last| *last != "=404")?;
+        let path = last.trim_end_matches("$is_args$args").split('?').next().unwrap_or_default();
+        let target = self.route_of(&when.with_path(PathTest::Exact(path.to_owned())));
+        let target = target.filter(|target| serves_alike(target, route));
+        let file = match (root_of(route), route.kind) {
+            (Some(root), _) if root.name == "root" => Some(path),
+            (_, Kind::Literal(prefix)) if route.scope.own().get("alias").is_some() => {
+                path.strip_prefix(prefix.trim_end_matches('/'))
+            }
+            _ => None,
+        };
+        let Some((file, target)) = file.filter(|file| names::is_fixed(file)).zip(target) else {
+            let consequence = "the fallback is no file of this directory, so a missing file gets status 404";
+            self.context.notes.broken(try_files.directive, consequence);
+            return None;
+        };
+        target.scope.get("internal").inspect(|internal| self.context.notes.translated(internal.directive));
+        Some((file.to_owned(), target))
+    }
+
+    /// `sender` is the location from which nginx sends the file in the end.
+    fn files_action(&mut self, mapping: &Mapping, lookup: &Lookup<'_, '_>, sender: &Route<'_>) -> Action {
+        let notes = &mut self.context.notes;
+        let mut action = Action::default();
+        responses::add_for_file(&mut action, &sender.scope, self.constants, notes);
+        if let Some((file, target)) = &lookup.fallback {
+            let mut of_target = Action::default();
+            responses::add_for_file(&mut of_target, &target.scope, self.constants, notes);
+            let source = target.statement.directive;
+            if of_target.effects != action.effects {
+                notes.lost(source, "as a fallback, its file lacks the headers that depend on a `map`");
+            }
+            if of_target.response_headers != action.response_headers {
+                let file = format!("{}{file}", mapping.directory.trim_end_matches('/'));
+                let effect = file_effect(file, &action.response_headers, of_target.response_headers, source);
+                action.effects.push(effect);
+            }
+        }
+        action.set("files", mapping.directory.clone());
+        action.keys.extend(lookup.keys.iter().cloned());
+        action.keys.extend(
+            responses::compression(&sender.scope, notes)
+                .map(|types| ("compress", with_own_script_type(types))),
+        );
+        if let Some(path) = mapping.path.clone() {
+            path.apply(&mut action);
+        }
+        action
+    }
+
+    fn mapping(
+        &self,
+        root: &Statement,
+        when: &Conditions,
+        route: &Route<'_>,
+        rewritten: Option<&NewPath>,
+    ) -> Option<Mapping> {
+        let constant = self.constants.text(root.arg(0), &route.scope);
+        if root.name == "root" {
+            // `files` removes the prefix that `path` matches, so `rewrite` puts it back.
+            let prefix = when.literal_path().map(PathTest::condition).filter(|(key, _)| *key == "path");
+            let kept = prefix.map(|(_, prefix)| NewPath { to: encode(&prefix), pattern: None });
+            return Some(Mapping {
+                when: when.clone(),
+                directory: absolute(&constant?),
+                path: rewritten.cloned().or(kept),
+            });
+        }
+        if rewritten.is_some() {
+            return None;
+        }
+        let owner = self
+            .routes
+            .iter()
+            .find(|it| it.scope.own().get("alias").is_some_and(|it| std::ptr::eq(it, root)))?;
+        let Kind::Literal(prefix) = owner.kind else {
+            let alias = constant.as_deref().unwrap_or(root.arg(0));
+            let (directory, rest) = alias.split_at(alias.split('$').next()?.rfind('/')?);
+            let path =
+                self.whole_path(rest, when, &route.scope, route.groups()).filter(|_| !rest.contains('?'))?;
+            return Some(Mapping { when: when.clone(), directory: absolute(directory), path: Some(path) });
+        };
+        let alias = constant?;
+        let is_exact = matches!(owner.when.literal_path(), Some(PathTest::Exact(_)));
+        let is_file = !alias.ends_with('/') && (is_exact || Path::new(prefix).extension().is_some());
+        let (directory, name) = if is_file { alias.split_at(alias.rfind('/')?) } else { (&*alias, "/") };
+        if prefix.ends_with('/') && !alias.ends_with('/') {
+            // nginx joins the two without a slash, and so finds no file in that directory.
+            return None;
+        }
+        let Replacement { when, to, .. } = Replacement::new(when, prefix, name)?;
+        let path =
+            (to != "/" || is_exact).then(|| NewPath { to: encode(&to.replace("//", "/")), pattern: None });
+        Some(Mapping { when, directory: absolute(directory), path })
+    }
+
+    fn note_directory(&mut self, route: &Route<'_>, directory: &str) {
+        if let Some(listing) = route.scope.enabled("autoindex") {
+            self.context.notes.lost(listing.directive, "Cygnet lists no directories");
+        }
+        self.context.draft.step(pages::keep_step(directory));
+    }
+
+    /// One rule sends the files and forwards the other requests, so it has the settings of the named location.
+    fn compare_with_named(&mut self, try_files: &Statement, scope: &Scope<'a>, named: &'a Statement) {
+        let Some(server) = self.routes.last() else { return };
+        let of_named = server.scope.enter(named);
+        let notes = &mut self.context.notes;
+        if !has_same(&HEADERS, scope, &of_named) {
+            notes.lost(
+                try_files.directive,
+                "the files get the headers of the named location instead of their own",
+            );
+        }
+        if scope.get("limit_req").is_none() && of_named.get("limit_req").is_some() {
+            notes.lost(try_files.directive, "the files count against the `limit_req` of the named location");
+        }
+    }
+
+    /// Lets the rules of a named location, from `first` on, look for a file before they use their servers.
+    fn put_files_first(
+        &mut self,
+        first: usize,
+        (when, files): (&Conditions, &Action),
+        try_files: &Statement,
+    ) {
+        let notes = &mut self.context.notes;
+        for rule in &mut self.rules[first..] {
+            let action = &mut rule.action;
+            if action.pool.is_none()
+                || action.get("rewrite").or(action.get("files")).is_some()
+                || !rule.when.paths().eq(when.paths())
+            {
+                notes.lost(
+                    try_files.directive,
+                    "no file is served where the named location responds or rewrites",
+                );
+                continue;
+            }
+            for (key, value) in &files.keys {
+                action.set(key, value.clone());
+            }
+            notes.different(
+                try_files.directive,
+                "the servers get all methods but GET and HEAD, and scripts, also for a file that exists",
+            );
+            action.set("fallback", "servers");
+            action.pattern.clone_from(&files.pattern);
+        }
+    }
+}
+
+/// The directives that decide the headers of a file.
+const HEADERS: [&str; 4] = ["add_header", "expires", "charset", "etag"];
+
+/// Whether two locations have equal directives of these names.
+fn has_same(names: &[&str], one: &Scope<'_>, other: &Scope<'_>) -> bool {
+    names.iter().all(|name| {
+        let [one, other] = [one, other].map(|scope| scope.all(&[name]));
+        one.iter().map(|it| it.args.peek()).eq(other.iter().map(|it| it.args.peek()))
+    })
+}
+
+/// Gives a file the `wanted` edits in place of those of its rule. Another rule may have made them already.
+fn file_effect(file: String, of_rule: &[Edit], mut wanted: Vec<Edit>, source: Directive) -> Effect {
+    for (_, change) in &mut wanted {
+        let first = match change {
+            Value::List(changes) => changes.first_mut(),
+            only => Some(only),
+        };
+        if let Some(Value::Map(keys)) = first
+            && let Some((verb, _)) = keys.iter_mut().find(|(verb, _)| verb == "add")
+        {
+            "set".clone_into(verb);
+        }
+    }
+    for (name, _) in of_rule {
+        if edits::get(&wanted, name).is_none() {
+            wanted.push((name.clone(), true.into()));
+        }
+    }
+    let keys = vec![("response_file", file.into()), ("response_headers", Value::Map(wanted))];
+    Effect { kind: policies::Kind::File, keys, sources: vec![source] }
+}
+
+/// nginx calls a script `application/javascript`, and Cygnet `text/javascript` (RFC 9239).
+fn with_own_script_type(mut types: Value) -> Value {
+    if let Value::List(all) = &mut types
+        && all.contains(&"application/javascript".into())
+        && !all.contains(&"text/javascript".into())
+    {
+        all.push("text/javascript".into());
+    }
+    types
+}
+
+fn root_of<'a>(route: &Route<'a>) -> Option<&'a Statement> {
+    route.scope.all(&["root", "alias"]).pop()
+}
+
+/// A directive because of which nginx may not send the files, which could then be the source of a program.
+fn possible_handler<'a>(route: &Route<'a>) -> Option<&'a Statement> {
+    root_of(route)?;
+    route.scope.own().statements().iter().find(|statement| match &*statement.name {
+        "if" => !statement.block.any_of(&[&PASSES[..], &OTHER_HANDLERS, &["root"]].concat()).is_empty(),
+        name => !catalog::is_known(name),
+    })
+}
+
+/// A relative directory is below nginx's prefix, which distributions set alike.
+fn absolute(directory: &str) -> String {
+    let path: std::path::PathBuf = Path::new("/usr/share/nginx").join(directory).components().collect();
+    path.display().to_string()
+}
+
+fn encode(path: &str) -> String {
+    utf8_percent_encode(path, ENCODED_IN_PATH).to_string()
+}

@@ -1,0 +1,133 @@
+//! Translates `try_files` and `index` into the names under which a rule looks for a file.
+
+use std::path::Path;
+
+use cygnet_config::TRY_FILES_MAX;
+use cygnet_traffic::http::files::scripts;
+
+use super::holdings::Holdings;
+use super::indexes::{self, INDEX};
+use crate::Notes;
+use crate::nginx::http::locations::Route;
+use crate::nginx::http::proxy::is_plain_path;
+use crate::nginx::tree::Statement;
+
+/// The names of a rule without `try_files`.
+pub(super) const USUAL: [&str; 2] = ["{path}", "{path}/index.html"];
+
+/// The arguments of `try_files` but the last.
+fn candidates(try_files: &Statement) -> &[String] {
+    try_files.args.words_from(0).split_last().map_or(&[][..], |(_, candidates)| candidates)
+}
+
+/// Whether `try_files` only leads to its last argument, as with `/dev/null`.
+pub(super) fn finds_nothing(try_files: &Statement) -> bool {
+    candidates(try_files).iter().all(|name| matches!(&**name, "" | "/dev/null" | "/nonexistent"))
+}
+
+/// Whether `try_files` can have this path as a fixed name.
+pub(super) fn is_fixed(path: &str) -> bool {
+    is_plain_path(path) && !path.ends_with('/') && !path.contains("/.") && !path.contains(['%', ';', '\\'])
+}
+
+/// The names for a location, without the last argument of `try_files`, for which they leave room.
+pub(super) fn of(holdings: &Holdings<'_, '_>, has_servers: bool, notes: &mut Notes) -> Vec<String> {
+    let try_files = holdings.route.scope.own().get("try_files");
+    let implied = ["$uri".to_owned(), "$uri/".to_owned()];
+    let source = try_files.unwrap_or(holdings.route.statement).directive;
+    let mut names = Vec::new();
+    for candidate in try_files.map_or(&implied[..], candidates) {
+        let found = match candidate.strip_prefix("$uri").or(candidate.strip_prefix("${uri}")) {
+            Some("/") => of_indexes(holdings, notes),
+            Some(suffix)
+                if is_name(suffix.strip_prefix('/').unwrap_or(suffix)) && !suffix.starts_with("/.") =>
+            {
+                vec![format!("{{path}}{suffix}")]
+            }
+            None if matches!(&**candidate, "" | "/dev/null" | "/nonexistent") => Vec::new(),
+            // Such a file closes the site for all methods, and Cygnet sends it only for GET and HEAD.
+            None if is_fixed(candidate) && !has_servers => vec![candidate.clone()],
+            _ => {
+                notes.lost(source, format!("no file is looked up as `{candidate}`"));
+                Vec::new()
+            }
+        };
+        for name in found {
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+    }
+    if names.len() >= TRY_FILES_MAX {
+        names.truncate(TRY_FILES_MAX - 1);
+        notes.lost(source, format!("only the first {} names are looked up", names.len()));
+    }
+    names
+}
+
+fn is_name(name: &str) -> bool {
+    name.chars().all(|it| it.is_alphanumeric() || "._-".contains(it))
+}
+
+/// The names of `index` that Cygnet can send. nginx selects a location anew for an index, which may run or guard it.
+fn of_indexes(holdings: &Holdings<'_, '_>, notes: &mut Notes) -> Vec<String> {
+    let Holdings { route, routes, .. } = holdings;
+    let statements = route.scope.all(&["index"]);
+    if statements.is_empty() {
+        return vec![USUAL[1].to_owned()];
+    }
+    let is_taken =
+        |name: &str| routes.iter().any(|other: &Route<'_>| indexes::may_divert(other, route, name));
+    let mut names = Vec::new();
+    for index in statements {
+        notes.translated(index.directive);
+        for name in index.args.words_from(0) {
+            let is_plain = is_name(name) && !name.starts_with('.');
+            let is_script = scripts::extension(Path::new(name), true).is_some();
+            if name == INDEX || (is_plain && !is_script && !is_taken(name)) {
+                names.push(format!("{{path}}/{name}"));
+                continue;
+            }
+            let consequence = format!("`{name}` does not stand for a directory");
+            let is_known = holdings.tree.is_complete;
+            if !is_plain || !holdings.directories_with(name).is_empty() || (!is_known && names.is_empty()) {
+                notes.lost(index.directive, consequence);
+            } else if is_known {
+                notes.minor(index.directive, format!("{consequence}; none has such a file now"));
+            } else {
+                notes.different(index.directive, consequence);
+            }
+        }
+    }
+    names
+}
+
+/// Reports the directories whose request without a final slash gets another response than from nginx.
+pub(super) fn judge_slashes(
+    try_files: &Statement,
+    names: &[String],
+    holdings: &Holdings<'_, '_>,
+    has_servers: bool,
+    notes: &mut Notes,
+) {
+    let first = candidates(try_files).iter().find(|name| name.starts_with("$uri/"));
+    let consequence = match first.map(String::as_str) {
+        Some(_) if has_servers => {
+            "a directory with an index is served only with its final slash, and otherwise goes to the named location"
+        }
+        None | Some("$uri/") => return,
+        Some(_) => "a directory with an index is served after a redirect that adds its slash",
+    };
+    let mut indexes = names.iter().filter_map(|name| name.strip_prefix("{path}/"));
+    // The request for the location's own directory has its slash.
+    if indexes.any(|name| holdings.directories_with(name).iter().any(|directory| !directory.is_empty())) {
+        notes.lost(try_files.directive, consequence);
+    } else {
+        notes.different(try_files.directive, consequence);
+    }
+}
+
+/// Whether nginx sends an index without the redirect that Cygnet needs for it.
+pub(super) fn skips_redirect(try_files: &Statement) -> bool {
+    candidates(try_files).iter().find(|name| name.starts_with("$uri/")).is_some_and(|name| name != "$uri/")
+}

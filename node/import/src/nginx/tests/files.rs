@@ -1,0 +1,105 @@
+//! Locations that serve files, on a copy of a machine in which the importer can look around.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use cygnet_config::model::Service;
+
+use super::losses;
+use crate::{File, Outcome, Sources};
+
+/// Imports a server whose root is `/www`. An entry of `files` is a path, or `LINK>TARGET`.
+fn import(files: &[&str], directives: &str) -> (Outcome, Service) {
+    let machine = tempfile::tempdir().unwrap();
+    let table = "types { text/html html; text/css css; application/x-own png; }";
+    for entry in files.iter().chain(&["/www/index.html", "/mime.types"]) {
+        let (name, target) = entry.split_once('>').unwrap_or((entry, ""));
+        let path = machine.path().join(&name[1..]);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        if target.is_empty() { fs::write(path, table) } else { symlink(target, path) }.unwrap();
+    }
+    let text = format!(
+        "http {{ include /mime.types; default_type application/octet-stream; server {{ root /www; {directives} }} }}"
+    );
+    let mut sources = Sources::new(machine.path());
+    sources.add(File::decode("nginx.conf", text.as_bytes()).unwrap(), None).unwrap();
+    let outcome = crate::import(&sources).unwrap();
+    let mut cluster = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap();
+    (outcome, cluster.services.remove(0))
+}
+
+#[track_caller]
+fn expect(files: &[&str], directives: &str, line: &str) {
+    let (outcome, _) = import(files, directives);
+    let text = outcome.text("cluster.toml").unwrap();
+    assert!(text.contains(line), "no {line} in\n{text}");
+    assert_eq!(losses(&outcome), [""; 0]);
+}
+
+#[test]
+fn links_that_leave_the_root_are_found_and_followed() {
+    let files = [
+        "/www/assets>/shared/assets",
+        "/shared/assets/more>../../other",
+        "/other/a.css",
+        "/www/b.css>/single/b.css",
+        "/single/b.css",
+        "/www/inner>.",
+        "/www/loop>loop",
+    ];
+    expect(&files, "", r#"link_targets = ["/other", "/shared/assets", "/single"]"#);
+    assert!(import(&files, "disable_symlinks on;").1.rules[0].link_targets.is_empty());
+    assert!(losses(&import(&["/www/all>/"], "").0)[0].contains("the links into / count as missing"));
+}
+
+#[test]
+fn hidden_files_are_lost_only_where_nginx_sends_them() {
+    let files = ["/www/.git/config", "/www/a/b.php", "/www/.well-known/c"];
+    assert_eq!(losses(&import(&files, "").0).len(), 2);
+    expect(&files, r"location ~ /\.git { deny all; } location ~ \.php$ { return 404; }", "files");
+}
+
+#[test]
+fn own_types_are_carried_over_and_of_the_stock_ones_those_in_use() {
+    let own = r#"media_types = { "*" = "application/octet-stream", html = "text/plain" }"#;
+    expect(&[], "location /uploads/ { types { text/plain html; } }", own);
+    expect(&["/www/a.png", "/www/a.css"], "", r#"media_types = { png = "application/x-own" }"#);
+    expect(&[], "default_type text/plain;", r#"media_types = { "" = "text/plain" }"#);
+    expect(&[], "charset koi8-r;", "charset=koi8-r");
+}
+
+#[test]
+fn the_names_of_try_files_and_index_keep_their_order() {
+    let names =
+        r#"try_files = ["{path}", "{path}.html", "{path}/index.htm", "{path}/index.html", "/app.html"]"#;
+    expect(
+        &[],
+        "index index.htm index.html; location / { try_files $uri $uri.html $uri/ /app.html; }",
+        names,
+    );
+}
+
+#[test]
+fn an_index_that_another_location_guards_is_not_served() {
+    for guard in ["= /a/secret.htm", r"~ \.htm$"] {
+        let (outcome, site) =
+            import(&["/www/a/secret.htm"], &format!("index secret.htm; location {guard} {{ deny all; }}"));
+        assert!(site.rules.iter().flat_map(|rule| &rule.try_files).all(|name| name.suffix() == Some("")));
+        assert!(losses(&outcome)[0].starts_with("index"), "{guard}");
+    }
+}
+
+#[test]
+fn a_fallback_has_the_headers_of_its_own_location() {
+    let directives = "location / { add_header A 1; try_files $uri /index.html; } location = /index.html { add_header B 2; }";
+    expect(&[], directives, r#"{ B = { set = "2", errors = false }, A = true }"#);
+    let (_, site) = import(&[], directives);
+    assert_eq!(site.policies[0].response_file.as_deref(), Some(Path::new("/www/index.html")));
+}
+
+#[test]
+fn an_error_page_stays_where_it_is_deployed() {
+    expect(&[], "error_page 404 /index.html;", r#"pages = { 404 = "/www/index.html" }"#);
+    assert_eq!(losses(&import(&[], "error_page 404 /missing.html;").0).len(), 1);
+}
