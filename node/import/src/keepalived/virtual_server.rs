@@ -7,7 +7,10 @@ use cygnet_config::{LISTENS_MAX, WEIGHT_MAX};
 use super::checker;
 use super::tree::{Statement, ip, parsed, word};
 use crate::pair::Vip;
-use crate::{Context, Names, Notes, Severity, Table};
+use crate::{Context, Names, Notes, Severity, Table, Value};
+
+/// The port of a virtual server that takes all ports, and passes each on unchanged.
+const ALL_PORTS: u16 = 0;
 
 /// Returns the service, whose name is not unique yet.
 pub(super) fn translate(
@@ -34,7 +37,10 @@ pub(super) fn translate(
         return None;
     };
     let mut service = Table::new([server.directive]);
-    service.set("name", format!("ipvs-{}", first.port()), None).set("listen", listen.clone(), None);
+    let takes_all = listen.iter().all(|it| it.port() == ALL_PORTS);
+    let name = if takes_all { "ipvs-all".to_owned() } else { format!("ipvs-{}", first.port()) };
+    service.set("name", name, None);
+    service.set("listen", Value::list(listen.iter().map(|it| address_text(*it, "1-65535"))), None);
     if transport_name == "udp" {
         service.set("transport", "udp", transport.source);
     }
@@ -65,9 +71,9 @@ pub(super) fn translate(
         }
         let mut table = Table::new([real.directive]);
         // Direct routing cannot change the port, so keepalived uses that of a real server only for its checks.
-        let port = if is_direct { first.port() } else { address.port() };
+        let port = if is_direct || takes_all { first.port() } else { address.port() };
         table.set("name", names.unique(&address.ip().to_string()), None);
-        table.set("address", SocketAddr::new(address.ip(), port), None);
+        table.set("address", address_text(SocketAddr::new(address.ip(), port), "*"), None);
         if is_by_priority {
             table.set("priority", heaviest - weight, None);
         } else if has_weights && weights.iter().any(|other| other != weight && *other != 0) {
@@ -87,6 +93,15 @@ pub(super) fn translate(
     Some(service)
 }
 
+/// `all` stands for [`ALL_PORTS`].
+fn address_text(address: SocketAddr, all: &str) -> String {
+    match address {
+        _ if address.port() != ALL_PORTS => address.to_string(),
+        SocketAddr::V4(address) => format!("{}:{all}", address.ip()),
+        SocketAddr::V6(address) => format!("[{}]:{all}", address.ip()),
+    }
+}
+
 /// Parses `KEYWORD ADDRESS [PORT]`.
 fn endpoint(statement: &Statement, default_port: u16, notes: &mut Notes) -> Option<SocketAddr> {
     let port = parsed(statement.word(2)).filter(|port| *port != 0).unwrap_or(default_port);
@@ -99,7 +114,12 @@ fn endpoint(statement: &Statement, default_port: u16, notes: &mut Notes) -> Opti
 
 fn listen_addresses(server: &Statement, root: &Statement, notes: &mut Notes) -> Vec<SocketAddr> {
     if server.word(1) != "group" {
-        return range(server.word(1), server.word(2)).unwrap_or_default();
+        // IPVS accepts all ports only with persistence.
+        let is_persistent = server.all("persistence_timeout").next().is_some();
+        return match (ip(server.word(1)), server.word(2)) {
+            (Some(ip), "" | "0") if is_persistent => vec![SocketAddr::new(ip, ALL_PORTS)],
+            (_, port) => range(server.word(1), port).unwrap_or_default(),
+        };
     }
     let mut listen = Vec::new();
     for group in root.all("virtual_server_group").filter(|group| group.word(1) == server.word(2)) {
@@ -221,7 +241,7 @@ fn emergency(server: &Statement, port: u16, service: &mut Table, notes: &mut Not
     let Some(sorry) = server.last("sorry_server", notes) else { return };
     if let Some(address) = endpoint(sorry, port, notes) {
         let mut table = Table::new([sorry.directive]);
-        table.set("address", address, None);
+        table.set("address", address_text(address, "*"), None);
         // A server that only apologizes has an open port, but hardly the path or protocol of another check.
         let only_connects = service.table_mut("check").is_none_or(|check| check.texts("type") == ["tcp"]);
         service.set_table("emergency", table);

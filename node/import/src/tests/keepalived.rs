@@ -184,16 +184,22 @@ fn members_need_names_and_addresses_of_their_own() {
 }
 
 #[test]
-fn weights_count_only_where_the_scheduler_used_them() {
-    let weights = |scheduler: &str| {
-        let reals = [(1, 1), (2, 5), (3, 0)]
-            .map(|(host, weight)| format!("real_server 10.0.0.{host} 80 {{\nweight {weight}\n}}\n"));
-        let server = format!("virtual_server 192.0.2.9 80 {{\nlb_algo {scheduler}\n{}}}\n", reals.concat());
-        let outcome = import(&(instance("") + &server));
-        assert_eq!(outcome.notes_with(Verdict::Lost).count(), 0);
-        let cluster = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap();
-        Vec::from_iter(cluster.services[0].servers.iter().map(|server| server.weight))
+fn a_virtual_server_keeps_its_ports_and_the_choice_of_its_scheduler() {
+    let service = |head: &str, lines: &str| {
+        let reals = "real_server 10.0.0.1 0 {\nweight 1\n}\nreal_server 10.0.0.2 0 {\nweight 5\n}\n\
+                     real_server 10.0.0.3 0 {\nweight 0\n}";
+        let outcome = import(&format!("{}virtual_server {head} {{\n{lines}\n{reals}\n}}\n", instance("")));
+        assert_eq!(outcome.notes_with(Verdict::Lost).collect::<Vec<_>>(), [] as [&crate::Note; 0]);
+        let service = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "")
+            .unwrap()
+            .services
+            .remove(0);
+        let servers = service.servers.iter().map(|it| format!("{} x{}", it.shown_address(), it.weight));
+        format!("{} {}", service.listen[0], servers.collect::<Vec<_>>().join(" "))
     };
-    assert_eq!(weights("rr"), [1, 1]);
-    assert_eq!(weights("wrr"), [1, 5]);
+    assert_eq!(service("192.0.2.9 80", "lb_algo rr"), "192.0.2.9:80 10.0.0.1:80 x1 10.0.0.2:80 x1");
+    assert_eq!(
+        service("192.0.2.9 0", "lb_kind DR\npersistence_timeout 60"),
+        "192.0.2.9:1-65535 10.0.0.1:* x1 10.0.0.2:* x5"
+    );
 }

@@ -7,6 +7,7 @@ use cygnet_config::{CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, RISE_FALL_MAX};
 use super::probe::{self, Connect, only_connects};
 use super::server::{self, Server, shared};
 use super::{http_check, tcp_check};
+use crate::haproxy::frontend::ServerPort;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::HOUR;
@@ -80,7 +81,7 @@ fn add_tracked<'a>(
     let section = &cx.config.sections[owner];
     cx.translated.insert(section.head.id);
     cx.notes.translated(section.head.id);
-    let originals = server::read(cx, section, None, false);
+    let originals = server::read(cx, section, ServerPort::Unknown, false);
     let (check, Connect { port, .. }) = build(cx, section, &originals, service);
     for (server, target) in servers.iter_mut().zip(targets) {
         let original = originals.iter().find(|original| target == Some((owner, original.line.word(1))));

@@ -18,7 +18,7 @@ pub(super) use affinity::Affinity;
 use cygnet_config::model::Service;
 use cygnet_config::{CONNECTIONS_MAX, QUEUE_MAX};
 pub(super) use retry::exempts_non_idempotent;
-pub(super) use server::takes_client_port;
+pub(super) use server::{has_port_offset, takes_client_port};
 
 use super::frontend::Listener;
 use super::read::Section;
@@ -51,7 +51,7 @@ pub(super) fn fill<'a>(
         .into_iter()
         .chain(frontend.last("mode"))
         .for_each(|line| cx.notes.translated(line.id));
-    let mut servers = server::read(cx, backend, listener.port(), http.is_some());
+    let mut servers = server::read(cx, backend, listener.server_port(), http.is_some());
     balance::add_algorithm(cx, backend, &mut servers, service, http.as_deref_mut());
     balance::add_stick_rules(cx, backend, this_use, service, http.as_deref_mut());
     if let Some(http) = http.as_deref_mut() {

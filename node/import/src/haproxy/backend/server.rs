@@ -1,10 +1,11 @@
 //! Translates `server` and `server-template` lines.
 
 use std::collections::HashSet;
-use std::net::SocketAddr;
+use std::net::IpAddr;
 
 use cygnet_config::{CONNECTIONS_MAX, WEIGHT_MAX};
 
+use crate::haproxy::frontend::ServerPort;
 use crate::haproxy::keywords::{Options, server_options};
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::{Setting, Translation};
@@ -31,6 +32,14 @@ pub(crate) fn takes_client_port(backend: &Section) -> bool {
     })
 }
 
+/// Whether a server's port is an offset from the client's.
+pub(crate) fn has_port_offset(backend: &Section) -> bool {
+    backend.servers().any(|line| match address(line.word(address_position(line))) {
+        Address::Ip(_, port) | Address::Name(_, port) => port.starts_with(['+', '-']),
+        _ => false,
+    })
+}
+
 /// The value of an option that Cygnet has once for all servers, if they agree. One server's value never becomes another's.
 pub(super) fn shared<'a>(
     cx: &mut Translation<'_>,
@@ -49,11 +58,11 @@ pub(super) fn shared<'a>(
     None
 }
 
-/// `port` is the one that the clients connect to.
+/// `port` is that of the servers which name none.
 pub(super) fn read<'a>(
     cx: &mut Translation<'a>,
     backend: &'a Section,
-    port: Option<u16>,
+    port: ServerPort,
     is_http: bool,
 ) -> Vec<Server<'a>> {
     let (mut servers, mut names, mut addresses) = (Vec::new(), Names::default(), HashSet::new());
@@ -96,18 +105,24 @@ pub(super) fn read<'a>(
     servers
 }
 
-fn endpoint(cx: &mut Translation<'_>, line: &Line, client_port: Option<u16>) -> Option<String> {
-    let port = |text: &str| match text.as_bytes() {
-        [] => client_port,
-        [b'+' | b'-', ..] => client_port?.checked_add_signed(text.parse().ok()?),
-        _ => text.parse().ok(),
+fn endpoint(cx: &mut Translation<'_>, line: &Line, default: ServerPort) -> Option<String> {
+    let port = |text: &str| {
+        let number = match (text.as_bytes(), default) {
+            ([], ServerPort::Same) => return Some("*".to_owned()),
+            ([], ServerPort::Fixed(port)) => port,
+            ([b'+' | b'-', ..], ServerPort::Fixed(port)) => port.checked_add_signed(text.parse().ok()?)?,
+            ([] | [b'+' | b'-', ..], _) => return None,
+            _ => text.parse().ok()?,
+        };
+        Some(number.to_string())
     };
     let found = match address(line.word(address_position(line))) {
         Address::Ip(ip, _) if ip.is_unspecified() => {
             cx.notes.lost(line.id, "the server is left out: Cygnet needs its address in the file");
             return None;
         }
-        Address::Ip(ip, text) => port(text).map(|port| SocketAddr::new(ip, port).to_string()),
+        Address::Ip(IpAddr::V4(ip), text) => port(text).map(|port| format!("{ip}:{port}")),
+        Address::Ip(IpAddr::V6(ip), text) => port(text).map(|port| format!("[{ip}]:{port}")),
         Address::Unix(path) => Some(format!("unix:{path}")),
         Address::Name(name, text) => {
             cx.has_host_names = true;

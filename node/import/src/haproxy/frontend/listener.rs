@@ -2,10 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use cygnet_config::LISTENS_MAX;
+use cygnet_config::model::PortRange;
+use cygnet_config::{LISTENS_MAX, PROXIED_RANGE_PORTS_MAX};
 
 use crate::Directive;
-use crate::haproxy::backend::takes_client_port;
+use crate::haproxy::backend::{has_port_offset, takes_client_port};
 use crate::haproxy::keywords::{Options, bind_options};
 use crate::haproxy::read::{Config, Line};
 use crate::haproxy::translation::Translation;
@@ -13,8 +14,30 @@ use crate::haproxy::values::{Address, address};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Socket {
-    Inet(SocketAddr),
+    Inet(PortRange),
     Unix(String),
+}
+
+/// The port of the servers that name none.
+#[derive(Clone, Copy)]
+pub(crate) enum ServerPort {
+    /// The one that all clients have connected to.
+    Fixed(u16),
+    /// The one that each client has connected to.
+    Same,
+    Unknown,
+}
+
+/// How the addresses of a frontend are divided among services.
+#[derive(Clone, Copy)]
+struct Division {
+    /// The rules or servers depend on the port that a client connects to.
+    by_port: bool,
+    /// The rules depend on the address that a client connects to.
+    by_ip: bool,
+    /// Servers without a port get `*`, so one service has all ports, and one choice of a server holds for all.
+    passes_port: bool,
+    is_http: bool,
 }
 
 /// Addresses of one frontend whose clients are all treated alike.
@@ -23,6 +46,7 @@ pub(crate) struct Listener<'a> {
     pub(super) options: Options<'a>,
     sockets: Vec<Socket>,
     lines: Vec<Directive>,
+    passes_port: bool,
 }
 
 impl Listener<'_> {
@@ -39,10 +63,18 @@ impl Listener<'_> {
         self.options.value("verify").filter(|verify| *verify != "none" && self.has_tls())
     }
 
-    pub(super) fn inet(&self) -> impl Iterator<Item = SocketAddr> {
+    fn ranges(&self) -> impl Iterator<Item = PortRange> {
         self.sockets
             .iter()
-            .filter_map(|socket| if let Socket::Inet(inet) = socket { Some(*inet) } else { None })
+            .filter_map(|socket| if let Socket::Inet(range) = socket { Some(*range) } else { None })
+    }
+
+    pub(super) fn has_range(&self) -> bool {
+        self.ranges().any(|range| !range.is_single())
+    }
+
+    pub(super) fn inet(&self) -> impl Iterator<Item = SocketAddr> {
+        self.ranges().flat_map(PortRange::addresses)
     }
 
     pub(crate) fn ports(&self) -> impl Iterator<Item = u16> {
@@ -54,10 +86,20 @@ impl Listener<'_> {
         self.ports().next().filter(|first| self.ports().all(|port| port == *first) && !self.accepts_proxy())
     }
 
+    pub(crate) fn server_port(&self) -> ServerPort {
+        match self.port() {
+            Some(port) => ServerPort::Fixed(port),
+            None if self.passes_port && self.ports().next().is_some() && !self.accepts_proxy() => {
+                ServerPort::Same
+            }
+            None => ServerPort::Unknown,
+        }
+    }
+
     /// The address that all clients have connected to, if it is known.
     pub(crate) fn ip(&self) -> Option<IpAddr> {
         let first = self.inet().next()?.ip();
-        (self.inet().all(|inet| inet.ip() == first) && !first.is_unspecified() && !self.accepts_proxy())
+        (self.ranges().all(|range| range.ip() == first) && !first.is_unspecified() && !self.accepts_proxy())
             .then_some(first)
     }
 
@@ -66,7 +108,10 @@ impl Listener<'_> {
             Socket::Inet(inet) => inet.to_string(),
             Socket::Unix(path) => format!("unix:{path}"),
         };
-        self.sockets.iter().map(text).collect()
+        // Cygnet judges a server with `*` only by the first port, and only if that is a single one.
+        let mut sockets = Vec::from_iter(&self.sockets);
+        sockets.sort_by_key(|socket| matches!(socket, Socket::Inet(range) if !range.is_single()));
+        sockets.into_iter().map(text).collect()
     }
 
     pub(super) fn sources(&self) -> Vec<Directive> {
@@ -82,8 +127,8 @@ impl Listener<'_> {
     /// Whether a server with this address is this listener.
     pub(super) fn is_at(&self, server: &str) -> bool {
         match address(server) {
-            Address::Ip(ip, port) => self.inet().any(|own| {
-                port.parse() == Ok(own.port())
+            Address::Ip(ip, port) => self.ranges().any(|own| {
+                port.parse().is_ok_and(|port| own.ports().contains(&port))
                     && (own.ip() == ip || (own.ip().is_unspecified() && ip.is_loopback()))
             }),
             Address::Unix(path) => self.sockets.contains(&Socket::Unix(path.to_owned())),
@@ -100,32 +145,47 @@ fn substitute(text: &str) -> Socket {
     Socket::Unix(format!("/run/cygnet/{name}.sock"))
 }
 
-/// Whether a frontend's rules or servers depend on the port, and on the address, that a client connects to.
-fn distinguishes(config: &Config, frontend: usize) -> (bool, bool) {
+fn division(config: &Config, frontend: usize) -> Division {
     let proxies: Vec<_> =
         config.targets(frontend).into_iter().chain([frontend]).map(|at| &config.sections[at]).collect();
     let rules = proxies.iter().flat_map(|proxy| proxy.iter()).filter(|line| !line.word(0).contains("log"));
     let words: Vec<_> = rules.flat_map(|line| line.peek()).collect();
     let port = words.iter().any(|word| word.contains("dst_port") || word.contains("%fp"));
     let ip = words.iter().any(|word| *word == "dst" || word.contains("%[dst]") || word.contains("%fi"));
-    (port || proxies.iter().any(|proxy| takes_client_port(proxy)), ip)
+    let is_http = proxies.iter().any(|proxy| proxy.is_http());
+    let takes_port = proxies.iter().any(|proxy| takes_client_port(proxy));
+    let has_range = |line: &Line| {
+        line.word(1)
+            .split(',')
+            .any(|text| matches!(address(text), Address::Ip(_, ports) if ports.contains('-')))
+    };
+    // Otherwise a service for each port is better: it notices when only its own port fails.
+    let needs_one_service = config.sections[frontend].all("bind").any(has_range)
+        || proxies.iter().any(|proxy| proxy.last("stick").is_some());
+    let has_routes = config.sections[frontend].last("use_backend").is_some();
+    let has_offset = proxies.iter().any(|proxy| has_port_offset(proxy));
+    let passes_port = takes_port && needs_one_service && !is_http && !has_routes && !has_offset && !port;
+    Division { by_port: port || (takes_port && !passes_port), by_ip: ip, passes_port, is_http }
 }
 
 pub(super) fn read<'a>(cx: &mut Translation<'a>, frontend: usize) -> Vec<Listener<'a>> {
     let section = &cx.config.sections[frontend];
-    let (by_port, by_ip) = distinguishes(cx.config, frontend);
+    let division = division(cx.config, frontend);
+    let Division { by_port, by_ip, passes_port, .. } = division;
     // Old versions take an address after the name.
     let old = Some((&section.head, 2)).filter(|(head, _)| !matches!(head.word(2), "" | "from"));
     let mut listeners: Vec<Listener<'_>> = Vec::new();
     for (line, at) in old.into_iter().chain(section.all("bind").map(|line| (line, 1))) {
         let options = bind_options(cx, line, at + 1);
-        for socket in line.word(at).split(',').flat_map(|text| sockets(cx, line, text)).collect::<Vec<_>>() {
+        for socket in
+            line.word(at).split(',').flat_map(|text| sockets(cx, line, text, division)).collect::<Vec<_>>()
+        {
             let fits = |other: &&mut Listener<'_>| {
                 let is_alike = match (&socket, other.inet().next()) {
                     (Socket::Inet(one), Some(other)) => {
-                        (!by_port || one.port() == other.port()) && (!by_ip || one.ip() == other.ip())
+                        (!by_port || one.first().port() == other.port()) && (!by_ip || one.ip() == other.ip())
                     }
-                    _ => !by_port && !by_ip,
+                    _ => !by_port && !by_ip && !passes_port,
                 };
                 is_alike && other.options.is_like(&options) && other.sockets.len() < LISTENS_MAX
             };
@@ -139,6 +199,7 @@ pub(super) fn read<'a>(cx: &mut Translation<'a>, frontend: usize) -> Vec<Listene
                     options: options.clone(),
                     sockets: vec![socket],
                     lines: vec![line.id],
+                    passes_port,
                 }),
             }
         }
@@ -146,7 +207,7 @@ pub(super) fn read<'a>(cx: &mut Translation<'a>, frontend: usize) -> Vec<Listene
     listeners
 }
 
-fn sockets(cx: &mut Translation<'_>, line: &Line, text: &str) -> Vec<Socket> {
+fn sockets(cx: &mut Translation<'_>, line: &Line, text: &str, division: Division) -> Vec<Socket> {
     let unusable = |cx: &mut Translation<'_>, what: &str| {
         cx.notes.broken(line.id, format!("Cygnet cannot listen on {what}, so `listen` has a placeholder: write an address with a port there"));
         vec![substitute(text)]
@@ -163,26 +224,34 @@ fn sockets(cx: &mut Translation<'_>, line: &Line, text: &str) -> Vec<Socket> {
         Address::Other(kind) => return unusable(cx, &format!("`{kind}@`")),
     };
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
-    let ports = match (first.parse::<u16>(), last.parse::<u16>()) {
-        (Ok(first), Ok(last)) if first > 0 && (1..=LISTENS_MAX).contains(&(first..=last).len()) => {
-            first..=last
-        }
-        (Ok(_), Ok(_)) => {
-            cx.notes.broken(line.id, format!("a range can have {LISTENS_MAX} ports, so these stay closed: split it over several `bind` lines"));
-            return vec![substitute(text)];
-        }
-        _ => return unusable(cx, "an address without a valid port"),
+    let range = match (first.parse::<u16>(), last.parse::<u16>()) {
+        (Ok(first @ 1..), Ok(last)) => PortRange::new(SocketAddr::new(ip, first), last),
+        _ => None,
     };
+    let Some(range) = range else { return unusable(cx, "an address without a valid port") };
+    let is_short = range.ports().len() <= LISTENS_MAX;
+    if division.by_port && !is_short {
+        cx.notes.broken(line.id, format!("these ports stay closed: a range of more than {LISTENS_MAX} cannot have port offsets, conditions on the port, or servers without a port behind HTTP or routes"));
+        return vec![substitute(text)];
+    }
+    if range.ports().len() > PROXIED_RANGE_PORTS_MAX {
+        cx.notes.broken(line.id, format!("these ports stay closed: for more than {PROXIED_RANGE_PORTS_MAX}, add the range and forward = \"kernel\" to the service"));
+    }
+    // A site has no ranges.
+    let is_expanded = is_short && (division.by_port || division.is_http);
+    let ranges = if is_expanded { range.addresses().map(PortRange::from).collect() } else { vec![range] };
     // On Linux `::` takes IPv4 too, while Cygnet's listeners have one family.
     let is_dual = ip.is_ipv6() && ip.is_unspecified() && !line.has("v6only");
-    let has_ipv4 = |port: u16| {
+    let has_ipv4 = |range: PortRange| {
         let binds = cx.config.sections.iter().flat_map(|section| section.all("bind"));
         let mut addresses = binds.flat_map(|line| line.word(1).split(',')).map(address);
-        addresses.any(|other| matches!(other, Address::Ip(IpAddr::V4(_), text) if text.parse() == Ok(port)))
+        let is_same =
+            |text: &str| text == ports || (range.is_single() && text.parse() == Ok(range.last_port()));
+        addresses.any(|other| matches!(other, Address::Ip(IpAddr::V4(_), text) if is_same(text)))
     };
-    let families = |port| {
-        let ipv4 = (is_dual && !has_ipv4(port)).then_some(Ipv4Addr::UNSPECIFIED.into());
-        ipv4.into_iter().chain([ip]).map(move |ip| Socket::Inet(SocketAddr::new(ip, port)))
+    let families = |range: PortRange| {
+        let ipv4 = (is_dual && !has_ipv4(range)).then(|| range.with_ip(Ipv4Addr::UNSPECIFIED.into()));
+        ipv4.into_iter().chain([range]).map(Socket::Inet)
     };
-    ports.flat_map(families).collect()
+    ranges.into_iter().flat_map(families).collect()
 }

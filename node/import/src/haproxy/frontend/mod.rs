@@ -13,7 +13,7 @@ mod tls;
 use std::collections::HashSet;
 use std::rc::Rc;
 
-pub(super) use listener::Listener;
+pub(super) use listener::{Listener, ServerPort};
 
 use super::backend;
 use super::read::{Config, Section};

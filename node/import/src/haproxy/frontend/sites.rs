@@ -47,6 +47,9 @@ fn suits_sites(cx: &Translation<'_>, whole: &Entry<'_>, steps: &[Step]) -> bool 
 /// Returns `None` if the frontend is better one service, or does not fit into sites either.
 pub(super) fn split(cx: &mut Translation<'_>, whole: &Entry<'_>, steps: &[Step]) -> Option<Vec<Part>> {
     let listener: &Listener<'_> = &whole.listener;
+    if listener.has_range() {
+        return None;
+    }
     let hosts = Hosts::new(steps);
     let certificates = certificates::by_name(cx, listener);
     let is_strict = listener.options.has("strict-sni");

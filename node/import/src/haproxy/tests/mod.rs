@@ -4,9 +4,9 @@ mod certificates;
 mod checks;
 mod grammar;
 mod page;
+mod ports;
 mod protection;
 mod robustness;
-mod routes;
 mod sameness;
 
 use crate::{Error, File, Outcome, Program, Sources, Verdict};

@@ -1,6 +1,27 @@
-//! Routes by the protocols that a client offers.
+//! Ranges of ports, and routes by the protocols that a client offers.
 
 use super::{cluster, import, losses};
+
+fn ftp(range: &str, port: &str) -> String {
+    format!(
+        "listen ftp\n bind 10.0.0.9:{range}\n bind 10.0.0.9:21\n balance source\n server a 10.0.0.1{port} check port 21\n"
+    )
+}
+
+#[test]
+fn a_range_and_its_control_port_are_one_service() {
+    let outcome = import(&ftp("30000-30999", ""));
+    assert_eq!((losses(&outcome).as_str(), outcome.services), ("", 1));
+    let text = cluster(&outcome);
+    assert!(text.contains(r#"listen = ["10.0.0.9:21", "10.0.0.9:30000-30999"]"#), "{text}");
+    assert!(text.contains(r#"address = "10.0.0.1:*", check_port = 21"#), "{text}");
+}
+
+#[test]
+fn a_range_that_cannot_be_proxied_is_lost_with_the_remedy() {
+    assert!(losses(&import(&ftp("30000-39999", ""))).contains("kernel"));
+    assert!(losses(&import(&ftp("30000-30999", ":+1"))).contains("port offsets"));
+}
 
 /// Each route as `NAMES/PROTOCOLS>SERVICE`, and the losses.
 fn routes(rules: &[&str]) -> (Vec<String>, String) {
