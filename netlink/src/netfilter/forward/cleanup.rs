@@ -3,8 +3,8 @@
 use std::io;
 use std::path::Path;
 
-use super::endpoint::overlaps;
 use super::bans::BAN_TABLE;
+use super::endpoint::overlaps;
 use super::journal::Journal;
 use super::reject::REJECT_TABLE;
 use super::router::Router;
