@@ -78,11 +78,11 @@ impl KernelBans {
 fn ports_of(plan: &Plan) -> Vec<ServicePorts> {
     let mut all = Vec::new();
     for service in rules::forwarded(plan) {
-        all.extend(service.settings.listen.iter().filter_map(Endpoint::inet).map(|at| ServicePorts {
+        all.extend(service.settings.listen.iter().filter_map(Endpoint::range).map(|at| ServicePorts {
             service: service.name.to_string(),
             transport: rules::transport(service.settings.transport),
             address: at.ip(),
-            ports: at.port()..=at.port(),
+            ports: at.ports(),
             is_direct: service.settings.direct_return,
         }));
     }
