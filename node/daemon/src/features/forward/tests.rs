@@ -71,7 +71,10 @@ fn the_rules_have_the_services_of_the_kernel_and_no_listener_is_opened_for_them(
     let rules = rules(&plan, &cluster, &serving, &BTreeSet::new(), &BTreeSet::new());
     assert_eq!(rules.len(), 1);
     let db = &rules[0];
-    assert_eq!((db.name.as_str(), &db.listen[..], db.with_port), ("db", &[at("192.0.2.100:5432")][..], true));
+    assert_eq!(
+        (db.name.as_str(), &db.listen[..], db.with_port),
+        ("db", &[at("192.0.2.100:5432").into()][..], true)
+    );
     assert_eq!(db.servers, [at("192.0.2.11:5433"), at("192.0.2.12:5432")]);
     assert_eq!((db.buckets.v4.len(), db.buckets.v6.len()), (BUCKETS, 0));
     let first = db.buckets.v4.iter().filter(|server| SocketAddr::V4(**server) == db.servers[0]).count();
