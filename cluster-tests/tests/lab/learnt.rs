@@ -77,7 +77,7 @@ fn client_rate_counts_survive_a_failover() -> Result<()> {
 }
 
 #[test]
-fn request_rate_counts_survive_a_failover() -> Result<()> {
+fn request_rate_counts_survive_a_failover_and_the_failback() -> Result<()> {
     enter::lab(|| {
         let mut all = pair(
             "http = { balance = 'request' }\nrule = [{ path = '/', respond = 200 }]\n\
@@ -92,11 +92,16 @@ fn request_rate_counts_survive_a_failover() -> Result<()> {
             Ok(count)
         };
         ensure!(served("/login", 2)? == 2);
-        wait_for_report_on_lb2(&all, "the requests", |learnt| learnt["requests"].is_object())?;
+        wait_for_report_on_lb2(&all, "the requests", |learnt| learnt["rates"].is_object())?;
         all.node_mut("lb1")?.kill()?;
         all.holder_is("lb2")?;
+        let after = [served("/login", 1)?, served("/api", 9)?];
+        ensure!(after == [1, 5], "lb2 served {after:?}");
+        all.restart("lb1")?;
+        all.holder_is("lb1")?;
+        wait_for_report_on_lb2(&all, "the relayed requests", |learnt| learnt["rates"].is_object())?;
         let after = [served("/login", 9)?, served("/api", 9)?];
-        ensure!(after == [3, 5], "lb2 served {after:?}");
+        ensure!(after == [2, 0], "lb1 served {after:?} after its restart");
         Ok(())
     })
 }

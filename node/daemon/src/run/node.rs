@@ -160,6 +160,7 @@ impl Node {
             servers: servers.clone(),
             health: health.clone(),
             bans: ban_store.clone(),
+            rates: Arc::new(clients::rates::SharedRates::new()),
             local_files: Arc::default(),
             expiry: expiry.clone(),
             acme: acme.clone(),
@@ -457,7 +458,7 @@ impl Node {
         tasks.spawn(machines::close_sessions(node(), traffic.clone(), sessions.clone()));
         tasks.spawn(machines::close_former_sessions(self.connections.clone(), sessions));
         tasks.spawn(drain::reconnect::after_moves(node(), traffic.clone()));
-        tasks.spawn(clients::rates::count_remote_clients(node(), traffic.clone()));
+        tasks.spawn(clients::rates::count_remote_clients(node(), traffic.clone(), self.status.rates.clone()));
         tasks.spawn(clients::expiry::remove_expired(node(), traffic.clone()));
         tasks.spawn(clients::sticky::share_clients(traffic.clients.clone(), self.context.log.clone()));
         tasks

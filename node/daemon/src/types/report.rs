@@ -185,7 +185,7 @@ impl NodeReport {
         }
         // Clients determine the size of this part, so it must displace no other.
         let mut without_requests = self.clone();
-        without_requests.traffic.requests.clear();
+        without_requests.traffic.rates.clear();
         if let Some(bytes) = fitting(&without_requests) {
             return bytes;
         }

@@ -11,14 +11,18 @@ pub const BLACKLISTED_REPORTED: usize = 32;
 /// Maximum number of clients in a report, the busiest first. They take some 3 KiB.
 pub const CLIENTS_REPORTED: usize = 64;
 
-/// Maximum number of clients of all `request_rate` limits in a report. They take up to 4 KiB.
-pub const REQUESTERS_REPORTED: usize = 64;
+/// Maximum number of a process's own counts of `request_rate` in a report, and of those that it relays. Each kind takes
+/// up to 4 KiB.
+pub const RATE_COUNTS_REPORTED: usize = 64;
 
 /// Maximum number of servers with the connections of a draining node in a report.
 pub const DRAINING_REPORTED: usize = 32;
 
 /// Numbers of connections, by service and server.
 pub type ServerCounts = BTreeMap<String, BTreeMap<String, u32>>;
+
+/// Counts by the id of their limit and by client, each with the time in ms until it is zero.
+pub type RateCounts = BTreeMap<String, BTreeMap<IpAddr, (u16, u32)>>;
 
 /// The traffic part of a node's report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,10 +36,13 @@ pub struct TrafficReport {
     /// connections.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clients: BTreeMap<String, BTreeMap<IpAddr, u16>>,
-    /// The clients that have used the largest share of a `request_rate`, by the limit's id, with their number of
-    /// requests and the time in ms until that is zero.
+    /// The random id of the process that reports. Released versions have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<u64>,
+    /// By process: the clients that have used the largest share of a `request_rate` in this one, and the counts of any
+    /// rate limit in those that no longer report.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub requests: BTreeMap<String, BTreeMap<IpAddr, (u16, u32)>>,
+    pub rates: BTreeMap<u64, RateCounts>,
     /// The connections of services with limits, while the node has no share of a spread address.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub draining: ServerCounts,
@@ -46,21 +53,8 @@ impl TrafficReport {
     pub fn is_empty(&self) -> bool {
         self.blacklisted.is_empty()
             && self.clients.is_empty()
-            && self.requests.is_empty()
+            && self.rates.is_empty()
             && self.draining.is_empty()
-    }
-
-    /// Adds up the counts of several nodes, by service and client.
-    #[must_use]
-    pub fn counted<'a>(reports: impl IntoIterator<Item = &'a Self>) -> BTreeMap<(&'a str, IpAddr), u16> {
-        let mut counted: BTreeMap<(&str, IpAddr), u16> = BTreeMap::new();
-        for (service, clients) in reports.into_iter().flat_map(|report| &report.clients) {
-            for (client, count) in clients {
-                let sum = counted.entry((service.as_str(), *client)).or_default();
-                *sum = sum.saturating_add(*count);
-            }
-        }
-        counted
     }
 }
 
@@ -70,25 +64,15 @@ mod tests {
     use crate::types::report::{NodeReport, REPORT_BYTES_MAX};
 
     #[test]
-    fn counts_of_several_nodes_are_added_up() {
-        let client = IpAddr::from([192, 0, 2, 1]);
-        let reported = |service: &str, count| TrafficReport {
-            clients: BTreeMap::from([(service.to_owned(), BTreeMap::from([(client, count)]))]),
-            ..TrafficReport::default()
-        };
-        let reports = [reported("web", 60_000), reported("web", 60_000), reported("dns", 3)];
-        let expected = BTreeMap::from([(("dns", client), 3), (("web", client), u16::MAX)]);
-        assert_eq!(TrafficReport::counted(&reports), expected);
-    }
-
-    #[test]
     fn the_counts_of_requests_are_the_first_to_leave_a_full_report() {
         let client = IpAddr::from([192, 0, 2, 1]);
         let requests = (0..1000).map(|n| (format!("{n:016}"), BTreeMap::from([(client, (1, 1))]))).collect();
         let clients = BTreeMap::from([("web".to_owned(), BTreeMap::from([(client, 5)]))]);
         let rest = TrafficReport { clients, ..TrafficReport::default() };
-        let report =
-            NodeReport { traffic: TrafficReport { requests, ..rest.clone() }, ..NodeReport::default() };
+        let report = NodeReport {
+            traffic: TrafficReport { rates: BTreeMap::from([(7, requests)]), ..rest.clone() },
+            ..NodeReport::default()
+        };
         assert_eq!(NodeReport::decode(&report.encode()).unwrap().traffic, rest);
     }
 

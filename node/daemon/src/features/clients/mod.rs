@@ -2,5 +2,6 @@
 
 pub(crate) mod expiry;
 pub(crate) mod rates;
+mod remote_counts;
 pub(crate) mod routes;
 pub(crate) mod sticky;

@@ -4,26 +4,48 @@
 //! shows it, because each node finds a dead server by its own health checks or connect tests.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cygnet_ha::time::milliseconds;
+use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::clients::Usage;
-use cygnet_traffic::plan::ServerPlan;
+use cygnet_traffic::plan::{Plan, ServerPlan};
 use tokio::time::sleep;
 
+use super::remote_counts::{CountKey, RemoteCounts};
 use crate::shared::context::{NodeContext, PeerReport, Traffic};
+use crate::shared::peer::random_id;
 use crate::shared::running::Running;
 use crate::types::traffic_report::{
-    BLACKLISTED_REPORTED, CLIENTS_REPORTED, REQUESTERS_REPORTED, TrafficReport,
+    BLACKLISTED_REPORTED, CLIENTS_REPORTED, RATE_COUNTS_REPORTED, TrafficReport,
 };
 
 /// The interval of the reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The id of a `client_rate` is this, followed by the name of its service.
+const CLIENT_RATE_PREFIX: &str = "service ";
+
+/// What this process knows of the counts of others.
+pub(crate) struct SharedRates {
+    process: u64,
+    remote: Mutex<RemoteCounts>,
+}
+
+impl SharedRates {
+    pub(crate) fn new() -> Self {
+        // Readers of JSON keep 53 bits of a number.
+        let process = random_id() >> 11;
+        Self { process, remote: Mutex::new(RemoteCounts::new(process)) }
+    }
+
+    fn remote(&self) -> MutexGuard<'_, RemoteCounts> {
+        self.remote.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// This node's traffic report. `holds`: whether the node holds a virtual address.
-pub(crate) fn report(traffic: &Traffic, holds: bool) -> TrafficReport {
+pub(crate) fn report(traffic: &Traffic, rates: &SharedRates, holds: bool) -> TrafficReport {
     let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
     let mut report = TrafficReport::default();
     let (mut servers, mut clients) = (BLACKLISTED_REPORTED, CLIENTS_REPORTED);
@@ -51,30 +73,51 @@ pub(crate) fn report(traffic: &Traffic, holds: bool) -> TrafficReport {
             }
         }
     }
-    for (limit, client, usage) in plan.request_limits.busiest(now, REQUESTERS_REPORTED) {
+    let own =
+        plan.request_limits.busiest(now, RATE_COUNTS_REPORTED).into_iter().map(|(limit, client, usage)| {
+            (CountKey { process: rates.process, limit: limit.to_owned(), client }, usage)
+        });
+    for (key, usage) in own.chain(rates.remote().to_relay(now, RATE_COUNTS_REPORTED)) {
         let remaining_ms = u32::try_from(usage.remaining.as_millis()).unwrap_or(u32::MAX);
-        report.requests.entry(limit.to_owned()).or_default().insert(client, (usage.count, remaining_ms));
+        let clients = report.rates.entry(key.process).or_default().entry(key.limit).or_default();
+        clients.insert(key.client, (usage.count, remaining_ms));
+    }
+    if !report.is_empty() {
+        report.process = Some(rates.process);
     }
     report
 }
 
-/// Adds up the requests that other nodes have counted, by limit and client.
-fn remote_requests(peers: &[PeerReport]) -> BTreeMap<(&str, IpAddr), Usage> {
-    let mut sums: BTreeMap<_, Usage> = BTreeMap::new();
-    for peer in peers {
-        for (limit, clients) in &peer.report.traffic.requests {
-            for (client, (count, remaining_ms)) in clients {
-                let sum = sums.entry((limit.as_str(), *client)).or_default();
-                sum.count = sum.count.saturating_add(*count);
-                sum.remaining += Duration::from_millis(u64::from(*remaining_ms).saturating_sub(peer.age_ms));
+/// The id of a report's process, and its counts.
+fn counts_in(peer: &PeerReport, plan: &Plan, now: Time) -> (u64, Vec<(CountKey, Usage)>) {
+    let report = &peer.report.traffic;
+    // Released versions name no process.
+    let reporter = report.process.unwrap_or(peer.id);
+    let mut counts = Vec::new();
+    for (service, clients) in &report.clients {
+        let Some(rate) = plan.service(service).and_then(|it| it.settings.client_rate) else { continue };
+        for (&client, &count) in clients {
+            let key = CountKey { process: reporter, limit: format!("{CLIENT_RATE_PREFIX}{service}"), client };
+            counts.push((key, Usage::of_count(count, rate, now)));
+        }
+    }
+    for (&process, limits) in &report.rates {
+        for (limit, clients) in limits {
+            for (&client, &(count, remaining_ms)) in clients {
+                let remaining = Duration::from_millis(u64::from(remaining_ms).saturating_sub(peer.age_ms));
+                counts.push((CountKey { process, limit: limit.clone(), client }, Usage { count, remaining }));
             }
         }
     }
-    sums
+    (reporter, counts)
 }
 
 /// Adds the connections and requests that the other nodes report to the rate limits of this one. Runs until it is dropped.
-pub(crate) async fn count_remote_clients(node: Arc<NodeContext>, traffic: Arc<Traffic>) {
+pub(crate) async fn count_remote_clients(
+    node: Arc<NodeContext>,
+    traffic: Arc<Traffic>,
+    rates: Arc<SharedRates>,
+) {
     let mut running = node.running.clone();
     // The workers have the plan before it is published as running.
     let has_rates = |running: &Arc<Running>| {
@@ -89,17 +132,16 @@ pub(crate) async fn count_remote_clients(node: Arc<NodeContext>, traffic: Arc<Tr
         sleep(POLL_INTERVAL).await;
         let others = node.peer_reports();
         let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
-        for ((name, client), count) in TrafficReport::counted(others.iter().map(|peer| &peer.report.traffic))
-        {
-            let service = plan.service(name);
-            if let Some((service, rate)) =
-                service.and_then(|service| Some((service, service.settings.client_rate?)))
-            {
-                service.state.rates().record_remote(client, Usage::of_count(count, rate, now), now);
+        let mut remote = rates.remote();
+        remote.update(others.iter().map(|peer| counts_in(peer, &plan, now)).collect(), now);
+        for ((limit, client), usage) in remote.sums(now) {
+            let Some(service) = limit.strip_prefix(CLIENT_RATE_PREFIX) else {
+                plan.request_limits.record_remote(limit, client, usage, now);
+                continue;
+            };
+            if let Some(service) = plan.service(service).filter(|it| it.settings.client_rate.is_some()) {
+                service.state.rates().record_remote(client, usage, now);
             }
-        }
-        for ((limit, client), usage) in remote_requests(&others) {
-            plan.request_limits.record_remote(limit, client, usage, now);
         }
     }
 }

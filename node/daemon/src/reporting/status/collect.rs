@@ -23,7 +23,7 @@ use crate::base::costly::{Throttle, aside};
 use crate::features::acme::Acme;
 use crate::features::bans::store::BanStore;
 use crate::features::certificates::expiry::ExpiryMonitor;
-use crate::features::clients::rates;
+use crate::features::clients::rates::{self, SharedRates};
 use crate::features::cluster::former;
 use crate::features::connections::OpenConnections;
 use crate::features::connections::routes::ConnectionsApi as _;
@@ -72,6 +72,7 @@ pub(crate) struct StatusCollector {
     pub(crate) health: Arc<Monitor>,
     pub(crate) expiry: Arc<ExpiryMonitor>,
     pub(crate) bans: Arc<BanStore>,
+    pub(crate) rates: Arc<SharedRates>,
     pub(crate) local_files: Arc<LocalFiles>,
     pub(crate) acme: Arc<Acme>,
     pub(crate) names: Arc<HostNames>,
@@ -243,7 +244,7 @@ impl StatusCollector {
             unable: Some(ability::reported(&self.servers.inabilities(running))),
             traffic: TrafficReport {
                 draining: limits::own_draining(&traffic.workers.plan(), &self.node.vip_views()),
-                ..rates::report(traffic, holds)
+                ..rates::report(traffic, &self.rates, holds)
             },
         };
         if !running.size().is_large() {
