@@ -138,6 +138,8 @@ struct Entry {
 pub(super) struct Tracker {
     id: u64,
     started: Time,
+    /// Since when this process has had the report of a peer, or has needed none.
+    in_contact_since: Option<Time>,
     last_step: Time,
     entries: BTreeMap<Key, Entry>,
     /// The last marks of each peer. A process that starts has none in its first reports.
@@ -154,7 +156,7 @@ impl Tracker {
             (key, Entry { record, mark, is_inherited, last_seen: now, last_needed: now, ..Entry::default() })
         };
         let entries = records.into_iter().map(entry).collect();
-        Self { id, started: now, last_step: now, entries, marks: BTreeMap::new() }
+        Self { id, started: now, in_contact_since: None, last_step: now, entries, marks: BTreeMap::new() }
     }
 
     /// Takes in the current state, and returns the announcements that are due, alerts first.
@@ -172,6 +174,9 @@ impl Tracker {
         self.prolong(&sightings, ConditionKind::NodeLost, &[ConditionKind::LogStopped], now);
         self.record_sightings(sightings, counts, now);
         self.record_marks(&mut peers);
+        if peers.is_empty() || peers.iter().any(|peer| peer.standing == Standing::Reports) {
+            self.in_contact_since.get_or_insert(now);
+        }
         announced.into_iter().for_each(|announcement| self.record_history(announcement, now));
         let mut due = Vec::new();
         for (key, entry) in &mut self.entries {
@@ -189,7 +194,10 @@ impl Tracker {
             let marks: Vec<PeerMark> = peers.iter().map(mark).collect();
             entry.merge(self.id, &marks, now);
             entry.record.description = entry.record.description.take().or_else(|| history(*key));
-            let is_warm = now.since(self.started) + END_AFTER > entry.warm_up_time();
+            // A node learns that it cannot serve by a comparison with the others.
+            let compares = entry.kind() == Some(ConditionKind::CannotServe);
+            let warm_up_start = if compares { self.in_contact_since.unwrap_or(now) } else { self.started };
+            let is_warm = now.since(warm_up_start) + END_AFTER > entry.warm_up_time();
             entry.is_inherited &= !is_warm;
             entry.observe(&marks, counts && is_warm && own_loss != Some(*key), now);
             due.extend(entry.due(&marks, now).filter(|_| counts).map(|begins| (*key, begins)));
@@ -316,10 +324,14 @@ impl Entry {
         };
         let is_seen_beyond =
             !is_complete && peers.iter().any(|it| it.standing == Standing::Reports && it.mark.relayed);
+        // A node that cannot serve is not repaired by its absence.
+        let may_last_elsewhere = self.kind() == Some(ConditionKind::CannotServe)
+            && self.is_open()
+            && peers.iter().any(|peer| peer.standing == Standing::Absent && peer.mark.seen);
         if present().any(|peer| peer.standing == Standing::Expected && peer.mark.seen) {
             // This node has run the health checks all along, but only now begins to look names up.
             self.last_seen = now + self.warm_up_time().saturating_sub(WARM_UP_TIME);
-        } else if self.mark.relayed || is_seen_beyond || !self.mark.will_end {
+        } else if self.mark.relayed || is_seen_beyond || may_last_elsewhere || !self.mark.will_end {
             self.last_seen = self.last_seen.max(now);
         }
         if needs_end || self.mark.seen || self.contradicted.is_some() || (!is_complete && self.mark.count > 0)
@@ -372,9 +384,12 @@ impl Entry {
         self.is_flapping = self.is_open() && self.beginnings.len() >= FLAP_THRESHOLD;
     }
 
+    fn kind(&self) -> Option<ConditionKind> {
+        ConditionKind::from_word(&self.record.description.as_ref()?.kind)
+    }
+
     fn warm_up_time(&self) -> Duration {
-        let kind = self.record.description.as_ref().and_then(|it| ConditionKind::from_word(&it.kind));
-        match kind {
+        match self.kind() {
             Some(ConditionKind::NameUnresolved | ConditionKind::RequestsFail) => LONG_WARM_UP_TIME,
             _ => WARM_UP_TIME,
         }

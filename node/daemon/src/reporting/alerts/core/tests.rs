@@ -326,3 +326,32 @@ fn a_stopped_log_is_not_cleared_while_its_node_is_silent() {
     node.hear(Some(no_marks()));
     assert_eq!(node.run(5), "++--");
 }
+
+#[test]
+fn a_node_that_cannot_serve_gets_no_all_clear_by_leaving() {
+    let mut node = Node::new();
+    node.hear(Some(no_marks()));
+    node.see("cannot-serve", &["service web"]);
+    assert_eq!(node.run(20), "+");
+    node.hear(Some(node.core.marks()));
+    node.run(1);
+    node.see("cannot-serve", &[]);
+    node.hear(None);
+    assert_eq!(node.run(120), "++", "only its loss is announced");
+    node.hear(Some(no_marks()));
+    assert_eq!(node.run(15), "++--");
+}
+
+#[test]
+fn a_node_that_could_not_serve_waits_for_a_comparison_after_its_restart() {
+    let mut node = Node::new();
+    node.hear(Some(no_marks()));
+    node.see("cannot-serve", &["service web"]);
+    assert_eq!(node.run(20), "+");
+    node.see("cannot-serve", &[]);
+    node.peers[0] = PeerObservation { id: 1, name: "lb1".into(), ..Default::default() };
+    node.restart();
+    assert!(!node.run(120).contains('-'));
+    node.hear(Some(no_marks()));
+    assert!(node.run(20).ends_with("--"));
+}
