@@ -287,6 +287,13 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     request_rate = "100/10s"
     request_rate = request_rate, since: SITES_LEVEL, inheritable: true;
 
+    /// The status of a request that exceeds a `request_rate`, also that of a rule or a policy.
+    /// Values: 400 to 599.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    ///     rate_status = 503
+    rate_status = |v| integer(v, 400..=599_u16, "status"), since: RELEASE_0_4_LEVEL, inheritable: true;
+
     /// Limits the size of a request's body.
     /// Values: a number of bytes, or a size such as `"512KiB"`, `"10MiB"` or `"2GB"`.
     /// Applies to: sites, and services with `balance = "request"`.

@@ -62,6 +62,8 @@ pub struct Http {
     pub pages: BTreeMap<u16, PathBuf>,
     /// The request rate limit for each client.
     pub request_rate: Option<ClientRate>,
+    /// The status of a request beyond any `request_rate`.
+    pub rate_status: u16,
     /// The size limit of a request's body.
     pub max_body: Option<ByteSize>,
     /// The password file that requests are authenticated against.
@@ -115,6 +117,7 @@ impl Default for Http {
             merge_slashes: false,
             pages: BTreeMap::new(),
             request_rate: None,
+            rate_status: 429,
             max_body: None,
             basic_auth: None,
             auth: None,

@@ -30,7 +30,7 @@ pub(super) const RESTRICTIONS: [&str; 16] = [
 const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basic_user_file break client_body_timeout client_header_timeout \
     client_max_body_size deny empty_gif grpc_bind grpc_connect_timeout grpc_hide_header grpc_next_upstream grpc_pass \
     grpc_read_timeout grpc_set_header grpc_socket_keepalive grpc_ssl_* hash health_check http2 if include ip_hash \
-    keepalive_timeout least_conn least_time limit_except limit_req limit_req_zone listen location proxy_bind \
+    keepalive_timeout least_conn least_time limit_except limit_req limit_req_status limit_req_zone listen location proxy_bind \
     proxy_connect_timeout proxy_half_close proxy_hide_header proxy_next_upstream proxy_pass proxy_protocol \
     proxy_read_timeout proxy_set_header proxy_socket_keepalive proxy_ssl proxy_ssl_certificate proxy_ssl_certificate_key \
     proxy_ssl_name proxy_ssl_server_name proxy_ssl_trusted_certificate proxy_ssl_verify proxy_timeout random return \
@@ -46,8 +46,7 @@ const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basi
 const ON_BY_DEFAULT: &str = "chunked_transfer_encoding if_modified_since merge_slashes";
 
 /// The values with which a directive says what Cygnet does anyway.
-const AS_CYGNET: [(&str, &str); 7] = [
-    ("limit_req_status", "429"),
+const AS_CYGNET: [(&str, &str); 6] = [
     ("if_modified_since", "exact"),
     ("max_ranges", "1"),
     ("gzip_static", "on"),
@@ -87,7 +86,6 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     (Lost, "a request for one range gets it, and one for several gets the whole file", "max_ranges"),
     (Different, "Cygnet's own limit on the size of a request's head applies", "large_client_header_buffers"),
     (Minor, "a response of unknown length is sent in chunks", "chunked_transfer_encoding"),
-    (Lost, "a request beyond the rate gets 429", "limit_req_status"),
     (
         NotNeeded,
         "Cygnet has its own defaults for TLS sessions and key exchange",

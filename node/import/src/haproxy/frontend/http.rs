@@ -173,6 +173,9 @@ pub(super) fn fill<'a>(
     let (rules, own) = (&entry.compiled.rules, backends.own(entry));
     let mut http = service.table_mut("http").map_or_else(|| timeouts(cx, frontend), std::mem::take);
     let of_bodies = add_bodies(cx, entry, &mut http);
+    if let Some((status, source)) = entry.compiled.rate_status.filter(|(status, _)| *status != 429) {
+        http.set("rate_status", status, [source]);
+    }
     if let Some(((peers, header), source)) = &entry.compiled.trusted_proxies {
         cx.notes.different(*source, "an invalid address gets status 400");
         trusted_proxies::set_keys(&mut http, (peers.clone(), vec![*source]), (header, *source), cx.notes);

@@ -208,6 +208,7 @@ pub(super) fn entries<'a>(cx: &mut Translation<'a>, whole: &Entry<'a>, parts: Ve
             rules,
             policies,
             trusted_proxies: whole.compiled.trusted_proxies.clone(),
+            rate_status: whole.compiled.rate_status,
             ..Compiled::default()
         };
         Entry { name, listener: Rc::clone(listener), is_http: true, compiled, site: Some(site) }

@@ -34,6 +34,8 @@ pub(crate) struct Compiled {
     pub(crate) rules: Vec<Rule>,
     pub(crate) policies: Vec<Policy>,
     pub(crate) client_rate: Option<Setting<String>>,
+    /// The status of the requests beyond a rate.
+    pub(crate) rate_status: Option<Setting<u16>>,
     /// The clients that send a PROXY header.
     pub(crate) proxies: Option<Setting<Test>>,
     /// The peers that name their client in an HTTP header, and that header.
@@ -532,11 +534,7 @@ impl<'a> Builder<'a, '_> {
                     id,
                     "only the requests that the rule lets pass count, and the rate recovers steadily",
                 );
-                if !matches!(refusal, End::Respond { status: 429, .. }) {
-                    self.cx
-                        .notes
-                        .lost(id, "a client beyond the rate gets status 429, as with `deny deny_status 429`");
-                }
+                self.set_rate_status(refusal, id);
                 self.add(
                     Condition(vec![rest]).and(&limit.condition),
                     Action::LimitRate(limit.rate),
@@ -561,6 +559,18 @@ impl<'a> Builder<'a, '_> {
                     .notes
                     .open(id, format!("Cygnet has no such limit on `{name}`, so the rule refuses no client"));
             }
+        }
+    }
+
+    /// A service has one status for all its rates, so the first one counts.
+    fn set_rate_status(&mut self, refusal: &End, id: Directive) {
+        let wanted = match refusal {
+            End::Respond { status, .. } if *status >= 400 => Some(*status),
+            _ => None,
+        };
+        let (status, _) = *self.compiled.rate_status.get_or_insert((wanted.unwrap_or(429), id));
+        if wanted != Some(status) {
+            self.cx.notes.lost(id, format!("a client beyond the rate gets status {status}"));
         }
     }
 

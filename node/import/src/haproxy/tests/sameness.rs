@@ -156,7 +156,13 @@ fn another_status_server_or_header_is_a_loss() {
         ("http-request deny if { url /a }", "without the query"),
         ("http-request set-header X-Id %[uuid]", "32 random"),
         ("http-request set-header X-Real-IP %[req.hdr(X-Forwarded-For)]", "the whole header"),
-        (&format!("{rate}\n http-request deny if {{ sc_http_req_rate(0) gt 5 }}"), "status 429"),
+        (
+            &format!(
+                "{rate}\n http-request deny if {{ path /a }} {{ sc_http_req_rate(0) gt 5 }}
+                 http-request deny deny_status 429 if {{ sc_http_req_rate(0) gt 50 }}"
+            ),
+            "status 403",
+        ),
     ] {
         assert_lost(&import(&web(lines)), part);
     }

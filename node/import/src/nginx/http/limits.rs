@@ -5,6 +5,7 @@ use std::time::Duration;
 use cygnet_config::model::{ByteSize, ClientRate};
 
 use super::policies::{Effect, Kind};
+use super::rules::Rule;
 use crate::Notes;
 use crate::draft::duration_text;
 use crate::nginx::scope::Scope;
@@ -12,6 +13,7 @@ use crate::nginx::tree::Statement;
 use crate::nginx::values;
 
 const DEFAULT_BODY_BYTES: u64 = 1 << 20;
+const DEFAULT_RATE_STATUS: u16 = 503;
 /// The range of `max_delay`.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(60);
@@ -56,7 +58,7 @@ pub(super) fn rates(scope: &Scope<'_>, notes: &mut Notes) -> Vec<Effect> {
         };
         zone.args.ignore(&["sync"]);
         notes.translated(zone.directive);
-        notes.different(limit.directive, "a request beyond the limit gets 429, and each site counts its own");
+        notes.different(limit.directive, "each site counts its own requests");
         let (at_once, max_delay) = bucket.split();
         let admitted = u128::from(at_once) + max_delay.as_nanos() / bucket.interval.as_nanos();
         // nginx admits these further requests too, if the burst takes a moment.
@@ -74,10 +76,28 @@ pub(super) fn rates(scope: &Scope<'_>, notes: &mut Notes) -> Vec<Effect> {
             ("max_delay", max_delay.into()),
         ];
         let delays = bucket.undelayed < bucket.size;
-        let kind = Kind::Rate { zone: name.unwrap_or_default().to_owned(), delays };
+        let given = scope.get("limit_req_status").inspect(|it| notes.translated(it.directive));
+        let status = given.and_then(|it| it.arg(0).parse().ok()).unwrap_or(DEFAULT_RATE_STATUS);
+        let kind = Kind::Rate { zone: name.unwrap_or_default().to_owned(), delays, status };
         rates.push(Effect { kind, keys, sources: vec![limit.directive] });
     }
     rates
+}
+
+/// The value of `rate_status` for the rules of a site. The first limit decides it.
+pub(super) fn rate_status(rules: &[Rule], notes: &mut Notes) -> Option<u16> {
+    let mut first = None;
+    for effect in rules.iter().flat_map(|rule| &rule.action.effects) {
+        let Kind::Rate { status, .. } = effect.kind else { continue };
+        let first = *first.get_or_insert(status);
+        if status != first {
+            notes.lost(
+                effect.sources[0],
+                format!("a request beyond the rate gets status {first}, as in the whole site"),
+            );
+        }
+    }
+    first
 }
 
 /// The leaky bucket of a `limit_req`. A policy with `max_delay` has the same algorithm.

@@ -29,7 +29,7 @@ pub(super) enum Kind {
     /// `auth_basic`. Without a policy, each rule has the key.
     Passwords,
     /// `limit_req`. Without a policy, each rule has `request_rate`, and cannot delay.
-    Rate { zone: String, delays: bool },
+    Rate { zone: String, delays: bool, status: u16 },
     /// Headers that depend on the response's status or type.
     Response,
     /// The headers of one file, whichever rule sends it.

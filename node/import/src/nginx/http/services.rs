@@ -13,7 +13,7 @@ use super::rules::{Action, Rule};
 use super::survey::Survey;
 use super::tables::Frontend;
 use super::variables::Constants;
-use super::{pages, phases, policies, real_ip};
+use super::{limits, pages, phases, policies, real_ip};
 
 use crate::names::DEFAULT_SITE;
 use crate::nginx::values::{DAY, HOUR, MINUTE};
@@ -52,12 +52,13 @@ pub(super) fn add_frontends<'a>(
             continue;
         };
         for names in names.chunks(SITE_NAMES_MAX) {
-            let (rules, policies) = site_rules(port, server, names, pools, survey, context);
+            let mut settings = settings.clone();
+            let (rules, policies) = site_rules(port, server, names, &mut settings, pools, survey, context);
             sites.push(Frontend {
                 names: names.to_vec(),
                 addresses: port.addresses.clone(),
                 listens: server.statement.block.named("listen").map(|listen| listen.directive).collect(),
-                settings: settings.clone(),
+                settings,
                 rules,
                 policies,
                 restricts_access: server.restricts_access(),
@@ -110,11 +111,12 @@ fn add_refusing_site(port: &Port<'_>, server: &Server<'_>, names: &[String], con
     true
 }
 
-/// The rules and the policies of a site.
+/// The rules and the policies of a site. Adds to `settings` what they need.
 fn site_rules<'a>(
     port: &Port<'a>,
     server: &Server<'a>,
     names: &[String],
+    settings: &mut Table,
     pools: &mut Pools<'a>,
     survey: &mut Survey,
     context: &mut Context,
@@ -134,6 +136,11 @@ fn site_rules<'a>(
     pools.begin_server(server.statement.directive);
     let mut own = phases::rules((server.statement, &server.scope), &when, &constants, pools, survey, context);
     own.iter_mut().for_each(|rule| rule.when.assume_hosts(names));
+    if let Some(status) = limits::rate_status(&own, &mut context.notes).filter(|status| *status != 429)
+        && let Some(http) = settings.table_mut("http")
+    {
+        http.set("rate_status", status, None);
+    }
     let policies = policies::extract(&mut own, &mut context.notes);
     rules.append(&mut own);
     refuse_line_feeds(server, &mut rules, &mut context.notes);

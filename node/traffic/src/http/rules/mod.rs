@@ -129,6 +129,7 @@ pub struct Rules<T> {
     /// Whether a path that repeated slashes make ambiguous loses them, instead of being refused.
     merges_slashes: bool,
     refuses_trace: bool,
+    rate_status: u16,
     clients: Option<Arc<dyn Permits>>,
     rate: Option<RateLimit>,
     pages: Box<[(u16, SharedContent)]>,
@@ -173,6 +174,7 @@ impl<T: Target> Rules<T> {
             reads_path,
             merges_slashes: http.merge_slashes || !service.rules.iter().any(restricts_path),
             refuses_trace: http.refuse_trace,
+            rate_status: http.rate_status,
             policies: Policies::new(service, &targets, resources).map(Box::new),
             sends_host: all_servers(service)
                 .filter_map(|server| server.tls.as_ref())
@@ -403,14 +405,21 @@ impl<T: Target> Rules<T> {
         variables: &Variables<'_>,
         out: &'a mut Output,
     ) -> Action<'a, T> {
-        let status = denial.describe().0;
+        let status = self.status_of(denial);
         let page = handling
             .target
             .as_ref()
             .and_then(|target| target.rules()?.page(status))
             .or_else(|| self.page(status));
         let responder = Responder::new(handling.response_edits(variables), *variables, out);
-        Action::Respond(responder.deny(denial, page, &own.settings().name))
+        Action::Respond(responder.deny(denial, status, page, &own.settings().name))
+    }
+
+    fn status_of(&self, denial: Denial) -> u16 {
+        match denial {
+            Denial::TooManyRequests(_) => self.rate_status,
+            _ => denial.describe().0,
+        }
     }
 
     /// Refuses a request before any rule, with the service's page and response headers.
@@ -421,7 +430,8 @@ impl<T: Target> Rules<T> {
         scratch: &'a mut Scratch,
     ) -> LocalResponse<'a> {
         let url = request.url().unwrap_or_default();
-        self.responder((request, url), scratch).deny(denial, self.page(denial.describe().0), "")
+        let status = self.status_of(denial);
+        self.responder((request, url), scratch).deny(denial, status, self.page(status), "")
     }
 
     /// Redirects a request before any rule, with the service's response headers.

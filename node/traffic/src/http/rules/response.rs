@@ -166,8 +166,14 @@ impl<'a, 'r> Responder<'a, 'r> {
         }
     }
 
-    /// `page` is the operator's page for the denial's status. `realm` is a service's name, which needs no escaping.
-    pub(super) fn deny(mut self, denial: Denial, page: Option<Page>, realm: &str) -> LocalResponse<'a> {
+    /// `page` is the operator's page for the status. `realm` is a service's name, which needs no escaping.
+    pub(super) fn deny(
+        mut self,
+        denial: Denial,
+        status: u16,
+        page: Option<Page>,
+        realm: &str,
+    ) -> LocalResponse<'a> {
         match denial {
             Denial::Unauthorized => {
                 self.header("WWW-Authenticate", format_args!("Basic realm=\"{realm}\", charset=\"UTF-8\""));
@@ -176,7 +182,7 @@ impl<'a, 'r> Responder<'a, 'r> {
             Denial::NotReadOnly => self.header("Allow", "GET, HEAD"),
             _ => {}
         }
-        let (status, line) = denial.describe();
+        let (_, line) = denial.describe();
         LocalResponse {
             reason: line.trim_end(),
             outcome: denial.outcome(),

@@ -116,6 +116,20 @@ fn a_site_can_merge_slashes_before_its_restrictions_and_refuse_trace() {
 }
 
 #[test]
+fn each_kind_of_rate_refuses_with_the_status_of_its_site() {
+    let keys = "http = { rate_status = 503, request_rate = '4/1h' }
+        rule = [{ path = '/a', request_rate = '1/1h', respond = 200 }, { respond = 200 }]
+        policy = [{ path = '/b', request_rate = '1/1h' }]";
+    Node::new(&site(keys)).expect(&[
+        ("GET /a", "200"),
+        ("GET /a", "503"),
+        ("GET /b", "200"),
+        ("GET /b", "503"),
+        ("GET /c", "503"),
+    ]);
+}
+
+#[test]
 fn the_explanation_has_all_policies_with_the_files_and_responses_that_they_depend_on() {
     let config = parse(&site(
         "rule = [{ files = '/srv' }]
