@@ -16,7 +16,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use super::access::permitted;
-use super::endpoint::{Endpoint, new_endpoint_maps};
+use super::endpoint::{Endpoint, new_branches};
 use super::plan::{RuleSpec, buckets, counters, names, rate_set};
 use super::rate::new_clients;
 use super::rules::{protocol, write_rule};
@@ -112,10 +112,8 @@ pub(super) fn write(batch: &mut Batch, wanted: &Wanted) -> io::Result<()> {
         let from = format!("from_{index}");
         new_ingress_chain(batch, &from, link, 0);
         for (family, targets) in FAMILIES.into_iter().zip(&targets) {
-            for map in new_endpoint_maps(batch, family, targets) {
-                new_rule(batch, family, &from, |it| {
-                    it.of_family().is_for_this_host().endpoint(End::Destination).map(map, FIRST, 0);
-                });
+            for branch in new_branches(batch, family, targets) {
+                new_rule(batch, family, &from, |it| _ = it.of_family().is_for_this_host().branch(branch));
             }
         }
         write_too_big(batch, &from, &too_big)?;
@@ -225,7 +223,7 @@ impl Rule<'_, '_> {
         let (client_at, length) = self.address_at(End::Destination);
         self.load(Base::Transport, QUOTE + protocol_at, 1, FIRST)
             .compare(Is::Equal, &[protocol(service.transport)]);
-        self.port_in(QUOTE + ports_at, ports);
+        self.port_in(QUOTE + ports_at, ports.ports());
         self.load(Base::Transport, QUOTE + client_at, length, SECOND);
         if service.with_port {
             self.load(Base::Transport, QUOTE + ports_at + 2, 2, WORDS + 4 + length / 4);

@@ -1,5 +1,7 @@
 //! The expressions that the forwarding rules are made of, beside the general ones of [`crate::netfilter::nft::rule`].
 
+use std::ops::RangeInclusive;
+
 use super::BUCKETS;
 use super::hash::SEED;
 use super::probe::PROBE_SEQUENCE;
@@ -10,14 +12,13 @@ use crate::netfilter::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, SECOND, 
 use crate::netfilter::nft::set::Anonymous;
 use crate::netfilter::nft::{Family, Verdict};
 use crate::network::kernel::LOOPBACK;
-use crate::wire::PortRange;
 
 /// Keys of `ct`.
 pub(super) const CT_STATE: u32 = 0;
 pub(super) const CT_DIRECTION: u32 = 1;
 pub(super) const CT_STATUS: u32 = 2;
 const CT_SOURCE_PORT: u32 = 11;
-const CT_PORT: u32 = 12;
+pub(super) const CT_PORT: u32 = 12;
 pub(super) const CT_LABELS: u32 = 13;
 pub(super) const CT_ZONE: u32 = 17;
 const CT_EVENTS: u32 = 18;
@@ -101,13 +102,17 @@ impl Rule<'_, '_> {
     }
 
     /// Matches if the port at this offset of the transport header is one of the range.
-    pub(super) fn port_in(&mut self, offset: u32, range: PortRange) -> &mut Self {
-        let first = range.first().port().to_be_bytes();
-        self.load(Base::Transport, offset, 2, FIRST);
-        if range.is_single() {
+    pub(super) fn port_in(&mut self, offset: u32, ports: RangeInclusive<u16>) -> &mut Self {
+        self.load(Base::Transport, offset, 2, FIRST).is_port_in(ports)
+    }
+
+    /// The same for the port in the first register.
+    pub(super) fn is_port_in(&mut self, ports: RangeInclusive<u16>) -> &mut Self {
+        let (first, last) = (ports.start().to_be_bytes(), ports.end().to_be_bytes());
+        if first == last {
             return self.compare(Is::Equal, &first);
         }
-        self.compare(Is::AtLeast, &first).compare(Is::AtMost, &range.last_port().to_be_bytes())
+        self.compare(Is::AtLeast, &first).compare(Is::AtMost, &last)
     }
 
     /// Matches ICMP port unreachable.

@@ -10,6 +10,7 @@
 //! | `servers_NAME` | | chooses the server |
 //! | `out` | nat postrouting | servers see the virtual address as their client |
 //! | `local` | nat input | the same for servers on this host |
+//! | `out_to_servers`, `local_to_servers` | | the rules of these two if a server has a range of ports |
 //! | `peer_in`, `peer_out` | filter prerouting, output | choose the conntrack zone for clients and servers on this host (`local.rs`) |
 //! | `fin_in`, `fin_out` | filter prerouting, output | label a connection with the ends that have sent a FIN |
 //! | `sample_in`, `sample_out` | filter prerouting, output | copy the packets that show whether a UDP server works (`sampler.rs`) |
@@ -104,7 +105,7 @@ pub(super) enum RuleSpec {
     Dnat { transport: Transport, with_port: bool, buckets: Vec<SocketAddr>, same_port: BTreeSet<SocketAddr> },
     /// Like `Dnat`, for some buckets and at a limited rate. With `same_port`, only for clients of the server's first port.
     DnatTrial { transport: Transport, with_port: bool, trial: ServerTrial, same_port: bool },
-    /// Accepts packets to any other destination.
+    /// Accepts packets to any other destination. These have one port each.
     AcceptOthers(BTreeSet<Endpoint>),
     /// Replaces the client's address by the source that `sources` has for the service's address. With `udp_ports`, it
     /// matches UDP only, and takes the port from that range.
@@ -445,8 +446,8 @@ impl Plan {
                 counted,
             })
         };
-        let mut out = vec![RuleSpec::AcceptOthers(servers.clone())];
-        let mut local = out.clone();
+        let mut out = Vec::new();
+        let translated_locally = servers - &transparent.servers;
         // After a planned move, an address stays on the loopback interface while proxied connections need it. Local clients
         // are then translated here, and the responses must not go to the holder.
         let is_away = |address: &&IpAddr| host.held.is_some_and(|held| !held.contains(address));
@@ -454,15 +455,26 @@ impl Plan {
         out.extend((!away.is_empty()).then_some(RuleSpec::MasqueradeOwn(away)));
         if !transparent.services.is_empty() {
             out.push(RuleSpec::AcceptTransparent(transparent.services, transparent.interfaces));
-            local = vec![RuleSpec::AcceptOthers(servers - &transparent.servers)];
             let strays = vec![RuleSpec::AcceptKnown, RuleSpec::DropStrays(transparent.servers)];
             self.hooked("strays", "filter", FORWARD, BEFORE_FILTER, strays);
         }
         out.extend(source(true));
-        self.hooked("out", "nat", POSTROUTING, BEFORE_SOURCE, out);
+        self.source_nat("out", POSTROUTING, servers.clone(), out);
         // The chain `silent` has counted these.
-        local.extend(source(false));
-        self.hooked("local", "nat", INPUT, BEFORE_SOURCE, local);
+        self.source_nat("local", INPUT, translated_locally, source(false).into());
+    }
+
+    /// Adds a hooked chain that applies `rules` only to packets for these servers.
+    fn source_nat(&mut self, name: &str, hook: u32, servers: BTreeSet<Endpoint>, mut rules: Vec<RuleSpec>) {
+        if servers.iter().all(|(_, ports)| ports.is_single()) {
+            rules.insert(0, RuleSpec::AcceptOthers(servers));
+            return self.hooked(name, "nat", hook, BEFORE_SOURCE, rules);
+        }
+        // No single rule can match the packets that belong to none of several ranges.
+        let inner = format!("{name}_to_servers");
+        let chains = servers.into_iter().map(|server| (server, inner.clone())).collect();
+        self.chain(inner, rules);
+        self.hooked(name, "nat", hook, BEFORE_SOURCE, vec![RuleSpec::Dispatch(chains)]);
     }
 
     fn add_guard(&mut self, guarded: &Guarded) {

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use super::access::Range;
 use super::counters::PASSED;
-use super::endpoint::{Endpoint, by_kind, new_endpoint_maps, new_endpoint_set};
+use super::endpoint::{Endpoint, Group, Match, groups, new_branches, new_single_set};
 use super::expressions::{
     CT_ADDRESS, CT_ADDRESS6, CT_LABELS, CT_STATE, CT_STATUS, CT_ZONE, IPS_DST_NAT, IPS_SEEN_REPLY,
     IPS_SRC_NAT, KNOWN, META_IIF, META_IIFNAME, META_OIF, META_OIFNAME, META_PRIORITY, ORIGINAL, REPLY,
@@ -184,7 +184,7 @@ impl Writer<'_, '_> {
     /// Each direction has its own rule, so that requests cannot use up the rate of the responses.
     fn sample_flows(&mut self, servers: &BTreeSet<Endpoint>, group: u16) {
         for direction in [ORIGINAL, REPLY] {
-            let servers = self.endpoints(servers);
+            let servers = new_single_set(self.batch, self.family, servers);
             self.rule(|it| {
                 it.protocol(UDP).direction(direction).reply_source().lookup(servers, FIRST, false);
                 it.has(CT_STATUS, IPS_DST_NAT).has(CT_STATUS, IPS_SEEN_REPLY).sample(group);
@@ -194,16 +194,17 @@ impl Writer<'_, '_> {
 
     /// Matches packets with one of the endpoints at that end. `finish` adds the rest of the rule.
     fn by_endpoint(&mut self, end: End, endpoints: &BTreeSet<Endpoint>, finish: impl Fn(&mut Rule<'_, '_>)) {
-        for part in by_kind(endpoints) {
-            let set = self.endpoints(&part);
-            self.rule(|it| finish(it.endpoint(end).lookup(set, FIRST, false)));
+        for group in groups(endpoints) {
+            let endpoints = self.new_match(&group);
+            self.rule(|it| finish(it.endpoint_in(end, endpoints)));
         }
     }
 
     fn accept_others(&mut self, endpoints: &BTreeSet<Endpoint>) {
-        let sets: Vec<Anonymous> = by_kind(endpoints).map(|part| self.endpoints(&part)).collect();
+        // An empty set cannot be written in nft's syntax, and a saved ruleset must load.
+        let set = (!endpoints.is_empty()).then(|| new_single_set(self.batch, self.family, endpoints));
         self.rule(|it| {
-            for set in sets {
+            if let Some(set) = set {
                 it.endpoint(End::Destination).lookup(set, FIRST, true);
             }
             it.verdict(Verdict::Accept);
@@ -211,10 +212,10 @@ impl Writer<'_, '_> {
     }
 
     fn accept_arriving(&mut self, end: End, endpoints: &BTreeSet<Endpoint>, interfaces: &BTreeSet<String>) {
-        for part in by_kind(endpoints) {
-            let (endpoints, interfaces) = (self.endpoints(&part), self.interfaces(interfaces));
+        for group in groups(endpoints) {
+            let (endpoints, interfaces) = (self.new_match(&group), self.interfaces(interfaces));
             self.rule(|it| {
-                it.endpoint(end).lookup(endpoints, FIRST, false);
+                it.endpoint_in(end, endpoints);
                 it.meta(META_IIFNAME).lookup(interfaces, FIRST, false).verdict(Verdict::Accept);
             });
         }
@@ -251,7 +252,7 @@ impl Writer<'_, '_> {
         let (from, to) = (self.addresses(addresses), self.addresses(addresses));
         self.rule(|it| {
             it.address_in(End::Destination, to).address_in(End::Source, from);
-            it.protocol(UDP).port_in(0, server);
+            it.protocol(UDP).port_in(0, server.ports());
             let (at, length) = it.address_at(End::Source);
             it.value(FIRST, &octets(server.ip())).expression("payload", |it| {
                 // NFTA_PAYLOAD_SREG, _BASE, _OFFSET, _LEN, _CSUM_TYPE, _CSUM_OFFSET, _CSUM_FLAGS.
@@ -290,21 +291,21 @@ impl Writer<'_, '_> {
 
     fn untrack_between(&mut self, end: End, addresses: &BTreeSet<IpAddr>, others: &BTreeSet<Endpoint>) {
         let other = if end == End::Source { End::Destination } else { End::Source };
-        for part in by_kind(others) {
-            let (addresses, others) = (self.addresses(addresses), self.endpoints(&part));
-            self.rule(|it| {
-                it.address_in(end, addresses).endpoint(other).lookup(others, FIRST, false).untrack();
-            });
+        for group in groups(others) {
+            let (addresses, others) = (self.addresses(addresses), self.new_match(&group));
+            self.rule(|it| _ = it.address_in(end, addresses).endpoint_in(other, others).untrack());
         }
     }
 
     fn reset(&mut self, service: Endpoint, hosts: &BTreeSet<Endpoint>) {
-        for part in by_kind(hosts) {
-            let (service, set) = (self.endpoints(&BTreeSet::from([service])), self.endpoints(&part));
-            self.rule(|it| {
-                it.endpoint(End::Destination).lookup(set, FIRST, false).not_syn();
-                it.original_destination().lookup(service, FIRST, false).reject(1, 0);
-            });
+        for service in groups(&BTreeSet::from([service])) {
+            for hosts in groups(hosts) {
+                let (service, hosts) = (self.new_match(&service), self.new_match(&hosts));
+                self.rule(|it| {
+                    it.endpoint_in(End::Destination, hosts).not_syn();
+                    it.original_destination_in(service).reject(1, 0);
+                });
+            }
         }
     }
 
@@ -323,13 +324,13 @@ impl Writer<'_, '_> {
     }
 
     fn dispatch(&mut self, chains: &BTreeMap<Endpoint, String>) {
-        for map in new_endpoint_maps(self.batch, self.family, chains) {
-            self.rule(|it| _ = it.endpoint(End::Destination).map(map, FIRST, 0));
+        for branch in new_branches(self.batch, self.family, chains) {
+            self.rule(|it| _ = it.branch(branch));
         }
     }
 
-    fn endpoints(&mut self, endpoints: &BTreeSet<Endpoint>) -> Anonymous {
-        new_endpoint_set(self.batch, self.family, endpoints)
+    fn new_match(&mut self, group: &Group) -> Match {
+        group.new_match(self.batch, self.family)
     }
 
     fn permit(&mut self, ranges: &[Range], refused: &str) {
@@ -410,7 +411,7 @@ impl Writer<'_, '_> {
             let port = WORDS + it.address_at(End::Source).1 / 4;
             if same_port {
                 // A data port may be closed at a server that is back, and its client's session is at another server.
-                it.protocol(protocol(transport)).port_in(2, trial.server.into());
+                it.protocol(protocol(transport)).port_in(2, trial.server.port()..=trial.server.port());
             }
             it.bucket(transport, with_port).map(map, FIRST, FIRST);
             it.within_rate(Rate { connections: 1, within: trial.interval });
@@ -450,14 +451,14 @@ impl Writer<'_, '_> {
         for transport in [Transport::Tcp, Transport::Udp] {
             let of_transport = services.iter().filter(|(other, _)| *other == transport).copied();
             let services: BTreeSet<Endpoint> = of_transport.collect();
-            for part in by_kind(&services) {
-                let services = self.endpoints(&part);
+            for group in groups(&services) {
+                let services = self.new_match(&group);
                 let turned: Vec<Vec<u8>> =
                     interfaces.iter().map(|name| interface_name(name).repeat(2)).collect();
                 let turned = new_set(self.batch, self.family, Type::Way, &turned);
                 self.rule(|it| {
                     it.has(CT_STATUS, IPS_DST_NAT).protocol(protocol(transport));
-                    it.original_destination().lookup(services, FIRST, false);
+                    it.original_destination_in(services);
                     it.meta_to(FIRST, META_IIFNAME).meta_to(SECOND, META_OIFNAME).lookup(turned, FIRST, true);
                     it.count(PASSED).verdict(Verdict::Accept);
                 });

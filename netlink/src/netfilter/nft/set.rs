@@ -7,18 +7,12 @@ use super::rule::{ITEM, octets};
 use super::{Batch, Family, MessageType};
 use crate::netfilter::nfnetlink::Attributes;
 
-/// NFT_SET_ANONYMOUS and NFT_SET_CONSTANT, NFT_SET_INTERVAL, NFT_SET_MAP, NFT_SET_TIMEOUT, NFT_SET_EVAL and
-/// NFT_SET_CONCAT.
+/// NFT_SET_ANONYMOUS and NFT_SET_CONSTANT, NFT_SET_INTERVAL, NFT_SET_MAP, NFT_SET_TIMEOUT and NFT_SET_EVAL.
 const ANONYMOUS: u32 = 3;
 const INTERVAL: u32 = 4;
 const MAP: u32 = 8;
 const TIMEOUT: u32 = 0x10;
 const DYNAMIC: u32 = 0x20;
-const CONCAT: u32 = 0x80;
-/// NFT_DATA_VERDICT.
-const VERDICT: u32 = 0xffff_ff00;
-/// NFTA_SET_ELEM_KEY_END: the last key of a range.
-const KEY_END: u16 = 10;
 /// NFT_SET_ELEM_INTERVAL_END: the key is the first one behind an interval.
 const INTERVAL_END: u32 = 1;
 /// Elements per message: an attribute is shorter than 64 KiB, and the longest element, one that leads to a
@@ -143,38 +137,11 @@ pub(crate) fn new_chain_map(
     key: Type,
     elements: &[(Vec<u8>, &str)],
 ) -> Anonymous {
+    /// NFT_DATA_VERDICT.
+    const VERDICT: u32 = 0xffff_ff00;
     let set = create(batch, family, (key, MAP), Some((VERDICT, 0)), elements.len());
     fill(batch, family, set, elements, |element, (key, chain)| {
         value(element, 1, key);
-        element.nest(2, |data| super::rule::go_to(data, chain));
-    });
-    set
-}
-
-/// The first and the last key of a range of [`Type::Endpoint`].
-pub(crate) type KeyRange = (Vec<u8>, Vec<u8>);
-
-/// Creates a set of ranges of endpoints. They must not overlap.
-pub(crate) fn new_range_set(batch: &mut Batch, family: Family, ranges: &[KeyRange]) -> Anonymous {
-    let set = create(batch, family, (Type::Endpoint, INTERVAL | CONCAT), None, ranges.len());
-    fill(batch, family, set, ranges, |element, (first, last)| {
-        value(element, 1, first);
-        value(element, KEY_END, last);
-    });
-    set
-}
-
-/// Creates a map from ranges of endpoints to chains. They must not overlap.
-pub(crate) fn new_range_chain_map(
-    batch: &mut Batch,
-    family: Family,
-    elements: &[(KeyRange, &str)],
-) -> Anonymous {
-    let key = (Type::Endpoint, MAP | INTERVAL | CONCAT);
-    let set = create(batch, family, key, Some((VERDICT, 0)), elements.len());
-    fill(batch, family, set, elements, |element, ((first, last), chain)| {
-        value(element, 1, first);
-        value(element, KEY_END, last);
         element.nest(2, |data| super::rule::go_to(data, chain));
     });
     set
@@ -262,17 +229,7 @@ fn create(
             it.number(6, kind);
             it.number(7, length);
         }
-        it.nest(9, |description| {
-            description.number(1, u32::try_from(size).unwrap_or(u32::MAX));
-            if flags & CONCAT != 0 {
-                // NFTA_SET_DESC_CONCAT: the lengths of an endpoint's address, protocol and port.
-                description.nest(2, |fields| {
-                    for length in [Type::Address.layout(family).1, 1, 2] {
-                        fields.nest(ITEM, |field| field.number(1, length));
-                    }
-                });
-            }
-        });
+        it.nest(9, |description| description.number(1, u32::try_from(size).unwrap_or(u32::MAX)));
         it.number(10, set.id);
         if matches!(key, Type::Number | Type::Interface) {
             // NFTNL_UDATA_SET_KEYBYTEORDER, 4 bytes: the host's. Without it, nft turns the keys round.

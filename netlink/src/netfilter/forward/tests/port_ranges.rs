@@ -15,7 +15,7 @@ fn ranged(servers: &[&str], fixed: &[&str]) -> Vec<Service> {
 }
 
 #[test]
-fn a_range_is_one_element_that_nft_can_list_and_load() {
+fn a_range_is_one_rule_that_nft_can_list_and_load() {
     in_namespace(|| {
         let mut forward = Forward::open(settings()).expect("nf_tables");
         let mut services = ranged(&SERVERS, &SERVERS[..1]);
@@ -44,16 +44,20 @@ fn a_range_is_one_element_that_nft_can_list_and_load() {
         forward.install(&services).expect("installed");
         forward.enable_forwarding(&["lo".to_owned()]).expect("forwards");
         assert!(!forward.repair().expect("intact"));
-        let shown = listed();
+        let rejected = ranges(&["192.0.2.100:30000-39999", "192.0.2.11:8080", "192.0.2.12:30000-39999"]);
+        let mut rejector = Rejector::open().expect("nf_tables");
+        rejector.set(&Rejected::from([(rejected[0], rejected[1..].iter().copied().collect())])).expect("set");
+        let shown = listed().replace("{ ", "").replace(" }", "");
         for line in [
-            "192.0.2.100 . tcp . 30000-39999 : goto clients_web_tcp",
-            "2001:db8::100 . udp . 30000-39999 : goto clients_web_udp",
-            "192.0.2.12 . tcp . 30000-44999",
-            "192.0.2.102 . tcp . 1-65535",
+            "192.0.2.100 tcp dport 30000-39999 goto clients_web_tcp",
+            "2001:db8::100 udp dport 30000-39999 goto clients_web_udp",
+            "192.0.2.12 tcp dport 35000-44999 goto out_to_servers",
+            "ct original proto-dst 30000-39999",
+            "192.0.2.102 tcp dport 1-65535",
         ] {
             assert!(shown.contains(line), "{line}\n{shown}");
         }
-        load_again(&shown);
+        load_again(&listed());
     });
 }
 
