@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use cygnet_lab::pair::{BALANCERS, CLIENT, SERVERS, SERVICE, VIP};
-use cygnet_lab::peers::cygnet::{self, ClusterSettings, LIMIT};
+use cygnet_lab::backend::Backend;
+use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, SERVICE, VIP};
+use cygnet_lab::peers::cygnet::{self, ClusterSettings, LIMIT, NodeSettings};
 use cygnet_lab::probe::ask;
 use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::scenario::CygnetPair;
@@ -18,6 +19,8 @@ use cygnet_lab::{command, enter, inside};
 const GUESSER: &str = "192.0.2.10";
 const SECOND: &str = "10.128.0.2";
 const THIRD: &str = "10.128.0.3";
+/// A server in the network of the virtual address, to which the kernel can forward.
+const FRONT_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 9)), 8080);
 
 /// Runs a command that must end with `code`, and returns its output.
 fn run(node: &str, line: &str, code: i32) -> Result<String> {
@@ -125,17 +128,15 @@ fn session(target: SocketAddr) -> Result<BufReader<TcpStream>> {
 fn bans_reach_the_kernel_and_old_processes_and_keep_to_their_limits() -> Result<()> {
     enter::lab(|| {
         let forwarded = SocketAddr::new(VIP, 82);
+        let pair = Pair::build()?;
+        let _server = Backend::start("watch", FRONT_SERVER)?;
         let more = format!(
-            "[[service]]\nname = \"kernel\"\nlisten = [\"{forwarded}\"]\nforward = \"kernel\"\nservers = [\"{}\"]\n\
+            "[[service]]\nname = \"kernel\"\nlisten = [\"{forwarded}\"]\nforward = \"kernel\"\nservers = [\"{FRONT_SERVER}\"]\n\
              [[service]]\nname = \"cdn\"\nlisten = [\"{VIP}:81\"]\nrule = [{{ respond = 200 }}]\n\
-             http = {{ balance = \"request\", trusted_proxies = [\"203.0.113.0/24\"] }}\n",
-            SERVERS[0].1
+             http = {{ balance = \"request\", trusted_proxies = [\"203.0.113.0/24\"] }}\n"
         );
         let settings = ClusterSettings { more, ..ClusterSettings::default() };
-        let all = CygnetPair::start(&settings)?;
-        for (server, _) in SERVERS {
-            all.pair.lab.ip(server, &format!("route add {VIP} via 10.1.0.1"))?;
-        }
+        let all = CygnetPair::start_on(pair, &NodeSettings::pair(), &settings)?;
         for (network, owner) in [("192.0.2.2", "node lb2"), ("203.0.0.0/16", "trusted proxy of service cdn")]
         {
             let refused = run("lb1", &format!("ban add {SECOND} {network}"), 6)?;
@@ -181,9 +182,10 @@ fn bans_reach_the_kernel_and_old_processes_and_keep_to_their_limits() -> Result<
 #[test]
 fn a_kernel_that_refuses_the_bans_is_reported_until_it_takes_them() -> Result<()> {
     enter::lab(|| {
-        let servers = SERVERS.iter().map(|(_, address)| address.parse()).collect::<Result<_, _>>()?;
-        let all =
-            CygnetPair::start(&ClusterSettings { forward: Some(servers), ..ClusterSettings::default() })?;
+        let pair = Pair::build()?;
+        let _server = Backend::start("watch", FRONT_SERVER)?;
+        let settings = ClusterSettings { forward: Some(vec![FRONT_SERVER]), ..ClusterSettings::default() };
+        let all = CygnetPair::start_on(pair, &NodeSettings::pair(), &settings)?;
         cygnet_lab::net::nft("lb2", "add table ip cygnet_bans")?;
         let added = run("lb1", &format!("ban add {SECOND}"), 4)?;
         ensure!(added.contains("lb2 does not confirm") && added.contains("another program"), "{added}");

@@ -209,7 +209,7 @@ fn a_client_keeps_its_server_on_all_ports_whatever_happens_to_the_nodes() -> Res
         nodes[0].json(&["upgrade"])?;
         ensure!(requests(&sessions)? == served && all_servers_of_clients()? == servers, "after an upgrade");
         wait_until_well(&nodes[0])?;
-        nodes[0].json(&["switchover"])?;
+        nodes[0].json(&["switchover", "--yes"])?;
         ensure!(requests(&sessions)? == served && all_servers_of_clients()? == servers, "after a switchover");
 
         let [tcp, udp, proxied] = sessions;
@@ -231,7 +231,7 @@ fn connections_to_data_ports_count_for_their_server_and_end_with_it() -> Result<
         let listed =
             output(&nodes[0], &["connections", "list", "--service", "kernel-tcp", "--server", &server])?;
         ensure!(listed.contains("10.128.0.1:"), "{listed}");
-        nodes[0].json(&["server", "drain", "kernel-tcp", &server, "--move"])?;
+        nodes[0].json(&["server", "drain", &server, "--move"])?;
         let error = session.socket.read(&mut [0]).err().map(|error| error.kind());
         ensure!(error == Some(std::io::ErrorKind::ConnectionReset), "{error:?}");
         Ok(())
@@ -285,7 +285,7 @@ fn a_range_changes_between_the_proxy_and_the_kernel_without_losing_a_connection(
 #[test]
 fn all_nodes_of_a_spread_address_serve_a_range() -> Result<()> {
     enter::lab(|| {
-        let vip = "[[vip]]\nname = 'www'\naddress = '192.0.2.100'\nid = 51\nspread = true\n";
+        let vip = "[[vip]]\nname = 'www'\naddress = '192.0.2.100'\nid = 51\nspread = 'source-hash'\n";
         let (_pair, _nodes) = start(&format!("{vip}{}", proxied()), "")?;
         for kind in [Type::STREAM, Type::DGRAM] {
             until(LIMIT, "both nodes to serve", || {

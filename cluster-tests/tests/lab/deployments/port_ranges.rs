@@ -23,7 +23,7 @@ impl Deployed {
 
     fn switch_over(&self) -> Result<()> {
         self.wait_until_well()?;
-        self.nodes[0].json(&["switchover"])?;
+        self.nodes[0].json(&["switchover", "--yes"])?;
         ensure!(self.nodes[1].get("/v1/vips")?["vips"][0]["role"] == "active", "lb2 lacks the address");
         Ok(())
     }

@@ -95,13 +95,18 @@ fn a_wildcard_site_gets_no_requests_of_a_site_that_is_left_out() {
 
 #[test]
 fn a_rate_limit_does_not_lead_other_spellings_past_a_password() {
-    let (outcome, _) = import(
+    let (_, cluster) = import(
         "nginx.conf",
         "http { limit_req_zone $remote_addr zone=a:1m rate=9r/s; server { auth_basic a; auth_basic_user_file /users;
          location /hook/ { auth_basic off; limit_req zone=a; proxy_pass http://10.0.0.1; }
          location / { proxy_pass http://10.0.0.1; } } }",
     );
-    assert!(outcome.text("cluster.toml").unwrap().contains(r#"path_regex = "(?-i)^/hook/""#));
+    // A rule with a limit of its own would ignore the case of its path.
+    let site = &cluster.services[0];
+    assert!(
+        site.rules.iter().all(|rule| rule.request_rate.is_none()) && site.policies[0].request_rate.is_some()
+    );
+    assert!(site.rules.last().unwrap().basic_auth.is_some());
 }
 
 #[test]
@@ -115,7 +120,8 @@ fn requests_that_nginx_reads_otherwise_are_refused_or_reported() {
            listen 80; server_name ""; return 403; } server { listen 127.0.0.2:80; deny all; } }"#,
     );
     let statuses: Vec<_> = cluster.services[0].rules.iter().filter_map(|rule| rule.respond).collect();
-    assert_eq!(statuses[..3], [405, 400, 421]);
+    assert_eq!(statuses[..2], [400, 421]);
+    assert!(cluster.services[0].http.as_ref().unwrap().refuse_trace);
     assert_eq!(messages(&outcome, Severity::Open).len(), 2, "{:?}", outcome.notes);
 }
 

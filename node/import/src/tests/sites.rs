@@ -29,9 +29,10 @@ fn a_guarded_index_is_served_neither_for_its_directory_nor_as_a_fallback() {
             [("auth_basic a; auth_basic_user_file /users;", false), ("PASS", false), ("expires -1;", true)]
         {
             let rules = rules(&format!(
-                "root /srv; location {location} {{ {body} }} location / {{ try_files $uri /index.html; }}"
+                "root /srv; location {location} {{ {body} }} location / {{ try_files $uri $uri/ /index.html; }}"
             ));
-            assert_eq!(rules.iter().any(|rule| rule.fallback.is_some()), is_served, "{location} {body}");
+            let has_fallback = |rule: &Rule| rule.try_files.iter().any(|name| name.suffix().is_none());
+            assert_eq!(rules.iter().any(has_fallback), is_served, "{location} {body}");
             assert_eq!(rules.iter().all(|rule| rule.respond != Some(403)), is_served, "{location} {body}");
         }
     }
@@ -106,7 +107,7 @@ fn each_site_has_a_line_and_the_worst_comes_first() {
         lines,
         [
             "c.test: every request gets 403",
-            "d.test: some requests fail",
+            "d.test: needs FastCGI; some requests fail",
             "b.test: loses 1 directive",
             "a.test: works"
         ]
@@ -203,8 +204,8 @@ fn a_rewrite_can_move_a_capture_into_the_query() {
 fn an_application_keeps_its_directories_and_its_scripts_stay_compressed() {
     let servers = "server { root /srv; gzip on; gzip_types application/javascript; location / { try_files $uri @a; } location @a { PASS } }";
     let (outcome, cluster) = nginx(servers);
-    let directories = cluster.services[0].rules.iter().find(|rule| rule.forwards()).unwrap();
-    assert!(directories.files.is_none() && directories.when.has_path());
+    assert!(cluster.services[0].rules[0].forwards());
+    assert!(outcome.text("cluster.toml").unwrap().contains(r#"try_files = ["{path}"]"#));
     assert!(outcome.text("cluster.toml").unwrap().contains("text/javascript"));
 }
 

@@ -242,7 +242,8 @@ fn failed_requests_take_a_server_out_as_the_upstream_says() {
     };
     assert_eq!(passive("server 10.0.0.1; server 10.0.0.2;", ""), (1, 10, vec![], 0));
     let with_backup = "server 10.0.0.1 max_fails=3 fail_timeout=30s; server 10.0.0.2 backup;";
-    assert_eq!(passive(with_backup, "proxy_next_upstream error http_404 http_502;"), (3, 30, vec![502], 0));
+    // No request is repeated at a backup, which is a loss.
+    assert_eq!(passive(with_backup, "proxy_next_upstream error http_404 http_502;"), (3, 30, vec![502], 1));
     assert_eq!(passive("server 10.0.0.1 max_fails=3; server 10.0.0.2;", ""), (1, 10, vec![], 1));
 }
 
@@ -301,11 +302,25 @@ fn losses(outcome: &Outcome) -> Vec<String> {
 }
 
 #[test]
+fn a_rate_keeps_its_status_unless_its_site_has_another() {
+    let limited = |first: &str, second: &str| {
+        let (outcome, cluster) = import(&format!(
+            "limit_req_zone $remote_addr zone=z:1m rate=1r/s;
+             server {{ limit_req zone=z; location /a {{ {first} proxy_pass http://10.0.0.1; }}
+                       location / {{ {second} proxy_pass http://10.0.0.1; }} }}"
+        ));
+        (cluster.services[0].http.as_ref().unwrap().rate_status, losses(&outcome).len())
+    };
+    assert_eq!(limited("", ""), (503, 0));
+    assert_eq!(limited("limit_req_status 429;", "limit_req_status 429;"), (429, 0));
+    assert_eq!(limited("limit_req_status 429;", ""), (429, 1));
+}
+
+#[test]
 fn a_directive_that_gives_another_status_or_header_is_lost() {
     for (directives, lost) in [
         ("location /a { return 444; }", "return 444"),
         ("location /a { stub_status; }", "stub_status"),
-        ("limit_req_status 503;", "limit_req_status"),
         ("error_page 497 https://$host;", "error_page"),
         ("rewrite ^/a$ /b?c=1 permanent;", "rewrite"),
         ("if ($request_uri ~ ^/a$) { return 410; }", "if"),
