@@ -196,8 +196,10 @@ fn a_kernel_that_refuses_the_bans_is_reported_until_it_takes_them() -> Result<()
             })?;
         }
         cygnet_lab::net::nft("lb2", "delete table ip cygnet_bans")?;
-        all.redundant()?;
-        cygnet_lab::net::nft("lb2", &format!("get element ip cygnet_bans banned_ip_32 {{ {SECOND} }}"))
-            .map(drop)
+        let lookup = format!("get element ip cygnet_bans banned_ip_32 {{ {SECOND} }}");
+        until(LIMIT, "the ban in the kernel", || Ok(cygnet_lab::net::nft("lb2", &lookup).ok()))?;
+        until(LIMIT, "the fault to end", || {
+            Ok(all.node("lb1")?.command(&["status", "--check"])?.status.success().then_some(()))
+        })
     })
 }

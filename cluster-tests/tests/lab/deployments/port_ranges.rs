@@ -16,8 +16,9 @@ const TURNSERVER: &str = include_str!("../../../../examples/turn/turnserver.conf
 
 impl Deployed {
     fn wait_until_well(&self) -> Result<()> {
-        until(LIMIT, "the pair to be well", || {
-            Ok(self.nodes[0].command(&["status", "--check"])?.status.success().then_some(()))
+        until(LIMIT, "the pair to be well, and lb1 active", || {
+            let is_active = self.nodes[0].get("/v1/vips")?["vips"][0]["role"] == "active";
+            Ok((is_active && self.nodes[0].command(&["status", "--check"])?.status.success()).then_some(()))
         })
     }
 

@@ -119,7 +119,7 @@ impl Enforcer {
 
     async fn enforce_in_kernel(&self, progress: &mut Progress) -> Result<(), String> {
         // The rules come first, or the clients could connect again.
-        forward::bans::wait_for_rules(&self.forward, &progress.list).await?;
+        forward::bans::wait_for_rules(&self.node, &self.forward, &progress.list).await?;
         if progress.must_close_forwarded {
             block_in_place(|| forward::bans::close(&self.node, &self.forward, &progress.list)).map_err(
                 |error| format!("the kernel does not end the connections that it forwards: {error}"),

@@ -90,7 +90,13 @@ fn ports_of(plan: &Plan) -> Vec<ServicePorts> {
 }
 
 /// Waits until the kernel has `list`, which the workers have got already.
-pub(crate) async fn wait_for_rules(state: &ForwardState, list: &Arc<BanList>) -> Result<(), String> {
+pub(crate) async fn wait_for_rules(
+    node: &NodeContext,
+    state: &ForwardState,
+    list: &Arc<BanList>,
+) -> Result<(), String> {
+    // A process that has just started or taken over does not know its forwarded services yet.
+    state.wait_for_rules(node).await;
     if state.services.borrow().listen.is_empty() {
         return Ok(());
     }
