@@ -313,6 +313,7 @@ pub struct Draft {
     file_paths: HashMap<(Vec<u8>, bool), String>,
     /// The files that each node must read itself, because a deployment replaces them.
     pub(crate) local_files: HashSet<String>,
+    pub(crate) counters: crate::counters::Counters,
     /// Whether the services and sites of each source file get a file of their own.
     pub(crate) is_split: bool,
     pub(crate) steps: Vec<String>,

@@ -6,6 +6,7 @@
 //! This crate reads files, but writes none and runs nothing.
 
 mod certificates;
+mod counters;
 mod defaults;
 mod discover;
 pub mod draft;

@@ -40,9 +40,9 @@ pub(super) fn for_clients(
             context.notes.different(statement.directive, "all clients get the first certificate");
         }
     }
-    context
-        .draft
-        .step("Make the certificates and keys in cluster.toml readable for the user cygnet on each node.");
+    context.draft.step(
+        "Make the certificates and keys that the result names readable for the user cygnet on each node.",
+    );
     let notes = &mut context.notes;
     add_versions(scope, &mut tls, notes);
     // nginx 1.22 negotiates the version before it selects the server.

@@ -12,7 +12,7 @@ use super::scope::Scope;
 use super::tree::Statement;
 use super::values::{self, HOUR, MINUTE, MONTH};
 use super::{catalog, check, tls};
-use crate::{Context, Directive, Names, Notes, Table};
+use crate::{Context, Directive, Names, Notes, Severity, Table};
 
 /// The time in which the failed connects of one client take the regular servers out, so that it gets a backup.
 const BACKUP_RETRY: Duration = Duration::from_secs(2);
@@ -420,7 +420,16 @@ fn limit_tries(service: &mut Table, tries: &Statement, notes: &mut Notes) {
         Ok(limit) if limit == 0 || count_servers(service).is_some_and(|count| count <= limit) => {
             notes.translated(tries.directive);
         }
-        _ => notes.different(tries.directive, "each server is tried once"),
+        _ => {
+            let repeats_statuses =
+                service.table_mut("http").is_some_and(|it| it.get("retry_statuses").is_some());
+            let severity = if repeats_statuses { Severity::Lost } else { Severity::Different };
+            notes.remark(
+                tries.directive,
+                severity,
+                "a request can go to more servers than this, but to each only once",
+            );
+        }
     }
 }
 

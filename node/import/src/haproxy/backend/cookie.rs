@@ -105,7 +105,12 @@ fn report_values(cx: &mut Translation<'_>, servers: &[Server<'_>]) {
     let mut values = HashSet::new();
     for server in servers {
         let consequence = match server.options.value("cookie") {
-            Some(value) if values.insert(value) => continue,
+            Some(value) if values.insert(value) => {
+                if !server.options.has("backup") {
+                    continue;
+                }
+                "the clients of this backup leave it when the other servers are back, and lose their sessions"
+            }
             Some(_) => {
                 "the server has a cookie value of its own, so it does not inherit the clients of its twin"
             }

@@ -27,7 +27,7 @@ pub(super) fn add(cx: &mut Translation<'_>, options: &Options<'_>, is_for_sites:
     set(cx, default, tls);
     if is_for_sites {
         return cx.draft.step(
-            "Make the certificates and keys in cluster.toml readable for the user cygnet on each node.",
+            "Make the certificates and keys that the result names readable for the user cygnet on each node.",
         );
     }
     cx.draft.step(format!("Make {default} readable for the user cygnet on each node."));

@@ -139,6 +139,10 @@ fn name_entries<'a>(
             let decision = rules_of(cx, steps, frontend.head.id);
             entry.compiled.rules = decision.rules;
             entry.compiled.policies = decision.policies;
+            // A port that only redirects has nothing to protect.
+            for (table, limits) in entry.compiled.rate_tables.iter().filter(|_| entry.forwards()) {
+                cx.draft.counters.add(table, limits.clone());
+            }
             entries.push(entry);
         }
     }

@@ -34,6 +34,8 @@ pub(crate) struct Compiled {
     pub(crate) rules: Vec<Rule>,
     pub(crate) policies: Vec<Policy>,
     pub(crate) client_rate: Option<Setting<String>>,
+    /// The lines that limit a rate, by their stick table.
+    pub(crate) rate_tables: BTreeMap<String, Vec<Directive>>,
     /// The status of the requests beyond a rate.
     pub(crate) rate_status: Option<Setting<u16>>,
     /// The clients that send a PROXY header.
@@ -535,6 +537,10 @@ impl<'a> Builder<'a, '_> {
                     "only the requests that the rule lets pass count, and the rate recovers steadily",
                 );
                 self.set_rate_status(refusal, id);
+                if limit.counts_more_than(&rest) {
+                    self.cx.notes.open(id, "only the requests that meet the rest of this condition count; give `track-sc` the same one");
+                }
+                self.compiled.rate_tables.entry(limit.table).or_default().push(id);
                 self.add(
                     Condition(vec![rest]).and(&limit.condition),
                     Action::LimitRate(limit.rate),
@@ -551,6 +557,10 @@ impl<'a> Builder<'a, '_> {
                     id,
                     "the rate applies to all clients of the service, and refused connections do not count",
                 );
+                if self.scope.is_http && !matches!(refusal, End::Respond { status: 429, .. }) {
+                    self.cx.notes.lost(id, "a connection beyond the rate gets status 429");
+                }
+                self.compiled.rate_tables.entry(limit.table).or_default().push(id);
                 self.compiled.client_rate = Some((limit.rate, id));
             }
             _ => {

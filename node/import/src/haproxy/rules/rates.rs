@@ -1,8 +1,10 @@
 //! Translates limits on the counters of stick tables.
 
 use super::Scope;
+use super::acl::Atom;
 use super::actions::Clause;
-use super::condition::Condition;
+use super::condition::{Condition, Term};
+use super::predicate::Field;
 use crate::Directive;
 
 use crate::haproxy::translation::Translation;
@@ -36,6 +38,7 @@ impl Tracker {
 /// A rate for each client.
 pub(super) struct Limit {
     pub(super) rate: String,
+    pub(super) table: String,
     pub(super) counts_requests: bool,
     /// The requests that are counted.
     pub(super) condition: Condition,
@@ -73,5 +76,24 @@ pub(super) fn limit(
         cx.notes.translated(source);
     }
     let rate = format!("{count}/{seconds}s");
-    Some(Limit { rate, counts_requests: kind == "http_req_rate", condition: tracker.condition.clone() })
+    Some(Limit {
+        rate,
+        table: tracker.table.clone(),
+        counts_requests: kind == "http_req_rate",
+        condition: tracker.condition.clone(),
+    })
+}
+
+impl Limit {
+    /// Whether a rule with these further conditions leaves out requests of a client that the table counts.
+    pub(super) fn counts_more_than(&self, conditions: &Term) -> bool {
+        let is_counted = |(atom, is_negated): &(Atom, bool)| {
+            let is_same =
+                |(other, negated): &(Atom, bool)| other.test() == atom.test() && negated == is_negated;
+            self.condition.0.iter().all(|term| term.iter().any(is_same))
+        };
+        let mut of_requests =
+            conditions.iter().filter(|(atom, _)| atom.test().is_some_and(|it| it.field != Field::Client));
+        !of_requests.all(is_counted)
+    }
 }

@@ -146,6 +146,22 @@ fn another_status_server_or_header_is_a_loss() {
         ("cookie SRV insert attr Max-Age=60", "`Max-Age`"),
         ("cookie SRV insert\n server c 10.0.0.3:80 backup", "also binds clients"),
         ("cookie SRV insert\n http-request deny if { req.cook(SRV) a }", "a rule reads this cookie"),
+        ("cookie SRV insert\n server c 10.0.0.3:80 backup cookie c", "leave it when"),
+        (
+            &format!("{rate}\n http-request deny if {{ path /a }} {{ sc_http_req_rate(0) gt 5 }}"),
+            "the same one",
+        ),
+        (
+            &format!(
+                "{rate}\n bind :443 ssl crt /a.pem\n http-request deny if {{ sc_http_req_rate(0) gt 5 }}"
+            ),
+            "becomes 2 counters",
+        ),
+        (
+            "stick-table type ip size 1k store conn_rate(1m)\n tcp-request connection track-sc0 src
+             tcp-request connection reject if { sc0_conn_rate gt 3 }",
+            "gets status 429",
+        ),
         ("cookie JSESSIONID prefix", "a cookie of its own"),
         ("retry-on 503\n option redispatch", "POST and PATCH"),
         ("retry-on response-timeout", "after a timeout"),

@@ -58,7 +58,7 @@ pub(super) fn rates(scope: &Scope<'_>, notes: &mut Notes) -> Vec<Effect> {
         };
         zone.args.ignore(&["sync"]);
         notes.translated(zone.directive);
-        notes.different(limit.directive, "each site counts its own requests");
+        notes.translated(limit.directive);
         let (at_once, max_delay) = bucket.split();
         let admitted = u128::from(at_once) + max_delay.as_nanos() / bucket.interval.as_nanos();
         // nginx admits these further requests too, if the burst takes a moment.

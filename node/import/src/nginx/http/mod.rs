@@ -41,7 +41,7 @@ const DIFFERENCES: [(Severity, &str); 7] = [
         Minor,
         "servers get HTTP/1.1 on kept connections, and WebSocket upgrades; responses have no `Server` header",
     ),
-    (Minor, "clients get status 503 instead of 502 while no server accepts connections"),
+    (Different, "clients get status 503 instead of 502 while no server accepts connections"),
     (Minor, "a body that is too large gets status 413 only where the request would reach a server"),
     (
         Minor,

@@ -3,16 +3,22 @@
 use std::path::Path;
 
 use super::auth;
+use super::conditions::Conditions;
+use super::locations::{self, Kind, Route};
+use super::proxy::PASSES;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
-use crate::{Context, Severity, Value};
+use crate::{Context, Directive, Notes, Severity, Value};
 
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// nginx's prefix, whose files go with its package.
 const STOCK_DIRECTORY: &str = "/usr/share/nginx";
 
 /// The value of `pages` for a server. Only nginx's own pages are copied: a deployment may replace any other.
-pub(super) fn pages(scope: &Scope<'_>, context: &mut Context) -> Option<Value> {
+pub(super) fn pages<'a>(server: &'a Statement, scope: &Scope<'a>, context: &mut Context) -> Option<Value> {
+    scope.get("error_page")?;
+    let routes = locations::routes(server, scope, &Conditions::default());
+    let mut of_bad_gateway = None;
     let mut pages: Vec<(u16, String)> = Vec::new();
     let mut has_auth = scope.enabled("auth_request").is_some();
     scope.own().walk(&mut |statement| has_auth |= statement.name == "auth_request");
@@ -32,21 +38,92 @@ pub(super) fn pages(scope: &Scope<'_>, context: &mut Context) -> Option<Value> {
         }
         let statuses: Option<Vec<u16>> =
             statuses.iter().map(|it| it.parse().ok().filter(|it| (400..600).contains(it))).collect();
-        let Some((statuses, path)) = statuses.zip(file(uri, scope)) else {
+        let Some((mut statuses, path)) = statuses.zip(file(uri, scope)) else {
             context
                 .notes
                 .lost(statement.directive, "errors keep their status, and lead to no other location");
             continue;
         };
-        if let Some(path) = page(statement, path, context) {
+        statuses.retain(|status| compare_locations((statement, uri), *status, &routes, &mut context.notes));
+        if statuses.contains(&502) {
+            of_bad_gateway = Some(statement.directive);
+        }
+        if !statuses.is_empty()
+            && let Some(path) = page(statement, path, context)
+        {
             pages.extend(statuses.into_iter().map(|status| (status, path.clone())));
         }
     }
     // Without a reachable server, Cygnet responds with 503 where nginx has 502.
     let page = |wanted| pages.iter().find(|(status, _)| *status == wanted).map(|(_, path)| path.clone());
+    if let Some(source) = of_bad_gateway.filter(|_| page(503).is_some_and(|own| page(502) != Some(own))) {
+        context
+            .notes
+            .lost(source, "while no server accepts connections, clients get the page for 503 instead");
+    }
     pages.extend(page(502).filter(|_| page(503).is_none()).map(|path| (503, path)));
     (!pages.is_empty())
         .then(|| Value::map(pages.into_iter().map(|(status, path)| (status.to_string(), path))))
+}
+
+/// nginx sends a page from its own location, and Cygnet from the one that has failed. Reports what that changes, and
+/// returns whether the page may be sent.
+fn compare_locations(
+    (page, uri): (&Statement, &str),
+    status: u16,
+    routes: &[Route<'_>],
+    notes: &mut Notes,
+) -> bool {
+    let Some(own) = routes.iter().find(|route| route.when.matches_path(uri)) else { return true };
+    let can_fail = |route: &&Route<'_>| {
+        let has_servers = !route.scope.own().any_of(&PASSES).is_empty();
+        route.is_simple()
+            && route.scope.get("internal").is_none()
+            && match status {
+                404 => !has_servers,
+                500.. => has_servers,
+                _ => true,
+            }
+    };
+    let mut failing = routes.iter().filter(can_fail);
+    let guards = guards_of(&own.scope);
+    if !guards.is_empty() && matches!(status, 401 | 403) {
+        notes.different(
+            page.directive,
+            "a refused client may not have this page either, and gets Cygnet's text",
+        );
+        return false;
+    }
+    if !guards.is_empty() && failing.clone().any(|route| guards_of(&route.scope) != guards) {
+        notes.lost(
+            page.directive,
+            "the page has access rules that other locations lack, so errors have Cygnet's text",
+        );
+        return false;
+    }
+    if failing.any(|route| error_headers(&route.scope) != error_headers(&own.scope)) {
+        notes.lost(
+            page.directive,
+            "the page gets the `always` headers of the location that has failed, instead of its own",
+        );
+    }
+    true
+}
+
+/// The directives that keep clients out of a location.
+fn guards_of(scope: &Scope<'_>) -> Vec<Directive> {
+    let mut guards = scope.all(&["allow", "deny"]);
+    if guards.first().is_some_and(|it| it.name == "allow" && it.args.peek() == ["all"]) {
+        guards.clear();
+    }
+    guards.retain(|it| it.name == "deny");
+    guards.extend(["auth_basic", "auth_request"].into_iter().filter_map(|name| scope.enabled(name)));
+    guards.iter().map(|it| it.directive).collect()
+}
+
+fn error_headers<'a>(scope: &Scope<'a>) -> Vec<&'a [String]> {
+    let headers = scope.all(&["add_header"]).into_iter().map(|it| it.args.peek());
+    headers.filter(|words| words.last().is_some_and(|last| last == "always")).collect()
 }
 
 /// The path by which Cygnet finds the page of an `error_page`.
@@ -87,12 +164,14 @@ pub(super) fn is_stock_page(path: &str, scope: &Scope<'_>) -> bool {
     root.starts_with(STOCK_DIRECTORY) && scope.all(&["error_page"]).iter().any(names_it)
 }
 
-/// Whether the file of an `error_page` is at or below a path.
-pub(super) fn has_page(path: &str, scope: &Scope<'_>) -> bool {
-    scope
-        .all(&["error_page"])
-        .iter()
-        .any(|page| page.args.peek().last().is_some_and(|uri| uri.starts_with(path)))
+/// Whether a location has the file of an `error_page`, where the importer looks for it.
+pub(super) fn has_page(location: &Route<'_>) -> bool {
+    let has_root = !location.scope.own().any_of(&["root", "alias"]).is_empty();
+    let mut uris = location.scope.all(&["error_page"]).into_iter().filter_map(|page| page.args.peek().last());
+    uris.any(|uri| match location.kind {
+        Kind::Literal(path) => uri.starts_with(path),
+        _ => !has_root && location.when.matches_path(uri),
+    })
 }
 
 /// The file that the server has for a URI, in an exact location or below its own `root`.

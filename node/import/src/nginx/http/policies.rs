@@ -90,17 +90,28 @@ impl Effect {
         with_exceptions(Table::default(), exceptions)
     }
 
+    /// Whether a rule has the effect, and so has the next one that would get its requests. One policy then serves both.
+    fn is_nested(&self, rules: &[Rule], position: usize) -> bool {
+        let rule = &rules[position];
+        let later = rules[position + 1..].iter();
+        let mut next =
+            later.filter(|other| !self.is_moot_for(&other.action) && other.when.overlaps(&rule.when));
+        self.applies_to(&rule.action)
+            && next.next().is_some_and(|next| self.applies_to(&next.action) && next.when.covers(&rule.when))
+    }
+
     /// Conditions for each rule that has the effect, of which a request meets at most one set.
     fn rule_by_rule(&self, rules: &[Rule]) -> Option<Vec<Table>> {
         let mut selectors = Vec::new();
+        let is_skipped: Vec<bool> = (0..rules.len())
+            .map(|at| self.is_moot_for(&rules[at].action) || self.is_nested(rules, at))
+            .collect();
         for (position, rule) in rules.iter().enumerate() {
-            if !self.applies_to(&rule.action) || self.is_moot_for(&rule.action) {
+            if !self.applies_to(&rule.action) || is_skipped[position] {
                 continue;
             }
-            let earlier = rules[..position]
-                .iter()
-                .filter(|other| !self.is_moot_for(&other.action) && other.when.overlaps(&rule.when));
-            let exceptions = earlier.map(|other| self.exception(other)).collect::<Option<_>>()?;
+            let earlier = (0..position).filter(|at| !is_skipped[*at] && rules[*at].when.overlaps(&rule.when));
+            let exceptions = earlier.map(|at| self.exception(&rules[at])).collect::<Option<_>>()?;
             selectors.push(with_exceptions(selector(rule)?, exceptions)?);
         }
         Some(joined(&selectors).map_or(selectors, |one| vec![one]))
@@ -147,7 +158,7 @@ impl Effect {
                         notes.open(self.sources[0], "only the first limit of this location applies");
                     } else {
                         action.set(key, rate.clone());
-                        notes.different(self.sources[0], "each rule counts its own requests, in a window");
+                        notes.different(self.sources[0], "the requests are counted in a window");
                     }
                 }
             }
@@ -155,18 +166,28 @@ impl Effect {
     }
 }
 
-/// Takes the effects out of the rules, and returns their policies.
-pub(super) fn extract(rules: &mut Vec<Rule>, notes: &mut Notes) -> Vec<Table> {
+/// The policies of a site.
+pub(super) struct Extracted {
+    pub(super) policies: Vec<Table>,
+    /// For each counter of the site, the zone that it stands for, and its `limit_req` lines.
+    pub(super) counters: Vec<(String, Vec<Directive>)>,
+}
+
+/// Takes the effects out of the rules.
+pub(super) fn extract(rules: &mut Vec<Rule>, notes: &mut Notes) -> Extracted {
     let mut policies = Vec::new();
+    let mut counters = Vec::new();
     for effect in effects(rules) {
         let selectors = effect.selectors(rules).filter(|all| policies.len() + all.len() <= POLICIES_MAX);
+        if let Kind::Rate { zone, .. } = &effect.kind {
+            let limited = rules.iter().filter(|it| effect.applies_to(&it.action) && it.action.serves());
+            let count = selectors.as_ref().map_or_else(|| limited.count(), Vec::len);
+            counters.extend(std::iter::repeat_n((zone.clone(), effect.sources.clone()), count));
+        }
         let Some(selectors) = selectors else {
             effect.leave_to_rules(rules, notes);
             continue;
         };
-        if selectors.len() > 1 && matches!(effect.kind, Kind::Rate { .. }) {
-            notes.different(effect.sources[0], "each policy counts its own requests");
-        }
         effect.relieve(rules);
         for mut policy in selectors {
             policy.sources.clone_from(&effect.sources);
@@ -181,7 +202,7 @@ pub(super) fn extract(rules: &mut Vec<Rule>, notes: &mut Notes) -> Vec<Table> {
         rule.action.enforces = None;
     }
     *rules = rules::merge(std::mem::take(rules));
-    policies
+    Extracted { policies, counters }
 }
 
 /// The distinct effects, each with all its sources. Access lists come first, because their rules would need exceptions.

@@ -7,6 +7,7 @@ use cygnet_config::SITE_NAMES_MAX;
 
 use super::conditions::{Conditions, Test};
 use super::patterns::PathTest;
+use super::policies::Extracted;
 use super::ports::{Port, Server};
 use super::proxy::Pools;
 use super::rules::{Action, Rule};
@@ -53,7 +54,8 @@ pub(super) fn add_frontends<'a>(
         };
         for names in names.chunks(SITE_NAMES_MAX) {
             let mut settings = settings.clone();
-            let (rules, policies) = site_rules(port, server, names, &mut settings, pools, survey, context);
+            let (rules, Extracted { policies, counters }) =
+                site_rules(port, server, names, &mut settings, pools, survey, context);
             sites.push(Frontend {
                 names: names.to_vec(),
                 addresses: port.addresses.clone(),
@@ -61,6 +63,7 @@ pub(super) fn add_frontends<'a>(
                 settings,
                 rules,
                 policies,
+                counters,
                 restricts_access: server.restricts_access(),
                 gates: server.gates(),
                 related: server.statements().iter().map(|it| it.directive).collect(),
@@ -120,7 +123,7 @@ fn site_rules<'a>(
     pools: &mut Pools<'a>,
     survey: &mut Survey,
     context: &mut Context,
-) -> (Vec<Rule>, Vec<Table>) {
+) -> (Vec<Rule>, Extracted) {
     let server_name = server.statement.block.named("server_name").next().map_or("", |names| names.arg(0));
     let constants = Constants {
         is_tls: port.is_tls,
@@ -234,7 +237,7 @@ fn settings(
         on => _ = http.set("merge_slashes", true, on.map(|it| it.directive)),
     }
     real_ip::add(port, server, &mut http, &mut context.notes);
-    if let Some(pages) = pages::pages(scope, context) {
+    if let Some(pages) = pages::pages(server.statement, scope, context) {
         http.set("pages", pages, None);
     }
     settings.set_table("http", http);

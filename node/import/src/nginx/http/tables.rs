@@ -35,6 +35,8 @@ pub(super) struct Frontend {
     pub(super) settings: Table,
     pub(super) rules: Vec<Rule>,
     pub(super) policies: Vec<Table>,
+    /// For each counter of a rate, its zone and its `limit_req` lines.
+    pub(super) counters: Vec<(String, Vec<Directive>)>,
     /// Whether the operator's own directives keep some requests out.
     pub(super) restricts_access: bool,
     pub(super) gates: Vec<Directive>,
@@ -69,6 +71,7 @@ pub(super) fn write(frontends: Vec<Frontend>, pools: Vec<Pool>, context: &mut Co
     let mut users = vec![Vec::new(); pools.len()];
     for (index, frontend) in frontends.iter().enumerate() {
         frontend.pools().for_each(|pool| users[pool].push(index));
+        frontend.counters.iter().for_each(|(zone, limits)| context.draft.counters.add(zone, limits.clone()));
     }
     let mut names: Vec<Option<String>> = vec![None; pools.len()];
     let site_names = site_names(&frontends, context);
@@ -159,6 +162,7 @@ fn frontend_table(
         restricts_access,
         gates,
         related,
+        ..
     } = frontend;
     let (mut table, mut http) = (Table::new(settings.sources.clone()), Table::new(None));
     table.gates = gates;

@@ -110,7 +110,7 @@ impl<'w, 'a> Writer<'w, 'a> {
             return;
         }
         if let Some(internal) = scope.get("internal") {
-            if matches!(route.kind, Kind::Literal(path) if pages::has_page(path, scope)) {
+            if pages::has_page(route) {
                 self.context.notes.translated(internal.directive);
             }
             if route.kind != Kind::Wider {

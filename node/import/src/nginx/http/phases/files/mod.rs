@@ -243,7 +243,7 @@ impl<'w, 'a> Writer<'w, 'a> {
             _ => None,
         };
         let Some((file, target)) = file.filter(|file| names::is_fixed(file)).zip(target) else {
-            let consequence = "the fallback is no file of this directory, so a missing file gets status 404";
+            let consequence = "the fallback is no file of this directory, or has other access rules, so a missing file gets status 404";
             self.context.notes.broken(try_files.directive, consequence);
             return None;
         };
@@ -344,6 +344,12 @@ impl<'w, 'a> Writer<'w, 'a> {
                 try_files.directive,
                 "the files get the headers of the named location instead of their own",
             );
+        }
+        if ["auth_basic", "auth_request"]
+            .iter()
+            .any(|it| scope.enabled(it).is_none() && of_named.enabled(it).is_some())
+        {
+            notes.broken(try_files.directive, "the files need the login of the named location too");
         }
         if scope.get("limit_req").is_none() && of_named.get("limit_req").is_some() {
             notes.lost(try_files.directive, "the files count against the `limit_req` of the named location");
