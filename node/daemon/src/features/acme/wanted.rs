@@ -203,3 +203,23 @@ pub(super) fn responders(cluster: &ClusterConfig) -> (bool, bool) {
         |service: &Service| is_on(service, 80) && service.http.as_ref().is_some_and(|http| !http.lenient);
     (cluster.services.iter().any(tls), cluster.services.iter().any(http))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_route_that_takes_all_validations_keeps_them_from_the_service() {
+        let responds = |route: &str| {
+            let text = format!(
+                "[[service]]\nname = 'front'\nlisten = ['192.0.2.1:443']\nservers = ['10.1.0.1:80']\n\
+                 tls = {{ certificate = '/a.pem', key = '/a.key' }}\nroute = [{{ {route}, service = 'other' }}]\n\
+                 [[service]]\nname = 'other'\nservers = ['10.1.0.2:443']"
+            );
+            responders(&cygnet_config::parse_cluster(&text, "c").unwrap()).0
+        };
+        assert!(responds("alpn = ['xmpp-client']"));
+        assert!(responds("alpn = ['acme-tls/1'], names = ['other.example.org']"));
+        assert!(!responds("alpn = ['acme-tls/1']"));
+    }
+}
