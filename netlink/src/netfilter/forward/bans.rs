@@ -36,6 +36,8 @@ pub(super) const BAN_TABLE: Table =
 const HOOK: Hook = Hook { kind: "filter", number: PREROUTING, priority: -345 };
 /// After `spread`, and before direct server return.
 const INGRESS_PRIORITY: i32 = -5;
+/// A transaction holds a lock for which changes of links and addresses wait, so a long list must not be one.
+const ELEMENTS_PER_TRANSACTION: usize = 512;
 const NFT_REJECT_TCP_RST: u32 = 1;
 
 /// Ports of a service that the kernel forwards.
@@ -106,11 +108,11 @@ impl BanRules {
         })
     }
 
-    /// Brings the tables up to date in one transaction, and repairs changes by other programs. Without bans or without
+    /// Brings the tables up to date, and repairs changes by other programs. Without bans or without
     /// ports there is no table.
     ///
     /// # Errors
-    /// The kernel's. The previous rules remain.
+    /// The kernel's. The tables may then lack some bans, until the next call.
     pub fn set(&mut self, settings: BanSettings<'_>) -> io::Result<()> {
         let is_same_list = Arc::ptr_eq(settings.banned, &self.banned);
         let prefixes = if is_same_list {
@@ -129,8 +131,12 @@ impl BanRules {
                 // No rule waits for its counters.
                 let _ = self.read_counters();
             }
-            self.replace_tables(&layout, settings.banned)?;
+            // After an error, no set counts as complete.
+            self.layout = Layout::default();
+            self.banned = Arc::default();
             self.counted.clear();
+            self.replace_tables(&layout)?;
+            self.change_elements(&layout, MessageType::NewElements, settings.banned)?;
         }
         self.layout = layout;
         self.banned = Arc::clone(settings.banned);
@@ -161,19 +167,28 @@ impl BanRules {
     }
 
     fn update_elements(&self, banned: &[IpNet]) -> io::Result<()> {
-        let mut batch = Batch::new(BAN_TABLE);
-        let empty = batch.sequence();
-        let removed = difference(&self.banned, banned);
-        let added = difference(banned, &self.banned);
-        for scope in self.layout.scopes() {
-            batch.within(Some(scope.table));
-            write_elements(&mut batch, scope.packets, MessageType::DeleteElements, &removed);
-            write_elements(&mut batch, scope.packets, MessageType::NewElements, &added);
-        }
-        if batch.sequence() > empty { self.kernel.apply(&batch.finish()) } else { Ok(()) }
+        self.change_elements(&self.layout, MessageType::NewElements, &difference(banned, &self.banned))?;
+        self.change_elements(&self.layout, MessageType::DeleteElements, &difference(&self.banned, banned))
     }
 
-    fn replace_tables(&self, layout: &Layout, banned: &[IpNet]) -> io::Result<()> {
+    fn change_elements(&self, layout: &Layout, change: MessageType, networks: &[IpNet]) -> io::Result<()> {
+        let scopes = layout.scopes();
+        for some in networks.chunks(ELEMENTS_PER_TRANSACTION) {
+            let mut batch = Batch::new(BAN_TABLE);
+            let empty = batch.sequence();
+            for scope in &scopes {
+                batch.within(Some(scope.table));
+                write_elements(&mut batch, scope.packets, change, some);
+            }
+            if batch.sequence() > empty {
+                self.kernel.apply(&batch.finish())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves the sets empty.
+    fn replace_tables(&self, layout: &Layout) -> io::Result<()> {
         let mut batch = Batch::new(BAN_TABLE);
         let empty = batch.sequence();
         self.kernel.marked()?.into_iter().for_each(|table| delete_table(&mut batch, table));
@@ -185,7 +200,6 @@ impl BanRules {
                 .or_insert_with(|| layout.write_table(&mut batch, scope.table));
             layout.write_refusals(&mut batch, scope);
             layout.write_lookups(&mut batch, scope, chains);
-            write_elements(&mut batch, scope.packets, MessageType::NewElements, banned);
         }
         if batch.sequence() > empty { self.kernel.apply(&batch.finish()) } else { Ok(()) }
     }

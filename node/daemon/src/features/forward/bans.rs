@@ -1,4 +1,4 @@
-//! Enforces the bans for the services that the kernel forwards. The task of `ruleset.rs` installs them before the rules
+//! Enforces the bans for the services that the kernel forwards. The task of `ruleset.rs` installs them with the rules
 //! of the services, so a node that starts takes no address without them.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -203,7 +203,6 @@ impl Ruleset {
                 (self.paths, self.installed) = (paths, None);
             }
         }
-        block_in_place(|| self.bans.update(handles, plan, &self.paths.interfaces, is_slow_poll));
         block_in_place(|| self.failures.read(handles, plan, &listen));
         let serving = self.serving(handles, plan).await;
         let failed = state.shared().problem.is_some();
@@ -214,6 +213,8 @@ impl Ruleset {
         } else if !failed {
             block_in_place(|| self.repair(handles, plan));
         }
+        // After a reload of the firewall, a long list of bans must not delay the rules that serve all other clients.
+        block_in_place(|| self.bans.update(handles, plan, &self.paths.interfaces, is_slow_poll));
         block_in_place(|| self.failures.end_flows(handles, plan, &listen, self.installed.as_ref()));
         if is_slow_poll {
             block_in_place(|| self.read_counters(handles, plan));
