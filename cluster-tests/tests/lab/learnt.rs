@@ -93,6 +93,7 @@ fn request_rate_counts_survive_a_failover_and_the_failback() -> Result<()> {
         };
         ensure!(served("/login", 2)? == 2);
         wait_for_report_on_lb2(&all, "the requests", |learnt| learnt["rates"].is_object())?;
+        all.node("lb2")?.json(&["status"])?;
         all.node_mut("lb1")?.kill()?;
         all.holder_is("lb2")?;
         let after = [served("/login", 1)?, served("/api", 9)?];

@@ -149,12 +149,7 @@ impl NodeContext {
         let (view, version) = (self.view(), self.running.borrow().version);
         let reports = view.peers.iter().filter_map(|peer| {
             let report = peer.report().filter(|report| report.config_version == version)?.clone();
-            Some(PeerReport {
-                id: peer.id,
-                node: peer.name.clone(),
-                age_ms: milliseconds(peer.report_age),
-                report,
-            })
+            Some(PeerReport { node: peer.name.clone(), age_ms: milliseconds(peer.report_age), report })
         });
         reports.collect()
     }
@@ -202,7 +197,6 @@ impl NodeContext {
 
 /// The status report of another node.
 pub(crate) struct PeerReport {
-    pub(crate) id: u64,
     pub(crate) node: String,
     pub(crate) age_ms: u64,
     pub(crate) report: NodeReport,

@@ -38,11 +38,11 @@ pub struct TrafficReport {
     pub clients: BTreeMap<String, BTreeMap<IpAddr, u16>>,
     /// The random id of the process that reports. Released versions have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub process: Option<u64>,
+    pub process: Option<String>,
     /// By process: the clients that have used the largest share of a `request_rate` in this one, and the counts of any
     /// rate limit in those that no longer report.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub rates: BTreeMap<u64, RateCounts>,
+    pub rates: BTreeMap<String, RateCounts>,
     /// The connections of services with limits, while the node has no share of a spread address.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub draining: ServerCounts,
@@ -70,7 +70,7 @@ mod tests {
         let clients = BTreeMap::from([("web".to_owned(), BTreeMap::from([(client, 5)]))]);
         let rest = TrafficReport { clients, ..TrafficReport::default() };
         let report = NodeReport {
-            traffic: TrafficReport { rates: BTreeMap::from([(7, requests)]), ..rest.clone() },
+            traffic: TrafficReport { rates: BTreeMap::from([("a".to_owned(), requests)]), ..rest.clone() },
             ..NodeReport::default()
         };
         assert_eq!(NodeReport::decode(&report.encode()).unwrap().traffic, rest);

@@ -165,7 +165,11 @@ fn refuse_protected(enforcer: &Enforcer, networks: &[IpNet]) -> ApiResult<()> {
     match networks.iter().find_map(|network| Some((network, protected.within(*network)?))) {
         Some((network, owner)) => {
             let what = format!("{network} cannot be banned, because it overlaps {owner}");
-            Err(ApiError::new(ErrorCode::Refused, what, "nothing was banned; name the client's own address"))
+            Err(ApiError::new(
+                ErrorCode::Refused,
+                what,
+                "nothing was banned; name only the client, with /128 for a single IPv6 address",
+            ))
         }
         None => Ok(()),
     }

@@ -28,15 +28,14 @@ const CLIENT_RATE_PREFIX: &str = "service ";
 
 /// What this process knows of the counts of others.
 pub(crate) struct SharedRates {
-    process: u64,
+    process: String,
     remote: Mutex<RemoteCounts>,
 }
 
 impl SharedRates {
     pub(crate) fn new() -> Self {
-        // Readers of JSON keep 53 bits of a number.
-        let process = random_id() >> 11;
-        Self { process, remote: Mutex::new(RemoteCounts::new(process)) }
+        let process = format!("{:016x}", random_id());
+        Self { remote: Mutex::new(RemoteCounts::new(process.clone())), process }
     }
 
     fn remote(&self) -> MutexGuard<'_, RemoteCounts> {
@@ -75,7 +74,7 @@ pub(crate) fn report(traffic: &Traffic, rates: &SharedRates, holds: bool) -> Tra
     }
     let own =
         plan.request_limits.busiest(now, RATE_COUNTS_REPORTED).into_iter().map(|(limit, client, usage)| {
-            (CountKey { process: rates.process, limit: limit.to_owned(), client }, usage)
+            (CountKey { process: rates.process.clone(), limit: limit.to_owned(), client }, usage)
         });
     for (key, usage) in own.chain(rates.remote().to_relay(now, RATE_COUNTS_REPORTED)) {
         let remaining_ms = u32::try_from(usage.remaining.as_millis()).unwrap_or(u32::MAX);
@@ -83,33 +82,40 @@ pub(crate) fn report(traffic: &Traffic, rates: &SharedRates, holds: bool) -> Tra
         clients.insert(key.client, (usage.count, remaining_ms));
     }
     if !report.is_empty() {
-        report.process = Some(rates.process);
+        report.process = Some(rates.process.clone());
     }
     report
 }
 
 /// The id of a report's process, and its counts.
-fn counts_in(peer: &PeerReport, plan: &Plan, now: Time) -> (u64, Vec<(CountKey, Usage)>) {
+fn counts_in(peer: &PeerReport, plan: &Plan, now: Time) -> (String, Vec<(CountKey, Usage)>) {
     let report = &peer.report.traffic;
     // Released versions name no process.
-    let reporter = report.process.unwrap_or(peer.id);
+    let reporter = report.process.as_ref().unwrap_or(&peer.node);
     let mut counts = Vec::new();
     for (service, clients) in &report.clients {
         let Some(rate) = plan.service(service).and_then(|it| it.settings.client_rate) else { continue };
         for (&client, &count) in clients {
-            let key = CountKey { process: reporter, limit: format!("{CLIENT_RATE_PREFIX}{service}"), client };
+            let key = CountKey {
+                process: reporter.clone(),
+                limit: format!("{CLIENT_RATE_PREFIX}{service}"),
+                client,
+            };
             counts.push((key, Usage::of_count(count, rate, now)));
         }
     }
-    for (&process, limits) in &report.rates {
+    for (process, limits) in &report.rates {
         for (limit, clients) in limits {
             for (&client, &(count, remaining_ms)) in clients {
                 let remaining = Duration::from_millis(u64::from(remaining_ms).saturating_sub(peer.age_ms));
-                counts.push((CountKey { process, limit: limit.clone(), client }, Usage { count, remaining }));
+                counts.push((
+                    CountKey { process: process.clone(), limit: limit.clone(), client },
+                    Usage { count, remaining },
+                ));
             }
         }
     }
-    (reporter, counts)
+    (reporter.clone(), counts)
 }
 
 /// Adds the connections and requests that the other nodes report to the rate limits of this one. Runs until it is dropped.

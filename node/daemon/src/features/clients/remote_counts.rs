@@ -17,7 +17,7 @@ const COUNTS_MAX: usize = 1024;
 /// A client's count of one limit in one process.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CountKey {
-    pub(super) process: u64,
+    pub(super) process: String,
     pub(super) limit: String,
     pub(super) client: IpAddr,
 }
@@ -36,20 +36,20 @@ impl Count {
 
 #[derive(Debug)]
 pub(super) struct RemoteCounts {
-    own_process: u64,
+    own_process: String,
     /// The other processes that send reports.
-    reporting: BTreeSet<u64>,
+    reporting: BTreeSet<String>,
     counts: BTreeMap<CountKey, Count>,
 }
 
 impl RemoteCounts {
-    pub(super) fn new(own_process: u64) -> Self {
+    pub(super) fn new(own_process: String) -> Self {
         Self { own_process, reporting: BTreeSet::new(), counts: BTreeMap::new() }
     }
 
     /// Merges the current reports: each has the id of its process, and counts of any process.
-    pub(super) fn update(&mut self, reports: Vec<(u64, Vec<(CountKey, Usage)>)>, now: Time) {
-        self.reporting = reports.iter().map(|(reporter, _)| *reporter).collect();
+    pub(super) fn update(&mut self, reports: Vec<(String, Vec<(CountKey, Usage)>)>, now: Time) {
+        self.reporting = reports.iter().map(|(reporter, _)| reporter.clone()).collect();
         self.counts.retain(|_, count| count.end > now);
         for (reporter, counts) in reports {
             for (key, usage) in counts {
@@ -103,7 +103,7 @@ mod tests {
     }
 
     fn counted(process: u64, count: u16, seconds: u64) -> (CountKey, Usage) {
-        let key = CountKey { process, limit: "login".to_owned(), client: CLIENT };
+        let key = CountKey { process: process.to_string(), limit: "login".to_owned(), client: CLIENT };
         (key, Usage { count, remaining: Duration::from_secs(seconds) })
     }
 
@@ -115,14 +115,14 @@ mod tests {
     fn a_restarted_node_gets_its_counts_back_once_from_any_number_of_nodes() {
         let mut reports = Vec::new();
         for survivor in [2, 3] {
-            let mut counts = RemoteCounts::new(survivor);
-            counts.update(vec![(1, vec![counted(1, 4, 60)])], at(0));
+            let mut counts = RemoteCounts::new(survivor.to_string());
+            counts.update(vec![(1.to_string(), vec![counted(1, 4, 60)])], at(0));
             assert_eq!(counts.to_relay(at(0), 9), []);
-            counts.update(vec![(11, vec![counted(11, 1, 60)])], at(10));
+            counts.update(vec![(11.to_string(), vec![counted(11, 1, 60)])], at(10));
             assert_eq!(sum(&counts, at(10)), 5);
-            reports.push((survivor, counts.to_relay(at(10), 9)));
+            reports.push((survivor.to_string(), counts.to_relay(at(10), 9)));
         }
-        let mut restarted = RemoteCounts::new(11);
+        let mut restarted = RemoteCounts::new(11.to_string());
         restarted.update(reports, at(0));
         assert_eq!(sum(&restarted, at(0)), 4);
         restarted.update(Vec::new(), at(50));
@@ -131,23 +131,26 @@ mod tests {
 
     #[test]
     fn a_process_that_was_only_cut_off_ignores_its_own_counts_and_corrects_the_others() {
-        let mut first = RemoteCounts::new(1);
-        first.update(vec![(2, vec![counted(1, 4, 60)])], at(0));
+        let mut first = RemoteCounts::new(1.to_string());
+        first.update(vec![(2.to_string(), vec![counted(1, 4, 60)])], at(0));
         assert_eq!(sum(&first, at(0)), 0);
-        let mut third = RemoteCounts::new(3);
-        third.update(vec![(1, vec![counted(1, 2, 60)]), (2, vec![counted(1, 4, 60)])], at(0));
+        let mut third = RemoteCounts::new(3.to_string());
+        third.update(
+            vec![(1.to_string(), vec![counted(1, 2, 60)]), (2.to_string(), vec![counted(1, 4, 60)])],
+            at(0),
+        );
         assert_eq!(sum(&third, at(0)), 2);
     }
 
     #[test]
     fn a_flood_of_clients_displaces_no_busier_one() {
-        let mut counts = RemoteCounts::new(2);
+        let mut counts = RemoteCounts::new(2.to_string());
         let one_request = |number: u32| {
             let (key, usage) = counted(1, 1, 60);
             (CountKey { client: IpAddr::from(number.to_be_bytes()), ..key }, usage)
         };
         let flood = (0..2 * COUNTS_MAX as u32).map(one_request).chain([counted(1, 4, 5)]).collect();
-        counts.update(vec![(1, flood)], at(0));
+        counts.update(vec![(1.to_string(), flood)], at(0));
         assert_eq!((counts.counts.len(), sum(&counts, at(0))), (COUNTS_MAX, 4));
     }
 }
