@@ -103,3 +103,26 @@ fn an_error_page_stays_where_it_is_deployed() {
     expect(&[], "error_page 404 /index.html;", r#"pages = { 404 = "/www/index.html" }"#);
     assert_eq!(losses(&import(&[], "error_page 404 /missing.html;").0).len(), 1);
 }
+
+#[test]
+fn an_error_page_is_compared_with_the_locations_that_can_fail() {
+    let login = "auth_basic a; auth_basic_user_file /users; error_page 404 /a.html;";
+    for (server, loss, pages) in [
+        (login.to_owned(), "", 1),
+        (format!("{login} location /pub/ {{ auth_basic off; }}"), "access rules that other", 0),
+        ("allow 10.0.0.0/8; deny all; error_page 403 /a.html;".to_owned(), "", 0),
+        ("error_page 404 /a.html; location /c/ { add_header A b always; }".to_owned(), "`always` headers", 1),
+        ("error_page 404 /a.html; location /c/ { add_header A b always; PASS }".to_owned(), "", 1),
+        (
+            r"error_page 502 /a.html; location ~ ^/[ab]\.html$ { internal; } location / { PASS }".to_owned(),
+            "",
+            2,
+        ),
+        ("error_page 502 /a.html; error_page 503 /b.html;".to_owned(), "the page for 503", 2),
+    ] {
+        let (outcome, site) = import(&["/www/a.html", "/www/b.html"], &server);
+        let lost = losses(&outcome).join("\n");
+        assert!(lost.contains(loss) && lost.is_empty() == loss.is_empty(), "{server}: {lost}");
+        assert_eq!(site.http.unwrap().pages.len(), pages, "{server}");
+    }
+}

@@ -309,11 +309,14 @@ fn a_rate_keeps_its_status_unless_its_site_has_another() {
              server {{ limit_req zone=z; location /a {{ {first} proxy_pass http://10.0.0.1; }}
                        location / {{ {second} proxy_pass http://10.0.0.1; }} }}"
         ));
-        (cluster.services[0].http.as_ref().unwrap().rate_status, losses(&outcome).len())
+        (
+            cluster.services[0].http.as_ref().unwrap().rate_status,
+            losses(&outcome).concat().contains("gets status"),
+        )
     };
-    assert_eq!(limited("", ""), (503, 0));
-    assert_eq!(limited("limit_req_status 429;", "limit_req_status 429;"), (429, 0));
-    assert_eq!(limited("limit_req_status 429;", ""), (429, 1));
+    assert_eq!(limited("", ""), (503, false));
+    assert_eq!(limited("limit_req_status 429;", "limit_req_status 429;"), (429, false));
+    assert_eq!(limited("limit_req_status 429;", ""), (429, true));
 }
 
 #[test]

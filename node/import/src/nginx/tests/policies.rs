@@ -125,30 +125,3 @@ fn the_login_of_a_named_location_is_reported_for_the_files_before_it() {
     );
     assert!(lost.contains("the files need the login"), "{lost}");
 }
-
-#[test]
-fn an_error_page_is_compared_with_the_locations_that_can_fail() {
-    let folder = tempfile::tempdir().unwrap();
-    for page in ["a.html", "b.html"] {
-        std::fs::write(folder.path().join(page), page).unwrap();
-    }
-    let root = folder.path().display();
-    let login = "auth_basic a; auth_basic_user_file /users; error_page 404 /a.html;";
-    for (server, loss, pages) in [
-        (login.to_owned(), "", 1),
-        (format!("{login} location /pub/ {{ auth_basic off; }}"), "access rules that other", 0),
-        ("allow 10.0.0.0/8; deny all; error_page 403 /a.html;".to_owned(), "", 0),
-        ("error_page 404 /a.html; location /c/ { add_header A b always; }".to_owned(), "`always` headers", 1),
-        ("error_page 404 /a.html; location /c/ { add_header A b always; PASS }".to_owned(), "", 1),
-        (
-            r"error_page 502 /a.html; location ~ ^/[ab]\.html$ { internal; } location / { PASS }".to_owned(),
-            "",
-            2,
-        ),
-        ("error_page 502 /a.html; error_page 503 /b.html;".to_owned(), "the page for 503", 2),
-    ] {
-        let (lost, cluster) = losses_of(&format!("server {{ root {root}; {server} }}"));
-        assert!(lost.contains(loss) && lost.is_empty() == loss.is_empty(), "{server}: {lost}");
-        assert_eq!(cluster.services[0].http.as_ref().unwrap().pages.len(), pages, "{server}");
-    }
-}
