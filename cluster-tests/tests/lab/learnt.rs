@@ -77,6 +77,21 @@ fn client_rate_counts_survive_a_failover() -> Result<()> {
 }
 
 #[test]
+fn a_small_count_of_client_rate_survives_a_failover() -> Result<()> {
+    enter::lab(|| {
+        let mut all = pair(&format!("client_rate = \"{RATE}/1h\"\n"))?;
+        let served = |tries: usize| (0..tries).filter(|_| ask(CLIENT, SERVICE, None).is_ok()).count();
+        ensure!(served(3) == 3);
+        wait_for_report_on_lb2(&all, "the client", |learnt| learnt["rates"].is_object())?;
+        all.node_mut("lb1")?.kill()?;
+        all.holder_is("lb2")?;
+        let after = served(2 * RATE);
+        ensure!(after == RATE - 3, "{after} more at lb2");
+        Ok(())
+    })
+}
+
+#[test]
 fn request_rate_counts_survive_a_failover_and_the_failback() -> Result<()> {
     enter::lab(|| {
         let mut all = pair(

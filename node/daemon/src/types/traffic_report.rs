@@ -11,8 +11,8 @@ pub const BLACKLISTED_REPORTED: usize = 32;
 /// Maximum number of clients in a report, the busiest first. They take some 3 KiB.
 pub const CLIENTS_REPORTED: usize = 64;
 
-/// Maximum number of a process's own counts of `request_rate` in a report, and of those that it relays. Each kind takes
-/// up to 4 KiB.
+/// Maximum number of counts in `rates` of each kind: of `request_rate`, of `client_rate`, and relayed ones. Each kind takes
+/// some 3 KiB.
 pub const RATE_COUNTS_REPORTED: usize = 64;
 
 /// Maximum number of servers with the connections of a draining node in a report.
@@ -39,8 +39,7 @@ pub struct TrafficReport {
     /// The random id of the process that reports. Released versions have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<String>,
-    /// By process: the clients that have used the largest share of a `request_rate` in this one, and the counts of any
-    /// rate limit in those that no longer report.
+    /// By process: the largest counts of this one that `clients` lacks, and the counts of those that no longer report.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rates: BTreeMap<String, RateCounts>,
     /// The connections of services with limits, while the node has no share of a spread address.

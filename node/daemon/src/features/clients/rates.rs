@@ -48,6 +48,8 @@ pub(crate) fn report(traffic: &Traffic, rates: &SharedRates, holds: bool) -> Tra
     let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
     let mut report = TrafficReport::default();
     let (mut servers, mut clients) = (BLACKLISTED_REPORTED, CLIENTS_REPORTED);
+    let mut counts = Vec::new();
+    let own_key = |limit: String, client| CountKey { process: rates.process.clone(), limit, client };
     for service in &plan.services {
         if holds {
             let left = |(at, server): (usize, &ServerPlan)| {
@@ -61,22 +63,22 @@ pub(crate) fn report(traffic: &Traffic, rates: &SharedRates, holds: bool) -> Tra
             }
         }
         if let Some(rate) = service.settings.client_rate {
-            let busiest = service.state.rates().busiest(rate, now, clients).into_iter();
-            let busiest: BTreeMap<_, _> = busiest
-                .map(|(client, usage)| (client, usage.count))
-                .filter(|(_, count)| *count >= rate.connections.div_ceil(2))
-                .collect();
-            clients -= busiest.len();
-            if !busiest.is_empty() {
-                report.clients.insert(service.name.to_string(), busiest);
+            for (client, usage) in service.state.rates().busiest(rate, now, clients) {
+                // Released versions read only `clients`, and expect no smaller counts there.
+                if usage.count >= rate.connections.div_ceil(2) {
+                    report.clients.entry(service.name.to_string()).or_default().insert(client, usage.count);
+                    clients -= 1;
+                } else if counts.len() < RATE_COUNTS_REPORTED {
+                    counts.push((own_key(format!("{CLIENT_RATE_PREFIX}{}", service.name), client), usage));
+                }
             }
         }
     }
-    let own =
-        plan.request_limits.busiest(now, RATE_COUNTS_REPORTED).into_iter().map(|(limit, client, usage)| {
-            (CountKey { process: rates.process.clone(), limit: limit.to_owned(), client }, usage)
-        });
-    for (key, usage) in own.chain(rates.remote().to_relay(now, RATE_COUNTS_REPORTED)) {
+    for (limit, client, usage) in plan.request_limits.busiest(now, RATE_COUNTS_REPORTED) {
+        counts.push((own_key(limit.to_owned(), client), usage));
+    }
+    counts.extend(rates.remote().to_relay(now, RATE_COUNTS_REPORTED));
+    for (key, usage) in counts {
         let remaining_ms = u32::try_from(usage.remaining.as_millis()).unwrap_or(u32::MAX);
         let clients = report.rates.entry(key.process).or_default().entry(key.limit).or_default();
         clients.insert(key.client, (usage.count, remaining_ms));
