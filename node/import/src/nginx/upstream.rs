@@ -315,6 +315,11 @@ fn set_slow_start(service: &mut Table, upstream: &Statement, notes: &mut Notes) 
 
 fn set_sticky(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
     let Some(sticky) = upstream.block.get("sticky") else { return };
+    for backup in
+        upstream.block.named("server").filter(|server| server.args.peek().iter().any(|it| it == "backup"))
+    {
+        notes.lost(backup.directive, "the clients of this backup leave it when the other servers are back");
+    }
     let is_address = |name| matches!(sticky.parameter(name), Some("$remote_addr" | "$binary_remote_addr"));
     if sticky.arg(0) == "learn" && is_address("create") && is_address("lookup") {
         let timeout = sticky.parameter("timeout").and_then(values::duration).unwrap_or(LEARN_TIMEOUT);

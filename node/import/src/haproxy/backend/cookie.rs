@@ -109,7 +109,7 @@ fn report_values(cx: &mut Translation<'_>, servers: &[Server<'_>]) {
                 if !server.options.has("backup") {
                     continue;
                 }
-                "the clients of this backup leave it when the other servers are back, and lose their sessions"
+                super::LEAVES_BACKUP
             }
             Some(_) => {
                 "the server has a cookie value of its own, so it does not inherit the clients of its twin"

@@ -28,6 +28,9 @@ use super::{keywords, pages};
 use crate::{Draft, Table};
 use server::Server;
 
+const LEAVES_BACKUP: &str =
+    "the clients of this backup leave it when the other servers are back, and lose their sessions";
+
 /// HAProxy avoids no server after a failed connect, so Cygnet does so only briefly.
 const BLACKLIST: Duration = Duration::from_secs(1);
 const DEFAULT_RETRIES: u32 = 3;
@@ -54,6 +57,11 @@ pub(super) fn fill<'a>(
     let mut servers = server::read(cx, backend, listener.server_port(), http.is_some());
     balance::add_algorithm(cx, backend, &mut servers, service, http.as_deref_mut());
     balance::add_stick_rules(cx, backend, this_use, service, http.as_deref_mut());
+    if service.get("sticky").is_some() {
+        for server in servers.iter().filter(|it| it.options.has("backup") && !it.options.has("non-stick")) {
+            cx.notes.lost(server.line.id, LEAVES_BACKUP);
+        }
+    }
     if let Some(http) = http.as_deref_mut() {
         cookie::add(cx, [frontend, backend], &servers, http);
     }

@@ -162,6 +162,7 @@ fn another_status_server_or_header_is_a_loss() {
              tcp-request connection reject if { sc0_conn_rate gt 3 }",
             "gets status 429",
         ),
+        ("stick-table type ip size 1k\n stick on src\n server c 10.0.0.3:80 backup", "leave it when"),
         ("cookie JSESSIONID prefix", "a cookie of its own"),
         ("retry-on 503\n option redispatch", "POST and PATCH"),
         ("retry-on response-timeout", "after a timeout"),

@@ -120,7 +120,8 @@ fn an_error_page_is_compared_with_the_locations_that_can_fail() {
         ),
         ("error_page 502 /a.html; error_page 503 /b.html;".to_owned(), "the page for 503", 2),
     ] {
-        let (outcome, site) = import(&["/www/a.html", "/www/b.html"], &server);
+        let (outcome, site) =
+            import(&["/www/a.html", "/www/b.html"], &server.replace("PASS", "proxy_pass http://10.0.0.1;"));
         let lost = losses(&outcome).join("\n");
         assert!(lost.contains(loss) && lost.is_empty() == loss.is_empty(), "{server}: {lost}");
         assert_eq!(site.http.unwrap().pages.len(), pages, "{server}");
