@@ -16,7 +16,7 @@ const PUBLIC: &[&str] = &[
     "mjs", "mp3", "mp4", "pdf", "png", "svg", "txt", "webm", "webp", "woff2", "xml", "zip",
 ];
 
-/// The extension that makes a file a script or a copy of one, in lower case. Any other suffix than a [`PUBLIC`] one makes a
+/// The extension that makes a file a script or a copy of one, in lower case. Any other suffix than a `PUBLIC` one makes a
 /// copy, as in `a.php.before-upgrade` or `a.php_old`, because there is no list of the names that people give it.
 #[must_use]
 pub fn extension(file: &Path, has_servers: bool) -> Option<&'static str> {
