@@ -173,7 +173,7 @@ impl Unfit {
 }
 
 impl NodeReport {
-    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its counts of requests first, then its events,
+    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its counts of rates first, then its events,
     /// digests and failed servers, then its conditions and assignments, then its servers, clients and roles, with a note in
     /// `ready_reason`: an incomplete report is better than none.
     #[must_use]

@@ -22,7 +22,7 @@ pub(super) struct Choice<'a> {
     pub(super) source: Directive,
 }
 
-/// What a `map` decides.
+/// The destinations of a `map`.
 #[derive(Default)]
 pub(super) struct Choices<'a> {
     /// The last one has no condition.

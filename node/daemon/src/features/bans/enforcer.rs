@@ -80,7 +80,7 @@ impl Enforcer {
         }
     }
 
-    /// Brings all data paths up to date, and ends the connections of banned clients. Returns what has failed.
+    /// Brings all data paths up to date, and ends the connections of banned clients. Returns the errors.
     pub(super) async fn enforce(&self) -> Option<String> {
         let mut progress = self.progress.lock().await;
         if progress.known.is_unused() && self.store.known().is_unused() {

@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The id of a `client_rate` is this, followed by the name of its service.
 const CLIENT_RATE_PREFIX: &str = "service ";
 
-/// What this process knows of the counts of others.
+/// The id of this process, and the counts that other processes have reported.
 pub(crate) struct SharedRates {
     process: String,
     remote: Mutex<RemoteCounts>,

@@ -134,7 +134,7 @@ pub(crate) enum PeerResponse {
     Unreachable(Vec<String>),
     DrainObjection(Option<String>),
     DrainApplied,
-    /// What has failed, if anything.
+    /// The error, if the node does not enforce all bans.
     BansEnforced(Option<String>),
     ControlResults(Vec<ControlResult>),
     ControlTests(Vec<ControlTest>),

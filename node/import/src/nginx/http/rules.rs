@@ -25,7 +25,7 @@ pub(super) struct Action {
     pub(super) auth: Option<Auth>,
     /// The pattern whose groups the action uses. With one, `rewrite` replaces the whole path.
     pub(super) pattern: Option<Pattern>,
-    /// What policies may do for the rule's requests.
+    /// The limits, restrictions and headers of the rule's requests that can become policies.
     pub(super) effects: Vec<Effect>,
     /// The access list whose denied clients this rule refuses.
     pub(super) enforces: Option<Effect>,
@@ -122,7 +122,7 @@ pub(super) fn is_taken(rules: &[Rule], when: &Conditions) -> bool {
     covering(rules, when).next().is_some()
 }
 
-/// Whether no request gets this far in nginx. What lies behind a stand-in is translated too, so that its losses are reported.
+/// Whether no request gets this far in nginx. Directives behind a stand-in are translated too, to report their losses.
 pub(super) fn is_hidden(rules: &[Rule], when: &Conditions) -> bool {
     covering(rules, when).any(|rule| !rule.action.is_stand_in)
 }

@@ -13,7 +13,7 @@ use crate::{Notes, Value};
 pub(super) struct Holdings<'h, 'a> {
     pub(super) tree: Rc<Tree>,
     pub(super) directory: String,
-    /// What precedes the path of a file in its request; `None` if a `rewrite` decides that.
+    /// The prefix that a request has before the path of its file; `None` if a `rewrite` decides it.
     pub(super) prefix: Option<&'h str>,
     pub(super) route: &'h Route<'a>,
     pub(super) routes: &'h [Route<'a>],
