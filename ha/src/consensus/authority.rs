@@ -114,6 +114,14 @@ impl Authority {
         Ok(sha256(&[b"cygnet cookies 1".as_slice(), &self.secret()?].concat()))
     }
 
+    /// The secret behind the connection IDs and the resets of QUIC, and its packets between nodes.
+    ///
+    /// # Errors
+    /// The authority's key is not on a curve.
+    pub fn quic_secret(&self) -> Result<[u8; 32], ErrorStack> {
+        Ok(sha256(&[b"cygnet quic 1".as_slice(), &self.secret()?].concat()))
+    }
+
     /// Issues a certificate for a node's public key that expires in `days`.
     ///
     /// # Errors

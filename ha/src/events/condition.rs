@@ -128,6 +128,8 @@ kinds! {
     RouteUnused = "route-unused", None;
     /// A node fails its path tests, and it is unknown whether it drops clients. See docs/pair/path-tests.md.
     PathUnverified = "path-unverified", None;
+    /// A UDP port of HTTP/3 is closed on a node, or between two nodes. Browsers then use TCP. See docs/web/http3.md.
+    Http3Impaired = "http3-impaired", None;
     /// No configuration was ever applied, or the nodes within reach run none.
     NoConfig = "no-config", None;
     /// A configuration waits for its confirmation.

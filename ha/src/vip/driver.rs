@@ -16,6 +16,7 @@ mod addresses;
 mod adverts;
 mod cluster;
 mod conflicts;
+mod connections;
 mod guardian;
 mod home;
 mod kernel;
@@ -53,6 +54,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub use super::station::{HandOver, HandOverReply, Kept, Leftover, Moved, SavedMove};
 pub use cluster::{Cluster, SendMessage};
+pub use connections::{Connections, UnlistedConnections};
 pub use new_addresses::find_conflicts;
 
 use cluster::MESSAGE_QUEUE_MAX;
@@ -93,6 +95,8 @@ pub struct DriverSettings {
     /// stale, and this process begins as Active. It sends no election messages until [`VipHandle::settle`], and its
     /// guard is inactive until [`VipHandle::arm`].
     pub succeeds: Option<BTreeSet<String>>,
+    /// The connections that moves and drains count.
+    pub connections: Connections,
 }
 
 /// A request, with the channel for its reply.

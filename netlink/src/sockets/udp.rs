@@ -65,6 +65,25 @@ pub fn listen(address: SocketAddr, only_v6: bool) -> io::Result<Listener> {
 }
 
 impl Listener {
+    /// Sets the Don't Fragment bit, and ignores the kernel's estimate of the path's MTU, which ICMP can forge. QUIC needs
+    /// both (RFC 9000 section 14).
+    ///
+    /// # Errors
+    /// As setsockopt(2); none is expected.
+    pub fn forbid_fragments(&self) -> io::Result<()> {
+        match self.local_addr()? {
+            SocketAddr::V4(_) => {
+                sys::set_option(&self.socket, libc::SOL_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_PROBE)
+            }
+            SocketAddr::V6(_) => sys::set_option(
+                &self.socket,
+                libc::SOL_IPV6,
+                libc::IPV6_MTU_DISCOVER,
+                libc::IPV6_PMTUDISC_PROBE,
+            ),
+        }
+    }
+
     /// Duplicates the socket, for another process of this node.
     ///
     /// # Errors

@@ -7,6 +7,8 @@
 mod channel;
 mod clients;
 mod memory;
+#[cfg(feature = "fast-tls")]
+pub mod quic;
 
 use std::ffi::{CString, c_int, c_uchar};
 use std::fmt;

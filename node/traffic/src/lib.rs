@@ -9,6 +9,7 @@
 //! | [`ending`], [`outcome`] | how a connection or request ends, and what its client has got |
 //! | [`http`] | HTTP/1 as a state machine, and the rules for requests |
 //! | [`http2`] | HTTP/2 as a state machine, with heads in the form of HTTP/1.1 |
+//! | [`http3`] | the same for HTTP/3, and the steering of its packets between workers and nodes |
 //! | [`observer`] | the trait by which Pen's front end observes connections |
 //! | [`availability`] | the state machine of a server's failures |
 //! | [`plan`] | the configuration, compiled for this node and swapped as a whole |
@@ -33,6 +34,7 @@ pub mod hash;
 pub mod health;
 pub mod http;
 pub mod http2;
+pub mod http3;
 mod local_arc;
 pub mod log;
 pub mod observer;

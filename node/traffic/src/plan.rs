@@ -117,6 +117,8 @@ pub struct Plan {
     /// The ports that sites share, also those that cannot listen, sorted by their addresses.
     ports: Vec<Arc<ServicePlan>>,
     listeners: BTreeMap<ListenAt, Arc<ServicePlan>>,
+    /// Those of the TCP listeners whose UDP port serves HTTP/3.
+    quic_listeners: BTreeMap<SocketAddr, Arc<ServicePlan>>,
     /// Another program on this node gets the clients: nothing listens, and the kernel forwards nothing.
     pub is_passive: bool,
     /// The errors in loading this node's files.
@@ -142,6 +144,12 @@ impl ListenAt {
     #[must_use]
     pub fn tcp(address: SocketAddr) -> Self {
         Self { transport: Transport::Tcp, endpoint: Endpoint::Inet(address) }
+    }
+
+    /// An address for datagrams.
+    #[must_use]
+    pub fn udp(address: SocketAddr) -> Self {
+        Self { transport: Transport::Udp, endpoint: Endpoint::Inet(address) }
     }
 
     /// The address of each socket: a range has one for each port.
@@ -462,12 +470,19 @@ impl Plan {
     /// Leaves all ports to another program. Health checks and open connections go on.
     pub fn make_passive(&mut self) {
         self.listeners.clear();
+        self.quic_listeners.clear();
         self.is_passive = true;
     }
 
     /// All listening addresses.
     pub fn listeners(&self) -> impl Iterator<Item = (&ListenAt, &Arc<ServicePlan>)> {
         self.listeners.iter()
+    }
+
+    /// The UDP addresses of HTTP/3, each with its service or its port of sites.
+    #[must_use]
+    pub fn quic_listeners(&self) -> &BTreeMap<SocketAddr, Arc<ServicePlan>> {
+        &self.quic_listeners
     }
 }
 
@@ -509,6 +524,12 @@ impl ServicePlan {
     #[must_use]
     pub fn balances_requests(&self) -> bool {
         self.rules.is_some()
+    }
+
+    /// The site that a client has named in its handshake, or else this service or port.
+    pub(crate) fn site_named(&self, name: Option<&str>) -> &Self {
+        let found = self.sites.as_ref().zip(name).and_then(|(sites, name)| sites.host(name.as_bytes()));
+        found.map_or(self, |found| &found.site)
     }
 
     /// The operator's page for one of Cygnet's own responses.

@@ -130,7 +130,7 @@ impl Driver {
         let succeeds = settings.succeeds.is_some();
         let (list_sender, lists) = mpsc::channel(LISTS_WAITING);
         let rehearsal = rehearsal::start(list_sender.clone());
-        let steering = Steering::open(settings.guard.is_some(), succeeds, list_sender);
+        let steering = Steering::open(settings.guard.is_some(), succeeds, list_sender, settings.connections);
         let mut driver = Self {
             origin: Instant::now(),
             events: settings.events,

@@ -14,11 +14,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_netlink::netfilter::spread::{Applied, BUCKETS, ROUTED_LINK, Spreader, ensure_routed_link};
-use cygnet_netlink::netfilter::steer::FLOWS_MAX;
 use cygnet_netlink::netfilter::tunnel::{Member, SPREAD, Tunnel, TunnelProbe};
 use cygnet_netlink::network::kernel::{Kernel, LOOPBACK, Snapshot};
 use cygnet_netlink::process::privilege::Privilege;
-use cygnet_netlink::sockets::flows;
 use cygnet_netlink::sockets::flows::Flow;
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
@@ -184,10 +182,10 @@ impl Driver {
     /// Closes the flows in `close`, and lists the connections of a spread address.
     pub(super) fn list_spread(&self, vip: String, addresses: Vec<IpAddr>, close: Vec<Flow>) {
         let sender = self.steering.lists.clone();
+        let connections = self.steering.connections.clone();
         spawn_blocking(move || {
-            let text = |error: io::Error| error.to_string();
-            let closed = (!close.is_empty()).then(|| flows::close(&close).map_err(text));
-            let listed = Listed { closed, list: flows::of(&addresses, FLOWS_MAX).map_err(text) };
+            let closed = (!close.is_empty()).then(|| connections.close(&close));
+            let listed = Listed { closed, list: connections.list(&addresses) };
             // The driver may have ended.
             let _ = sender.blocking_send(Input::SpreadListed { vip, listed });
         });

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_netlink::netfilter::spread::ROUTED_LINK;
-use cygnet_netlink::netfilter::steer::{FLOWS_MAX, Neighbour, Steer};
+use cygnet_netlink::netfilter::steer::{Neighbour, Steer};
 use cygnet_netlink::netfilter::tunnel::{MOVES, Member, Tunnel, TunnelProbe};
 use cygnet_netlink::network::kernel::{LOOPBACK, Snapshot};
 use cygnet_netlink::sockets::flows;
@@ -23,6 +23,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
+use super::Connections;
 use super::addresses::KERNEL_TIMEOUT;
 use super::paths::{self, Path, arp_source, next_hop};
 use super::routing::KeptRoutes;
@@ -56,6 +57,7 @@ pub(super) struct Steering {
     doing: Option<RunningJob>,
     waiting: VecDeque<Job>,
     pub(super) lists: mpsc::Sender<Input>,
+    pub(super) connections: Connections,
     /// The guard knows that there are rules.
     guarded: bool,
     /// Waits for the end of the predecessor process.
@@ -137,7 +139,12 @@ type Ended = Result<(Rules, Outcome), JoinError>;
 impl Steering {
     /// `wanted`: this node may hold addresses. `waits`: the process before this one may have rules in the kernel, until
     /// [`Driver::open_rules`]. `lists`: where lists of connections go.
-    pub(super) fn open(wanted: bool, waits: bool, lists: mpsc::Sender<Input>) -> Self {
+    pub(super) fn open(
+        wanted: bool,
+        waits: bool,
+        lists: mpsc::Sender<Input>,
+        connections: Connections,
+    ) -> Self {
         let rules = match (wanted, waits) {
             (true, true) => Rules::None("it is being upgraded".to_owned()),
             (true, false) => Rules::open(),
@@ -148,6 +155,7 @@ impl Steering {
             doing: None,
             waiting: VecDeque::new(),
             lists,
+            connections,
             guarded: false,
             waits: wanted && waits,
             next_look: Time::ZERO,
@@ -466,10 +474,10 @@ impl Driver {
         let (addresses, sender) =
             (Vec::from_iter(router.settings().all_addresses()), self.steering.lists.clone());
         let is_count = transfer == 0 && close.is_none();
+        let connections = self.steering.connections.clone();
         tokio::spawn(async move {
             let work = spawn_blocking(move || {
-                let closed = close.map(|flows| flows::close(&flows).map_err(|error| error.to_string()));
-                (closed, flows::of(&addresses, FLOWS_MAX).map_err(|error| error.to_string()))
+                (close.map(|flows| connections.close(&flows)), connections.list(&addresses))
             });
             let time_limit = if is_count { KERNEL_TIMEOUT } else { Duration::MAX };
             let (closed, list) = match timeout(time_limit, work).await {

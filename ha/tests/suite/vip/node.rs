@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_ha::events::{EventLog, Severity};
-use cygnet_ha::vip::driver::{DriverSettings, VipHandle};
+use cygnet_ha::vip::driver::{Connections, DriverSettings, VipHandle};
 use cygnet_ha::vip::{Mode, Protocol, VipSettings};
 use cygnet_netlink::guard::Guard;
 
@@ -68,7 +68,14 @@ pub(crate) fn live() {
     let own_fixed: Vec<IpAddr> = Vec::new();
     let guard = Some(guard.expect("a guard"));
     let succeeds = settings.contains(SUCCEEDS).then(|| BTreeSet::from(["www".to_owned()]));
-    let driver = DriverSettings { guard, events: events.clone(), own_fixed, say: None, succeeds };
+    let driver = DriverSettings {
+        guard,
+        events: events.clone(),
+        own_fixed,
+        say: None,
+        succeeds,
+        connections: Connections::default(),
+    };
     let handle = VipHandle::start(driver).expect("starts");
     handle.configure(parse(&settings));
     handle.set_ready(true, "");

@@ -200,7 +200,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     keep_alive = "15s"
     keep_alive = |v| duration(v, MILLISECOND..=24 * HOUR), since: SITES_LEVEL, inheritable: true;
 
-    /// The most requests that an HTTP/2 client may have in progress on one connection.
+    /// The most requests that an HTTP/2 or HTTP/3 client may have in progress on one connection.
     /// Values: 1 to 1000.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
@@ -209,6 +209,16 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     max_streams = 500
     max_streams = |v| integer(v, 1..=1000_u32, "number of streams"), since: DEFAULTS_LEVEL, inheritable: true;
+
+    /// Also serves HTTP/3, on the UDP ports of `listen`, and announces that with `Alt-Svc`.
+    /// Values: `true` or `false`.
+    /// Applies to: sites, and services with `balance = "request"`, if they have TLS 1.3.
+    ///
+    /// It excludes `transparent`, `accept_proxy`, `route`, ranges of ports, and a UDP service on the same port. From
+    /// `[defaults.http]`, it applies only where none of these is in the way. See docs/web/http3.md.
+    ///
+    ///     http3 = true
+    http3 = boolean, since: RELEASE_0_4_LEVEL, inheritable: true;
 
     /// How long an unused connection to a server stays open for further requests.
     /// Values: 0 s to 1 h; with `"0s"`, clients share no connections.
@@ -282,7 +292,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Values: `"COUNT/PERIOD"`, with 1 to 10000 requests and a period of 1 s to 1 h.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
-    /// Further requests get status 429, and do not count. Clients are counted as for `client_rate`, on all nodes together.
+    /// Further requests get `rate_status`, and do not count. Clients are counted as for `client_rate`, on all nodes together.
     ///
     ///     request_rate = "100/10s"
     request_rate = request_rate, since: SITES_LEVEL, inheritable: true;

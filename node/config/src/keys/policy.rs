@@ -71,12 +71,12 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     /// Delays the requests beyond `request_rate` by up to this time.
     /// Values: 100 ms to 1 min.
     ///
-    /// With `"10/1s"`, ten requests pass at once, and then one every 100 ms. A request that would wait longer gets status 429.
+    /// With `"10/1s"`, ten requests pass at once, and then one every 100 ms. A request that would wait longer gets `rate_status`.
     ///
     ///     request_rate = "10/1s"
     ///     max_delay = "5s"
     max_delay = |v| duration(v, Duration::from_millis(100)..=Duration::from_secs(60)),
-        default: Some("status 429 at once"), since: RELEASE_0_4_LEVEL;
+        default: Some("`rate_status` at once"), since: RELEASE_0_4_LEVEL;
 
     /// Limits the size of the request's body, instead of `http.max_body`.
     /// Values: as for `service.http.max_body`.

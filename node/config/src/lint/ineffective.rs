@@ -138,6 +138,11 @@ fn of_http(service: &Service, http: &Http, servers: Need, accepts: Need) -> Vec<
     vec![
         inheritable("http.head_timeout", http.head_timeout != default.head_timeout, accepts),
         inheritable("http.max_streams", http.max_streams != default.max_streams, accepts),
+        inheritable(
+            "http.http3",
+            http.http3,
+            (service.has_http3(), "where HTTP/3 cannot work, as without TLS"),
+        ),
         inheritable("http.cookie", http.cookie.is_some(), servers),
         inheritable("http.cookie_same_site", http.cookie_same_site != default.cookie_same_site, cookie),
         inheritable("http.cookie_domain", http.cookie_domain.is_some(), cookie),

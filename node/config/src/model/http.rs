@@ -44,8 +44,10 @@ pub struct Http {
     pub body_timeout: Option<Duration>,
     /// How long a client connection stays open without a request.
     pub keep_alive: Duration,
-    /// The most concurrent streams of an HTTP/2 client's connection.
+    /// The most concurrent streams of an HTTP/2 or HTTP/3 client's connection.
     pub max_streams: u32,
+    /// Whether HTTP/3 is wanted. [`Service::has_http3`](super::Service::has_http3) says whether it is served.
+    pub http3: bool,
     /// How long an unused server connection stays in the pool; zero turns the pool off.
     pub pool_timeout: Duration,
     /// The changes to the headers of each request.
@@ -109,6 +111,7 @@ impl Default for Http {
             body_timeout: None,
             keep_alive: Duration::from_secs(120),
             max_streams: 100,
+            http3: false,
             pool_timeout: Duration::from_secs(4),
             request_headers: Vec::new(),
             response_headers: Vec::new(),

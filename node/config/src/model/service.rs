@@ -204,6 +204,12 @@ impl Service {
         self.http.as_ref().is_some_and(|http| http.balance == Balance::Request)
     }
 
+    /// Whether the UDP ports of `listen` serve HTTP/3.
+    #[must_use]
+    pub fn has_http3(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.quic)
+    }
+
     /// Whether this is a site with `tls = "refuse"`.
     #[must_use]
     pub fn refuses_tls(&self) -> bool {

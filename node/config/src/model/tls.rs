@@ -74,6 +74,8 @@ pub struct TlsListen {
     pub prefer_own_order: bool,
     /// The ALPN protocols, in order of preference; if empty, none is negotiated.
     pub alpn: Vec<String>,
+    /// Whether clients may also use QUIC. Derived from `http3`.
+    pub quic: bool,
 }
 
 impl TlsListen {
@@ -98,6 +100,7 @@ impl TlsListen {
             groups: None,
             prefer_own_order: true,
             alpn: Vec::new(),
+            quic: false,
         }
     }
 

@@ -7,7 +7,9 @@ use toml::de::DeTable;
 use super::defaults::Defaults;
 use super::hook::HOOKS_MAX;
 use super::vip::vip;
-use super::{acl, acme, dsr, hook, hostname, inline_acl, page, policy, rule, rule_servers, service, site};
+use super::{
+    acl, acme, dsr, hook, hostname, http3, inline_acl, page, policy, rule, rule_servers, service, site,
+};
 use crate::model::{ClusterConfig, DataPath, Service, Vip};
 use crate::text::bounded;
 use crate::text::locate::{FileKind, kind_of};
@@ -167,6 +169,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     let mut cluster = ClusterConfig { vips, services, acls, dns, hooks, acme, page: None };
     cluster.page = page::page(root, report, &cluster, (&named, &listeners));
     inline_acl::add_lists(&mut cluster);
+    http3::enable(&mut cluster.services, &valid, &listeners, report);
     site::refuse_closed_ports(&cluster.services, &valid, report);
     spread::refuse_unfit_services(&cluster, &valid, report);
     acme::assign_issuers_of_services(&mut cluster, valid, report);

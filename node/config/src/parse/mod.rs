@@ -10,6 +10,7 @@ pub(crate) mod dsr;
 pub(crate) mod hook;
 pub(crate) mod hostname;
 pub(crate) mod http;
+pub(crate) mod http3;
 pub(crate) mod inline_acl;
 pub(crate) mod node;
 pub(crate) mod page;

@@ -153,6 +153,7 @@ prop_compose! {
             oldest, newest, ciphers, prefer_own_order, alpn,
             local_names: Vec::new(),
             client_revocations: client_required.then(|| "/clients.crl".into()),
+            quic: false,
             groups: prefer_own_order.then(|| "X25519:P-256".to_owned()),
             ciphersuites: required.then(|| "TLS_AES_256_GCM_SHA384".to_owned()),
         }

@@ -106,6 +106,10 @@ pub(crate) fn ports(cluster: &ClusterConfig, vip: &Vip) -> Ports {
         let listeners = service.listeners().filter_map(Endpoint::range);
         let listeners =
             listeners.flat_map(|range| sockets_of(vip, range.first()).map(move |at| range.with_ip(at.ip())));
+        if service.has_http3() {
+            let sockets = service.listen.iter().filter_map(Endpoint::inet).flat_map(|at| sockets_of(vip, at));
+            ports.proxied.extend(sockets.map(|at| (conntrack::Transport::Udp, at)));
+        }
         match (service.data_path(), service.transport) {
             (DataPath::Proxy, Transport::Tcp) => {
                 ports.proxied.extend(

@@ -14,6 +14,7 @@ pub mod events;
 pub mod forward;
 pub mod health;
 pub mod hooks;
+pub(crate) mod http3;
 pub(crate) mod local_files;
 pub mod machines;
 pub(crate) mod node_check;

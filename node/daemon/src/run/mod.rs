@@ -378,7 +378,11 @@ async fn withdraw(node: &Arc<Node>, mut tasks: JoinSet<()>, serving: &JoinHandle
     node.upgrader.features.close(End::Withdraw).await;
     serving.abort();
     node.context.log.stop().await;
-    Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.stop(STOP_TIMEOUT)).await;
+    let stop = |traffic: &Traffic| {
+        traffic.workers.quic().leave_ports(true);
+        traffic.workers.stop(STOP_TIMEOUT)
+    };
+    Traffic::blocking(node.traffic.as_ref(), stop).await;
 }
 
 /// Describes the failure of a part that has ended by itself. The node then stops and lets the other one take

@@ -28,6 +28,7 @@ use crate::features::dsr::{self, DsrState};
 use crate::features::forward::{self, ForwardState};
 use crate::features::health::{self, Monitor, connect_test};
 use crate::features::hooks::{self, Hooks};
+use crate::features::http3::{self, flows::QuicFlows};
 use crate::features::local_files::lifecycle::RuleFilesInUse;
 use crate::features::node_mode::file::DrainFile;
 use crate::features::outages::{self, Outages};
@@ -60,6 +61,7 @@ use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::running::Running;
 use crate::shared::{parsed, running};
+use crate::types::http3::Http3Report;
 
 /// All parts of a running node. Those with state are also in the upgrader's [`Features`].
 pub(super) struct Node {
@@ -85,6 +87,7 @@ pub(super) struct Node {
     forward: Arc<ForwardState>,
     health: Arc<Monitor>,
     hooks: Arc<Hooks>,
+    http3: watch::Sender<Http3Report>,
     layout: Layout,
     load: Arc<LoadHistory>,
     metrics: Arc<Metrics>,
@@ -106,13 +109,15 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(parts: Parts, upgrade: Arc<UpgradeState>, layout: Layout) -> Self {
-        let Parts { node, traffic, security, kept, health, overlay, bans, sockets } = parts;
+        let Parts { node, traffic, security, kept, health, overlay, bans, sockets, moved } = parts;
         let is_upgrade = node.is_upgrade();
         let (node, old) = (Arc::new(node), upgrade.old.clone());
         let (health, forward) = (Arc::new(health), Arc::new(ForwardState::new(is_upgrade)));
         let (dsr, expiry) = (Arc::<DsrState>::default(), Arc::<ExpiryMonitor>::default());
         let (conditions, page) = (watch::Sender::default(), watch::Sender::default());
         let (transparent, unserved_vips) = (Arc::<Transparent>::default(), watch::Sender::default());
+        let http3 = watch::Sender::default();
+        traffic.iter().for_each(|traffic| moved.include(QuicFlows::new(traffic, &old)));
         let cluster_file = Arc::new(ClusterFile::new(node.clone(), layout.source.clone()));
         let peers = Arc::new(Peers::new(node.clone()));
         let probes = Arc::new(Probes::new(node.clone(), traffic.clone(), peers.clone()));
@@ -173,6 +178,7 @@ impl Node {
             cluster_file: cluster_file.clone(),
             page: page.subscribe(),
             unserved_vips: unserved_vips.subscribe(),
+            http3: http3.subscribe(),
             last_survey: Mutex::default(),
             focus: Mutex::default(),
             conditions: conditions.subscribe(),
@@ -290,6 +296,7 @@ impl Node {
             forward,
             health,
             hooks,
+            http3,
             names,
             page,
             peers,
@@ -403,6 +410,7 @@ impl Node {
             self.health.changes(),
             self.caught_up.subscribe(),
         )));
+        tasks.spawn(http3::run(node(), traffic.clone(), self.upgrader.state.old.clone(), self.http3.clone()));
         tasks.spawn(dsr::serve(node(), traffic.clone(), self.dsr.clone()));
         let (health, state) = (self.health.clone(), self.forward.clone());
         let handles = forward::Handles { node: node(), traffic: traffic.clone(), health, state };

@@ -12,11 +12,11 @@ use cygnet_config::virtual_source;
 use cygnet_ha::consensus;
 use cygnet_ha::events::EventLog;
 use cygnet_ha::state::{Bans, FEATURE_LEVEL};
-use cygnet_ha::vip::driver::{DriverSettings, SendMessage, VipHandle};
+use cygnet_ha::vip::driver::{Connections, DriverSettings, SendMessage, VipHandle};
 use cygnet_netlink::guard::Guard;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::Registry;
-use cygnet_traffic::proxy::{self, InheritedSockets, Workers};
+use cygnet_traffic::proxy::{self, InheritedSockets, QuicSettings, Workers};
 use cygnet_traffic::tls::{KeptCertificates, Tickets};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -25,6 +25,7 @@ use crate::base::process::open_files;
 use crate::features::certificates::lifecycle::CertificatesInUse;
 use crate::features::cluster::identity;
 use crate::features::health::Monitor;
+use crate::features::http3;
 use crate::features::local_files::lifecycle::RuleFilesInUse;
 use crate::operations::configuration::preflight::peer_handler;
 use crate::operations::upgrade::Inheritance;
@@ -49,6 +50,8 @@ pub(super) struct Parts {
     pub(super) overlay: Overlay,
     pub(super) bans: watch::Receiver<Arc<Bans>>,
     pub(super) sockets: InheritedSockets,
+    /// The connections that a move keeps.
+    pub(super) moved: Connections,
 }
 
 /// Opens the log, the data path and the elections. If one fails, those that were opened are closed again.
@@ -70,6 +73,9 @@ pub(super) async fn open(
     let Inheritance { sockets, peers, state: inherited, sticky, level } = inheritance;
     kept.inherited.store(Arc::new(inherited.of::<CertificatesInUse>().unwrap_or_default()));
     let security = identity::security(config)?;
+    let quic =
+        http3::settings::of(config, own, security.as_deref()).context("cannot derive the secret of QUIC")?;
+    let moved = Connections::default();
     let parts = (replica, peer_handler(config, running.clone(), &kept), security.clone());
     let log = open_log(config, own, &events, parts, (peers, level))?;
     // After a timeout or a failure of the log's thread, no state has been delivered yet; the reconciler checks again.
@@ -86,7 +92,9 @@ pub(super) async fn open(
             .zip(tickets)
             .map(|(clients, tickets)| {
                 let shared = (clients, tickets, Arc::clone(&kept));
-                open_traffic(config, &events, shared, &log, (sockets.clone(), inherited.held.clone()))
+                let traffic = open_traffic(config, &events, shared, sockets.clone(), quic)?;
+                let vips = open_elections(config, &events, &log, inherited.held.clone(), moved.clone())?;
+                Ok((traffic, vips))
             })
             .transpose()
     });
@@ -123,7 +131,7 @@ pub(super) async fn open(
         observer: Observer::new(inherited.of::<NodeContext>().unwrap_or_default()).into(),
         inherited,
     };
-    Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health, overlay, bans, sockets })
+    Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health, overlay, bans, sockets, moved })
 }
 
 fn open_log(
@@ -186,21 +194,21 @@ fn open_traffic(
     config: &NodeConfig,
     events: &EventLog,
     (clients, tickets, kept): (Arc<ClientTable>, Arc<Tickets>, Arc<KeptCertificates>),
-    log: &consensus::Handle,
-    (sockets, held): (InheritedSockets, Option<BTreeSet<String>>),
-) -> anyhow::Result<(Traffic, VipHandle)> {
+    sockets: InheritedSockets,
+    quic: QuicSettings,
+) -> anyhow::Result<Traffic> {
     open_files::raise(events);
     let settings = proxy::Settings {
         workers: config.workers,
         events: events.clone(),
         inherited: sockets,
         state_dir: Some(config.state_dir.clone()),
+        quic,
         ..proxy::Settings::default()
     };
     let workers = Workers::start(settings, &clients).context("cannot start the workers")?;
-    let vips = open_elections(config, events, log, held)?;
     let registry = Registry::new(config.workers).sealing_with(tickets).with_certificates(kept);
-    Ok((Traffic { registry, clients, workers, meter: Meter::default() }, vips))
+    Ok(Traffic { registry, clients, workers, meter: Meter::default() })
 }
 
 fn open_elections(
@@ -208,6 +216,7 @@ fn open_elections(
     events: &EventLog,
     log: &consensus::Handle,
     succeeds: Option<BTreeSet<String>>,
+    connections: Connections,
 ) -> anyhow::Result<VipHandle> {
     let own_fixed = match &config.source {
         Source::Auto => Vec::new(),
@@ -221,6 +230,7 @@ fn open_elections(
         .transpose()?;
     let sender = log.clone();
     let say: SendMessage = Box::new(move |to, message| sender.send_election(to, message));
-    let settings = DriverSettings { guard, events: events.clone(), own_fixed, say: Some(say), succeeds };
+    let settings =
+        DriverSettings { guard, events: events.clone(), own_fixed, say: Some(say), succeeds, connections };
     VipHandle::start(settings).context("cannot start the elections; they need CAP_NET_ADMIN and CAP_NET_RAW")
 }

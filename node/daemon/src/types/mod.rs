@@ -20,6 +20,7 @@ pub mod findings;
 pub mod forward;
 pub mod health;
 pub mod hooks;
+pub mod http3;
 pub mod load;
 pub mod local_files;
 pub mod machines;

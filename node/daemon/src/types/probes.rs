@@ -61,6 +61,9 @@ pub struct ProbeReport {
     /// A port whose probes are dropped, while it is unknown whether clients are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dropped: Option<Dropped>,
+    /// A port of HTTP/3 whose probes are dropped, while those of TCP pass.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub closed_quic: Option<Dropped>,
     /// The probes of some port have begun to fail, or not yet run, and further tests will soon decide.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_testing: bool,

@@ -12,6 +12,7 @@ use crate::types::findings::Condition;
 use crate::types::forward::FormerService;
 use crate::types::health::HealthReport;
 use crate::types::hooks::{FailingHook, HooksReport};
+use crate::types::http3::Http3Report;
 use crate::types::local_files::LocalFilesReport;
 use crate::types::obstacle::Obstacle;
 use crate::types::probes::ProbeReport;
@@ -80,6 +81,9 @@ pub struct NodeReport {
     /// The results of the probes of the clients' path; `None` if the node has nothing to probe, or does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probes: Option<ProbeReport>,
+    /// The state of HTTP/3 on the node.
+    #[serde(default, skip_serializing_if = "Http3Report::is_empty")]
+    pub http3: Http3Report,
     /// The node's real addresses, without virtual ones; `None`: not reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addresses: Option<Vec<IpAddr>>,

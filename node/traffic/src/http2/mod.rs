@@ -12,8 +12,10 @@
 mod body;
 mod client;
 mod error;
+pub(crate) mod floods;
 mod frame;
-mod hpack;
+pub(crate) mod head;
+pub(crate) mod hpack;
 mod server;
 mod wakeups;
 

@@ -263,7 +263,7 @@ impl Registry {
         kept.forget_the_unused();
         kept.files.forget_all_but(config);
         kept.files.set_served_names(config);
-        let listeners = services
+        let listeners: BTreeMap<_, _> = services
             .iter()
             .filter(|service| service.settings.site.is_none())
             .chain(&ports)
@@ -271,6 +271,11 @@ impl Registry {
             .flat_map(|service| {
                 service.addresses().flat_map(ListenAt::expand).map(|at| (at, Arc::clone(service)))
             })
+            .collect();
+        let with_http3 = services.iter().filter(|service| service.settings.has_http3());
+        let quic_listeners = with_http3
+            .flat_map(|service| service.settings.listen.iter().filter_map(Endpoint::inet))
+            .filter_map(|at| Some((at, Arc::clone(listeners.get(&ListenAt::tcp(at))?))))
             .collect();
         let faults = std::mem::take(&mut kept.faults);
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
@@ -283,6 +288,7 @@ impl Registry {
             services,
             ports,
             listeners,
+            quic_listeners,
             is_passive: false,
             faults,
             rule_files: kept.rules.readers(),

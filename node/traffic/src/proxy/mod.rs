@@ -9,6 +9,7 @@
 //! ```text
 //! event_loop --+--> tcp --+-----------------+--> upstream --> a server
 //!              |          +--> requests ----+
+//!              +--> quic -+
 //!              +--> udp ------------------------------------> a server
 //! ```
 //!
@@ -25,6 +26,7 @@ mod event_loop;
 mod io;
 mod limits;
 mod pool;
+mod quic;
 mod reporting;
 mod requests;
 mod tcp;
@@ -34,6 +36,7 @@ mod worker_local;
 mod worker_shared;
 
 pub use control::inherited::InheritedSockets;
+pub use control::quic::QuicControl;
 pub use control::stats::{ServerStats, ServiceStats, ServiceTimings, Stats, WorkerStats};
 pub use control::{BACKLOG, ListenError, Settings, StopReport, Workers, connections_that_fit};
 pub use event_loop::open::{ConnectionFilter, OpenConnection};
@@ -44,6 +47,7 @@ pub use tcp::connection::ConnectionInfo;
 pub use tcp::sweep::Sweep;
 pub(crate) use upstream::failure::is_local;
 pub use worker_local::reconnect::RECONNECT_TIME;
+pub use worker_shared::quic::QuicSettings;
 
 #[cfg(test)]
 mod tests;

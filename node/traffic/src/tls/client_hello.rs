@@ -11,7 +11,7 @@ const RECORD_HEADER: usize = 5;
 /// The most that a record may hold in clear (RFC 8446 section 5.1).
 const RECORD_MAX: usize = 1 << 14;
 /// The length of a handshake message's header: type, length.
-const MESSAGE_HEADER: usize = 4;
+pub(super) const MESSAGE_HEADER: usize = 4;
 /// The longest host name (RFC 1035 section 2.3.4, without the outer length octets).
 const NAME_MAX: usize = 253;
 
@@ -120,7 +120,7 @@ fn first_octets<'a>(assembled: &[u8], rest: &[u8]) -> Message<'a> {
 }
 
 /// The length of the message with its header, once the header is complete.
-fn message_length(message: &[u8]) -> Option<usize> {
+pub(super) fn message_length(message: &[u8]) -> Option<usize> {
     let [_, a, b, c, ..] = *message else { return None };
     Some(MESSAGE_HEADER + usize::from(a) * 65_536 + usize::from(b) * 256 + usize::from(c))
 }
@@ -197,6 +197,10 @@ impl<'a> Fields<'a> {
         let name = std::str::from_utf8(self.name?).ok()?;
         let name = name.strip_suffix('.').unwrap_or(name);
         is_host_name(name).then(|| name.to_ascii_lowercase())
+    }
+
+    pub(super) fn offers_protocol(&self, name: &str) -> bool {
+        Reader(self.alpn).list().any(|offered| offered == name.as_bytes())
     }
 
     /// Whether the client accepts a certificate with a P-256 key.

@@ -24,7 +24,7 @@ use super::names::Files;
 use super::ocsp::Staple;
 use super::peer::{ClientPolicy, Verification};
 use super::replacement::Accepted;
-use super::rules::Rules;
+use super::rules::{Carrier, Rules};
 use super::session::server_ssl;
 use super::stamp::Stamp;
 use super::trust::{Peers, Trust, expiry};
@@ -52,13 +52,13 @@ pub(super) struct Entry {
 
 impl Entry {
     /// The library's session for a client with this hello.
-    pub(super) fn ssl(&self, hello: Option<&Fields<'_>>) -> Result<Ssl, TlsError> {
+    pub(super) fn ssl(&self, hello: Option<&Fields<'_>>, carrier: Carrier) -> Result<Ssl, TlsError> {
         let rsa = self.rsa.as_ref().zip(self.presented.rsa.as_ref());
         let rsa = rsa.filter(|_| !hello.is_some_and(Fields::supports_ecdsa));
         let (contexts, credentials) = rsa.unwrap_or((&self.contexts, &self.presented.preferred));
         let contexts =
             contexts.get(&self.file, credentials).map_err(|error| TlsError::Library(error.to_string()))?;
-        let ssl = server_ssl(contexts.choose(hello))?;
+        let ssl = server_ssl(contexts.choose(hello, carrier))?;
         #[cfg(feature = "fast-tls")]
         let ssl = if rsa.is_some() { ssl } else { self.stapled(ssl)? };
         Ok(ssl)

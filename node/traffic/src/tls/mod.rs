@@ -32,6 +32,7 @@ mod ocsp;
 mod parsed;
 mod peer;
 pub mod pem;
+pub mod quic;
 mod replacement;
 mod revocations;
 mod rules;

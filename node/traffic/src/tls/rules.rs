@@ -19,6 +19,7 @@ use super::credentials::Credentials;
 use super::defaults::{CIPHERS, SESSIONS_KEPT, SIGNATURES, SUITES, TICKETS};
 use super::error::ContextError;
 use super::ocsp::Staple;
+use super::quic;
 use super::scope::scope;
 
 /// The settings that a certificate is used with.
@@ -32,25 +33,37 @@ pub(super) struct Rules<'a> {
     pub(super) staple: &'a Staple,
 }
 
+/// The protocol below TLS.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Carrier {
+    Tcp,
+    Quic,
+}
+
 /// The library's contexts for one certificate.
 pub(super) struct Contexts {
     all: SslContext,
     #[cfg(feature = "fast-tls")]
     without_aes_256: SslContext,
+    /// A context of its own keeps its callbacks away from the handshakes over TCP.
+    quic: Option<SslContext>,
 }
 
 impl Contexts {
     /// The context for a client with this hello.
+    pub(super) fn choose(&self, hello: Option<&Fields<'_>>, carrier: Carrier) -> &SslContextRef {
+        self.quic.as_deref().filter(|_| carrier == Carrier::Quic).unwrap_or_else(|| self.for_tcp(hello))
+    }
+
     #[cfg(not(feature = "fast-tls"))]
-    pub(super) fn choose(&self, _hello: Option<&Fields<'_>>) -> &SslContextRef {
+    fn for_tcp(&self, _hello: Option<&Fields<'_>>) -> &SslContextRef {
         &self.all
     }
 
-    /// The context for a client with this hello. Between AES-256 and AES-128, AWS-LC follows the client's
-    /// preference. AES-256 costs a quarter more per handshake, so it is not offered to clients that support
-    /// AES-128.
+    /// Between AES-256 and AES-128, AWS-LC follows the client's preference. AES-256 costs a quarter more per handshake, so
+    /// it is not offered to clients that support AES-128.
     #[cfg(feature = "fast-tls")]
-    pub(super) fn choose(&self, hello: Option<&Fields<'_>>) -> &SslContextRef {
+    fn for_tcp(&self, hello: Option<&Fields<'_>>) -> &SslContextRef {
         if hello.is_some_and(Fields::offers_aes_128) { &self.without_aes_256 } else { &self.all }
     }
 }
@@ -71,14 +84,16 @@ impl Rules<'_> {
     /// `path` is the certificate's, for messages.
     pub(super) fn contexts(&self, path: &Path, credentials: &Credentials) -> Result<Contexts, ContextError> {
         let own = self.listen.ciphersuites.as_deref().map(supported_suites).transpose()?;
-        let all = self.context(path, credentials, own.as_deref().unwrap_or(SUITES))?;
+        let suites = own.as_deref().unwrap_or(SUITES);
+        let all = self.context(path, credentials, suites)?.build();
         Ok(Contexts {
             #[cfg(feature = "fast-tls")]
             without_aes_256: match own {
                 Some(_) => all.clone(),
-                None => self.context(path, credentials, super::defaults::SUITES_WITHOUT_AES_256)?,
+                None => self.context(path, credentials, super::defaults::SUITES_WITHOUT_AES_256)?.build(),
             },
             all,
+            quic: self.listen.quic.then(|| self.quic_context(path, credentials, suites)).transpose()?,
         })
     }
 
@@ -87,12 +102,29 @@ impl Rules<'_> {
         path: &Path,
         credentials: &Credentials,
         suites: &str,
-    ) -> Result<SslContext, ContextError> {
+    ) -> Result<SslContextBuilder, ContextError> {
         let mut context = self.builder(suites)?;
         install(&mut context, credentials).map_err(|stack| ContextError::refused(path, &stack))?;
         self.clients(&mut context)?;
         self.sessions(&mut context, credentials)?;
         self.server_extensions(&mut context)?;
+        Ok(context)
+    }
+
+    fn quic_context(
+        &self,
+        path: &Path,
+        credentials: &Credentials,
+        suites: &str,
+    ) -> Result<SslContext, ContextError> {
+        let listen =
+            TlsListen { oldest: TlsVersion::Tls13, alpn: vec![quic::ALPN.to_owned()], ..self.listen.clone() };
+        // The keys of packets have no CCM.
+        let suites: Vec<&str> = suites.split(':').filter(|suite| !suite.contains("_CCM_")).collect();
+        #[cfg_attr(feature = "fast-tls", expect(unused_mut, reason = "AWS-LC is set up for each session"))]
+        let mut context = Rules { listen: &listen, ..*self }.context(path, credentials, &suites.join(":"))?;
+        #[cfg(not(feature = "fast-tls"))]
+        quic::prepare(&mut context)?;
         Ok(context.build())
     }
 

@@ -29,6 +29,7 @@ use super::kept::{Kept, KeptCertificates};
 use super::names::{Names, scan};
 use super::ocsp;
 use super::peer::Verification;
+use super::rules::Carrier;
 use super::session::server_ssl;
 use super::stamp::{Reported, Stamp};
 use crate::file_digests::FileDigests;
@@ -315,7 +316,7 @@ impl ServerContext {
     /// # Errors
     /// The library has no memory.
     pub fn default_ssl(&self) -> Result<Ssl, TlsError> {
-        self.0.loaded.load().default.ssl(None)
+        self.0.loaded.load().default.ssl(None, Carrier::Tcp)
     }
 
     /// The library's session for a client that sends the server name `name`.
@@ -329,13 +330,33 @@ impl ServerContext {
         if let Some(context) = challenge {
             return Ok((server_ssl(&context)?, Verification::default()));
         }
+        let entry = self.entry(name)?;
+        Ok((entry.ssl(hello, Carrier::Tcp)?, entry.verification))
+    }
+
+    /// Like [`Self::ssl`], for QUIC; `None` if the site of that name has no HTTP/3.
+    pub(super) fn quic_ssl(
+        &self,
+        name: Option<&str>,
+        hello: &Fields<'_>,
+    ) -> Result<Option<(Ssl, Verification)>, TlsError> {
+        let entry = self.entry(name)?;
+        let ssl = self.has_quic(name).then(|| entry.ssl(Some(hello), Carrier::Quic)).transpose()?;
+        Ok(ssl.map(|ssl| (ssl, entry.verification)))
+    }
+
+    /// Whether a client that sends the server name `name` may use QUIC.
+    pub(crate) fn has_quic(&self, name: Option<&str>) -> bool {
+        self.for_name(name).is_some_and(|site| site.0.listen.quic)
+    }
+
+    fn entry(&self, name: Option<&str>) -> Result<Arc<Entry>, TlsError> {
         let Self(site, _) = self.for_name(name).ok_or(TlsError::UnrecognizedName)?;
         let loaded = site.loaded.load();
         if name.is_some_and(|name| loaded.names.is_closed(name)) {
             return Err(TlsError::Handshake("a file of the requested name cannot be used".to_owned()));
         }
-        let entry = loaded.select(&site.listen, name);
-        Ok((entry.ssl(hello)?, entry.verification))
+        Ok(Arc::clone(loaded.select(&site.listen, name)))
     }
 
     fn update(&self, eager: Eager) -> Reload {

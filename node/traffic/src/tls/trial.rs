@@ -12,7 +12,7 @@ use openssl::ssl::{ErrorCode, Ssl, SslContextBuilder, SslContextRef, SslMethod};
 use super::credentials::Credentials;
 use super::error::ContextError;
 use super::flaws::Cause;
-use super::rules::{Rules, name, set_signatures, supported_suites, version};
+use super::rules::{Carrier, Rules, name, set_signatures, supported_suites, version};
 use super::scratch::Input;
 use super::session::server_ssl;
 use super::wire::Wire;
@@ -59,8 +59,9 @@ pub(super) fn defect(
     let server = Rules { authorities: None, ..*rules }.contexts(path, credentials)?;
     let mut failed = Vec::new();
     for &only in &combination.versions {
-        let succeeds =
-            |groups| Ok::<_, ContextError>(handshake(client(rules, only, groups)?, server.choose(None))?);
+        let succeeds = |groups| {
+            Ok::<_, ContextError>(handshake(client(rules, only, groups)?, server.choose(None, Carrier::Tcp))?)
+        };
         // In TLS 1.2 the client's groups must also have the certificate's curve, which ours need not.
         if !succeeds(None)? && !succeeds(listen.groups.as_deref())? {
             failed.push(only);

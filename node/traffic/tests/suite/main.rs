@@ -4,6 +4,7 @@ mod client_hello_any_bytes;
 mod dsr;
 mod http2_any_bytes;
 mod http2_oracle;
+mod http3_any_bytes;
 mod http_any_bytes;
 mod path_any_bytes;
 mod response_any_bytes;

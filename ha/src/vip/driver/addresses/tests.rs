@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::*;
 use crate::events::EventLog;
 use crate::vip::driver::steering::Steering;
-use crate::vip::driver::{DriverSettings, VipHandle};
+use crate::vip::driver::{Connections, DriverSettings, VipHandle};
 use crate::vip::{Protocol, VipSettings};
 
 const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 100));
@@ -22,6 +22,7 @@ fn driver(kernel: &Runtime, succeeds: Option<BTreeSet<String>>) -> Driver {
     handle.configure(vec![VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, vec![VIP])]);
     handle.set_ready(true, "");
     let settings = DriverSettings {
+        connections: Connections::default(),
         guard: None,
         events: EventLog::default(),
         own_fixed: Vec::new(),
@@ -73,7 +74,7 @@ fn a_process_that_takes_over_does_not_wait_while_another_program_changes_rules()
     runtime.spawn_blocking(move || lock.recv());
     runtime.block_on(async {
         let mut driver = driver(&kernel, Some(BTreeSet::new()));
-        driver.steering = Steering::open(true, true, tokio::sync::mpsc::channel(1).0);
+        driver.steering = Steering::open(true, true, tokio::sync::mpsc::channel(1).0, Connections::default());
         driver.settle(Vec::new());
         assert!(driver.steering.rules([VIP].into_iter()).is_none(), "the rules are to be opened");
         let opened = timeout(Duration::from_millis(20), driver.steering.next()).await;

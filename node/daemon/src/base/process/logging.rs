@@ -33,8 +33,9 @@ pub(crate) fn set_quiet(is_quiet: bool) {
 /// # Errors
 /// Standard error is closed.
 pub(crate) fn start() -> io::Result<()> {
-    // `h2` warns once for each server that violates its limits. The proxy reports those itself, at a limited rate.
-    let filter = EnvFilter::try_from_env(FILTER_VARIABLE).unwrap_or_else(|_| EnvFilter::new("info,h2=error"));
+    // `h2` and `quinn_proto` log each peer that violates their rules. The proxy reports those itself, at a limited rate.
+    let filter = EnvFilter::try_from_env(FILTER_VARIABLE)
+        .unwrap_or_else(|_| EnvFilter::new("info,h2=error,quinn_proto=off"));
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(

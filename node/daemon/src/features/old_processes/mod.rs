@@ -9,6 +9,7 @@ pub(crate) mod query;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +17,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_ha::time::milliseconds;
+use cygnet_netlink::sockets::flows::Flow;
 use cygnet_traffic::access::bans::BanList;
+use cygnet_traffic::http3::steering::Routes;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Stats, Sweep};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -170,7 +173,7 @@ impl Process {
         send_now(&self.socket, &Message::Attach, &[theirs.as_fd()])?;
         drop(theirs);
         let (mut link, mut sent, mut generation) = (Link::new(ours)?, Sent::default(), 0);
-        let mut tick = interval(COUNT_INTERVAL);
+        let (mut tick, mut sent_routes) = (interval(COUNT_INTERVAL), None);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let call = tokio::select! {
@@ -188,13 +191,17 @@ impl Process {
             if let Some(admissions) = sent.update(&plan) {
                 link.call(&Request::Admit(admissions)).await?;
             }
+            let routes = self.traffic.as_ref().and_then(|traffic| traffic.workers.quic().routes());
+            if let Some(routes) = routes.filter(|routes| sent_routes.as_ref() != Some(routes)) {
+                link.call(&Request::QuicRoutes(Routes::clone(sent_routes.insert(routes)))).await?;
+            }
             if let Some((request, caller)) = call {
                 // A caller that has timed out has reported that nothing happened. The sessions of a server that was
                 // taken out must end even so, because the checks request that only once.
                 if caller.is_closed() && !matches!(request, Request::CloseServers(_)) {
                     continue;
                 }
-                let is_list = matches!(request, Request::List { .. });
+                let is_list = matches!(request, Request::List { .. } | Request::QuicFlows(_));
                 let _ = caller.send(link.call(&request).await?);
                 if is_list {
                     continue;
@@ -428,6 +435,27 @@ impl OldProcesses {
     pub(crate) async fn sweep(&self, sweep: Sweep) {
         let processes = self.all().await.into_iter();
         call_all(processes.map(|process| (process, Request::Sweep(sweep.clone()))).collect()).await;
+    }
+
+    /// The QUIC connections to these addresses; `None` if some are missing.
+    pub(crate) async fn quic_flows(&self, addresses: Vec<IpAddr>) -> Option<Vec<Flow>> {
+        let processes = self.all().await.into_iter().filter(|process| process.calls.is_some());
+        let calls = processes.map(|process| (process, Request::QuicFlows(addresses.clone()))).collect();
+        let mut flows = Vec::new();
+        for (_, response) in call_all(calls).await {
+            // A version that lacks the request has no such connections.
+            if let Response::Flows(listed) = response.ok()? {
+                flows.extend(query::to_flows(&listed?));
+            }
+        }
+        Some(flows)
+    }
+
+    /// Closes those of the sorted `flows` that are QUIC connections, and returns their number.
+    pub(crate) async fn close_quic_flows(&self, flows: &[Flow]) -> usize {
+        let processes = self.all().await.into_iter();
+        let calls = processes.map(|process| (process, Request::CloseQuic(query::to_addresses(flows))));
+        sum_ended(call_all(calls.collect()).await).0
     }
 
     /// Sends a request about the connections that `which` selects, with the names that each process knows.

@@ -5,13 +5,15 @@
 //! is its response. The two sides may be of different versions: add fields and requests, and change none.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::milliseconds;
+use cygnet_netlink::sockets::flows::Flow;
 use cygnet_traffic::access::bans::{BanList, NetworkSet};
+use cygnet_traffic::http3::steering::Routes;
 use cygnet_traffic::plan::Identities;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Sweep};
 use serde::{Deserialize, Serialize};
@@ -46,6 +48,12 @@ pub(crate) enum Request {
     Services(Identities),
     /// Refuse these clients, and end their connections and requests.
     Ban { banned: Vec<String>, exempt: Vec<String> },
+    /// Send the packets of QUIC by these routes from now on.
+    QuicRoutes(Routes),
+    /// List the QUIC connections to these addresses.
+    QuicFlows(Vec<IpAddr>),
+    /// Close these QUIC connections, which are sorted.
+    CloseQuic(Vec<Addresses>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,9 +63,22 @@ pub(crate) enum Response {
     Connections(Vec<Connection>),
     Ended(usize),
     Growth(Tally),
+    /// `None`: a worker has not replied.
+    Flows(Option<Vec<Addresses>>),
     Begun,
     /// The request is malformed, or of a later version.
     Unsupported,
+}
+
+/// A [`Flow`] on the wire: the addresses of the client and of the service.
+pub(crate) type Addresses = (SocketAddr, SocketAddr);
+
+pub(super) fn to_addresses(flows: &[Flow]) -> Vec<Addresses> {
+    flows.iter().map(|flow| (flow.client, flow.service)).collect()
+}
+
+pub(super) fn to_flows(addresses: &[Addresses]) -> Vec<Flow> {
+    addresses.iter().map(|&(client, service)| Flow { client, service }).collect()
 }
 
 /// The connections of one server.
@@ -225,6 +246,15 @@ fn respond(traffic: &Traffic, names: &mut ServiceNames, request: Request) -> Opt
             workers.set_bans(&Arc::new(bans), true).ok()?;
             Response::Begun
         }
+        Request::QuicRoutes(routes) => {
+            workers.quic().set_routes(routes);
+            Response::Begun
+        }
+        Request::QuicFlows(addresses) => {
+            let (flows, is_complete) = workers.quic().list(&addresses);
+            Response::Flows(is_complete.then(|| to_addresses(&flows)))
+        }
+        Request::CloseQuic(flows) => Response::Ended(workers.quic().close(&to_flows(&flows))),
         Request::End(filter) => Response::Ended(workers.close_matching(&filter.which()?)),
         Request::CloseServers(upstreams) => {
             let meant = servers().filter(|(upstream, _)| upstreams.contains(upstream));

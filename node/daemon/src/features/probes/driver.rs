@@ -95,6 +95,7 @@ fn deactivate(probes: &Probes, why: Option<String>) {
     let mut state = probes.state();
     state.core.configure(Vec::new());
     state.move_paths = MovePaths::default();
+    state.quic_ports.configure(Vec::new());
     state.planned_moves.clear();
     probes.node.vips.iter().for_each(|vips| vips.set_filtered(&BTreeSet::new()));
     state.ways.clear();
@@ -145,6 +146,7 @@ async fn turn(
     }
     if driver.has_ruleset_changed().await || has_network_changed {
         probes.state().core.on_host_changed();
+        probes.state().quic_ports.on_host_changed();
     }
     let start = Instant::now();
     block_in_place(|| driver.configure(probes, running, ports))?;
@@ -153,6 +155,7 @@ async fn turn(
     let bans = probes.bans();
     probes.state().core.forget_clients(|client| bans.refuses(client));
     driver.test_move_paths(probes).await;
+    driver.test_quic_ports(probes).await;
     if let Some(round) = plan(probes, &bans)
         && let Some((outcomes, served)) = driver.run_round(probes, &round).await
     {
@@ -274,7 +277,8 @@ impl Driver {
             };
         }
         let mut state = probes.state();
-        let State { core, move_paths, .. } = &mut *state;
+        let State { core, move_paths, quic_ports, .. } = &mut *state;
+        quic_ports.configure(targets.extract_if(.., |target| ports.quic.contains(&target.port)).collect());
         move_paths.configure(&targets, |port| core.client_of(port));
         core.configure(targets);
         (state.ways, state.activity) = (ways, Activity::Running { is_complete: !ports.is_cut });
@@ -347,6 +351,19 @@ impl Driver {
         }
         let filtered = probes.state().move_paths.filtered();
         vips.set_filtered(&filtered);
+    }
+
+    async fn test_quic_ports(&mut self, probes: &Probes) {
+        let (now, view) = (probes.node.now(), probes.node.view());
+        let round = {
+            let State { core, quic_ports, .. } = &*probes.state();
+            quic_ports.plan(now, &view, |port| core.client_of(port))
+        };
+        if let Some(round) = round
+            && let Some((outcomes, _)) = self.run_round(probes, &round).await
+        {
+            probes.state().quic_ports.finish(now, &round, &outcomes);
+        }
     }
 
     /// Returns the outcomes, and the clients that the sender knows. A round that cannot be completed is planned again.

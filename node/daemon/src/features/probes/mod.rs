@@ -11,6 +11,7 @@
 //! | `demand`, `relay`, `beacons` | judge real clients, the ways between the nodes of `spread`, and routed addresses |
 //! | `takeover` | undoes a move to a node that serves worse than its probes have shown |
 //! | `move_paths` | tests whether the network passes the packets of a move |
+//! | `quic_ports` | tests the UDP ports of HTTP/3, which move no address |
 //! | `survey`, `trace` | translate between the core and this host |
 //! | `driver` | owns the sockets and the clock; all other modules are pure |
 
@@ -21,6 +22,7 @@ mod demand;
 pub(crate) mod driver;
 mod move_paths;
 mod path;
+mod quic_ports;
 mod relay;
 pub mod status;
 mod survey;
@@ -54,6 +56,7 @@ use crate::types::obstacle::Obstacle;
 use crate::types::probes::{Port, ProbePacket, ProbeReport, ProbeRequest, Purpose, ServedClients, Stage};
 use move_paths::MovePaths;
 pub use path::{Closed, SavedFailure};
+use quic_ports::QuicPorts;
 pub(crate) use survey::ports_of;
 use survey::{PORTS_MAX, Way, listens_on};
 
@@ -75,6 +78,7 @@ pub(crate) struct Probes {
 struct State {
     core: Core,
     move_paths: MovePaths,
+    quic_ports: QuicPorts,
     /// The commands that wait for a test of those paths.
     planned_moves: Vec<oneshot::Sender<()>>,
     moves_tested: Option<Instant>,
@@ -99,6 +103,7 @@ impl Probes {
         let state = State {
             core,
             move_paths: MovePaths::default(),
+            quic_ports: QuicPorts::default(),
             planned_moves: Vec::new(),
             moves_tested: None,
             activity: Activity::Idle,
@@ -210,7 +215,8 @@ impl Probes {
             }
             Activity::Running { is_complete } => *is_complete,
         };
-        let mut report = state.core.report(self.node.now());
+        let mut report =
+            ProbeReport { closed_quic: state.quic_ports.closed(), ..state.core.report(self.node.now()) };
         if !is_complete {
             report.unverified_ports.clear();
         }

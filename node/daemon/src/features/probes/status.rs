@@ -14,7 +14,7 @@ use crate::types::findings::{Findings, VIP, degraded, down, node, note, subject}
 use crate::types::probes::{Dropped, ProbeReport, SilentRoute, Stage, Stall, UnfollowedMove};
 
 /// The likely cause of dropped packets, as a clause about `node`.
-pub(super) fn describe(at: &Dropped, node: &str) -> String {
+pub(crate) fn describe(at: &Dropped, node: &str) -> String {
     let port = at.port;
     let tunnel = if at.tunnel { " from the tunnel" } else { "" };
     let firewall = |hook: &str| format!("{node} drops {port}{tunnel} in its firewall ({hook})");
@@ -34,7 +34,7 @@ pub(super) fn describe(at: &Dropped, node: &str) -> String {
     }
 }
 
-pub(super) fn remedy(at: &Dropped) -> String {
+pub(crate) fn remedy(at: &Dropped) -> String {
     match at.stage {
         Stage::Ingress | Stage::Prerouting | Stage::Input if at.tunnel => format!("accept it on {TUNNEL}"),
         Stage::VirtualMac => "permit that MAC on its port, or remove `virtual_mac`".to_owned(),

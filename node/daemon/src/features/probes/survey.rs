@@ -25,6 +25,8 @@ const NO_MEMBER: u16 = 65_534;
 #[derive(Debug, Default)]
 pub(super) struct Ports {
     pub(super) all: BTreeMap<Port, (usize, usize)>,
+    /// Those of `all` that serve HTTP/3. They do not count against [`PORTS_MAX`].
+    pub(super) quic: BTreeSet<Port>,
     /// There are more than [`PORTS_MAX`].
     pub(super) is_cut: bool,
     /// There would be some without `probes = false`.
@@ -47,7 +49,22 @@ impl Ports {
                 }
             }
         }
+        ports.add_quic(cluster);
         ports
+    }
+
+    fn add_quic(&mut self, cluster: &ClusterConfig) {
+        let services: Vec<&Service> = cluster.services.iter().filter(|service| service.has_http3()).collect();
+        // The ports of redirects are not in `listen`.
+        let serves = |service: &&Service, port: Port| {
+            listens_on(service, port)
+                && service.listen.iter().filter_map(Endpoint::inet).any(|at| at.port() == port.address.port())
+        };
+        let served =
+            self.all.iter().filter(|(port, _)| services.iter().any(|service| serves(service, **port)));
+        let quic: Vec<_> = served.map(|(port, owners)| (Port { udp: true, ..*port }, *owners)).collect();
+        self.quic.extend(quic.iter().map(|(port, _)| *port));
+        self.all.extend(quic);
     }
 }
 

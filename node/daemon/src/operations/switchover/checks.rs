@@ -6,6 +6,7 @@ use cygnet_ha::vip::ranking::Comparison;
 use cygnet_ha::vip::{Role, Shortfall, VipView};
 
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::features::http3;
 use crate::features::local_files::status::move_warning;
 use crate::features::probes::status::dropped_probes;
 use crate::shared::sync_groups::SyncGroups;
@@ -120,7 +121,12 @@ pub(crate) fn warnings(facts: &Facts, moved: &[Moved], stays_ready: bool) -> Vec
             // A failed hook lowers the rank of a standby only, so it causes no hand-over after the move.
             let has_hook_error = moved.iter().any(|one| hook_error(it, &one.vip).is_some());
             let yields = if has_hook_error { None } else { lacks_route(it).or_else(|| ranks_lower(it)) };
-            [unfit(it).or(yields), dropped_probes(it), move_warning(facts, &it.name)]
+            [
+                unfit(it).or(yields),
+                dropped_probes(it),
+                move_warning(facts, &it.name),
+                http3::status::move_warning(facts, &it.name),
+            ]
         })
         .flatten()
         .collect()

@@ -36,6 +36,14 @@ pub(super) async fn close_role_bound(traffic: Option<&Arc<Traffic>>) {
     }
 }
 
+/// Ends the connections of HTTP/3, whose packets the crashed process has passed on. While this one kept its copies of the
+/// sockets, they would take a share of the next process's clients.
+pub(super) fn close_quic(traffic: Option<&Arc<Traffic>>) {
+    if let Some(traffic) = traffic {
+        traffic.workers.quic().close_all();
+    }
+}
+
 /// Closes the connections to those of the virtual `addresses` that have left this host. Runs until it is dropped.
 pub(super) async fn close_unreachable(traffic: Option<Arc<Traffic>>, addresses: Arc<BTreeSet<IpAddr>>) {
     loop {

@@ -69,6 +69,9 @@ impl Retirement {
         stop_timeout: Duration,
     ) {
         let (data_path, deadline) = (traffic.cloned(), self.deadline.unwrap_or(FOREVER));
+        let leave_ports =
+            |leaves: bool| traffic.inspect(|traffic| traffic.workers.quic().leave_ports(leaves));
+        leave_ports(true);
         let mut stopped =
             tokio::task::spawn_blocking(move || data_path.map(|traffic| traffic.workers.stop(deadline)));
         let within = |time: Duration| {
@@ -100,6 +103,8 @@ impl Retirement {
                 received = receive(&mut channel) => match received {
                     Some(Received { message: Message::End { within_ms }, .. }) => {
                         is_stopping = true;
+                        // The other process may end first, and then passes no more packets on.
+                        leave_ports(false);
                         within(Duration::from_millis(within_ms));
                     }
                     Some(Received { message: Message::Attach, mut sockets }) => {
@@ -113,12 +118,14 @@ impl Retirement {
                     None => {
                         channel = None;
                         orphan::close_role_bound(traffic).await;
+                        orphan::close_quic(traffic);
                         orphaned.spawn(orphan::close_unreachable(traffic.cloned(), node.known_virtual()));
                     }
                 },
                 restarted = listener.accept() => {
                     // A process that was frozen meanwhile may see the restart before the crash.
                     orphan::close_role_bound(traffic).await;
+                    orphan::close_quic(traffic);
                     orphaned.shutdown().await;
                     channel = Some(restarted);
                     tick.reset_immediately();

@@ -49,6 +49,7 @@ use crate::types::facts::{
     ConfigFacts, FactSource, Facts, MemberFacts, QuorumFacts, REFUSALS_SHOWN_FOR, SoftFacts, TrafficFaults,
 };
 use crate::types::findings::Subject;
+use crate::types::http3::Http3Report;
 use crate::types::report::{ConditionsReport, MOVES_REPORTED, NodeReport, Unable};
 use crate::types::traffic_report::TrafficReport;
 
@@ -84,6 +85,7 @@ pub(crate) struct StatusCollector {
     pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) page: watch::Receiver<PortFacts>,
     pub(crate) unserved_vips: watch::Receiver<Vec<String>>,
+    pub(crate) http3: watch::Receiver<Http3Report>,
     pub(crate) last_survey: Mutex<LastSurvey>,
     pub(crate) focus: Mutex<Focus>,
     /// The conditions for which this process has raised alerts; `None` until it is in charge of alerts.
@@ -177,6 +179,7 @@ impl FactSource for StatusCollector {
             failing_hooks: self.hooks.failing(),
             unable,
             probes: self.servers.probes.report(),
+            http3: self.http3.borrow().clone(),
             addresses: running.address_check.own.clone(),
             certificates: running
                 .cluster

@@ -4,7 +4,7 @@ use cygnet_ha::events::ConditionKind as Kind;
 
 use super::{local, services, vips};
 use crate::features::{
-    acme, certificates, cluster, dns, forward, hooks, local_files, machines, probes, spread,
+    acme, certificates, cluster, dns, forward, hooks, http3, local_files, machines, probes, spread,
 };
 use crate::operations::configuration;
 use crate::types::facts::Facts;
@@ -22,6 +22,7 @@ pub(crate) fn findings(facts: &Facts) -> Findings {
     spread::status::reasons(&facts.node, &facts.vips, &mut found);
     services::reasons(facts, &mut found);
     probes::status::reasons(facts, &mut found);
+    http3::status::reasons(facts, &mut found);
     certificates::status::reasons(facts, &mut found);
     local_files::status::reasons(facts, &mut found);
     acme::status::reasons(&facts.node, &facts.acme, &facts.certificate_flaws, &mut found);

@@ -11,7 +11,7 @@ use http::StatusCode;
 
 use super::authentication::Authenticator;
 use super::content::{PLAIN_TEXT, Page, SharedContent};
-use super::edits::{Edits, ExpandedEdits, HeaderEdits, Layers, PolicyLayers, Relocation, Reserved};
+use super::edits::{Edits, ExpandedEdits, HeaderEdits, Layers, PolicyLayers, Relocation, Reserved, alt_svc};
 use super::guards::RateLimit;
 use super::rewrite::Rewrite;
 use super::variables::Variables;
@@ -88,7 +88,10 @@ impl<T: Target> Handling<T> {
         let relocation =
             Relocation::new(&request_edits, rule, service, target.as_ref().map_or(service, Target::settings));
         let response_edits = [false, true].map(|is_tls| {
-            let edits = services.iter().flat_map(|http| &http.response_headers).chain(&rule.response_headers);
+            let alt_svc = (is_tls && service.has_http3()).then(alt_svc);
+            let configured =
+                services.iter().flat_map(|http| &http.response_headers).chain(&rule.response_headers);
+            let edits = alt_svc.iter().chain(configured);
             Arc::new(policies.over_response(
                 HeaderEdits::new(edits).with_defaults(&services, is_tls).with_relocation(relocation.clone()),
             ))

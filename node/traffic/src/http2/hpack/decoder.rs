@@ -6,7 +6,7 @@ use super::table::{FIRST_DYNAMIC, STATIC, Table};
 use super::{TABLE_SIZE, field_size, huffman};
 
 /// The result of examining a field. The dynamic table keeps it, so a repeated field is examined once.
-pub(in crate::http2) trait Mark: Copy {
+pub(crate) trait Mark: Copy {
     fn of(name: &[u8], value: &[u8]) -> Self;
 }
 
@@ -62,12 +62,12 @@ impl<M: Mark> Decoder<M> {
         };
         scratch.clear();
         match integer(block, if is_inserted { 6 } else { 4 })? {
-            0 => string(block, scratch)?,
+            0 => string(block, 7, scratch)?,
             // A copy, because the insertion may evict the entry.
             index => scratch.extend_from_slice(self.entry(index)?.0),
         }
         let name_length = scratch.len();
-        string(block, scratch)?;
+        string(block, 7, scratch)?;
         let (name, value) = scratch.split_at(name_length);
         let mark = M::of(name, value);
         if is_inserted {
@@ -86,7 +86,7 @@ impl<M: Mark> Decoder<M> {
 }
 
 /// Reads an integer of at most five bytes.
-pub(super) fn integer(block: &mut &[u8], prefix_bits: u32) -> Option<usize> {
+pub(crate) fn integer(block: &mut &[u8], prefix_bits: u32) -> Option<usize> {
     let mask = (1 << prefix_bits) - 1;
     let mut value = usize::from(*block.split_off_first()?) & mask;
     if value < mask {
@@ -102,9 +102,10 @@ pub(super) fn integer(block: &mut &[u8], prefix_bits: u32) -> Option<usize> {
     None
 }
 
-fn string(block: &mut &[u8], text: &mut Vec<u8>) -> Option<()> {
-    let is_huffman = *block.first()? >= 0x80;
-    let length = integer(block, 7)?;
+/// Appends a string. The bit before the prefix of its length marks the Huffman code.
+pub(crate) fn string(block: &mut &[u8], prefix_bits: u32, text: &mut Vec<u8>) -> Option<()> {
+    let is_huffman = *block.first()? & (1 << prefix_bits) != 0;
+    let length = integer(block, prefix_bits)?;
     let bytes = block.split_off(..length)?;
     if is_huffman {
         return huffman::decode(bytes, text);

@@ -111,7 +111,7 @@ fn static_position(name: &[u8]) -> Option<usize> {
     None
 }
 
-pub(super) fn integer(value: usize, (first, prefix_bits): Prefix, block: &mut Vec<u8>) {
+pub(crate) fn integer(value: usize, (first, prefix_bits): Prefix, block: &mut Vec<u8>) {
     let mask = (1 << prefix_bits) - 1;
     block.push(first | value.min(mask) as u8);
     if let Some(mut rest) = value.checked_sub(mask) {

@@ -9,15 +9,15 @@ use h2::Reason;
 
 use super::StreamError;
 use super::buffer::BufferPool;
-use super::floods::Floods;
-use super::head::HEAD_MAX;
 use super::inbound::{Inbound, STREAM_WINDOW};
 use super::incoming::{Incoming, Request};
 use super::output::Output;
 use super::stream::ServerStream;
 use super::streams::Streams;
 use crate::http2::OUTPUT_MAX;
+use crate::http2::floods::Floods;
 use crate::http2::frame::{self, ACK, END_STREAM, Frame, Header, MAX_31_BITS, PING, SETTINGS};
+use crate::http2::head::HEAD_MAX;
 
 /// Never closes, so that streams which wait for a server cannot stall the others (section 5.2). The owner of the session
 /// has to limit the memory.

@@ -5,9 +5,9 @@ use std::mem;
 use h2::Reason;
 
 use super::StreamError;
-use super::head::Malformed;
 use crate::http::stream::Body;
 use crate::http2::body::Unread;
+use crate::http2::head::Malformed;
 
 /// The initial window of a stream, and the most that one read returns, bytes.
 pub(super) const STREAM_WINDOW: u32 = 256 * 1024;

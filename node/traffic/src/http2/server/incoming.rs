@@ -7,14 +7,12 @@ use h2::Reason;
 
 use super::KEPT_WHEN_IDLE;
 use super::buffer::{Buffer, BufferPool};
-use super::head::{Class, HEAD_MAX, Head, HeadWriter, Malformed};
-use crate::http::{Fault, append_line};
+use crate::http::Fault;
+use crate::http2::head::{Class, HEAD_MAX, Head, HeadWriter, Malformed, TrailerWriter};
 use crate::http2::hpack::Decoder;
 
 /// A header list that is too large is still decoded, for the sake of the table. Beyond this size, its connection ends.
 const LIST_MAX: usize = 4 * HEAD_MAX;
-/// Above the limit of HTTP/1.1, whose parser responds with 431.
-const TRAILER_MAX: usize = 16 * 1024;
 /// The size of the decoded lists after which the rest of a read has to wait. One byte of input may stand for 4 KiB.
 const DECODED_PER_TURN: usize = 2 * HEAD_MAX;
 
@@ -70,15 +68,10 @@ impl Incoming {
 
     /// Returns the field lines. The outer error is that of the connection.
     pub(super) fn decode_trailer(&mut self, block: &[u8]) -> Result<Result<Vec<u8>, Malformed>, Reason> {
-        let (mut lines, mut error) = (Vec::new(), None);
-        let take = |name: &[u8], value: &[u8], class| match class {
-            Class::Malformed(malformed) => error = Some(malformed),
-            Class::Pseudo(_) => error = Some(Malformed::PseudoField),
-            _ if lines.len() + name.len() + value.len() > TRAILER_MAX => error = Some(Malformed::Trailer),
-            _ => append_line(name, value, &mut lines),
-        };
+        let mut writer = TrailerWriter::default();
+        let take = |name: &[u8], value: &[u8], class| writer.field(name, value, class);
         self.decoded += self.decoder.decode(block, LIST_MAX, self.scratch[0].writable(), take)?;
-        Ok(error.map_or(Ok(lines), Err))
+        Ok(writer.finish())
     }
 
     /// Queues the request whose head was decoded last.

@@ -11,8 +11,6 @@
 
 mod buffer;
 mod connection;
-mod floods;
-mod head;
 mod inbound;
 mod incoming;
 mod output;
@@ -25,11 +23,11 @@ use h2::Reason;
 
 pub use self::buffer::BufferPool;
 use self::connection::{Connection, Phase};
-use self::head::Malformed;
 pub use self::incoming::Request;
 use self::reader::Reader;
 pub use self::stream::ServerStream;
 use super::{Error, OUTPUT_MAX, Progress};
+use crate::http2::head::Malformed;
 
 /// The streams for which the lists of an idle connection keep room.
 pub const KEPT_WHEN_IDLE: usize = 8;

@@ -5,10 +5,10 @@ use std::mem;
 use h2::Reason;
 
 use super::StreamError;
-use super::head::Malformed;
 use super::inbound::Inbound;
 use super::streams::{Shared, Window};
 use crate::http2::frame::{END_STREAM, Header, PAYLOAD_MAX};
+use crate::http2::head::{Malformed, split_response};
 use crate::http2::{Body, Error, OUTPUT_MAX, Reset};
 
 /// With more output than this, interim responses are dropped. No window limits them, and a server may send any number.
@@ -125,7 +125,7 @@ impl ServerStream<'_> {
     /// # Errors
     /// HTTP/2 has no form for the head.
     pub fn send_head(&mut self, text: &[u8], is_last: bool) -> Result<(), Error> {
-        let (status, lines) = split_head(text).ok_or(Error::Untranslatable)?;
+        let (status, lines) = split_response(text).ok_or(Error::Untranslatable)?;
         let is_final = status[0] != b'1';
         let has_room = is_final || self.shared.output.bytes().len() < INTERIM_OUTPUT_MAX;
         if matches!(self.state.response, Response::Head) && has_room {
@@ -288,11 +288,4 @@ impl ServerStream<'_> {
             self.shared.woken.push_back(self.slot);
         }
     }
-}
-
-/// The status and the field lines of a response. HTTP/2 has no status 101 (RFC 9113 section 8.6).
-fn split_head(text: &[u8]) -> Option<([u8; 3], &[u8])> {
-    let (status, rest) = text.strip_prefix(b"HTTP/1.1 ")?.split_first_chunk()?;
-    let lines = &rest[memchr::memchr(b'\n', rest)? + 1..];
-    (status != b"101").then_some((*status, lines))
 }

@@ -1,7 +1,9 @@
 //! All workers: start them, apply plans, query them, stop them.
 
 pub(crate) mod inherited;
+pub(crate) mod quic;
 pub(crate) mod stats;
+mod thread;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,7 +11,7 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -23,7 +25,9 @@ use cygnet_netlink::sockets::stream::{self, Listening};
 use cygnet_netlink::tls::ssl::reusing_memory;
 
 use self::inherited::InheritedSockets;
+use self::quic::{QuicControl, QuicPorts};
 use self::stats::{ServiceTimings, Stats};
+use self::thread::{REPLY_TIMEOUT, Thread};
 use crate::access::bans::BanList;
 use crate::clients::ClientTable;
 use crate::log::{Log, Queue, WriterContext};
@@ -35,7 +39,7 @@ use crate::proxy::event_loop::datagrams::Receiver;
 use crate::proxy::event_loop::listeners::{ACCEPTS_PER_TURN, Listener, defer_seconds};
 use crate::proxy::event_loop::open::{ConnectionFilter, OpenConnection};
 use crate::proxy::event_loop::{EventLoop, Limits};
-use crate::proxy::io::reactor::{Reactor, Waker};
+use crate::proxy::io::reactor::Reactor;
 use crate::proxy::io::splice::PipeLimits;
 use crate::proxy::io::timeouts::TICK;
 use crate::proxy::limits::body_budget::BodyBudget;
@@ -44,6 +48,7 @@ use crate::proxy::limits::response_budget::ResponseBudget;
 use crate::proxy::tcp::connection::ConnectionInfo;
 use crate::proxy::tcp::sweep::Sweep;
 use crate::proxy::worker_shared::plans::Plans;
+use crate::proxy::worker_shared::quic::{QuicSettings, QuicShared};
 use crate::proxy::worker_shared::{Bounds, Clock, Storage, WorkerShared};
 use crate::proxy::{dsr, udp};
 
@@ -65,8 +70,6 @@ const RANGES_SHARE: usize = 4;
 /// our own memory for each, the kernel's memory runs out long before.
 const CONNECTIONS_MAX: usize = 1 << 20;
 
-/// How long to wait for a worker's reply. Its loop runs at least ten times a second.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the last lines of the log may take at the end.
 const LOG_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// More threads than any machine has processors.
@@ -86,7 +89,7 @@ pub struct Settings {
     pub accepts_max: Option<usize>,
     /// The length of a listening socket's queue. `None`: `net.core.somaxconn`.
     pub backlog: Option<i32>,
-    /// The bytes of request bodies that HTTP/2 clients may hold together, beyond the allowance of each. `None`: 256 MiB.
+    /// The bytes of request bodies that HTTP/2 and HTTP/3 clients may hold together, beyond the allowance of each. `None`: 256 MiB.
     pub body_memory: Option<usize>,
     /// The same for responses that their clients have not read. `None`: a quarter of the memory of the process.
     pub response_memory: Option<usize>,
@@ -98,6 +101,7 @@ pub struct Settings {
     pub events: EventLog,
     /// Listening sockets of the process before this one. They are used before new ones are opened.
     pub inherited: InheritedSockets,
+    pub quic: QuicSettings,
 }
 
 /// An address on which a service cannot listen.
@@ -130,6 +134,7 @@ pub struct Workers {
     /// Commands that wait for [`Workers::open`]; `None` once it was called.
     held: Mutex<Option<Vec<Opened>>>,
     inherited: InheritedSockets,
+    quic: Mutex<QuicPorts>,
     log: Log,
     kernel_log: Mutex<Option<Queue>>,
     events: EventLog,
@@ -137,39 +142,6 @@ pub struct Workers {
 
 /// An opened listener, with the command for each worker.
 type Opened = (ListenAt, Vec<Command>);
-
-struct Thread {
-    worker: Arc<WorkerShared>,
-    commands: SyncSender<Command>,
-    waker: Arc<Waker>,
-}
-
-impl Thread {
-    /// Sends the worker a command; waits while its queue is full.
-    fn send(&self, command: Command) {
-        // Sending fails only if the worker has ended, and then the command does not matter.
-        if self.commands.send(command).is_ok() {
-            self.waker.wake();
-        }
-    }
-
-    /// Sends a command and waits for the reply. Returns `None` if the worker's queue is full or the reply
-    /// times out.
-    fn query<T>(&self, command: impl FnOnce(SyncSender<T>) -> Command) -> Option<T> {
-        let (sender, reply) = sync_channel(1);
-        self.commands.try_send(command(sender)).ok()?;
-        self.waker.wake();
-        reply.recv_timeout(REPLY_TIMEOUT).ok()
-    }
-
-    /// As [`Thread::query`], for a command that can fail. A missing reply is an error too.
-    fn try_query<T>(&self, command: impl FnOnce(SyncSender<io::Result<T>>) -> Command) -> io::Result<T> {
-        self.query(command).unwrap_or_else(|| {
-            let why = format!("worker {} does not respond", self.worker.index);
-            Err(io::Error::new(io::ErrorKind::TimedOut, why))
-        })
-    }
-}
 
 impl Workers {
     /// Starts the threads. They serve nothing before the first [`Workers::apply`].
@@ -184,6 +156,7 @@ impl Workers {
         });
         let plans = Arc::new(Plans::new(Arc::new(Plan::default())));
         let storage = Storage {
+            quic: Arc::new(QuicShared::new(&settings.quic)?),
             body_budget: Arc::new(BodyBudget::new(settings.body_memory)),
             response_budget: Arc::new(ResponseBudget::new(settings.response_memory)),
             state_dir: settings.state_dir.as_deref().map(DirectoryId::at).transpose()?,
@@ -221,6 +194,7 @@ impl Workers {
             listeners: Mutex::default(),
             held: Mutex::new(settings.closed.then(Vec::new)),
             inherited: settings.inherited,
+            quic: Mutex::new(QuicPorts::new(settings.quic.relays)),
             log,
             kernel_log,
             events: settings.events,
@@ -299,6 +273,7 @@ impl Workers {
         }
         self.log.keep_files_of(plan);
         self.plans.set(Arc::clone(plan));
+        self.quic().listen(plan);
         listeners.retain(|address| {
             let keep = plan.service_at(address).is_some();
             if !keep {
@@ -317,6 +292,12 @@ impl Workers {
             of_ranges().filter(|(at, _)| listeners.contains(*at)).count() * self.threads.len(),
         );
         if errors.is_empty() { Ok(()) } else { Err(errors) }
+    }
+
+    /// The calls that concern only HTTP/3.
+    #[must_use]
+    pub fn quic(&self) -> QuicControl<'_> {
+        QuicControl { threads: &self.threads, ports: &self.quic, inherited: &self.inherited }
     }
 
     fn start_log(&self) {
@@ -404,7 +385,7 @@ impl Workers {
         self.threads.iter().map(idlers).sum()
     }
 
-    /// The open connections, at most `limit` of them. Those of a worker that does not reply within a second
+    /// The open connections over TCP, at most `limit` of them. Those of a worker that does not reply within a second
     /// are missing.
     #[must_use]
     pub fn connections(&self, limit: usize) -> Vec<ConnectionInfo> {

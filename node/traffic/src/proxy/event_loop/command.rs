@@ -9,6 +9,7 @@ use std::sync::mpsc::SyncSender;
 use super::datagrams::Receiver;
 use super::listeners::Listener;
 use super::open::{ConnectionFilter, OpenConnection};
+use super::quic::QuicCommand;
 use crate::access::bans::BanList;
 use crate::plan::{ListenAt, ServerState};
 use crate::proxy::tcp::connection::ConnectionInfo;
@@ -24,9 +25,10 @@ pub(crate) enum Command {
     Listen(Box<Listener>),
     /// Receive datagrams from this listener.
     Receive(Box<Receiver>),
+    Quic(QuicCommand),
     /// Accept the clients that wait at this address, then close it.
     Unlisten(ListenAt),
-    /// List at most this many connections.
+    /// List at most this many connections over TCP.
     Connections(usize, SyncSender<Vec<ConnectionInfo>>),
     /// List at most this many of the matching connections and flows.
     List(ConnectionFilter, usize, SyncSender<Vec<OpenConnection>>),
@@ -47,7 +49,11 @@ pub(crate) enum Command {
     /// Probe or close the connections to some addresses.
     Sweep(Arc<Sweep>),
     /// Refuse these clients from now on. With `close_open`, also end their connections, flows and requests.
-    SetBans { bans: Arc<BanList>, close_open: bool, reply: SyncSender<io::Result<()>> },
+    SetBans {
+        bans: Arc<BanList>,
+        close_open: bool,
+        reply: SyncSender<io::Result<()>>,
+    },
     /// Mark the listeners of these spread addresses, and no others.
     Spread(Vec<IpAddr>, SyncSender<io::Result<()>>),
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cygnet_config::model::{Endpoint, Transport};
 use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::Listener;
@@ -106,13 +105,13 @@ impl Datagrams {
 
     /// The addresses at which datagrams are received, with copies of the sockets.
     pub(super) fn sockets(&self) -> impl Iterator<Item = io::Result<(ListenAt, OwnedFd)>> {
-        self.udp.sockets().map(|(at, socket)| socket.copy().map(|socket| (listen_at(at), socket)))
+        self.udp.sockets().map(|(at, socket)| socket.copy().map(|socket| (ListenAt::udp(at), socket)))
     }
 
     /// Stops receiving datagrams at this address; `None`: at all of them. Their flows end.
     pub(super) fn unlisten(&mut self, address: Option<&ListenAt>, now: Time) {
         for at in self.udp.listening().collect::<Vec<_>>() {
-            if address.is_none_or(|address| *address == listen_at(at)) {
+            if address.is_none_or(|address| *address == ListenAt::udp(at)) {
                 self.udp.close(at, now);
             }
         }
@@ -146,7 +145,7 @@ impl Datagrams {
     /// Gives each listener its service of a new plan.
     pub(super) fn follow(&mut self, plan: &Plan, now: Time) {
         // When the plan lacks an address, its listener is about to be closed.
-        self.udp.serve(|at| plan.service_at(&listen_at(at)), now);
+        self.udp.serve(|at| plan.service_at(&ListenAt::udp(at)), now);
     }
 
     fn log_ended_flows(&mut self, local: &mut WorkerLocal) {
@@ -154,8 +153,4 @@ impl Datagrams {
             local.log.queue.push(&service, &record, &ClientText::default());
         }
     }
-}
-
-fn listen_at(address: SocketAddr) -> ListenAt {
-    ListenAt { transport: Transport::Udp, endpoint: Endpoint::Inet(address) }
 }

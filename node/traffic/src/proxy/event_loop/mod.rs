@@ -3,8 +3,10 @@
 pub(crate) mod command;
 mod connections;
 pub(crate) mod datagrams;
+mod entry;
 pub(crate) mod listeners;
 pub(crate) mod open;
+pub(crate) mod quic;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use std::time::Duration;
 use self::command::Command;
 use self::connections::Connections;
 use self::datagrams::Datagrams;
+use self::entry::Entry;
 use self::listeners::Listeners;
 use self::open::ConnectionFilter;
 use crate::local_arc;
@@ -117,6 +120,7 @@ impl EventLoop {
         for key in left {
             self.connections.end(key, Termination::Killed, &mut self.local);
         }
+        self.flush_quic();
         self.listeners.close_all(&self.local);
     }
 
@@ -152,6 +156,10 @@ impl EventLoop {
                 Some((Token::Session(key), ready)) => self.on_session_event(key, ready),
                 Some((Token::Datagrams(number), _)) => self.datagrams.on_event(number, &self.local),
                 Some((Token::Idler(key), ready)) => self.idlers.on_event(key, ready, &self.local),
+                Some((Token::Quic(key), _)) => {
+                    quic::receive(Some(key), &mut self.connections, &mut self.local)
+                }
+                Some((Token::Forwarded, _)) => quic::receive(None, &mut self.connections, &mut self.local),
                 Some((Token::Wake, _)) => was_woken = true,
                 Some((Token::Tick, _)) | None => {}
             }
@@ -160,7 +168,7 @@ impl EventLoop {
         let mut again = std::mem::take(&mut self.turns);
         std::mem::swap(&mut again, &mut self.local.rescheduled);
         for key in again.drain(..) {
-            self.connections.drive(key, &mut self.local, Connection::on_rescheduled);
+            self.connections.drive_tcp(key, &mut self.local, Connection::on_rescheduled);
         }
         self.turns = again;
         if was_woken {
@@ -173,6 +181,9 @@ impl EventLoop {
         self.close_some();
         self.end_some();
         self.sweep_some();
+        if self.connections.quic.is_some() {
+            quic::run_timers(&mut self.connections, &mut self.local);
+        }
         self.handle_wakeups();
         if !self.local.queues.is_empty() {
             // A drain frees connections of the drained server, which the waiting clients must not get.
@@ -180,9 +191,10 @@ impl EventLoop {
             self.serve_queues(has_ticked);
         }
         while let Some(key) = self.local.requests.pool.next_orphan() {
-            self.connections.drive(key, &mut self.local, Connection::close_if_idle);
+            self.connections.drive_tcp(key, &mut self.local, Connection::close_if_idle);
         }
         self.follow_plan();
+        self.flush_quic();
         self.datagrams.end_turn(&mut self.local);
         self.listeners.resume(&self.local);
         self.listeners.drain_closing(&mut self.connections, &mut self.local);
@@ -201,7 +213,15 @@ impl EventLoop {
         if is_busy {
             return Some(Duration::ZERO);
         }
-        self.listeners.paused_until().map(|until| until.since(self.local.now))
+        let pause = self.listeners.paused_until().map(|until| until.since(self.local.now));
+        let deadline = self.connections.quic.as_ref().and_then(|quic| quic.timeout(&self.local));
+        pause.into_iter().chain(deadline).min()
+    }
+
+    fn flush_quic(&mut self) {
+        if let Some(quic) = &mut self.connections.quic {
+            quic.network.flush();
+        }
     }
 
     fn on_pooled_event(&mut self, key: Key, ready: Ready) {
@@ -218,7 +238,7 @@ impl EventLoop {
         });
     }
 
-    /// Continues the HTTP/2 streams that were woken in this turn, and writes the output of their sessions.
+    /// Continues the streams that were woken in this turn, and writes the output of their sessions.
     fn handle_wakeups(&mut self) {
         let mut woken = std::mem::take(&mut self.woken);
         for _ in 0..WAKEUP_ROUNDS {
@@ -250,9 +270,7 @@ impl EventLoop {
         self.local.timeouts.take_expired(&mut expired);
         for slot in expired.drain(..) {
             if let Some(key) = self.connections.table.key_at(slot) {
-                self.connections.drive(key, &mut self.local, |connection, key, exchanges, local| {
-                    connection.on_timeout(&plan, key, exchanges, local)
-                });
+                self.connections.on_timeout(key, &plan, &mut self.local);
             }
         }
         self.expired = expired;
@@ -265,14 +283,16 @@ impl EventLoop {
             }
         }
         for key in std::mem::take(&mut self.local.pending_resets) {
-            self.connections
-                .drive(key, &mut self.local, |connection, key, _, local| connection.poll_reset(key, local));
+            self.connections.drive_tcp(key, &mut self.local, |connection, key, _, local| {
+                connection.poll_reset(key, local)
+            });
         }
         let mut pipe_borrowers = std::mem::take(&mut self.local.pipe_borrowers);
         pipe_borrowers.retain(|key| {
             self.connections
                 .table
                 .get(*key)
+                .and_then(Entry::tcp_mut)
                 .is_some_and(|connection| connection.release_idle_pipes(&mut self.local))
         });
         self.local.pipe_borrowers = pipe_borrowers;
@@ -284,6 +304,7 @@ impl EventLoop {
         self.keep_sticky();
         self.follow_plan();
         self.datagrams.tick(&mut self.local);
+        quic::tick(&mut self.connections, &self.local);
         self.local.log.queue.tick();
     }
 
@@ -305,7 +326,7 @@ impl EventLoop {
         }
         for requester in self.local.queues.requesters() {
             if let Requester::Connection(key) = requester
-                && let Some(connection) = self.connections.table.get(key)
+                && let Some(Entry::Tcp(connection)) = self.connections.table.get(key)
             {
                 connection.adopt_plan(&plan);
             }
@@ -357,14 +378,18 @@ impl EventLoop {
                 Command::Listen(listener) if !self.stopping => self.listeners.listen(*listener, &self.local),
                 Command::Receive(receiver) if !self.stopping => self.datagrams.listen(*receiver, &self.local),
                 Command::Listen(_) | Command::Receive(_) => {}
+                Command::Quic(command) => quic::run_command(command, &mut self.connections, &mut self.local),
                 Command::Unlisten(address) => {
                     self.listeners.unlisten(Some(&address));
                     self.datagrams.unlisten(Some(&address), self.local.now);
                 }
                 Command::Connections(limit, reply) => {
                     let index = self.local.worker.index;
-                    let infos =
-                        self.connections.table.iter().map(|(key, connection)| connection.info(key, index));
+                    let infos = self
+                        .connections
+                        .table
+                        .iter()
+                        .filter_map(|(key, entry)| Some(entry.tcp()?.info(key, index)));
                     // The caller may have given up waiting.
                     let _ = reply.try_send(infos.take(limit).collect());
                 }
@@ -378,7 +403,8 @@ impl EventLoop {
                     let _ = reply.try_send(self.close_matching(&filter));
                 }
                 Command::Sockets(reply) => {
-                    let sockets = self.listeners.sockets().chain(self.datagrams.sockets());
+                    let quic = self.connections.quic.iter().flat_map(|quic| quic.network.ports.sockets());
+                    let sockets = self.listeners.sockets().chain(self.datagrams.sockets()).chain(quic);
                     let _ = reply.try_send(sockets.collect());
                 }
                 Command::Close(slot, reply) => {
@@ -404,16 +430,16 @@ impl EventLoop {
                     }
                     let _ = reply.try_send(Ok(()));
                 }
-                Command::Sweep(sweep) => self.sweeper.begin(&sweep, &self.connections.table),
+                Command::Sweep(sweep) => {
+                    self.sweeper.begin(&sweep, self.connections.table.iter().map(|(key, _)| key))
+                }
                 Command::HurryReconnects => {
                     let clients = self.connections.http_clients().map(|(key, _)| key);
                     self.local.reconnects.hurry(clients, self.local.now);
                 }
                 Command::Moved(addresses) => {
-                    let clients = self
-                        .connections
-                        .http_clients()
-                        .map(|(key, client)| (key, || client.stream.socket.local_ip()));
+                    let clients =
+                        self.connections.http_clients().map(|(key, entry)| (key, || entry.local_ip()));
                     self.local.reconnects.set_moved(addresses, clients, self.local.now);
                 }
             }
@@ -425,7 +451,11 @@ impl EventLoop {
     fn close_server(&mut self, server: &Arc<ServerState>) -> usize {
         let before = self.to_close.len();
         // A client that is still connecting is skipped: it gets another server if this one fails.
-        let affected = self.connections.table.iter().filter(|(_, connection)| connection.relays_to(server));
+        let affected = self
+            .connections
+            .table
+            .iter()
+            .filter(|(_, entry)| entry.tcp().is_some_and(|it| it.relays_to(server)));
         self.to_close.extend(affected.map(|(key, _)| key));
         let connections = self.to_close.len() - before;
         self.local.requests.pool.close_server(server);
@@ -437,21 +467,21 @@ impl EventLoop {
     }
 
     fn close_addresses(&mut self, addresses: &[IpAddr]) -> usize {
-        let is_affected = |connection: &Connection| {
-            connection.client().stream.socket.local_ip().is_some_and(|own| addresses.contains(&own))
-        };
-        let affected = self.connections.table.iter().filter(|(_, connection)| is_affected(connection));
+        let is_affected = |entry: &Entry| entry.local_ip().is_some_and(|own| addresses.contains(&own));
+        let affected = self.connections.table.iter().filter(|(_, entry)| is_affected(entry));
         let keys: Vec<Key> = affected.map(|(key, _)| key).collect();
         for key in &keys {
             self.connections.end(*key, Termination::Killed, &mut self.local);
         }
+        // The caller removes the addresses next.
+        self.flush_quic();
         keys.len()
     }
 
     fn close_some(&mut self) {
         let mut to_close = std::mem::take(&mut self.to_close);
         for key in to_close.drain(to_close.len().saturating_sub(CLOSED_PER_TURN)..) {
-            self.connections.drive(key, &mut self.local, Connection::abandon_server);
+            self.connections.drive_tcp(key, &mut self.local, Connection::abandon_server);
         }
         self.to_close = to_close;
     }
@@ -477,7 +507,7 @@ impl EventLoop {
     /// Ends all that banned clients have open: flows and requests now, connections in this turn and the next ones.
     fn close_banned(&mut self) {
         let bans = &self.local.bans;
-        let banned = self.connections.table.iter().filter(|(_, it)| bans.refuses(it.client().peer.ip()));
+        let banned = self.connections.table.iter().filter(|(_, entry)| entry.is_banned(bans));
         self.to_end.extend(banned.map(|(key, _)| key));
         self.datagrams.udp.end_flows(self.local.now, |client, _, _| bans.refuses(client.ip()));
         let (requests, tunnels) = self.connections.exchanges.fail_banned(&mut self.local);
@@ -493,13 +523,17 @@ impl EventLoop {
         if generation != self.generation {
             self.generation = generation;
             self.listeners.follow_plan();
-            self.datagrams.follow(&self.plans.current(), self.local.now);
+            let plan = self.plans.current();
+            self.datagrams.follow(&plan, self.local.now);
+            quic::follow(&plan, &self.connections, &mut self.local);
         }
     }
 
     fn sweep_some(&mut self) {
         if self.sweeper.is_due(self.local.now) {
-            for key in self.sweeper.advance(&mut self.connections.table, self.local.now) {
+            // QUIC finds by itself that a client is gone, and does not need the address on this node.
+            let socket_of = |key| Some(&self.connections.table.peek(key)?.tcp()?.client().stream.socket);
+            for key in self.sweeper.advance(socket_of, self.local.now) {
                 self.connections.end(key, Termination::Aborted, &mut self.local);
             }
         }
@@ -512,6 +546,7 @@ impl EventLoop {
             self.stopping = true;
             self.listeners.unlisten(None);
             self.datagrams.unlisten(None, self.local.now);
+            self.connections.quic.iter().for_each(|quic| quic.network.ports.retire(None));
             let clients = self.connections.http_clients().map(|(key, _)| key);
             self.local.reconnects.stop(clients, deadline, self.local.now);
         }

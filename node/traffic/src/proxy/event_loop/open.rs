@@ -9,9 +9,9 @@ use cygnet_ha::time::Time;
 use ipnet::IpNet;
 
 use super::connections::Connections;
+use super::entry::Entry;
 use crate::plan::{Plan, ServerPlan, ServerState, ServicePlan, ServiceState};
 use crate::proxy::io::slots::Key;
-use crate::proxy::tcp::connection::Connection;
 use crate::proxy::udp::{OpenFlow, Udp};
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -48,7 +48,7 @@ impl ConnectionFilter {
         connections: &'a Connections,
         plan: &'a Plan,
         worker: usize,
-    ) -> impl Iterator<Item = (Key, u64, &'a Connection, Target<'a>)> {
+    ) -> impl Iterator<Item = (Key, u64, &'a Entry, Target<'a>)> {
         let requests = &connections.exchanges;
         let names = Names::new(plan);
         let mut in_flight: HashMap<Key, Vec<Target<'a>>> = HashMap::new();
@@ -57,11 +57,11 @@ impl ConnectionFilter {
         }
         connections.table.iter().filter_map(move |(key, connection)| {
             let id = key.name(worker);
-            let client = connection.client();
-            let own = names.of(requests.site_of(key).unwrap_or(&client.service), connection.server());
+            let server = connection.tcp().and_then(|tcp| tcp.server());
+            let own = names.of(requests.site_of(key).unwrap_or(connection.service()), server);
             let mut targets = in_flight.get(&key).into_iter().flatten().copied().chain([own]);
             let target = targets.find(|(service, server)| {
-                self.has(Some(id), client.peer, service, server.map(|name| &**name))
+                self.has(Some(id), connection.peer(), service, server.map(|name| &**name))
             })?;
             Some((key, id, connection, target))
         })
@@ -79,14 +79,14 @@ impl ConnectionFilter {
                 let (age, idle) = local.timeouts.ages(key.index());
                 OpenConnection {
                     id: Some(id),
-                    client: connection.client().peer,
-                    front: connection.client().front(),
+                    client: connection.peer(),
+                    front: connection.tcp().and_then(|tcp| tcp.client().front()),
                     service: Arc::clone(service),
                     server: server.cloned(),
                     age,
                     idle,
-                    from_client: connection.client().bytes_in,
-                    to_client: connection.client().bytes_out,
+                    from_client: connection.transferred().from_client,
+                    to_client: connection.transferred().to_client,
                     by_kernel: false,
                     process: None,
                 }
@@ -121,7 +121,7 @@ impl ConnectionFilter {
     }
 }
 
-/// A TCP connection, or the datagrams of one client.
+/// A connection of TCP or QUIC, or the datagrams of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenConnection {
     /// The connection's id, as in the access log; `None` for a UDP flow.

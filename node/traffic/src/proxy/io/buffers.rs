@@ -14,6 +14,8 @@ pub(crate) struct Buffers {
     pub(crate) edited: Vec<u8>,
     /// The output of one turn for a client whose requests are balanced.
     pub(crate) response: Vec<u8>,
+    /// For decoding the fields of HTTP/3.
+    pub(crate) fields: [Vec<u8>; 2],
     output: Output,
 }
 
@@ -25,6 +27,7 @@ impl Default for Buffers {
             plain,
             edited: Vec::new(),
             response: Vec::new(),
+            fields: Default::default(),
             output: Output::default(),
         }
     }

@@ -53,6 +53,10 @@ pub(crate) enum Token {
     Pooled(Key),
     /// An HTTP/2 connection to a server.
     Session(Key),
+    /// A UDP socket of QUIC.
+    Quic(Key),
+    /// The Unix socket on which other workers pass packets of QUIC.
+    Forwarded,
 }
 
 impl Token {
@@ -68,6 +72,8 @@ impl Token {
             Self::Exchange(key) => (7, key),
             Self::Pooled(key) => (8, key),
             Self::Session(key) => (9, key),
+            Self::Quic(key) => (10, key),
+            Self::Forwarded => return 11 << 60,
         };
         kind << 60 | key.to_bits()
     }
@@ -85,6 +91,8 @@ impl Token {
             7 => Some(Self::Exchange(key)),
             8 => Some(Self::Pooled(key)),
             9 => Some(Self::Session(key)),
+            10 => Some(Self::Quic(key)),
+            11 => Some(Self::Forwarded),
             _ => None,
         }
     }

@@ -99,6 +99,12 @@ impl<T> Slots<T> {
         self.slot(key)?.value.as_mut()
     }
 
+    /// Like [`Self::get`], for a caller that only reads.
+    pub(crate) fn peek(&self, key: Key) -> Option<&T> {
+        let slot = self.chunks.get(key.index() / CHUNK)?.get(key.index() % CHUNK)?;
+        slot.value.as_ref().filter(|_| slot.generation == key.generation)
+    }
+
     /// Removes an entry. Its key never matches again.
     pub(crate) fn remove(&mut self, key: Key) -> Option<T> {
         let slot = self.slot(key)?;

@@ -1,4 +1,4 @@
-//! The memory budget for the request bodies of HTTP/2 clients.
+//! The memory budget for the request bodies of HTTP/2 and HTTP/3 clients.
 //!
 //! Flow control cannot be that limit: a connection's window is shared, so requests that wait for a server would starve
 //! those that a server is reading. Instead each connection may hold what one upload needs, as in HTTP/1, and the bytes

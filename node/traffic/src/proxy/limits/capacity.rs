@@ -99,6 +99,10 @@ impl Capacity {
         is_reached.then(|| self.used.load(Ordering::Relaxed))
     }
 
+    pub(crate) fn is_unused(&self) -> bool {
+        self.used.load(Ordering::Relaxed) == 0
+    }
+
     /// Whether a permit was free a moment ago.
     pub(crate) fn has_room(&self) -> bool {
         self.admits_after(self.used.load(Ordering::Relaxed))

@@ -5,17 +5,26 @@ use std::collections::VecDeque;
 
 use crate::proxy::io::slots::Key;
 
-/// Maximum number of handshakes in progress in a worker. Each takes some 30 KiB in OpenSSL, so 120 MiB in all.
+/// Maximum number of handshakes over TCP in progress in a worker. Each takes some 30 KiB in OpenSSL, so 120 MiB in all.
 pub(crate) const HANDSHAKES_MAX: usize = 4096;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct HandshakeLimit {
+    max: usize,
     /// The oldest first. Finished handshakes are only removed from the front, so some entries are stale.
     queue: VecDeque<Key>,
     count: usize,
 }
 
 impl HandshakeLimit {
+    pub(crate) fn new(max: usize) -> Self {
+        Self { max, queue: VecDeque::new(), count: 0 }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
     pub(crate) fn begin(&mut self, key: Key) {
         self.count += 1;
         self.queue.push_back(key);
@@ -30,7 +39,7 @@ impl HandshakeLimit {
 
     /// Removes the oldest entry, which may be stale, if the limit is exceeded.
     pub(crate) fn pop_excess(&mut self) -> Option<Key> {
-        (self.count > HANDSHAKES_MAX).then(|| self.queue.pop_front())?
+        (self.count > self.max).then(|| self.queue.pop_front())?
     }
 
     /// Removes stale entries from the front of the queue.

@@ -4,7 +4,7 @@ pub(crate) mod body_budget;
 pub(crate) mod capacity;
 pub(crate) mod handshakes;
 pub(crate) mod head_budget;
-mod memory;
+pub(crate) mod memory;
 pub(crate) mod response_budget;
 
 use std::time::Duration;

@@ -14,7 +14,6 @@ use crate::log::{ClientText, Kind, Queue, Record, Spans};
 use crate::outcome::{Class, Outcome};
 use crate::plan::ServicePlan;
 use crate::proxy::io::slots::Key;
-use crate::tls::Session;
 
 /// How many [`Exchanges`] are kept for reuse by later connections.
 const SPARE_MAX: usize = 1024;
@@ -57,7 +56,8 @@ pub(crate) struct Subject<'a> {
     pub(crate) client: SocketAddr,
     /// The server's position in the service.
     pub(crate) server: Option<u32>,
-    pub(crate) tls: Option<&'a Session>,
+    /// The TLS version and the server name (SNI); each is empty if unknown.
+    pub(crate) tls: (&'static str, &'a str),
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
     pub(crate) known_end: Option<End>,
@@ -266,7 +266,7 @@ impl AccessLog {
     }
 
     fn push(&mut self, subject: &Subject<'_>, record: &Record, client_text: ClientText<'_>) {
-        let (tls, session_name) = subject.tls.map_or(("", ""), Session::version_and_name);
+        let (tls, session_name) = subject.tls;
         let routed_name = self.traces.get(subject.key.index()).and_then(|trace| trace.tls_name.as_deref());
         let tls_name =
             if session_name.is_empty() { routed_name.unwrap_or_default() } else { session_name }.as_bytes();

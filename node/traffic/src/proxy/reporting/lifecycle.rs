@@ -173,8 +173,13 @@ impl Lifecycle {
     }
 
     /// Counts the duration and the end of a connection.
-    pub(crate) fn count(&self, end: End, now: Time, shard: &ServiceShard) {
+    pub(crate) fn count(&self, end: End, termination: Termination, now: Time, shard: &ServiceShard) {
         shard.count_end(now.since(self.accepted), end);
+        match termination {
+            Termination::Aborted => shard.aborted.add(1),
+            Termination::TimedOut => shard.idle.add(1),
+            Termination::Finished | Termination::Closed | Termination::Refused | Termination::Killed => {}
+        }
     }
 }
 

@@ -22,6 +22,7 @@ pub(crate) struct Owner {
 pub(crate) enum Version {
     Http1,
     Http2,
+    Http3,
 }
 
 impl Version {

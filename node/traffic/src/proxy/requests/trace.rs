@@ -88,9 +88,9 @@ impl Trace {
         text.clear();
         // The heads of all versions have the form of HTTP/1.1.
         match (finished.owner.version, line.strip_suffix(b"1.1")) {
-            (Version::Http2, Some(start)) => {
+            (version @ (Version::Http2 | Version::Http3), Some(start)) => {
                 text.extend_from_slice(start);
-                text.extend_from_slice(b"2.0");
+                text.extend_from_slice(if version == Version::Http2 { b"2.0" } else { b"3.0" });
             }
             (Version::Http1, _) | (_, None) => text.extend_from_slice(line),
         }

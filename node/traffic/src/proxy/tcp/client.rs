@@ -10,16 +10,17 @@ use crate::access::{is_unix, may_pass};
 use crate::balance::NoServer;
 use crate::ending::End;
 use crate::outcome::Outcome;
-use crate::plan::{Sample, ServicePlan};
+use crate::plan::ServicePlan;
 use crate::proxy::io::proxy_protocol;
 use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::Socket;
 use crate::proxy::io::stream::Stream;
 use crate::proxy::reporting::access_log::Subject;
+use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
+use crate::proxy::reporting::outcomes::Judged;
 use crate::proxy::reporting::stage::{Step, Termination};
-use crate::proxy::reporting::{events, outcomes};
 use crate::proxy::requests::client::{ClientFacts, ClientState, Transferred};
 use crate::proxy::upstream::downstream::{Destination, Downstream, Presence};
 use crate::proxy::worker_local::WorkerLocal;
@@ -105,13 +106,9 @@ impl Client {
     /// Records the outcome of the connection, or of a request that it relays. `status` is 0 without a response.
     pub(super) fn record(&mut self, outcome: Outcome, status: u16, local: &WorkerLocal) {
         self.lifecycle.outcome = Some(outcome);
-        let service = self.requested_site();
-        outcomes::record(outcome, service, local.worker.index, local.now);
-        service.state.samples.offer(outcome, false, || Sample {
-            status,
-            trust: self.tls().map_or(0, |tls| tls.verification.content),
-            ..Sample::new(outcome, self.peer.ip())
-        });
+        let trust = self.tls().map_or(0, |tls| tls.verification.content);
+        let judged = Judged { site: self.requested_site(), client: self.peer.ip(), trust };
+        judged.record(outcome, status, local.worker.index, local.now);
     }
 
     /// Records that an access list, a ban or `client_rate` has refused the connection.
@@ -132,10 +129,7 @@ impl Client {
 
     /// The site that a client has named in its handshake, or else the service or port that it has connected to.
     pub(super) fn requested_site(&self) -> &ServicePlan {
-        let name = self.stream.tls().and_then(Session::requested_name);
-        let found =
-            self.service.sites.as_ref().zip(name).and_then(|(sites, name)| sites.host(name.as_bytes()));
-        found.map_or(&self.service, |found| &found.site)
+        self.service.site_named(self.stream.tls().and_then(Session::requested_name))
     }
 
     /// Describes the whole connection as the owner of an upstream. `early_data` was read during the handshake.
@@ -229,7 +223,7 @@ impl Client {
             key,
             client: self.peer,
             server,
-            tls: self.stream.tls(),
+            tls: self.tls_version_and_name(),
             bytes_in: self.bytes_in,
             bytes_out: self.bytes_out,
             known_end: self.lifecycle.known_end(),

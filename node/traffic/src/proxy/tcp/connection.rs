@@ -27,7 +27,7 @@ use super::http1::{self, Http1Client};
 use super::http2::Http2Client;
 use super::local_response::LocalResponse;
 use super::relay::Relay;
-use crate::ending::{By, Phase};
+use crate::ending::By;
 use crate::http::Exchanges;
 use crate::outcome::Outcome;
 use crate::plan::{Plan, ServerPlan, ServerState};
@@ -36,10 +36,10 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::set_keepalive_time;
 use crate::proxy::limits::capacity::Permit;
 use crate::proxy::limits::response_budget::Backlog;
-use crate::proxy::reporting::events;
+use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::{Close, Stage, Status, Step, Termination};
 use crate::proxy::requests::client::ClientFacts;
-use crate::proxy::requests::handle::{Owner, Version};
+use crate::proxy::requests::handle::Owner;
 use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::upstream::Progress;
 use crate::proxy::worker_local::WorkerLocal;
@@ -71,7 +71,7 @@ pub struct ConnectionInfo {
     pub stage: Stage,
 }
 
-/// An entry in a worker's table of connections. There may be a million, so rarely used data is boxed.
+/// A connection in a worker's table. There may be a million, so rarely used data is boxed.
 ///
 /// The event handlers return a [`Termination`] when the connection is over; the caller then calls [`Connection::end`].
 pub(crate) struct Connection {
@@ -377,8 +377,7 @@ impl Connection {
         }
         if self.client.service.balances_requests() {
             let is_http2 = self.client.stream.tls().is_some_and(|tls| tls.alpn() == Some(http2::ALPN));
-            let version = if is_http2 { Version::Http2 } else { Version::Http1 };
-            return self.serve_requests(early_data, version, key, exchanges, local);
+            return self.serve_requests(early_data, is_http2, key, exchanges, local);
         }
         let (connecting, progress) = Connecting::start(early_data, &mut self.client, key, local);
         self.state = State::Connecting(connecting);
@@ -389,15 +388,16 @@ impl Connection {
     fn serve_requests(
         &mut self,
         input: Vec<u8>,
-        version: Version,
+        is_http2: bool,
         key: Key,
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> Option<Termination> {
         local.timeouts.set(key.index(), None);
-        self.state = match version {
-            Version::Http2 => State::Http2(Box::new(Http2Client::new(&input, &mut self.client, local))),
-            Version::Http1 => State::Http1(Box::new(Http1Client::new(input, &mut self.client))),
+        self.state = if is_http2 {
+            State::Http2(Box::new(Http2Client::new(&input, &mut self.client, local)))
+        } else {
+            State::Http1(Box::new(Http1Client::new(input, &mut self.client)))
         };
         if let Some(grace) = local.reconnects.grace_for_new(|| self.client.stream.socket.local_ip()) {
             self.reconnect(grace, key, local);
@@ -416,7 +416,7 @@ impl Connection {
             http1::Next::Step(step) => self.take_step(step, key, exchanges, local),
             http1::Next::Http2(input) => {
                 self.leave_stage(exchanges, local);
-                self.serve_requests(input, Version::Http2, key, exchanges, local)
+                self.serve_requests(input, true, key, exchanges, local)
             }
             http1::Next::Tunnel(server, early_data) => {
                 self.leave_stage(exchanges, local);
@@ -539,13 +539,7 @@ impl Connection {
                 local.now,
             );
         }
-        let shard = client.service.state.shard(worker);
-        client.lifecycle.count(end, local.now, shard);
-        match termination {
-            Termination::Aborted => shard.aborted.add(1),
-            Termination::TimedOut => shard.idle.add(1),
-            Termination::Finished | Termination::Closed | Termination::Refused | Termination::Killed => {}
-        }
+        client.lifecycle.count(end, termination, local.now, client.service.state.shard(worker));
         if let Some(observer) = &client.service.observer {
             let server = server.map(|position| position as usize);
             observer.closed(worker, client.peer, server, client.bytes_out, client.bytes_in);
@@ -563,14 +557,8 @@ impl Connection {
         Backlog { client: client.peer.ip(), memory: pending + in_stage, written: client.bytes_out }
     }
 
-    /// Records that the connection is to end for its unread responses. Any client can provoke that, so it counts as the
-    /// client's timeout, and as no failure of the node or of a server.
-    pub(crate) fn report_eviction(&mut self, key: Key, exchanges: &ExchangeTable, local: &WorkerLocal) {
-        let client = &mut self.client;
-        client.lifecycle.blame(By::ClientTimeout, Phase::Data);
-        let site = exchanges.site_of(key).unwrap_or(&client.service);
-        let reason = "the memory for unread responses is used up, and this client has left the most unread";
-        events::client_refused(site, &local.worker, local.now, client.peer, reason);
+    pub(crate) fn lifecycle(&mut self) -> &mut Lifecycle {
+        &mut self.client.lifecycle
     }
 
     pub(crate) fn client(&self) -> &Client {

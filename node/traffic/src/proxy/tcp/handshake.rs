@@ -24,8 +24,8 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::Socket;
 use crate::proxy::io::stream::HANDSHAKE_TIMEOUT;
-use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Step, Termination};
+use crate::proxy::reporting::{events, outcomes};
 use crate::proxy::requests::client::ClientState;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::tls::client_hello::{self, Hello};
@@ -276,7 +276,7 @@ impl Handshake {
                         let _ = stream.send_raw(&UNRECOGNIZED_NAME, true);
                     }
                     client.requested_site().state.tls_failures[HandshakeFailure::of(&error) as usize].add(1);
-                    return Err(Interrupted::Tls(outcome_of(&error), error.to_string()));
+                    return Err(Interrupted::Tls(outcomes::of_tls_error(&error), error.to_string()));
                 }
             }
         }
@@ -367,16 +367,6 @@ fn why_unrouted(name: Option<&str>, offered: Option<&[Vec<u8>]>) -> String {
         |name| format!("the server name {name}"),
     );
     format!("no route matches {name} with the protocols (ALPN) [{}]", protocols.escape_ascii())
-}
-
-fn outcome_of(error: &tls::TlsError) -> Outcome {
-    if error.lacks_revocation_list() {
-        Outcome::Revocations
-    } else if error.has_unknown_issuer() {
-        Outcome::UnknownIssuer
-    } else {
-        Outcome::Handshake
-    }
 }
 
 /// Whether to wait for a PROXY protocol header. An untrusted peer is only checked here if the protocol has the client

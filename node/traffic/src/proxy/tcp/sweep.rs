@@ -11,8 +11,7 @@ use rustix::io::Errno;
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, socket_keepalive, tcp_keepidle};
 use serde::{Deserialize, Serialize};
 
-use super::connection::Connection;
-use crate::proxy::io::slots::{Key, Slots};
+use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::Socket;
 
 /// Maximum number of connections that are swept in one turn; each takes five system calls.
@@ -61,8 +60,8 @@ pub(crate) struct Sweeper {
 }
 
 impl Sweeper {
-    pub(crate) fn begin(&mut self, sweep: &Arc<Sweep>, connections: &Slots<Connection>) {
-        self.pending.extend(connections.iter().map(|(key, _)| (key, Arc::clone(sweep))));
+    pub(crate) fn begin(&mut self, sweep: &Arc<Sweep>, connections: impl Iterator<Item = Key>) {
+        self.pending.extend(connections.map(|key| (key, Arc::clone(sweep))));
     }
 
     pub(crate) fn is_due(&self, now: Time) -> bool {
@@ -70,13 +69,14 @@ impl Sweeper {
     }
 
     /// Does one turn's work, and returns the connections to close.
-    pub(crate) fn advance(&mut self, connections: &mut Slots<Connection>, now: Time) -> Vec<Key> {
+    pub(crate) fn advance<'a>(
+        &mut self,
+        socket_of: impl Fn(Key) -> Option<&'a Socket>,
+        now: Time,
+    ) -> Vec<Key> {
         let mut unreachable = Vec::new();
         for (key, sweep) in self.pending.drain(self.pending.len().saturating_sub(SWEPT_PER_TURN)..) {
-            let Some(socket) = connections.get(key).map(|connection| &connection.client().stream.socket)
-            else {
-                continue;
-            };
+            let Some(socket) = socket_of(key) else { continue };
             let Some(address) = socket.local_ip() else { continue };
             if sweep.close.contains(&address) {
                 socket.allow_lost_address();
@@ -101,8 +101,8 @@ impl Sweeper {
         }
         let due = self.probed.iter().take(SWEPT_PER_TURN).take_while(|(until, ..)| *until <= now).count();
         for (_, key, own) in self.probed.drain(..due) {
-            if let Some(connection) = connections.get(key) {
-                let _ = own.apply(&connection.client().stream.socket);
+            if let Some(socket) = socket_of(key) {
+                let _ = own.apply(socket);
             }
         }
         if self.pending.is_empty() && self.probed.is_empty() {

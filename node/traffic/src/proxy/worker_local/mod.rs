@@ -24,7 +24,7 @@ use crate::proxy::io::reactor::Reactor;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::{PipeLimits, PipePool};
 use crate::proxy::io::timeouts::Timeouts;
-use crate::proxy::limits::handshakes::HandshakeLimit;
+use crate::proxy::limits::handshakes::{HANDSHAKES_MAX, HandshakeLimit};
 use crate::proxy::limits::head_budget::HeadBudget;
 use crate::proxy::limits::response_budget::ResponseLedger;
 use crate::proxy::reporting::access_log::AccessLog;
@@ -46,7 +46,7 @@ pub(crate) struct WorkerLocal {
     pub(crate) pipe_borrowers: Vec<Key>,
     /// Connections that had more to do than one turn allows.
     pub(crate) rescheduled: Vec<Key>,
-    /// The sessions and streams of HTTP/2 that can make progress, as the bits of tokens.
+    /// The sessions and streams of HTTP/2 and HTTP/3 that can make progress, as the bits of tokens.
     pub(crate) wakeups: Wakeups,
     /// Clients that are to be reset as soon as they have acknowledged all bytes.
     pub(crate) pending_resets: Vec<Key>,
@@ -94,7 +94,7 @@ impl WorkerLocal {
             rescheduled: Vec::new(),
             pending_resets: Vec::new(),
             buffers: None,
-            handshakes: HandshakeLimit::default(),
+            handshakes: HandshakeLimit::new(HANDSHAKES_MAX),
             requests: RequestResources::new(plans, wakeups.clone()),
             wakeups,
             reconnects: Reconnects::default(),

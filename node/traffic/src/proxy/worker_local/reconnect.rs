@@ -17,7 +17,7 @@ const SPREAD: Duration = Duration::from_secs(5);
 /// old process that lacks the current servers.
 const HURRIED_SPREAD: Duration = Duration::from_millis(500);
 /// How long the last client has to send another request.
-const GRACE: Duration = Duration::from_secs(1);
+pub(crate) const GRACE: Duration = Duration::from_secs(1);
 
 /// By this time after an upgrade, the old process gets no further requests of clients that have sent one before.
 pub const RECONNECT_TIME: Duration = SPREAD.saturating_add(GRACE);
@@ -102,6 +102,16 @@ impl Reconnects {
     pub(crate) fn stop(&mut self, clients: impl Iterator<Item = Key>, deadline: Time, now: Time) {
         self.is_stopping = true;
         self.schedule(clients.collect(), self.spread().min(deadline.since(now) / 4), now);
+    }
+
+    /// Schedules one client, at a time within the spread that its key selects.
+    pub(crate) fn add(&mut self, connection: Key, now: Time) {
+        const STEPS: u32 = 64;
+        let spread = self.spread();
+        let at = now + spread / STEPS * (connection.index() as u32 % STEPS);
+        let position = self.due.partition_point(|notification| notification.at > at);
+        self.due
+            .insert(position, Notification { at, connection, deadline: now + spread + GRACE.min(spread) });
     }
 
     /// Whether a client is to reconnect, now or in its turn.

@@ -1,6 +1,7 @@
 //! The state that a worker's thread shares with the rest of the process.
 
 pub(crate) mod plans;
+pub(crate) mod quic;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -10,6 +11,7 @@ use cygnet_ha::clock::utc;
 use cygnet_ha::events::EventLog;
 use cygnet_ha::time::Time;
 
+use self::quic::QuicShared;
 use crate::clients::ClientTable;
 use crate::proxy::disk::DirectoryId;
 use crate::proxy::disk::spool::SpoolSpace;
@@ -31,6 +33,10 @@ impl Clock {
 
     pub(crate) fn now(self) -> Time {
         Time::ZERO + self.0.elapsed()
+    }
+
+    pub(crate) fn instant(self, time: Time) -> Instant {
+        self.0 + time.since(Time::ZERO)
     }
 
     /// Seconds since 1970, for the client table.
@@ -68,13 +74,14 @@ impl Bounds {
     }
 }
 
-/// The memory and the disk space that all workers share.
+/// The memory, the disk space and the keys that all workers share.
 #[derive(Clone)]
 pub(crate) struct Storage {
     pub(crate) body_budget: Arc<BodyBudget>,
     pub(crate) response_budget: Arc<ResponseBudget>,
     pub(crate) spool: Arc<SpoolSpace>,
     pub(crate) state_dir: Option<DirectoryId>,
+    pub(crate) quic: Arc<QuicShared>,
 }
 
 /// The state that a worker's thread, its connections and the rest of the process share.
@@ -91,6 +98,7 @@ pub(crate) struct WorkerShared {
     pub(crate) response_budget: Arc<ResponseBudget>,
     pub(crate) spool: Arc<SpoolSpace>,
     pub(crate) state_dir: Option<DirectoryId>,
+    pub(crate) quic: Arc<QuicShared>,
     pub(crate) bounds: Bounds,
     pub(crate) counters: WorkerCounters,
     /// When the worker has to have stopped, in nanoseconds of the clock.
@@ -122,7 +130,7 @@ impl WorkerShared {
         clients: Arc<ClientTable>,
         events: EventLog,
         capacity: Arc<Capacity>,
-        Storage { body_budget, response_budget, spool, state_dir }: Storage,
+        Storage { body_budget, response_budget, spool, state_dir, quic }: Storage,
         bounds: Bounds,
     ) -> Self {
         let (counters, deadline) = (WorkerCounters::default(), AtomicU64::new(NEVER));
@@ -137,6 +145,7 @@ impl WorkerShared {
             response_budget,
             spool,
             state_dir,
+            quic,
             bounds,
             counters,
             deadline,

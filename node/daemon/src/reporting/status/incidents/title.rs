@@ -80,6 +80,7 @@ fn predicate(kind: Kind) -> Predicate {
         Kind::ForeignRouter => Is("shared with another router"),
         Kind::RouteUnused => Has("a route that brings no packets"),
         Kind::PathUnverified => Is("dropping probes"),
+        Kind::Http3Impaired => Has("a fault of HTTP/3"),
         Kind::NoConfig => Is("missing"),
         Kind::ConfigOnTrial => Is("waiting for confirmation"),
         Kind::ConfigUnapplied => Has("changes that are not applied"),

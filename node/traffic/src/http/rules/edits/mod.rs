@@ -9,7 +9,7 @@ mod reserved;
 mod response;
 mod step;
 
-use cygnet_config::model::{Change, HeaderEdit, Http};
+use cygnet_config::model::{Change, HeaderEdit, Http, Piece, Template, Variable};
 
 use crate::http::section::is_same_name;
 use crate::http::wildcard;
@@ -28,6 +28,14 @@ const PROTECTION: [(&str, &str); 4] = [
     ("Referrer-Policy", "strict-origin-when-cross-origin"),
     (HSTS, "max-age=31536000"),
 ];
+
+/// The edit that announces HTTP/3, in place of what a server announces. It names the port of the request's host, because a
+/// router in front may translate that.
+pub(super) fn alt_svc() -> HeaderEdit {
+    let text = |text: &str| Piece::Text(text.to_owned());
+    let value = Template(vec![text("h3=\":"), Piece::Variable(Variable::Port), text("\"")]);
+    HeaderEdit { name: "Alt-Svc".to_owned(), change: Change::Set(value), errors: true }
+}
 
 /// One layer of changes: those of a route, or those of a policy.
 #[derive(Debug, Default)]

@@ -1,12 +1,21 @@
 //! The requests of a client that multiplexes them over one connection: their uploads, stalls and resets.
 //!
-//! The driver of a protocol implements [`ClientStream`], and keeps a [`request::Request`] for each stream.
+//! The driver of a protocol implements [`ClientSession`] and [`ClientStream`], and keeps a [`set::RequestSet`].
 
-pub(crate) mod request;
+mod request;
+pub(crate) mod set;
 mod upload;
 mod writer;
 
 use crate::http::stream::{Body, Reset};
+
+/// The streams of a client's connection, by their slots.
+pub(crate) trait ClientSession {
+    fn stream(&mut self, slot: usize) -> Option<impl ClientStream>;
+
+    /// Frees a slot, and resets its stream unless the response is complete.
+    fn remove(&mut self, slot: usize);
+}
 
 /// A stream with one request and its response. Sending has no effect after the end of the response, or after a reset.
 pub(crate) trait ClientStream {
@@ -25,8 +34,8 @@ pub(crate) trait ClientStream {
     /// Lets the client send as many more bytes as were read.
     fn release(&mut self);
 
-    /// The most data of the request that can be unreleased, bytes.
-    fn window(&self) -> usize;
+    /// The most data of the request that can be unreleased, bytes; `None` if that cannot be doubled.
+    fn window(&self) -> Option<usize>;
 
     fn double_window(&mut self);
 
@@ -47,6 +56,9 @@ pub(crate) trait ClientStream {
 
     /// The queued bytes. The driver advances the request when none is left.
     fn pending(&self) -> usize;
+
+    /// The memory of the queued bytes.
+    fn pending_memory(&self) -> usize;
 
     /// The queued bytes of all streams of the connection.
     fn session_pending(&self) -> usize;

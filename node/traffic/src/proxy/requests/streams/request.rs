@@ -23,18 +23,18 @@ use crate::proxy::worker_local::WorkerLocal;
 /// Rounds of reading and writing before the other streams get their turn.
 const ROUNDS_PER_TURN: usize = 4;
 
-pub(crate) struct Request {
+pub(super) struct Request {
     /// `None` once the response has ended, and only its pending data is left.
     exchange: Option<ExchangeId>,
     response: Response,
     /// `None` if the request has no body, or no server is to get it any more.
     upload: Option<Upload>,
     /// The bytes of memory that its body held after the last advance.
-    pub(crate) held: usize,
+    pub(super) held: usize,
     /// The same for its response, while that waits for the client.
-    pub(crate) unread: usize,
+    pub(super) unread: usize,
     /// The bytes of its head that count against the head budget.
-    pub(crate) charge: usize,
+    pub(super) charge: usize,
     /// The reset that follows the pending data of a truncated response.
     reset: Option<Reset>,
     /// Until when the rest of the body is dropped, after an early response.
@@ -45,7 +45,7 @@ pub(crate) struct Request {
 
 impl Request {
     /// `head` passes the parser of HTTP/1.1, which refuses the same requests for all versions.
-    pub(crate) fn start(
+    pub(super) fn start(
         fault: Option<Fault>,
         head: &[u8],
         charge: usize,
@@ -69,7 +69,7 @@ impl Request {
     }
 
     /// Moves the request and the response as far as both sides allow.
-    pub(crate) fn advance(
+    pub(super) fn advance(
         &mut self,
         stream: &mut impl ClientStream,
         client: &mut impl ClientState,
@@ -131,7 +131,7 @@ impl Request {
     }
 
     /// Updates [`Self::unread`]. `queue` is the memory of the stream's pending data.
-    pub(crate) fn measure_response(&mut self, queue: usize, exchanges: &mut ExchangeTable) {
+    pub(super) fn measure_response(&mut self, queue: usize, exchanges: &mut ExchangeTable) {
         self.unread = match self.exchange {
             Some(exchange) if queue > 0 => queue + exchanges.response_memory(exchange),
             _ => queue,
@@ -139,7 +139,7 @@ impl Request {
     }
 
     /// Frees the memory of the body that serves only a retry or later data.
-    pub(crate) fn shrink(
+    pub(super) fn shrink(
         &mut self,
         stream: &impl ClientStream,
         exchanges: &mut ExchangeTable,
@@ -152,12 +152,12 @@ impl Request {
     }
 
     /// Since when no server has taken any of the body that waits.
-    pub(crate) fn blocked_since(&self) -> Option<Time> {
+    pub(super) fn blocked_since(&self) -> Option<Time> {
         self.upload.as_ref()?.blocked_since()
     }
 
     /// Gives the body up. The next advance responds with `fault`.
-    pub(crate) fn refuse_body(
+    pub(super) fn refuse_body(
         &mut self,
         fault: Fault,
         exchanges: &mut ExchangeTable,
@@ -170,7 +170,7 @@ impl Request {
     }
 
     /// Ends the exchange, and frees its server. `cause` counts if it has not ended by itself.
-    pub(crate) fn finish(
+    pub(super) fn finish(
         &mut self,
         cause: By,
         client: &impl ClientFacts,
@@ -183,21 +183,21 @@ impl Request {
         self.upload = None;
     }
 
-    pub(crate) fn has_exchange(&self) -> bool {
+    pub(super) fn has_exchange(&self) -> bool {
         self.exchange.is_some()
     }
 
-    pub(crate) fn ends_connection(&self) -> bool {
+    pub(super) fn ends_connection(&self) -> bool {
         self.response.ends_connection
     }
 
     /// Whether the response will end the connection, once it begins.
-    pub(crate) fn will_end_connection(&self, exchanges: &mut ExchangeTable) -> bool {
+    pub(super) fn will_end_connection(&self, exchanges: &mut ExchangeTable) -> bool {
         self.exchange.is_some_and(|exchange| exchanges.forbids_reuse(exchange))
     }
 
     /// Whether nothing is left to do. Sends the reset of a truncated response when that is due.
-    pub(crate) fn settle(&mut self, stream: &mut impl ClientStream, now: Time) -> bool {
+    pub(super) fn settle(&mut self, stream: &mut impl ClientStream, now: Time) -> bool {
         self.lingers_until.take_if(|until| now >= *until || !stream.is_receiving());
         let is_done = self.exchange.is_none() && self.lingers_until.is_none() && stream.pending() == 0;
         if is_done && let Some(reset) = self.reset.take() {
@@ -207,14 +207,14 @@ impl Request {
     }
 
     /// Notes the pending data at the end of a run of the connection. Returns whether a timeout is running.
-    pub(crate) fn track_stall(&mut self, pending: usize, now: Time) -> bool {
+    pub(super) fn track_stall(&mut self, pending: usize, now: Time) -> bool {
         let unchanged = self.stall.filter(|(before, _)| *before == pending);
         self.stall = (pending > 0).then(|| unchanged.unwrap_or((pending, now)));
         pending > 0 || self.lingers_until.is_some()
     }
 
     /// Resets the stream if the client has taken none of its pending data for `limit`. Time before `since` does not count.
-    pub(crate) fn expire(
+    pub(super) fn expire(
         &mut self,
         stream: &mut impl ClientStream,
         limit: Duration,

@@ -49,8 +49,9 @@ impl Upload {
         self.backlog = None;
         if self.has_ended {
             self.credit = WindowCredit::default();
-        } else if self.growth.on_read(data.len(), stream.window(), local.now)
-            && self.credit.try_add(stream.window(), &local.worker.body_budget)
+        } else if let Some(window) = stream.window()
+            && self.growth.on_read(data.len(), window, local.now)
+            && self.credit.try_add(window, &local.worker.body_budget)
         {
             stream.double_window();
         }

@@ -11,20 +11,19 @@ use cygnet_ha::time::Time;
 
 use super::client::Client;
 use crate::ending::{By, End, Phase};
-use crate::http::{Fault, HEAD_TIMEOUT, NO_ROOM_FOR_HEAD};
-use crate::http2::{Error, KEPT_WHEN_IDLE, Progress, ServerSession, ServerStream};
+use crate::http::{HEAD_TIMEOUT, NO_ROOM_FOR_HEAD};
+use crate::http2::{Error, Progress, ServerSession};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::AckProgress;
 use crate::proxy::io::stream::StreamError;
-use crate::proxy::limits::body_budget::BodyShare;
 use crate::proxy::limits::head_budget::ORDINARY;
 use crate::proxy::limits::response_budget::SCARCE_PIECE;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Step, Termination};
 use crate::proxy::requests::handle::{Owner, Version};
-use crate::proxy::requests::streams::request::Request;
+use crate::proxy::requests::streams::set::RequestSet;
 use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_local::reconnect::IdleTime;
@@ -33,31 +32,14 @@ use crate::proxy::worker_local::reconnect::IdleTime;
 const READ_MAX: usize = 64 * 1024;
 /// Output of this size is sent before the end of the turn, so that the data of other streams need not be queued.
 const EARLY_WRITE: usize = 64 * 1024;
-/// The part of each head that does not count against the head budget. Compression lets a client fill all its streams with
-/// long heads at little cost, so the allowance of a connection is not granted for each stream.
-const UNCHARGED_HEAD: usize = 4 * 1024;
 /// The time between two checks of stalled output and of an incomplete head.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest that a GOAWAY waits for a moment without open streams. Java before 17.0.17 fails them all (JDK-8335181).
 const GO_AWAY_DELAY: Duration = Duration::from_secs(2);
-/// How long no server must have taken any of a body before it is given up for lack of memory.
-const BLOCKED_TIMEOUT: Duration = Duration::from_secs(2);
-
-const NO_ROOM_FOR_BODY: Fault =
-    Fault { status: 503, reason: "too many uploads are waiting for their servers; try again" };
 
 pub(super) struct Http2Client {
     session: ServerSession,
-    /// Indexed by the slot of the stream, which is [`Owner::stream`].
-    requests: Vec<Option<Request>>,
-    /// The sum of [`Request::charge`].
-    long_heads: usize,
-    /// The share of the head budget that these and an incomplete head take.
-    charged: u32,
-    /// The sum of [`Request::held`].
-    bodies: BodyShare,
-    /// The sum of [`Request::unread`].
-    unread: usize,
+    requests: RequestSet,
     /// Whether the client is not read, because its bodies hold too much memory.
     is_paused: bool,
     /// Whether the connection runs again at the end of this turn.
@@ -93,11 +75,7 @@ impl Http2Client {
         client.bytes_in += input.len() as u64;
         Self {
             session,
-            requests: Vec::new(),
-            long_heads: 0,
-            charged: 0,
-            bodies: BodyShare::default(),
-            unread: 0,
+            requests: RequestSet::default(),
             is_paused: false,
             is_woken: false,
             client_eof: false,
@@ -185,7 +163,7 @@ impl Http2Client {
     /// The memory of the responses that wait for the client, bytes.
     pub(super) fn response_memory(&self, client: &Client) -> usize {
         // Unless the socket is full, the output leaves in this turn.
-        self.unread + if client.stream.pending() > 0 { self.session.output_memory() } else { 0 }
+        self.requests.unread() + if client.stream.pending() > 0 { self.session.output_memory() } else { 0 }
     }
 
     pub(super) fn client_eof(&self) -> bool {
@@ -200,12 +178,7 @@ impl Http2Client {
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) {
-        local.head_budget.charge(&mut self.charged, 0);
-        self.bodies.release(&local.worker.body_budget);
-        self.requests
-            .drain(..)
-            .flatten()
-            .for_each(|mut request| request.finish(cause, client, exchanges, local));
+        self.requests.release(cause, client, exchanges, local);
     }
 
     fn run(
@@ -218,7 +191,7 @@ impl Http2Client {
     ) -> Result<Step, StreamError> {
         self.is_woken = false;
         self.is_paused =
-            self.lacks_memory(local) && !self.free_memory(client, buffers, key, exchanges, local);
+            self.requests.lacks_memory(local) && !self.free_memory(client, buffers, key, exchanges, local);
         let pending = client.stream.pending();
         client.stream.flush()?;
         if client.stream.pending() < pending || self.timer != Timer::Check {
@@ -240,7 +213,9 @@ impl Http2Client {
             self.client_eof = read.eof;
         }
         let progress = self.write(client, buffers, key, local)?;
-        self.settle(local);
+        if self.requests.settle(&mut self.session, local) {
+            self.idle.since = local.now;
+        }
         match progress {
             Progress::Failed(error) => return Ok(self.fail(error, client, key, exchanges, local)),
             Progress::Closed => return Ok(self.close(client, key, local)),
@@ -254,7 +229,7 @@ impl Http2Client {
         }
         self.accept(client, buffers, key, exchanges, local);
         let incomplete = self.session.incomplete_head().map_or(0, |(_, length)| length);
-        let has_room = local.head_budget.charge(&mut self.charged, self.long_heads + incomplete);
+        let has_room = self.requests.charge_heads(incomplete, local);
         // A head cannot be skipped, so only a long one costs the connection. Others are refused when they are complete.
         if !has_room && incomplete > ORDINARY {
             refuse(NO_ROOM_FOR_HEAD.reason, By::Proxy, client, key, exchanges, local);
@@ -306,18 +281,9 @@ impl Http2Client {
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) {
-        while let Some(mut request) = self.session.accept(&mut buffers.edited) {
-            if self.requests.len() <= request.slot {
-                self.requests.resize_with(request.slot + 1, || None);
-            }
+        while let Some(request) = self.session.accept(&mut buffers.edited) {
             let owner = owner(key, request.slot);
-            let mut charge = buffers.edited.len().saturating_sub(UNCHARGED_HEAD);
-            if charge > 0 && !local.head_budget.charge(&mut self.charged, self.long_heads + charge) {
-                (request.fault, charge) = (Some(NO_ROOM_FOR_HEAD), 0);
-            }
-            self.long_heads += charge;
-            self.requests[request.slot] =
-                Some(Request::start(request.fault, &buffers.edited, charge, owner, exchanges, local));
+            self.requests.start(owner, request.fault, &buffers.edited, exchanges, local);
             self.has_served = true;
             self.serve(owner, client, buffers, exchanges, local);
         }
@@ -336,31 +302,23 @@ impl Http2Client {
     ) {
         self.session.limit_output(output_limit(client, local));
         let slot = owner.stream as usize;
-        let (Some(Some(request)), Some(mut stream)) =
-            (self.requests.get_mut(slot), self.session.stream(slot))
+        let Some(served) = self.requests.serve(slot, &mut self.session, client, buffers, exchanges, local)
         else {
             return;
         };
-        let held = request.held;
-        request.advance(&mut stream, client, buffers, exchanges, local);
-        self.unread -= request.unread;
-        request.measure_response(stream.pending_memory(), exchanges);
-        self.unread += request.unread;
-        let has_pending = stream.pending() > 0;
-        self.bodies.update(held, request.held, &local.worker.body_budget);
         // The session has to be read again, or to start its checks.
         let affects_memory = if self.is_paused {
-            request.held < held
+            served.has_freed_memory
         } else {
-            self.timer != Timer::Check && self.bodies.is_charged()
+            self.timer != Timer::Check && self.requests.uses_shared_memory()
         };
-        if request.ends_connection() {
+        if served.ends_connection {
             self.session.go_away(local.now);
-        } else if request.will_end_connection(exchanges) {
+        } else if served.will_end_connection {
             // A client that cancels each request before its response must not keep the connection.
             self.go_away_at.get_or_insert(local.now + GO_AWAY_DELAY);
         }
-        if !request.has_exchange() || has_pending || affects_memory || !self.session.output().is_empty() {
+        if served.needs_session || affects_memory || !self.session.output().is_empty() {
             self.wake(owner.connection, local);
         }
     }
@@ -369,10 +327,6 @@ impl Http2Client {
         if !std::mem::replace(&mut self.is_woken, true) {
             local.wakeups.wake(Token::Client(key).to_bits());
         }
-    }
-
-    fn lacks_memory(&self, local: &WorkerLocal) -> bool {
-        self.bodies.is_excessive(&local.worker.body_budget)
     }
 
     /// Frees the copies for retries, and then refuses the requests that have been blocked longest, until the connection
@@ -385,56 +339,13 @@ impl Http2Client {
         exchanges: &mut ExchangeTable,
         local: &mut WorkerLocal,
     ) -> bool {
-        for_each(&mut self.requests, &mut self.session, |request, stream| {
-            let held = request.held;
-            request.shrink(stream, exchanges, local);
-            self.bodies.update(held, request.held, &local.worker.body_budget);
-        });
-        if !self.lacks_memory(local) {
-            return true;
-        }
-        // Stopping just below the limit would pause the clients again with their next read.
-        while self.bodies.is_charged() {
-            let requests = self.requests.iter_mut().zip(0..).filter_map(|(request, stream)| {
-                let request = request.as_mut()?;
-                Some((request.blocked_since()?, stream, request))
-            });
-            let longest = requests.min_by_key(|(since, ..)| *since);
-            let Some((_, stream, request)) =
-                longest.filter(|(since, ..)| local.now.since(*since) >= BLOCKED_TIMEOUT)
-            else {
-                break;
-            };
-            request.refuse_body(NO_ROOM_FOR_BODY, exchanges, local);
-            events::client_refused(
-                &client.service,
-                &local.worker,
-                local.now,
-                client.peer,
-                NO_ROOM_FOR_BODY.reason,
-            );
-            self.serve(owner(key, stream), client, buffers, exchanges, local);
-        }
-        !self.lacks_memory(local)
-    }
-
-    /// Drops the requests that have ended.
-    fn settle(&mut self, local: &WorkerLocal) {
-        for (slot, entry) in self.requests.iter_mut().enumerate() {
-            let Some(mut stream) = self.session.stream(slot) else { continue };
-            if let Some(request) = entry.take_if(|request| request.settle(&mut stream, local.now)) {
-                self.session.remove(slot);
-                self.long_heads -= request.charge;
-                self.unread -= request.unread;
-                self.bodies.update(request.held, 0, &local.worker.body_budget);
+        self.requests.shrink_bodies(&mut self.session, exchanges, local);
+        if self.requests.lacks_memory(local) {
+            while let Some(slot) = self.requests.refuse_blocked_body(client, exchanges, local) {
+                self.serve(owner(key, slot), client, buffers, exchanges, local);
             }
         }
-        while self.requests.pop_if(|entry| entry.is_none()).is_some() {
-            self.idle.since = local.now;
-        }
-        if self.requests.is_empty() {
-            self.requests.shrink_to(KEPT_WHEN_IDLE);
-        }
+        !self.requests.lacks_memory(local)
     }
 
     /// Applies the timeouts of stalled output and of an incomplete head.
@@ -455,9 +366,7 @@ impl Http2Client {
         if client.stream.pending() > 0 {
             return (local.now.since(self.received_at) >= limit).then_some(Step::End(Termination::TimedOut));
         }
-        for_each(&mut self.requests, &mut self.session, |request, stream| {
-            request.expire(stream, limit, self.received_at, client, exchanges, local);
-        });
+        self.requests.expire(&mut self.session, (limit, self.received_at), client, exchanges, local);
         let is_late = |(began, _): (Time, usize)| local.now.since(began) >= head_timeout;
         // The rest of the head may be in the socket, which was not read while output waited.
         if self.session.incomplete_head().is_some_and(is_late) && !client.stream.may_have_input() {
@@ -469,11 +378,9 @@ impl Http2Client {
 
     fn update_timer(&mut self, client: &Client, key: Key, local: &mut WorkerLocal) {
         let mut needs_check = client.stream.pending() > 0 || self.session.incomplete_head().is_some();
-        needs_check |= self.is_paused || self.bodies.is_charged();
+        needs_check |= self.is_paused || self.requests.uses_shared_memory();
         needs_check |= self.go_away_at.is_some() && !self.requests.is_empty();
-        for_each(&mut self.requests, &mut self.session, |request, stream| {
-            needs_check |= request.track_stall(stream.pending(), local.now);
-        });
+        needs_check |= self.requests.track_stalls(&mut self.session, local.now);
         let (timer, limit) = if needs_check {
             (Timer::Check, Some(CHECK_INTERVAL))
         } else if self.requests.is_empty() {
@@ -510,7 +417,7 @@ impl Http2Client {
     }
 
     fn close(&self, client: &mut Client, key: Key, local: &mut WorkerLocal) -> Step {
-        if self.requests.iter().flatten().any(Request::has_exchange) {
+        if self.requests.has_exchanges() {
             client.lifecycle.blame(By::Client, Phase::Data);
         }
         local.timeouts.set(key.index(), client.service.settings.idle_timeout);
@@ -525,18 +432,6 @@ fn output_limit(client: &Client, local: &WorkerLocal) -> Option<usize> {
 
 fn owner(connection: Key, slot: usize) -> Owner {
     Owner { connection, stream: slot as u32, version: Version::Http2 }
-}
-
-fn for_each(
-    requests: &mut [Option<Request>],
-    session: &mut ServerSession,
-    mut visit: impl FnMut(&mut Request, &mut ServerStream<'_>),
-) {
-    for (slot, entry) in requests.iter_mut().enumerate() {
-        if let (Some(request), Some(mut stream)) = (entry, session.stream(slot)) {
-            visit(request, &mut stream);
-        }
-    }
 }
 
 /// Reports why the proxy ends a connection.

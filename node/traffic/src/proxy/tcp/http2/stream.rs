@@ -1,8 +1,18 @@
-//! A stream of HTTP/2 as the client's side of a request. Each method calls the inherent one of the same name.
+//! A session of HTTP/2 as the client's side of its requests. Each method calls the inherent one of the same name.
 
 use crate::http::stream::{Body, Reset};
-use crate::http2::ServerStream;
-use crate::proxy::requests::streams::{ClientStream, Truncated, Untranslatable};
+use crate::http2::{ServerSession, ServerStream};
+use crate::proxy::requests::streams::{ClientSession, ClientStream, Truncated, Untranslatable};
+
+impl ClientSession for ServerSession {
+    fn stream(&mut self, slot: usize) -> Option<impl ClientStream> {
+        Self::stream(self, slot)
+    }
+
+    fn remove(&mut self, slot: usize) {
+        Self::remove(self, slot);
+    }
+}
 
 impl ClientStream for ServerStream<'_> {
     fn is_cancelled(&self) -> bool {
@@ -25,8 +35,8 @@ impl ClientStream for ServerStream<'_> {
         Self::release(self);
     }
 
-    fn window(&self) -> usize {
-        Self::window(self)
+    fn window(&self) -> Option<usize> {
+        Some(Self::window(self))
     }
 
     fn double_window(&mut self) {
@@ -55,6 +65,10 @@ impl ClientStream for ServerStream<'_> {
 
     fn pending(&self) -> usize {
         Self::pending(self)
+    }
+
+    fn pending_memory(&self) -> usize {
+        Self::pending_memory(self)
     }
 
     fn session_pending(&self) -> usize {

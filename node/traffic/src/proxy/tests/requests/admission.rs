@@ -1,13 +1,14 @@
-//! Runs each guard over each way to a service, in both families and both versions of HTTP.
+//! Runs each guard over each way to a service, in both families and all versions of HTTP.
 //!
 //! A client first gets through without the guard, so that no case passes for another reason. The kernel's way needs
 //! namespaces, and is the scenario `forward::guards`.
 
+use cygnet_http3_client as http3;
 use cygnet_netlink::tls::ssl::resume;
 use openssl::ssl::{SslConnector, SslFiletype, SslMethod, SslStream, SslVerifyMode};
 
 use super::super::layers::Uninterrupted;
-use super::super::own_address;
+use super::super::{LOOPBACK, own_address};
 use super::*;
 use crate::http2::{ClientSession, Wakeups};
 use crate::tls::tests::pki::{Pair, Pki};
@@ -67,7 +68,7 @@ const OTHER_KEYS: [(&str, &str); 7] = [
     (
         "service.http",
         "hsts lenient redirect head_timeout cookie cookie_same_site cookie_domain cookie_secure cookie_scope scheme_header \
-         retry retry_statuses response_timeout body_timeout keep_alive max_streams pool_timeout \
+         retry retry_statuses response_timeout body_timeout keep_alive max_streams http3 pool_timeout \
          request_headers response_headers protect refuse_trace merge_slashes rate_status pages client_header buffer compress hash_header log_request_headers log_response_headers",
     ),
     (
@@ -89,12 +90,15 @@ const OTHER_KEYS: [(&str, &str); 7] = [
 
 const HTTP_1: &[u8] = b"\x08http/1.1";
 const HTTP_2: &[u8] = b"\x02h2";
+const HTTP_3: &[u8] = b"\x02h3";
 
 struct Bench {
     stand: Stand,
     pki: Pki,
     anna: Pair,
     connector: SslConnector,
+    /// Has the sessions of all its connections.
+    quic: http3::Connector,
     origin: SocketAddr,
 }
 
@@ -110,8 +114,9 @@ impl Bench {
         connector.set_verify(SslVerifyMode::NONE);
         connector.set_certificate_chain_file(&file).unwrap();
         connector.set_private_key_file(&file, SslFiletype::PEM).unwrap();
+        let quic = http3::Connector::with_identity(&std::fs::read(&file).unwrap()).unwrap();
         let stand = Stand { listen, ..Stand::with_workers(1, &[], None) };
-        Self { stand, pki, anna, connector: connector.build(), origin: origin() }
+        Self { stand, pki, anna, connector: connector.build(), quic, origin: origin() }
     }
 
     fn apply(&mut self, way: &str, guard: &str) {
@@ -138,6 +143,7 @@ impl Bench {
                 .replace("HANDSHAKE", if guard.starts_with("tls.") { guard } else { "" })
                 .replace("LISTEN", &format!("'{}'", self.stand.listen))
                 .replace("@/", self.pki.path("").to_str().unwrap());
+        let text = text + "\n[defaults.http]\nhttp3 = true";
         self.stand.config = cygnet_config::parse_cluster(&text, "c").unwrap();
         drop(self.stand.registry.refresh_files());
         self.stand.apply();
@@ -145,14 +151,20 @@ impl Bench {
 
     /// Connects as `a.test`, and offers the session of an `earlier` connection.
     fn connect(&self, version: &[u8], earlier: Option<&Visitor>) -> Option<Visitor> {
+        if version == HTTP_3 {
+            let from = if self.stand.listen.is_ipv4() { LOOPBACK } else { self.stand.listen.ip() };
+            let connection = self.quic.start(from, self.stand.listen, "a.test").unwrap();
+            return Some(Visitor::Quic(Box::new(connection.establish(LIMIT).ok()?)));
+        }
         let socket = Peer::new(TcpStream::connect(self.stand.listen).ok()?).0.into_inner();
         let mut ssl = self.connector.configure().unwrap();
         ssl.set_alpn_protos(version).unwrap();
-        if let Some(earlier) = earlier {
+        if let Some(Visitor::Tcp(earlier)) = earlier {
             resume(&mut ssl, earlier.stream.ssl().session().unwrap()).unwrap();
         }
         let http2 = (version == HTTP_2).then(|| ClientSession::new(&Wakeups::default()).unwrap());
-        Some(Visitor { stream: ssl.connect("a.test", Uninterrupted(socket)).ok()?, http2 })
+        let stream = ssl.connect("a.test", Uninterrupted(socket)).ok()?;
+        Some(Visitor::Tcp(Box::new(TcpVisitor { stream, http2 })))
     }
 
     fn status(&self, version: &[u8], host: &str) -> Option<u16> {
@@ -170,7 +182,7 @@ impl Bench {
         });
         // The client's library forgets sessions if it is dropped, so this connection stays.
         let control = self.connect(version, Some(&reused)).unwrap();
-        assert!(cfg!(feature = "fast-tls") || control.stream.ssl().session_reused(), "{case}");
+        assert!(cfg!(feature = "fast-tls") || control.is_resumed(), "{case}");
 
         self.pki.revoke(&[&self.anna]);
         self.apply(way, guard);
@@ -211,13 +223,40 @@ fn origin() -> SocketAddr {
     address
 }
 
-struct Visitor {
-    stream: SslStream<Uninterrupted>,
-    http2: Option<ClientSession>,
+enum Visitor {
+    Tcp(Box<TcpVisitor>),
+    Quic(Box<http3::Connection>),
 }
 
 impl Visitor {
     /// The status of a request; `None` if the connection ends instead.
+    fn status(&mut self, host: &str) -> Option<u16> {
+        match self {
+            Self::Tcp(visitor) => visitor.status(host),
+            Self::Quic(connection) => {
+                let headers = vec![("x-forwarded-for", "10.0.0.1")];
+                let result = connection
+                    .exchange(&http3::Request { headers, ..http3::Request::post(host, "/", b"data") }, LIMIT);
+                assert!(!matches!(result, Err(http3::Error::Timeout)));
+                Some(result.ok()?.status())
+            }
+        }
+    }
+
+    fn is_resumed(&self) -> bool {
+        match self {
+            Self::Tcp(visitor) => visitor.stream.ssl().session_reused(),
+            Self::Quic(connection) => connection.is_resumed(),
+        }
+    }
+}
+
+struct TcpVisitor {
+    stream: SslStream<Uninterrupted>,
+    http2: Option<ClientSession>,
+}
+
+impl TcpVisitor {
     fn status(&mut self, host: &str) -> Option<u16> {
         let request = format!(
             "POST / HTTP/1.1\r\nHost: {host}\r\nX-Forwarded-For: 10.0.0.1\r\nContent-Length: 4\r\n\r\n"
@@ -250,8 +289,9 @@ impl Visitor {
 
 fn run_all(listen: SocketAddr) {
     let mut bench = Bench::new(listen);
-    for version in [HTTP_1, HTTP_2] {
-        for way in WAYS {
+    for version in [HTTP_1, HTTP_2, HTTP_3] {
+        // A port with routes has no HTTP/3.
+        for way in WAYS.into_iter().filter(|way| version != HTTP_3 || !way.contains("route =")) {
             for (guard, is_inheritable) in GUARDS {
                 // The parser refuses rules and policies in the target of a rule.
                 if (guard.starts_with("rule") || guard.starts_with("policy")) && way == WAYS[5] {
@@ -311,6 +351,8 @@ fn a_host_that_the_handshake_did_not_cover_gets_421() {
             assert_eq!(statuses, [200, 421, 421, unknown].map(Some), "{balance}: {way}");
         }
     }
+    bench.apply(WAYS[0], names);
+    assert_eq!(["A.test", "b.test"].map(|host| bench.status(HTTP_3, host)), [Some(200), Some(421)]);
 }
 
 #[test]

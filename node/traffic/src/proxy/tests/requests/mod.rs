@@ -4,6 +4,7 @@ mod admission;
 mod affinity;
 mod fail2ban;
 mod http2;
+mod http3;
 mod large_bodies;
 mod limits;
 mod messages;

@@ -16,19 +16,19 @@ const RESET_GRACE: u32 = 200;
 const EMPTY_FRAMES_MAX: usize = 100;
 
 #[derive(Debug)]
-pub(super) struct Floods {
+pub(crate) struct Floods {
     /// The time until which the resets so far use up the allowed rate.
     resets_paid_at: Time,
     empty_frames: usize,
 }
 
 impl Floods {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { resets_paid_at: Time::ZERO, empty_frames: 0 }
     }
 
     /// Returns whether the client has to go on with another connection.
-    pub(super) fn count_reset(&mut self, now: Time) -> Result<bool, Reason> {
+    pub(crate) fn count_reset(&mut self, now: Time) -> Result<bool, Reason> {
         self.resets_paid_at = self.resets_paid_at.max(now) + RESET_INTERVAL;
         let debt = self.resets_paid_at.since(now);
         if debt > RESET_INTERVAL * (RESET_BURST + RESET_GRACE) {
@@ -37,7 +37,7 @@ impl Floods {
         Ok(debt > RESET_INTERVAL * RESET_BURST)
     }
 
-    pub(super) fn count_data(&mut self, is_empty: bool, open_streams: usize) -> Result<(), Reason> {
+    pub(crate) fn count_data(&mut self, is_empty: bool, open_streams: usize) -> Result<(), Reason> {
         self.empty_frames = if is_empty { self.empty_frames + 1 } else { 0 };
         if self.empty_frames > EMPTY_FRAMES_MAX + open_streams {
             Err(Reason::ENHANCE_YOUR_CALM)

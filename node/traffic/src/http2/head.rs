@@ -1,4 +1,4 @@
-//! Turns the fields of a request into the text of HTTP/1.1 (RFC 9113 section 8).
+//! Turns the fields of a request into the text of HTTP/1.1 (RFC 9113 section 8). HTTP/3 has the same rules.
 //!
 //! Only fields that become exactly one line get through. All other checks are left to the parser of HTTP/1.1, unless the
 //! text cannot show the fault.
@@ -9,12 +9,14 @@ use crate::http::{Fault, append_line, content_length, has_control, is_token};
 use crate::http2::hpack::{Mark, field_size};
 use crate::http2::{CHUNKED, EMPTY};
 
+/// Above the limit of HTTP/1.1, whose parser responds with 431.
+pub(crate) const TRAILER_MAX: usize = 16 * 1024;
 /// The largest header list, bytes, as in HTTP/1.1.
-pub(super) const HEAD_MAX: usize = 128 * 1024;
+pub(crate) const HEAD_MAX: usize = 128 * 1024;
 
 /// Why a request is malformed (section 8.1.1). Its stream is reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Malformed {
+pub(crate) enum Malformed {
     Name,
     Value,
     ConnectionField,
@@ -24,22 +26,22 @@ pub(super) enum Malformed {
 }
 
 impl Malformed {
-    pub(super) fn reason(self) -> &'static str {
+    pub(crate) fn reason(self) -> &'static str {
         match self {
-            Self::Name => "an HTTP/2 header name is invalid, or not in lower case",
+            Self::Name => "a header name is invalid, or not in lower case",
             Self::Value => "a control character in a header field",
             Self::ConnectionField => {
-                "an HTTP/2 request has a header of HTTP/1 connections, such as Connection"
+                "a multiplexed request has a header of HTTP/1 connections, such as Connection"
             }
-            Self::PseudoField => "an HTTP/2 pseudo-header is missing, repeated, out of order or invalid",
+            Self::PseudoField => "a pseudo-header is missing, repeated, out of order or invalid",
             Self::Length => "Content-Length is invalid, or differs from the length of the body",
-            Self::Trailer => "an HTTP/2 trailer is too long, or does not end its stream",
+            Self::Trailer => "a trailer is too long, or does not end its stream",
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pseudo {
+pub(crate) enum Pseudo {
     Method,
     Scheme,
     Authority,
@@ -48,7 +50,7 @@ pub(super) enum Pseudo {
 
 /// The meaning of a field, whatever its neighbours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Class {
+pub(crate) enum Class {
     Pseudo(Pseudo),
     Host,
     Cookie,
@@ -93,12 +95,12 @@ fn is_scheme(value: &[u8]) -> bool {
 
 /// The properties of a head that is not malformed.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Head {
-    pub(super) content_length: Option<u64>,
-    pub(super) fault: Option<Fault>,
+pub(crate) struct Head {
+    pub(crate) content_length: Option<u64>,
+    pub(crate) fault: Option<Fault>,
 }
 
-pub(super) struct HeadWriter<'a> {
+pub(crate) struct HeadWriter<'a> {
     text: &'a mut Vec<u8>,
     /// The values of the pseudo-headers, and then the joined cookies.
     values: &'a mut Vec<u8>,
@@ -113,7 +115,7 @@ pub(super) struct HeadWriter<'a> {
 
 impl<'a> HeadWriter<'a> {
     /// Appends to `text`.
-    pub(super) fn new(text: &'a mut Vec<u8>, scratch: &'a mut Vec<u8>) -> Self {
+    pub(crate) fn new(text: &'a mut Vec<u8>, scratch: &'a mut Vec<u8>) -> Self {
         scratch.clear();
         Self {
             text,
@@ -127,7 +129,7 @@ impl<'a> HeadWriter<'a> {
         }
     }
 
-    pub(super) fn field(&mut self, name: &[u8], value: &[u8], class: Class) {
+    pub(crate) fn field(&mut self, name: &[u8], value: &[u8], class: Class) {
         self.size += field_size(name, value);
         if self.size > HEAD_MAX {
             return;
@@ -167,7 +169,17 @@ impl<'a> HeadWriter<'a> {
         }
     }
 
-    pub(super) fn finish(mut self, has_body: bool) -> Result<Head, Malformed> {
+    /// Whether a body follows the fields so far, for a stream that has neither ended nor brought data yet. `None`: only
+    /// that can tell. A GET whose end is merely late must not reach the server as a chunked one.
+    pub(crate) fn expects_body(&self) -> Option<bool> {
+        let usually_has_one = matches!(self.value(Pseudo::Method), b"POST" | b"PUT" | b"PATCH" | b"CONNECT");
+        match self.head.content_length {
+            Some(length) => Some(length > 0),
+            None => (usually_has_one || self.malformed.is_some()).then_some(true),
+        }
+    }
+
+    pub(crate) fn finish(mut self, has_body: bool) -> Result<Head, Malformed> {
         if !self.has_request_line {
             self.write_request_line();
         }
@@ -217,4 +229,35 @@ impl<'a> HeadWriter<'a> {
             append_line(b"host", authority, self.text);
         }
     }
+}
+
+/// Turns the fields of a trailer into lines.
+#[derive(Default)]
+pub(crate) struct TrailerWriter {
+    lines: Vec<u8>,
+    malformed: Option<Malformed>,
+}
+
+impl TrailerWriter {
+    pub(crate) fn field(&mut self, name: &[u8], value: &[u8], class: Class) {
+        match class {
+            Class::Malformed(malformed) => self.malformed = Some(malformed),
+            Class::Pseudo(_) => self.malformed = Some(Malformed::PseudoField),
+            _ if self.lines.len() + name.len() + value.len() > TRAILER_MAX => {
+                self.malformed = Some(Malformed::Trailer)
+            }
+            _ => append_line(name, value, &mut self.lines),
+        }
+    }
+
+    pub(crate) fn finish(self) -> Result<Vec<u8>, Malformed> {
+        self.malformed.map_or(Ok(self.lines), Err)
+    }
+}
+
+/// The status and the field lines of a response. Multiplexed connections have no status 101 (RFC 9113 section 8.6).
+pub(crate) fn split_response(text: &[u8]) -> Option<([u8; 3], &[u8])> {
+    let (status, rest) = text.strip_prefix(b"HTTP/1.1 ")?.split_first_chunk()?;
+    let lines = &rest[memchr::memchr(b'\n', rest)? + 1..];
+    (status != b"101").then_some((*status, lines))
 }
