@@ -29,6 +29,8 @@ const SEND_WINDOW_MAX: u64 = 4 * 1024 * 1024;
 /// What `quinn-proto` may hold for a stream beyond its data, if a client puts few bytes into large packets.
 const RECEIVING_STREAM_BYTES: usize = 32 * 1024;
 
+const MISDIRECTED: &[u8] = b"HTTP/1.1 421 Misdirected Request\r\n\r\n";
+
 /// Why a connection is over.
 #[derive(Debug)]
 pub(crate) enum Ending {
@@ -71,6 +73,8 @@ pub(crate) struct Session {
     control: Option<(StreamId, Queue)>,
     client_streams: Vec<(StreamId, UniReader)>,
     admission: Admission,
+    /// Whether the client is sent away with status 421, instead of a GOAWAY.
+    diverts: bool,
     /// The ID after that of the last admitted stream.
     next_id: u64,
     floods: Floods,
@@ -87,6 +91,7 @@ impl Session {
             control: None,
             client_streams: Vec::new(),
             admission: Admission::Open,
+            diverts: false,
             next_id: 0,
             floods: Floods::new(),
         }
@@ -137,6 +142,7 @@ impl Session {
     /// already are skipped, so no server sees them.
     pub(crate) fn accept(&mut self, head: &mut Vec<u8>, scratch: &mut [Vec<u8>; 2]) -> Option<Accepted> {
         while self.shared.error.is_none()
+            && self.admission != Admission::Closed
             && let Some(slot) = self.shared.opening.pop_front()
         {
             let Some(mut stream) = self.stream(slot).filter(|it| it.state.opening_since.is_some()) else {
@@ -209,9 +215,35 @@ impl Session {
         }
     }
 
+    /// Takes note of the client's software, from the head of a request.
+    ///
+    /// After a GOAWAY, Firefox opens no second connection of HTTP/3 while the first has a stream. Six waiting requests fall back
+    /// to TCP, and any further ones hang until that stream ends (seen in version 153). After status 421 it forgets the
+    /// alternative service, and repeats the request over TCP (RFC 7838 section 6).
+    pub(crate) fn identify_client(&mut self, head: &[u8]) {
+        self.diverts = memchr::memmem::find(head, b" Firefox/").is_some();
+    }
+
+    /// Responds with 421 to the requests that have come instead of being refused. They wait for this call, because the first
+    /// such response makes the rest of a burst hang like a GOAWAY.
+    pub(crate) fn divert_requests(&mut self) {
+        if self.admission != Admission::Closed {
+            return;
+        }
+        self.shared.opening.clear();
+        for slot in 0..self.streams.len() {
+            if let Some(mut stream) = self.stream(slot).filter(|it| it.state.opening_since.is_some()) {
+                stream.send_head(MISDIRECTED, true);
+                self.remove(slot);
+            }
+        }
+    }
+
     /// Makes the client use another connection for new requests. One that ignores this can go on for only a few seconds.
     pub(crate) fn go_away(&mut self, now: Time) {
-        if self.admission == Admission::Open && self.is_established() {
+        if self.diverts {
+            self.refuse_new_requests();
+        } else if self.admission == Admission::Open && self.is_established() {
             self.admission = Admission::Until(now + GO_AWAY_GRACE);
             self.send_go_away(LAST_STREAM_ID);
         }
@@ -219,10 +251,10 @@ impl Session {
 
     /// Rejects all streams that were not accepted yet, so that the client retries them on another connection.
     pub(crate) fn refuse_new_requests(&mut self) {
-        if mem::replace(&mut self.admission, Admission::Closed) != Admission::Closed {
+        if mem::replace(&mut self.admission, Admission::Closed) != Admission::Closed && !self.diverts {
             self.send_go_away(self.next_id);
+            self.reject_heads(|_| true);
         }
-        self.reject_heads(|_| true);
     }
 
     /// Rejects the streams whose head is incomplete and began at a time that `is_affected` selects. Returns their number.
@@ -371,7 +403,7 @@ impl Session {
         });
         self.streams[slot] = Some(State::new(id, now));
         self.slots.push((id, slot));
-        let is_admitted = self.admission != Admission::Closed;
+        let is_admitted = self.admission != Admission::Closed || self.diverts;
         let Some(mut stream) = self.stream(slot) else { return };
         if is_admitted {
             stream.wake();

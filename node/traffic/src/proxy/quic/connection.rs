@@ -349,7 +349,9 @@ impl Connection {
                 Accepted::Request { slot, fault } => {
                     let owner = Owner { connection: key, stream: slot as u32, version: Version::Http3 };
                     self.requests.start(owner, fault, &buffers.edited, exchanges, local);
-                    self.has_served = true;
+                    if !std::mem::replace(&mut self.has_served, true) {
+                        self.session.identify_client(&buffers.edited);
+                    }
                     self.serve(slot, buffers, exchanges, local);
                 }
                 Accepted::Refused(reason) => {
@@ -429,6 +431,7 @@ impl Connection {
         let limit = settings.idle_timeout.unwrap_or(Duration::MAX);
         let head_timeout = settings.http.as_ref().and_then(|http| http.head_timeout).unwrap_or(limit);
         self.requests.expire(&mut self.session, (limit, Time::ZERO), &self.client, exchanges, local);
+        self.session.divert_requests();
         if self.session.reject_heads(|began| local.now.since(began) >= head_timeout) > 0 {
             exchanges.log_refusal(
                 key,

@@ -97,8 +97,6 @@ struct Bench {
     pki: Pki,
     anna: Pair,
     connector: SslConnector,
-    /// Has the sessions of all its connections.
-    quic: http3::Connector,
     origin: SocketAddr,
 }
 
@@ -114,9 +112,8 @@ impl Bench {
         connector.set_verify(SslVerifyMode::NONE);
         connector.set_certificate_chain_file(&file).unwrap();
         connector.set_private_key_file(&file, SslFiletype::PEM).unwrap();
-        let quic = http3::Connector::with_identity(&std::fs::read(&file).unwrap()).unwrap();
         let stand = Stand { listen, ..Stand::with_workers(1, &[], None) };
-        Self { stand, pki, anna, connector: connector.build(), quic, origin: origin() }
+        Self { stand, pki, anna, connector: connector.build(), origin: origin() }
     }
 
     fn apply(&mut self, way: &str, guard: &str) {
@@ -153,8 +150,13 @@ impl Bench {
     fn connect(&self, version: &[u8], earlier: Option<&Visitor>) -> Option<Visitor> {
         if version == HTTP_3 {
             let from = if self.stand.listen.is_ipv4() { LOOPBACK } else { self.stand.listen.ip() };
-            let connection = self.quic.start(from, self.stand.listen, "a.test").unwrap();
-            return Some(Visitor::Quic(Box::new(connection.establish(LIMIT).ok()?)));
+            let connector = match earlier {
+                Some(Visitor::Quic(_, connector)) => connector.clone(),
+                _ => http3::Connector::with_identity(&std::fs::read(self.pki.path("anna.pem")).unwrap())
+                    .unwrap(),
+            };
+            let connection = connector.start(from, self.stand.listen, "a.test").unwrap();
+            return Some(Visitor::Quic(Box::new(connection.establish(LIMIT).ok()?), connector));
         }
         let socket = Peer::new(TcpStream::connect(self.stand.listen).ok()?).0.into_inner();
         let mut ssl = self.connector.configure().unwrap();
@@ -225,7 +227,8 @@ fn origin() -> SocketAddr {
 
 enum Visitor {
     Tcp(Box<TcpVisitor>),
-    Quic(Box<http3::Connection>),
+    /// The connector has the session.
+    Quic(Box<http3::Connection>, http3::Connector),
 }
 
 impl Visitor {
@@ -233,7 +236,7 @@ impl Visitor {
     fn status(&mut self, host: &str) -> Option<u16> {
         match self {
             Self::Tcp(visitor) => visitor.status(host),
-            Self::Quic(connection) => {
+            Self::Quic(connection, _) => {
                 let headers = vec![("x-forwarded-for", "10.0.0.1")];
                 let result = connection
                     .exchange(&http3::Request { headers, ..http3::Request::post(host, "/", b"data") }, LIMIT);
@@ -246,7 +249,7 @@ impl Visitor {
     fn is_resumed(&self) -> bool {
         match self {
             Self::Tcp(visitor) => visitor.stream.ssl().session_reused(),
-            Self::Quic(connection) => connection.is_resumed(),
+            Self::Quic(connection, _) => connection.is_resumed(),
         }
     }
 }

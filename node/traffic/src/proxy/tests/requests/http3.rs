@@ -285,3 +285,18 @@ fn the_clients_of_a_process_that_is_gone_are_reset_at_once() {
     while client.socket().recv(&mut [0; 2048]).is_ok() {}
     assert!(matches!(fixed(&mut client), Err(Error::Lost(ConnectionError::Reset))));
 }
+
+#[test]
+fn firefox_is_sent_to_tcp_request_by_request() {
+    let mut site = Site::new(settings(1));
+    let mut client = site.start().establish(LIMIT).unwrap();
+    let headers =
+        vec![("user-agent", "Mozilla/5.0 (X11; Linux x86_64; rv:153.0) Gecko/20100101 Firefox/153.0")];
+    let (id, mut server, _) = site.begin(&mut client, &Request { headers, ..Request::get(HOST, "/") });
+    site.apply("");
+    wait_for("status 421", || fixed(&mut client).unwrap() == 421);
+    assert_eq!(client.go_away(), None);
+    server.send(OK);
+    assert_eq!(response(&mut client, id).unwrap().body, b"ok");
+    end_of(&mut client);
+}
