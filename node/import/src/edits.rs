@@ -8,6 +8,13 @@ pub(crate) type Edit = (String, Value);
 
 pub(crate) const REMOVE: Value = Value::Boolean(false);
 
+/// Why a header that announces HTTP/3 is left out. It would outlast the removal of `http3`.
+pub(crate) const OWN_ALT_SVC: &str = "Cygnet announces HTTP/3 wherever it serves it";
+
+pub(crate) fn announces_http3(name: &str, value: &str) -> bool {
+    name.eq_ignore_ascii_case("alt-svc") && value.trim_start().starts_with("h3")
+}
+
 /// A change in the form of a table. `verb` is `set`, `add` or `default`.
 pub(crate) fn change(verb: &str, name: &str, template: String) -> Value {
     Value::map([(verb, header_value(name, template))])

@@ -26,12 +26,11 @@ pub(super) fn addresses(listen: &Statement, context: &mut Context) -> Vec<Endpoi
     addresses
 }
 
-/// The addresses of one `listen`, which may have a range of ports; none if it is lost.
+/// The addresses of one `listen`, which may have a range of ports; none if it is lost, or for QUIC.
 pub(super) fn ranges(listen: &Statement, context: &mut Context) -> Vec<Endpoint> {
     let notes = &mut context.notes;
     listen.args.ignore(&TUNING);
     if listen.has("quic") {
-        notes.lost(listen.directive, "Cygnet has no HTTP/3, so clients use HTTP/2 or HTTP/1.1");
         return Vec::new();
     }
     if let Some(path) = listen.arg(0).strip_prefix("unix:") {
@@ -54,6 +53,13 @@ pub(super) fn ranges(listen: &Statement, context: &mut Context) -> Vec<Endpoint>
     ips.filter_map(|ip| PortRange::new(SocketAddr::new(ip, *ports.start()), *ports.end()))
         .map(Endpoint::from)
         .collect()
+}
+
+/// The `listen` directives of a server for QUIC, each with its port. They add HTTP/3 to the addresses of that port.
+pub(super) fn quic(server: &Statement) -> impl Iterator<Item = (&Statement, Option<u16>)> {
+    let listens =
+        server.block.named("listen").filter(|listen| listen.args.peek().iter().any(|word| word == "quic"));
+    listens.map(|listen| (listen, parse(listen.arg(0)).map(|(_, ports)| *ports.start())))
 }
 
 /// The address of an HTTP server that has no `listen`.

@@ -216,3 +216,28 @@ fn a_redirect_loop_over_the_slash_of_a_directory_is_reported() {
     );
     assert_eq!(&*outcome.sites[0].message, "some requests fail");
 }
+
+#[test]
+fn a_quic_listener_becomes_http3_and_its_announcement_is_left_out() {
+    let of_nginx = |port: u16| {
+        nginx(&format!(
+            "server {{ listen 443 ssl; listen {port} quic reuseport; http3 on; quic_retry on; ssl_certificate /a.crt;
+             ssl_certificate_key /a.key; add_header Alt-Svc 'h3=\":443\"; ma=86400' always; location / {{ PASS }} }}"
+        ))
+    };
+    let of_haproxy = |port: u16| {
+        let text = format!(
+            "listen web\n mode http\n bind :443 ssl crt /a.pem\n bind quic4@:{port} ssl crt /a.pem alpn h3\n \
+             http-response set-header alt-svc 'h3=\":443\"; ma=900'\n server a 10.0.0.1:80\n"
+        );
+        import("haproxy.cfg", &text)
+    };
+    for (port, is_served) in [(443, true), (8443, false)] {
+        for (outcome, cluster) in [of_nginx(port), of_haproxy(port)] {
+            let text = outcome.text("cluster.toml").unwrap();
+            assert_eq!(cluster.services.iter().any(|service| service.has_http3()), is_served, "{text}");
+            assert!(!text.to_lowercase().contains("alt-svc"), "{text}");
+            assert_eq!(format!("{:?}", outcome.notes).contains("only on a port"), !is_served, "{text}");
+        }
+    }
+}

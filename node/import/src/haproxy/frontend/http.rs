@@ -172,6 +172,9 @@ pub(super) fn fill<'a>(
     let frontend = &cx.config.sections[entry.listener.frontend];
     let (rules, own) = (&entry.compiled.rules, backends.own(entry));
     let mut http = service.table_mut("http").map_or_else(|| timeouts(cx, frontend), std::mem::take);
+    if !entry.listener.quic.is_empty() {
+        http.set("http3", true, entry.listener.quic.clone());
+    }
     let of_bodies = add_bodies(cx, entry, &mut http);
     if let Some((status, source)) = entry.compiled.rate_status.filter(|(status, _)| *status != 429) {
         http.set("rate_status", status, [source]);

@@ -46,6 +46,8 @@ pub(crate) struct Listener<'a> {
     pub(super) options: Options<'a>,
     sockets: Vec<Socket>,
     lines: Vec<Directive>,
+    /// The `bind` lines for QUIC on the same ports.
+    pub(super) quic: Vec<Directive>,
     passes_port: bool,
 }
 
@@ -199,12 +201,54 @@ pub(super) fn read<'a>(cx: &mut Translation<'a>, frontend: usize) -> Vec<Listene
                     options: options.clone(),
                     sockets: vec![socket],
                     lines: vec![line.id],
+                    quic: Vec::new(),
                     passes_port,
                 }),
             }
         }
     }
+    for line in section.all("bind") {
+        add_quic(cx, line, &mut listeners, division.is_http);
+    }
     listeners
+}
+
+/// The ports for QUIC of a `bind` line.
+pub(crate) fn quic_ports(line: &Line) -> impl Iterator<Item = u16> {
+    let addresses = line.peek().get(1).into_iter().flat_map(|word| word.split(','));
+    addresses
+        .filter(|text| text.starts_with("quic"))
+        .map(|text| text.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(0))
+}
+
+/// Adds HTTP/3 to the listeners that have the same port over TCP. Their options then apply to both.
+fn add_quic(cx: &mut Translation<'_>, line: &Line, listeners: &mut [Listener<'_>], is_http: bool) {
+    for port in quic_ports(line) {
+        let mut same = listeners
+            .iter_mut()
+            .filter(|it| is_http && it.has_tls() && it.ports().any(|own| own == port))
+            .peekable();
+        if same.peek().is_none() {
+            cx.notes.lost(
+                line.id,
+                "Cygnet serves HTTP/3 only on a port on which the frontend also has HTTPS over TCP",
+            );
+        }
+        for listener in same {
+            listener.quic.push(line.id);
+            let setting = |key| line.value(key).filter(|value| *value != "none");
+            let differs = |key| setting(key).is_some_and(|value| listener.options.value(key) != Some(value));
+            if ["crt", "crt-list", "verify", "ca-file"].into_iter().any(differs) {
+                cx.notes.different(
+                    line.id,
+                    "HTTP/3 has the certificates and the client CAs of the same port over TCP",
+                );
+            }
+        }
+        if line.word(1).split(',').all(|text| text.starts_with("quic")) {
+            line.ignore_all();
+        }
+    }
 }
 
 fn sockets(cx: &mut Translation<'_>, line: &Line, text: &str, division: Division) -> Vec<Socket> {
@@ -217,10 +261,7 @@ fn sockets(cx: &mut Translation<'_>, line: &Line, text: &str, division: Division
         Address::Unix(path) if path.starts_with('/') => return vec![Socket::Unix(path.to_owned())],
         Address::Unix(_) => return unusable(cx, "a relative path"),
         Address::Name(..) => return unusable(cx, "a host name"),
-        Address::Other(kind) if kind.starts_with("quic") => {
-            cx.notes.lost(line.id, "Cygnet has no HTTP/3, so clients use HTTP/2");
-            return Vec::new();
-        }
+        Address::Other(kind) if kind.starts_with("quic") => return Vec::new(),
         Address::Other(kind) => return unusable(cx, &format!("`{kind}@`")),
     };
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));

@@ -3,7 +3,7 @@
 mod bodies;
 mod certificates;
 mod http;
-mod listener;
+pub(super) mod listener;
 mod log;
 mod page;
 mod sites;

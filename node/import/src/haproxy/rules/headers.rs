@@ -5,6 +5,7 @@ use cygnet_config::compile_regex;
 use super::actions::{Clause, note_changes};
 use super::{Scope, format};
 use crate::edits::{self, Edit, REMOVE};
+use crate::haproxy::frontend::listener::quic_ports;
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::literal_of;
 use crate::secrets::header_value;
@@ -27,6 +28,17 @@ pub(super) fn edit(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: Clau
     }
     if FRAMING.contains(&name.to_ascii_lowercase().as_str()) {
         cx.notes.minor(id, "Cygnet sets this header itself, as the connection requires");
+        return None;
+    }
+    let has_quic = || {
+        cx.config
+            .sections
+            .iter()
+            .flat_map(|section| section.all("bind"))
+            .any(|line| quic_ports(line).next().is_some())
+    };
+    if scope.is_response && value.is_some_and(|value| edits::announces_http3(&name, value)) && has_quic() {
+        cx.notes.not_needed(id, edits::OWN_ALT_SVC);
         return None;
     }
     let change = match value.map_or(Ok(REMOVE), |value| change(cx, scope, action, (&name, value))) {

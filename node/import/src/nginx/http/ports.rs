@@ -138,6 +138,15 @@ fn by_address<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>> {
         } else if listeners.is_empty() {
             context.notes.broken(statement.directive, "the server has no address left, and is left out");
         }
+        for (quic, port) in listen::quic(statement) {
+            quic.args.ignore(&["default_server", "default", "ssl"]);
+            if listeners.iter().all(|(address, _)| address.inet().map(|at| at.port()) != port) {
+                context.notes.lost(
+                    quic.directive,
+                    "Cygnet serves HTTP/3 only on a port that the server also has over TCP",
+                );
+            }
+        }
         let scope = http.enter(statement);
         for (address, listen) in listeners {
             let index = *indexes.entry(address.clone()).or_insert_with(|| {

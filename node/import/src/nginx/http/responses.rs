@@ -249,6 +249,13 @@ fn add_headers(action: &mut Action, scope: &Scope<'_>, constants: &Constants, no
     for statement in scope.all(&["add_header"]) {
         let Some(name) = editable_name(statement, notes) else { continue };
         let is_for_errors = statement.has("always");
+        let has_quic = || {
+            scope.all(&["listen"]).iter().any(|listen| listen.args.peek().iter().any(|word| word == "quic"))
+        };
+        if edits::announces_http3(name, statement.arg(1)) && has_quic() {
+            notes.not_needed(statement.directive, edits::OWN_ALT_SVC);
+            continue;
+        }
         if let Some(mut dependent) = dependent::effects(statement, scope, constants) {
             effects.append(&mut dependent);
             continue;

@@ -236,6 +236,15 @@ fn settings(
         Some(off) if off.is_off() => {}
         on => _ = http.set("merge_slashes", true, on.map(|it| it.directive)),
     }
+    let quic = listen::quic(server.statement).filter(|(_, number)| port.is_tls && *number == port.number());
+    let sources: Vec<_> = quic.map(|(listen, _)| listen.directive).collect();
+    match scope.get("http3") {
+        _ if sources.is_empty() => {}
+        Some(off) if off.is_off() => {
+            sources.into_iter().chain([off.directive]).for_each(|it| context.notes.translated(it))
+        }
+        on => _ = http.set("http3", true, sources.into_iter().chain(on.map(|it| it.directive))),
+    }
     real_ip::add(port, server, &mut http, &mut context.notes);
     if let Some(pages) = pages::pages(server.statement, scope, context) {
         http.set("pages", pages, None);
