@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs a command with the HAProxy, nginx and Caddy of another Debian release, and with its OpenSSL for Cygnet.
+# Runs a command with the HAProxy, nginx, Caddy and curl of another Debian release, and with its OpenSSL for Cygnet.
 #
 #   CYGNET_BIN=target/release/cygnet bench/peers.sh trixie target/release/cygnet-bench run
 #
@@ -7,7 +7,7 @@
 # Needs apt with a Debian mirror among its sources, and patchelf (docs/develop/benchmarks.md).
 set -eu
 
-PACKAGES="haproxy nginx libnginx-mod-stream caddy"
+PACKAGES="haproxy nginx libnginx-mod-stream caddy curl"
 KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
 
 fail() {
@@ -60,7 +60,7 @@ unpack() {
     for package in "$apt"/archives/*.deb; do
         dpkg-deb --extract "$package" "$root"
     done
-    for program in sbin/haproxy sbin/nginx bin/caddy; do
+    for program in sbin/haproxy sbin/nginx bin/caddy bin/curl; do
         relink "$root/usr/$program"
         ln -s "$root/usr/$program" "$folder/bin/"
     done

@@ -10,7 +10,7 @@
 #   lab        test, and the peers and servers of `make test-lab` and `make test-full`
 #   check      build, and the linters of `make check`
 #   all        lab and check: the default
-#   bench, fast-tls, page, apps, http2, cloud, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
+#   bench, fast-tls, page, apps, http2, http3, cloud, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
 #   debian, ansible, qemu, vagrant    for the checks of packages, of the role, of arm64 and of vagrant/
 #   peers                             for bench/peers.sh, which unpacks the peers of another Debian
 #   site                              the server and the CA of grow-check and compose-check
@@ -169,18 +169,29 @@ want_apps() {
     want python3-venv python3 -c 'import ensurepip'
 }
 
-want_http2() {
+want_browsers() {
     want_demo
     want openssl have openssl
     # The test machine mounts over its folders.
     want nginx-light have nginx
     want chromium have chromium
-    want haproxy have haproxy
     want firefox-esr have firefox-esr
     want libnss3-tools have certutil
+    want python3-grpcio /usr/bin/python3 -c 'import grpc'
+}
+
+want_http3() {
+    want_browsers
+    want_peers
+    want nftables have nft
+    want python3-venv /usr/bin/python3 -c 'import ensurepip'
+}
+
+want_http2() {
+    want_browsers
+    want haproxy have haproxy
     want golang-go have go
     want python3-pycurl /usr/bin/python3 -c 'import pycurl'
-    want python3-grpcio /usr/bin/python3 -c 'import grpc'
     # Older versions fail all open streams at a GOAWAY (JDK-8335181).
     want openjdk-17-jdk-headless dpkg --compare-versions "$(javac -version 2>/dev/null | cut -d' ' -f2)" ge 17.0.17
 }
@@ -351,6 +362,7 @@ for level; do
         page) want_page ;;
         apps) want_apps ;;
         http2) want_http2 ;;
+        http3) want_http3 ;;
         spread) want_spread ;;
         firewalls) want_firewalls ;;
         kernels) want_kernels ;;

@@ -95,6 +95,12 @@ http2-check: ## browsers and other HTTP/2 clients across an apply and
 	cd cluster-tests && CYGNET_BIN=$(abspath $(or $(CYGNET_BIN),$(TARGET)/debug/cygnet)) \
 		/usr/bin/python3 -B -m web.http2 $(abspath $(TARGET))/http2-check $(ARGS)
 
+http3-check: ## the same for HTTP/3, also across a switchover and with
+## loss and delay (ARGS=firefox:lossy)
+	@scripts/deps.sh http3
+	$(if $(CYGNET_BIN),,cargo build --locked -p cygnet)
+	@scripts/test/http3.sh $(ARGS)
+
 page-check: page-lint ## the status page in Chromium (PICTURES=folder)
 	@scripts/deps.sh page
 	cargo build --locked -p cygnet

@@ -14,7 +14,7 @@ from oracle.lab import Lab
 # The run's folder is mounted here, so that configurations can have fixed paths.
 WWW = Path("/var/www")
 HOSTS = [f"{name}.example.org" for name in ("app", "git", "dav", "wiki")]
-UNSHARE = "unshare --map-root-user --net --pid --fork --kill-child --mount-proc".split()
+UNSHARE = "unshare --net --pid --fork --kill-child --mount-proc".split()
 
 
 def listens(port: int) -> bool:
@@ -24,12 +24,13 @@ def listens(port: int) -> bool:
 
 class Machine(Lab):
     @classmethod
-    def enter(cls, folder: Path) -> "Machine":
+    def enter(cls, folder: Path, as_real_root: bool = False) -> "Machine":
         """Restarts this program in new namespaces. Empties `folder`, which then gets all files and logs."""
         if "CYGNET_WEB_INSIDE" not in os.environ:
             environment = {name: os.environ[name] for name in ("PATH", "CYGNET_BIN")}
             environment |= {"CYGNET_WEB_INSIDE": "1", "HOME": str(WWW), "PYTHONUNBUFFERED": "1"}
-            os.execvpe(UNSHARE[0], [*UNSHARE, *sys.orig_argv], environment)
+            user = [] if as_real_root else ["--map-root-user"]
+            os.execvpe(UNSHARE[0], [*UNSHARE, *user, *sys.orig_argv], environment)
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
         subprocess.run(["mount", "--bind", folder, WWW], check=True)

@@ -34,6 +34,7 @@ mod holder;
 mod hooks;
 mod hooks_in_trouble;
 mod http2;
+mod http3;
 mod integrity;
 mod lab_self;
 mod learnt;

@@ -97,8 +97,8 @@ class Handler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def http_server(progress: Progress) -> Iterator[None]:
-    with Server(("127.0.0.1", PLAIN), Handler) as server:
+def http_server(progress: Progress, address: str = "127.0.0.1") -> Iterator[None]:
+    with Server((address, PLAIN), Handler) as server:
         server.progress = progress
         threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
         try:
