@@ -35,6 +35,7 @@ pub(super) struct Features {
     pub page: bool,
     /// Passive checks, and the switch for probes.
     pub newest: bool,
+    pub http3: bool,
     /// The schedule chooses this one.
     pub mode: Mode,
 }
@@ -103,6 +104,9 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
         text += &site_tables(variant, features);
         text += &authority.table();
         text.extend((features.newest && features.mode == Mode::Plain).then(|| crowd(variant)));
+    }
+    if features.http3 {
+        text += "[defaults.http]\nhttp3 = true\n";
     }
     if features.page {
         text += &page_port::table();

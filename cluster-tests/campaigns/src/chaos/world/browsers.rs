@@ -24,14 +24,20 @@ use crate::chaos::topology::{ASSETS, KEEP_ALIVE, Name, PORTAL, REACTION, SLACK, 
 /// The path of POST requests. The servers log their numbers.
 pub(super) const ORDER_PATH: &str = "/order";
 /// The busy browsers, each with the time after which a new visitor without a cookie replaces it.
-const BROWSERS: [(Version, u64); 4] =
-    [(Version::Http1, 70), (Version::Http1, 20), (Version::Http2, 50), (Version::Http2, 15)];
+const BROWSERS: [(Version, u64); 6] = [
+    (Version::Http1, 70),
+    (Version::Http1, 20),
+    (Version::Http2, 50),
+    (Version::Http2, 15),
+    (Version::Http3, 60),
+    (Version::Http3, 17),
+];
 /// The pause between requests. It is well below the second after which a leaving client counts as idle.
 const THINK_TIME: Duration = Duration::from_millis(400);
 /// A request outlasts the detection of a frozen server, and its retry.
 const REQUEST_TIMEOUT: Duration = REACTION.saturating_add(SLACK);
 /// The pause between idle clients. At any moment, one of each version has more than `DEPARTURE` left of its [`KEEP_ALIVE`].
-const IDLE_ARRIVAL: Duration = Duration::from_millis(1_500);
+const IDLE_ARRIVAL: Duration = Duration::from_secs(1);
 /// The uploads that one client sends at once. Those that wait exceed the window of its connection.
 const UPLOADS: usize = 8;
 static UPLOAD: LazyLock<String> = LazyLock::new(|| "x".repeat(1 << 20));
@@ -189,7 +195,7 @@ impl Browsers {
 
     pub(super) fn begin(&self) {
         let Some(connector) = self.connector.clone() else { return };
-        for (version, seconds) in BROWSERS {
+        for (version, seconds) in BROWSERS.into_iter().filter(|(version, _)| connector.supports(*version)) {
             let (shared, connector) = (Arc::clone(&self.shared), connector.clone());
             self.runtime.spawn(async move {
                 loop {
@@ -199,7 +205,8 @@ impl Browsers {
         }
         let shared = Arc::clone(&self.shared);
         self.runtime.spawn(async move {
-            for version in [Version::Http1, Version::Http2].into_iter().cycle() {
+            let versions = [Version::Http1, Version::Http2, Version::Http3].into_iter();
+            for version in versions.filter(|version| connector.supports(*version)).cycle() {
                 tokio::spawn(Arc::clone(&shared).idle(connector.clone(), version));
                 sleep(IDLE_ARRIVAL).await;
             }
@@ -291,10 +298,14 @@ impl<'a> Visitor<'a> {
             if self.queue.is_empty() {
                 self.queue.extend(Kind::ALL.map(|kind| (self.shared.new_id(), kind)));
             }
-            let count = if self.link.version == Version::Http2 { self.queue.len() } else { 1 };
+            let count = if self.link.version == Version::Http1 { 1 } else { self.queue.len() };
             let batch: Vec<_> = self.queue.drain(..count).collect();
             self.run(&batch).await;
-            sleep(THINK_TIME).await;
+            match &mut self.connection {
+                Some(connection) => connection.pause(THINK_TIME).await,
+                None => sleep(THINK_TIME).await,
+            }
+            self.connection.take_if(|connection| !connection.is_reusable);
         }
     }
 

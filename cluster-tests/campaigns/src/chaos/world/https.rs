@@ -1,10 +1,12 @@
-//! A client's connection to the site: HTTP/1.1 or HTTP/2 over TLS.
+//! A client's connection to the site: HTTP/1.1 or HTTP/2 over TLS, or HTTP/3.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use cygnet_http3_client as http3;
 use h2::client::{ResponseFuture, SendRequest};
 use http::Method;
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
@@ -14,6 +16,7 @@ use openssl::x509::verify::X509VerifyFlags;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_openssl::SslStream;
 
 use crate::chaos::topology::{PORTAL, PORTAL_HOST, PUBLIC};
@@ -24,6 +27,7 @@ type Stream = BufReader<SslStream<TcpStream>>;
 pub(in crate::chaos) enum Version {
     Http1,
     Http2,
+    Http3,
 }
 
 pub(super) struct Request {
@@ -46,43 +50,61 @@ pub(super) struct Response {
     pub body: String,
 }
 
-/// Opens connections, and verifies the site's certificate.
+/// Opens connections. Over TCP, it verifies the site's certificate.
 #[derive(Clone)]
-pub(super) struct Connector(SslContext);
+pub(super) struct Connector {
+    tls: SslContext,
+    /// `None` if the site has no HTTP/3.
+    quic: Option<http3::Connector>,
+}
 
 impl Connector {
-    pub(super) fn new(root: X509) -> Result<Self> {
+    pub(super) fn new(root: X509, has_http3: bool) -> Result<Self> {
         let mut context = SslContext::builder(SslMethod::tls_client())?;
         context.cert_store_mut().add_cert(root)?;
         context.set_verify(SslVerifyMode::PEER);
         context.verify_param_mut().set_host(PORTAL_HOST)?;
         // An expired certificate breaks a promise of its own, and not all those about requests.
         context.verify_param_mut().set_flags(X509VerifyFlags::NO_CHECK_TIME)?;
-        Ok(Self(context.build()))
+        Ok(Self { tls: context.build(), quic: has_http3.then(http3::Connector::new).transpose()? })
+    }
+
+    pub(super) fn supports(&self, version: Version) -> bool {
+        version != Version::Http3 || self.quic.is_some()
     }
 
     pub(super) async fn connect(&self, from: Ipv4Addr, version: Version) -> Result<Connection> {
+        if version == Version::Http3 {
+            return self.connect_quic(from).await;
+        }
         let socket = TcpSocket::new_v4()?;
         socket.bind((from, 0).into())?;
         let stream = socket.connect(SocketAddr::new(PUBLIC.address, PORTAL.port)).await?;
         stream.set_nodelay(true)?;
         let port = stream.local_addr()?.port();
-        let mut ssl = Ssl::new(&self.0)?;
+        let mut ssl = Ssl::new(&self.tls)?;
         ssl.set_hostname(PORTAL_HOST)?;
         ssl.set_alpn_protos(if version == Version::Http2 { b"\x02h2" } else { b"\x08http/1.1" })?;
         let mut stream = SslStream::new(ssl, stream)?;
         Pin::new(&mut stream).connect().await?;
         let not_after = unix_ms(stream.ssl().peer_certificate().context("no certificate")?.not_after())?;
-        let transport = match version {
-            Version::Http1 => Transport::Http1(BufReader::new(stream)),
-            Version::Http2 => {
-                let ((sender, connection), mut driver) =
-                    (h2::client::handshake(stream).await?, JoinSet::new());
-                driver.spawn(connection);
-                Transport::Http2 { sender, driver }
-            }
+        let transport = if version == Version::Http2 {
+            let ((sender, connection), mut driver) = (h2::client::handshake(stream).await?, JoinSet::new());
+            driver.spawn(connection);
+            Transport::Http2 { sender, driver }
+        } else {
+            Transport::Http1(BufReader::new(stream))
         };
         Ok(Connection { port, not_after, is_reusable: true, transport })
+    }
+
+    async fn connect_quic(&self, from: Ipv4Addr) -> Result<Connection> {
+        let to = SocketAddr::new(PUBLIC.address, PORTAL.port);
+        let mut quic = self.quic.as_ref().context("no HTTP/3")?.start(from.into(), to, PORTAL_HOST)?;
+        quic.until(http3::Connection::established).await?;
+        let not_after = unix_ms(X509::from_der(&quic.certificate().context("no certificate")?)?.not_after())?;
+        let port = quic.socket().local_addr()?.port();
+        Ok(Connection { port, not_after, is_reusable: true, transport: Transport::Http3(Box::new(quic)) })
     }
 }
 
@@ -97,7 +119,7 @@ pub(super) struct Connection {
     pub port: u16,
     /// The expiry of the certificate, in Unix milliseconds.
     pub not_after: u64,
-    /// False after a response with `Connection: close`.
+    /// False after a response with `Connection: close`, or after an end between two requests.
     pub is_reusable: bool,
     transport: Transport,
 }
@@ -109,10 +131,15 @@ enum Transport {
         /// The task that owns the socket. It is aborted when this is dropped.
         driver: JoinSet<Result<(), h2::Error>>,
     },
+    Http3(Box<http3::Connection>),
 }
 
-/// A request that was sent. With HTTP/2 it has a stream, and several can be in flight.
-pub(super) struct InFlight(Option<ResponseFuture>);
+/// A request that was sent. Those with a stream can be in flight together.
+pub(super) enum InFlight {
+    Http1,
+    Http2(ResponseFuture),
+    Http3(http3::StreamId),
+}
 
 /// The error for a status other than 200. The connection stays usable.
 #[derive(Debug)]
@@ -128,6 +155,9 @@ impl std::error::Error for ErrorStatus {}
 
 /// Whether a graceful GOAWAY has excluded the request, so that it may be repeated whatever its method (RFC 9113 section 8.7).
 pub(super) fn was_not_processed(error: &anyhow::Error) -> bool {
+    if matches!(error.downcast_ref(), Some(http3::Error::NotProcessed)) {
+        return true;
+    }
     let error = error.downcast_ref::<h2::Error>();
     error.is_some_and(|error| error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR))
 }
@@ -148,7 +178,7 @@ impl Connection {
                 let text =
                     format!("{method} {target} HTTP/1.1\r\nhost: {PORTAL_HOST}\r\n{headers}\r\n{body}");
                 stream.write_all(text.as_bytes()).await?;
-                Ok(InFlight(None))
+                Ok(InFlight::Http1)
             }
             Transport::Http2 { sender, .. } => {
                 let head =
@@ -159,15 +189,23 @@ impl Connection {
                 if !body.is_empty() {
                     stream.send_data(Bytes::from_static(body.as_bytes()), true)?;
                 }
-                Ok(InFlight(Some(response)))
+                Ok(InFlight::Http2(response))
+            }
+            Transport::Http3(quic) => {
+                let headers = cookie.iter().map(|cookie| ("cookie", cookie.as_str())).collect();
+                let (method, body) = (method.as_str(), body.as_bytes());
+                let request = http3::Request { method, host: PORTAL_HOST, path: target, headers, body };
+                Ok(InFlight::Http3(quic.send(request.encode())?))
             }
         }
     }
 
     pub(super) async fn receive(&mut self, in_flight: InFlight) -> Result<Response> {
-        let (head, body) = match &mut self.transport {
-            Transport::Http1(stream) => read_http1(stream).await?,
-            Transport::Http2 { .. } => read_http2(in_flight.0.context("no stream")?).await?,
+        let (head, body) = match (&mut self.transport, in_flight) {
+            (Transport::Http1(stream), _) => read_http1(stream).await?,
+            (_, InFlight::Http2(response)) => read_http2(response).await?,
+            (Transport::Http3(quic), InFlight::Http3(id)) => read_http3(quic, id).await?,
+            _ => bail!("the request is of another connection"),
         }
         .into_parts();
         let (header, body) = (|name| head.headers.get(name)?.to_str().ok(), String::from_utf8(body)?);
@@ -182,7 +220,19 @@ impl Connection {
         match &mut self.transport {
             Transport::Http1(stream) => drop(stream.read_to_end(&mut Vec::new()).await),
             Transport::Http2 { driver, .. } => drop(driver.join_next().await),
+            Transport::Http3(quic) => drop(quic.until::<()>(|_| None).await),
         }
+    }
+
+    /// Lets time pass. QUIC has no kernel that would acknowledge packets meanwhile.
+    pub(super) async fn pause(&mut self, time: Duration) {
+        let end = Instant::now() + time;
+        if let Transport::Http3(quic) = &mut self.transport
+            && timeout_at(end, quic.until::<()>(|_| None)).await.is_ok()
+        {
+            self.is_reusable = false;
+        }
+        sleep_until(end).await;
     }
 }
 
@@ -207,4 +257,11 @@ async fn read_http2(response: ResponseFuture) -> Result<http::Response<Vec<u8>>>
         body.extend(data);
     }
     Ok(http::Response::from_parts(head, body))
+}
+
+async fn read_http3(quic: &mut http3::Connection, id: http3::StreamId) -> Result<http::Response<Vec<u8>>> {
+    let response = quic.until(|quic| quic.response(id)).await?;
+    let headers = response.fields.iter().filter(|(name, _)| !name.starts_with(':'));
+    let head = http::Response::builder().status(response.status());
+    Ok(headers.fold(head, |head, (name, value)| head.header(name, value)).body(response.body)?)
 }

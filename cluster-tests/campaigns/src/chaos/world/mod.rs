@@ -99,7 +99,10 @@ impl World {
         // A routed address has no network of its own, and no routes that move with it.
         let features = Features { mode, routes: features.routes && mode != Mode::Routed, ..features };
         let authority = has_sites.then(|| Pebble::start(CERTIFICATE_LIFETIME, false)).transpose()?;
-        let connector = authority.as_ref().map(|authority| Connector::new(authority.root())).transpose()?;
+        let connector = authority
+            .as_ref()
+            .map(|authority| Connector::new(authority.root(), features.http3))
+            .transpose()?;
         let nodes = Nodes::start_all(witness, programs, features, Arc::clone(&history))?;
         // Two versions, so that the first rollback has one to return to.
         for variant in ["timeouts", "plain"] {

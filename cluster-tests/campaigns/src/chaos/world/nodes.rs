@@ -218,6 +218,7 @@ pub(super) fn features(program: &Path) -> Result<Features> {
         routes: has(Features { routes: true, ..Features::default() })?,
         page: has(Features { page: true, ..Features::default() })?,
         newest: has(Features { newest: true, ..Features::default() })?,
+        http3: has(Features { http3: true, ..Features::default() })?,
         ..Features::default()
     })
 }

@@ -12,6 +12,7 @@ mod cloud;
 mod cygnet;
 mod events;
 mod grade;
+mod http3;
 mod measures;
 mod page;
 mod peer;
@@ -86,6 +87,9 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     }
     let machine = machine()?;
     println!("{machine}\n");
+    if !*services::PEER_HAS_QUIC {
+        println!("HTTP/3 is left out, because this HAProxy lacks it: use PEERS=trixie.\n");
+    }
     let rows = in_parallel(&events, arguments.jobs, |event| {
         let row = Row::measure(event, &services, &arguments.keep.join(event.name));
         match &row {

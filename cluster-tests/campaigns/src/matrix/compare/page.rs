@@ -7,7 +7,7 @@ use super::events::EVENTS;
 use super::grade::{Grade, MARGINS};
 use super::measures::{ENDING, ROUND};
 use super::row::Row;
-use super::services::{KINDS, Service};
+use super::services::Service;
 use super::trial::OBSERVATION;
 
 /// The result, with the moves of the address after the other events.
@@ -57,7 +57,12 @@ So does one of these if, in both runs, it exceeds its bound or is worse in anoth
 pub(super) fn page(rows: &[Row], machine: &str) -> String {
     let table = table(rows);
     let accepted = accepted_section();
-    let kinds = KINDS.iter().map(|kind| kind.name).collect::<Vec<_>>().join(", ");
+    let kinds = Service::all()
+        .iter()
+        .filter(|it| !it.has_check)
+        .map(|it| it.kind.name)
+        .collect::<Vec<_>>()
+        .join(", ");
     let count = Service::all().len();
     let [round, tcp, udp, ending] = [ROUND, TCP_TIMEOUT, UDP_TIMEOUT, ENDING].map(|time| time.as_secs_f64());
     format!(
@@ -93,7 +98,7 @@ The [failure matrix](failure-matrix.md) covers crashes and network faults.
 
 `make compare ARGS=\"--events server-off --services udp,udp-checked\"` prints the figures of some cells, and `ARGS=--list` all names. The logs stay in `target/compare`.
 A new service or event is one entry in `services.rs` or `events.rs` in `cluster-tests/campaigns/src/matrix/compare/`, and `accepted.rs` has the accepted cells.
-`PEERS=trixie` selects [the peers of Debian 13](benchmarks.md#newer-peers).
+`PEERS=trixie` selects [the peers of Debian 13](benchmarks.md#newer-peers), and so adds *h3-site*: a site whose clients use HTTP/3, with downloads as its sessions.
 "
     )
 }

@@ -169,8 +169,11 @@ fn haproxy_worker(node: &str) -> Option<String> {
 fn write_haproxy_file(setup: &Setup, node: &str) -> Result<PathBuf> {
     let idle = setup.idle_timeout.unwrap_or("1h");
     let name_server = back_address(WITNESS);
+    let has_quic = setup.services.iter().any(|service| service.kind.has_http3);
+    let quic = if has_quic { "limited-quic\ncluster-secret shared" } else { "" };
     let mut text = format!(
         "global
+            {quic}
             nbthread 1
             maxconn 1500
             stats socket {FILES}/haproxy-{node}.sock level admin expose-fd listeners
@@ -210,6 +213,9 @@ fn haproxy_section(setup: &Setup, service: Service) -> String {
     let mut text = format!("listen {}\nbind {}", service.name(), service.listen());
     if kind.tls == Tls::Terminated {
         text += &format!(" ssl crt {}", setup.certificate.display());
+    }
+    if kind.has_http3 {
+        text += &format!("\nbind quic4@{} ssl crt {} alpn h3", service.listen(), setup.certificate.display());
     }
     text += &format!("\n{}\n", kind.peer.replace("{sticky}", setup.sticky));
     if kind.tls == Tls::PassedThrough {

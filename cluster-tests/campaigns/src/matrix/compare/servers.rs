@@ -20,7 +20,7 @@ use tokio_openssl::SslStream;
 
 use super::services::{Service, Tls};
 use super::wire::{
-    HEALTH, PING, SHORT, SLOW, Stream, UPGRADE, UPGRADE_HEADERS, WRONG_APPLICATION, read_head,
+    DOWNLOAD, HEALTH, PING, SHORT, SLOW, Stream, UPGRADE, UPGRADE_HEADERS, WRONG_APPLICATION, read_head,
 };
 
 /// The name of a server's node.
@@ -198,6 +198,15 @@ impl Server {
         self.respond(stream).await
     }
 
+    async fn send_download(&self, mut stream: impl Stream) -> Result<()> {
+        let head = format!("HTTP/1.1 200 OK\r\nmachine: {}\r\ntransfer-encoding: chunked\r\n\r\n", self.name);
+        stream.write_all(head.as_bytes()).await?;
+        loop {
+            stream.write_all(b"4\r\ndata\r\n").await?;
+            tokio::time::sleep(Duration::from_millis(250)).await;
+        }
+    }
+
     async fn respond(&self, mut stream: impl Stream) -> Result<()> {
         let mut is_reused = false;
         loop {
@@ -209,6 +218,9 @@ impl Server {
             if is_page && self.is_broken.load(Ordering::Relaxed) {
                 stream.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await?;
                 continue;
+            }
+            if request.starts_with(DOWNLOAD) {
+                return self.send_download(stream).await;
             }
             if request.starts_with(SLOW) {
                 tokio::time::sleep(Duration::from_secs(1)).await;

@@ -1,8 +1,10 @@
 //! The table of services. Each kind runs twice: with default settings, and with a health check.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::LazyLock;
 
 use anyhow::{Result, ensure};
+use cygnet_lab::command;
 use cygnet_lab::pair::VIP;
 
 /// The virtual address that Cygnet spreads over both nodes.
@@ -14,6 +16,9 @@ pub(super) const GATEWAY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 100));
 /// The address that an event adds to the ordinary one.
 pub(super) const ADDED: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 103));
 const FIRST_PORT: u16 = 9000;
+/// Debian builds HAProxy with QUIC since version 3.
+pub(super) static PEER_HAS_QUIC: LazyLock<bool> =
+    LazyLock::new(|| command::run("haproxy", &["-vv"]).is_ok_and(|features| features.contains("+QUIC ")));
 
 /// The protocol that the balancer sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +49,8 @@ pub(super) struct Kind {
     pub is_sticky: bool,
     /// Whether Cygnet proxies the service, and so takes limits and timeouts for it.
     pub is_proxied: bool,
+    /// Whether the clients use HTTP/3.
+    pub has_http3: bool,
     /// Keys of Cygnet's service or site. `{sticky}` stands for the lifetime of a sticky entry.
     pub cygnet: &'static str,
     /// Lines of HAProxy's `listen` section, or for UDP of nginx's `upstream` block.
@@ -59,6 +66,7 @@ const TCP: Kind = Kind {
     clients: 8,
     is_sticky: false,
     is_proxied: true,
+    has_http3: false,
     cygnet: "",
     peer: "",
 };
@@ -107,6 +115,13 @@ pub(super) const KINDS: &[Kind] = &[
     },
     Kind { name: "spread", address: SPREAD, ..TCP },
     Kind { name: "watch", clients: 4, address: WATCHED, ..TCP },
+    Kind {
+        name: "h3-site",
+        protocol: Protocol::Http,
+        has_http3: true,
+        cygnet: "redirect_listen = []\nhttp.http3 = true",
+        ..TLS
+    },
 ];
 
 /// One service of a trial.
@@ -119,8 +134,12 @@ pub(super) struct Service {
 }
 
 impl Service {
+    /// Those that the installed HAProxy can serve.
     pub(super) fn all() -> Vec<Self> {
-        let variants = KINDS.iter().flat_map(|kind| [(kind, false), (kind, true)]);
+        let variants = KINDS
+            .iter()
+            .filter(|kind| !kind.has_http3 || *PEER_HAS_QUIC)
+            .flat_map(|kind| [(kind, false), (kind, true)]);
         variants.zip(0..).map(|((kind, has_check), number)| Self { kind, has_check, number }).collect()
     }
 

@@ -11,10 +11,12 @@ use anyhow::{Context, Result, ensure};
 use cygnet_lab::identity::NAME;
 use openssl::asn1::Asn1Time;
 use openssl::ssl::{Ssl, SslContext, SslMethod};
+use openssl::x509::X509;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
 use tokio_openssl::SslStream;
 
+use super::http3::Http3;
 use super::services::{Service, Tls};
 
 pub(super) const SHORT: &str = "GET /short ";
@@ -22,6 +24,8 @@ pub(super) const SHORT: &str = "GET /short ";
 pub(super) const SLOW: &str = "GET /slow ";
 /// Opens a session. Through a site, it becomes a tunnel as a WebSocket does.
 pub(super) const UPGRADE: &str = "GET /upgrade ";
+/// Its response never ends.
+pub(super) const DOWNLOAD: &str = "GET /download ";
 /// A request within a session.
 pub(super) const PING: &str = "GET /ping ";
 /// A health check.
@@ -55,6 +59,7 @@ pub(super) struct Response {
 /// Opens the connections of clients.
 pub(super) struct Connector {
     tls: SslContext,
+    quic: cygnet_http3_client::Connector,
     /// A certificate must be valid for so many days more.
     pub required_days: AtomicU32,
 }
@@ -63,11 +68,17 @@ impl Connector {
     pub(super) fn new() -> Result<Self> {
         Ok(Self {
             tls: SslContext::builder(SslMethod::tls_client())?.build(),
+            quic: cygnet_http3_client::Connector::new()?,
             required_days: AtomicU32::new(0),
         })
     }
 
     pub(super) async fn connect(&self, service: Service, source: IpAddr) -> Result<Connection> {
+        if service.kind.has_http3 {
+            let (connection, certificate) = Http3::connect(&self.quic, service, source).await?;
+            self.check(&certificate)?;
+            return Ok(Connection::Http3(Box::new(connection)));
+        }
         let source = SocketAddr::new(source, 0);
         if service.is_udp() {
             let socket = UdpSocket::bind(source).await?;
@@ -86,23 +97,29 @@ impl Connector {
         let mut stream = SslStream::new(ssl, stream)?;
         Pin::new(&mut stream).connect().await?;
         if service.kind.tls == Tls::Terminated {
-            let certificate = stream.ssl().peer_certificate().context("no certificate")?;
-            let required = Asn1Time::days_from_now(self.required_days.load(Ordering::Relaxed))?;
-            ensure!(certificate.not_after() >= required, "outdated certificate");
+            self.check(&stream.ssl().peer_certificate().context("no certificate")?)?;
         }
         Ok(Connection::Stream(Box::new(stream)))
+    }
+
+    fn check(&self, certificate: &X509) -> Result<()> {
+        let required = Asn1Time::days_from_now(self.required_days.load(Ordering::Relaxed))?;
+        ensure!(certificate.not_after() >= required, "outdated certificate");
+        Ok(())
     }
 }
 
 pub(super) enum Connection {
     Stream(Box<dyn Stream>),
     Flow { socket: UdpSocket, sent: u32 },
+    Http3(Box<Http3>),
 }
 
 impl Connection {
     pub(super) async fn exchange(&mut self, request: &str, headers: &str) -> Result<Response> {
         let response = match self {
             Self::Stream(stream) => exchange_heads(stream, request, headers).await?,
+            Self::Http3(connection) => connection.exchange(request, headers).await?,
             Self::Flow { socket, sent } => {
                 *sent += 1;
                 exchange_datagrams(socket, &format!("{sent} ")).await?
