@@ -33,6 +33,8 @@ pub(super) const fn of(contender: Contender, workload: Workload) -> Option<f64> 
         Workload::SiteLargeTls | Workload::SiteLargeH2 => (0.85, 0.85),
         Workload::SiteIdle => (1.1, 1.1),
         Workload::SiteIdleTls => (15.0, 15.0),
+        Workload::SiteH3Connection | Workload::SiteH3Eight | Workload::SiteLargeH3 => (0.90, 0.90),
+        Workload::SiteIdleH3 => (40.0, 40.0),
         Workload::SiteIdleH2 => (20.0, 20.0),
         Workload::SiteFile
         | Workload::SiteFileLarge
@@ -46,7 +48,9 @@ pub(super) const fn of(contender: Contender, workload: Workload) -> Option<f64> 
     match contender {
         Contender::Cygnet => Some(system),
         Contender::CygnetFast => Some(fast),
-        Contender::Haproxy | Contender::Nginx | Contender::Pen | Contender::CygnetOld => None,
+        Contender::Haproxy | Contender::Nginx | Contender::Caddy | Contender::Pen | Contender::CygnetOld => {
+            None
+        }
     }
 }
 

@@ -74,7 +74,7 @@ struct RunArgs {
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Contender::all())]
     contenders: Vec<Contender>,
     /// The loads to run.
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Workload::all())]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Workload::supported())]
     workloads: Vec<Workload>,
     /// How often each is measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]

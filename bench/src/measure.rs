@@ -11,6 +11,7 @@ use rustix::thread::sched_getaffinity;
 use serde::{Deserialize, Serialize};
 
 use super::load::http2::Http2Client;
+use super::load::http3::IdleClients;
 use super::load::kept::Kept;
 use super::load::{self, Done, Idle, Until, WARM_UP_SECONDS, slow};
 use super::memory::{self, Memory};
@@ -221,6 +222,7 @@ fn cost(args: &MeasureArgs) -> Result<Measured> {
             idle(&stage, count / VISITORS_TOGETHER, || Kept::tls(VISITORS_TOGETHER, 2, request))
         }
         Workload::SiteIdleH2 => idle(&stage, count, || Http2Client::load_page(request)),
+        Workload::SiteIdleH3 => idle(&stage, 1, || IdleClients::load_pages(count, request)),
         Workload::SiteSlowUploads => peak(&stage, count, |proxy| slow::uploads(proxy, count)),
         Workload::SiteSlowDownloads => peak(&stage, count, |proxy| slow::downloads(proxy, count, request)),
         _ => under_load(args, &stage),

@@ -1,6 +1,7 @@
 //! The loads, and the operation that each counts.
 
 use clap::ValueEnum;
+use cygnet_lab::command;
 use cygnet_lab::identity::Key;
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +74,18 @@ pub(crate) enum Workload {
     /// A site: memory of an HTTP/2 client that has loaded a page and is idle.
     #[value(name = "site-idle-h2")]
     SiteIdleH2,
+    /// A site: a full handshake of HTTP/3 for each small response, 16 at a time.
+    #[value(name = "site-h3-connection")]
+    SiteH3Connection,
+    /// A site: small responses over HTTP/3, 16 connections with 8 streams each.
+    #[value(name = "site-h3-8")]
+    SiteH3Eight,
+    /// A site: responses of 100 KiB over HTTP/3, 16 connections with 8 streams each.
+    #[value(name = "site-large-h3")]
+    SiteLargeH3,
+    /// A site: memory of an HTTP/3 client that has loaded a page and is idle.
+    #[value(name = "site-idle-h3")]
+    SiteIdleH3,
     /// A site: a file of 512 bytes on 64 connections.
     SiteFile,
     /// A site: a file of 1 MB on 64 connections.
@@ -111,6 +124,17 @@ impl Workload {
         Self::value_variants().to_vec()
     }
 
+    /// Those that the installed programs support. Debian's have HTTP/3 since version 13.
+    pub(super) fn supported() -> Vec<Self> {
+        let has_http3 =
+            command::run("curl", &["--version"]).is_ok_and(|features| features.contains(" HTTP3 "));
+        Self::all().into_iter().filter(|workload| has_http3 || !workload.is_http3()).collect()
+    }
+
+    pub(super) const fn is_http3(self) -> bool {
+        matches!(self, Self::SiteH3Connection | Self::SiteH3Eight | Self::SiteLargeH3 | Self::SiteIdleH3)
+    }
+
     pub(super) const fn front(self) -> Front {
         match self {
             Self::Connection
@@ -143,6 +167,10 @@ impl Workload {
             | Self::SiteLargeH2
             | Self::SiteIdleTls
             | Self::SiteIdleH2
+            | Self::SiteH3Connection
+            | Self::SiteH3Eight
+            | Self::SiteLargeH3
+            | Self::SiteIdleH3
             | Self::SiteFileLargeTls => Front::Tls(Key::Ecdsa),
             Self::UdpEcho | Self::UdpFlow => Front::Udp,
         }
@@ -166,6 +194,7 @@ impl Workload {
     /// Whether the proxy serves a site: it reads HTTP, and balances each request.
     pub(super) const fn is_site(self) -> bool {
         self.is_large()
+            || self.is_http3()
             || self.feature().is_some()
             || matches!(
                 self,
@@ -195,14 +224,14 @@ impl Workload {
 
     /// Whether the load requests the site's large document.
     pub(super) const fn is_large(self) -> bool {
-        matches!(self, Self::SiteLarge | Self::SiteLargeTls | Self::SiteLargeH2)
+        matches!(self, Self::SiteLarge | Self::SiteLargeTls | Self::SiteLargeH2 | Self::SiteLargeH3)
     }
 
-    /// Concurrent streams on each connection, if the clients speak HTTP/2.
+    /// Concurrent streams on each connection, if the clients speak HTTP/2 or HTTP/3.
     pub(super) const fn streams(self) -> Option<usize> {
         match self {
-            Self::SiteH2Eight | Self::SiteLargeH2 => Some(8),
-            Self::SiteH2One | Self::SiteIdleH2 => Some(1),
+            Self::SiteH2Eight | Self::SiteLargeH2 | Self::SiteH3Eight | Self::SiteLargeH3 => Some(8),
+            Self::SiteH2One | Self::SiteIdleH2 | Self::SiteH3Connection | Self::SiteIdleH3 => Some(1),
             _ => None,
         }
     }
@@ -223,6 +252,9 @@ impl Workload {
             Self::UdpEcho | Self::UdpFlow => 128,
             // A process of this machine may have 20,000 descriptors, and a proxy needs two a connection.
             Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls | Self::SiteIdleH2 => 9_500,
+            // Caddy closes each after 30 s.
+            Self::SiteIdleH3 => 1_000,
+            Self::SiteH3Connection | Self::SiteH3Eight | Self::SiteLargeH3 => 16,
             Self::Burst => 10_000,
             Self::SiteKeepAlive
             | Self::SiteTls
@@ -277,6 +309,10 @@ impl Workload {
             Self::SiteIdle => "a site, memory of an idle client, 9,500 of them",
             Self::SiteIdleTls => "a site, memory of an idle TLS client, 9,500 of them",
             Self::SiteIdleH2 => "a site, memory of an idle HTTP/2 client after a page, 9,500 of them",
+            Self::SiteH3Connection => "a site, a full handshake of HTTP/3 for each 512-byte response, P-256",
+            Self::SiteH3Eight => "a site, 512-byte responses over HTTP/3, 16 connections with 8 streams",
+            Self::SiteLargeH3 => "a site, 100 KiB responses over HTTP/3, 16 connections with 8 streams",
+            Self::SiteIdleH3 => "a site, memory of an idle HTTP/3 client after a page, 1,000 of them",
             Self::SiteFile => "a site, a file of 512 bytes, 64 connections",
             Self::SiteFileLarge => "a site, a file of 1 MB, 64 connections",
             Self::SiteFileLargeTls => "a site, a file of 1 MB, 64 TLS connections",
@@ -290,7 +326,7 @@ impl Workload {
     /// The unit of the figures.
     pub(super) const fn unit(self) -> &'static str {
         match self {
-            Self::Connection | Self::Burst | Self::SiteConnection => "us/conn",
+            Self::Connection | Self::Burst | Self::SiteConnection | Self::SiteH3Connection => "us/conn",
             Self::KeepAlive
             | Self::TlsRequest
             | Self::SiteKeepAlive
@@ -304,6 +340,8 @@ impl Workload {
             | Self::SiteFileLarge
             | Self::SiteFileLargeTls
             | Self::SiteGzip
+            | Self::SiteH3Eight
+            | Self::SiteLargeH3
             | Self::SiteAuth => "us/request",
             Self::BulkOne | Self::BulkEight | Self::TlsBulk => "ms/GB",
             Self::TlsFullEcdsa | Self::TlsFullRsa | Self::TlsResume13 | Self::TlsResume12 => "us/conn",
@@ -313,6 +351,7 @@ impl Workload {
             | Self::SiteIdle
             | Self::SiteIdleTls
             | Self::SiteIdleH2
+            | Self::SiteIdleH3
             | Self::SiteSlowUploads
             | Self::SiteSlowDownloads => MEMORY_UNIT,
         }

@@ -84,7 +84,7 @@ fn reload(contender: Contender, setup: &Setup, proxy: &Running) -> Result<()> {
     match contender {
         Contender::Haproxy => proxy.signal("USR2"),
         Contender::Nginx => proxy.signal("HUP"),
-        Contender::Pen => bail!("Pen serves no site"),
+        Contender::Pen | Contender::Caddy => bail!("{} does not serve this site", contender.title()),
         Contender::Cygnet | Contender::CygnetFast | Contender::CygnetOld => {
             let output = cygnet::apply(contender, setup)?;
             ensure!(output.status.success(), "config apply: {}", String::from_utf8_lossy(&output.stderr));

@@ -31,7 +31,7 @@ const NEWEST_ENTRY: u8 = 0x80 + 62;
 /// More than a connection ever receives, so one WINDOW_UPDATE suffices.
 const WINDOW_BYTES: u32 = 1 << 30;
 /// The styles, scripts and images of a page, which a browser requests at once.
-const PAGE_REQUESTS: usize = 30;
+pub(super) const PAGE_REQUESTS: usize = 30;
 
 thread_local! {
     /// Creating a context takes longer than a handshake.

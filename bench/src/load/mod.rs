@@ -7,6 +7,7 @@ pub(super) mod datagrams;
 pub(super) mod fresh;
 mod h2load;
 pub(super) mod http2;
+pub(super) mod http3;
 pub(super) mod kept;
 pub(super) mod many;
 pub(super) mod paced;
@@ -113,6 +114,9 @@ pub(super) fn open(workload: Workload, request: &Request, folder: &Path) -> Resu
         Workload::TlsRequest => Box::new(kept::Kept::tls(workload.together(), 1, request)?),
         // One thread each: a connection that waits for its turn would stop the proxy's reading.
         Workload::TlsBulk => Box::new(kept::Kept::tls(workload.together(), workload.together(), request)?),
+        Workload::SiteH3Connection | Workload::SiteH3Eight | Workload::SiteLargeH3 => {
+            Box::new(http3::Http3Load::new(workload, request)?)
+        }
         Workload::UdpEcho => Box::new(datagrams::Datagrams::echo()?),
         Workload::UdpFlow => Box::new(datagrams::Datagrams::fresh()?),
         Workload::Burst => Box::new(many::Burst),
@@ -121,6 +125,7 @@ pub(super) fn open(workload: Workload, request: &Request, folder: &Path) -> Resu
         | Workload::SiteIdle
         | Workload::SiteIdleTls
         | Workload::SiteIdleH2
+        | Workload::SiteIdleH3
         | Workload::SiteSlowUploads
         | Workload::SiteSlowDownloads => {
             bail!("memory is not measured under load")

@@ -136,6 +136,7 @@ fn site(setup: &Setup) -> String {
         ),
         None => ("false".to_owned(), String::new()),
     };
+    let http3 = if setup.workload.is_http3() { ", http3 = true" } else { "" };
     let feature = setup.workload.feature().map(|it| it.cygnet_rule(setup)).unwrap_or_default();
     format!(
         r#"[[site]]
@@ -145,7 +146,7 @@ tls = {tls}
 servers = {SERVERS:?}
 algorithm = "round-robin"
 connect_timeout = "3s"
-http = {{ cookie = "{COOKIE}", keep_alive = "1h"{hsts} }}
+http = {{ cookie = "{COOKIE}", keep_alive = "1h"{hsts}{http3} }}
 rule = [
     {{ path_is = "/old", redirect = "{{scheme}}://{NAME}/page" }},
     {{ path = "/admin", unless_clients = "{OFFICE}", respond = 403 }},

@@ -119,6 +119,13 @@ fn site(setup: &Setup) -> String {
         ),
         None => ("http", String::new(), String::new()),
     };
+    let (quic_tuning, quic) = match setup.identity.as_ref().filter(|_| setup.workload.is_http3()) {
+        Some(identity) => (
+            "    limited-quic\n    tune.quic.frontend.max-idle-timeout 1h\n",
+            format!("    bind quic4@{FRONT} ssl crt {} alpn h3\n", identity.joint_file.display()),
+        ),
+        None => ("", String::new()),
+    };
     let metrics = match setup.is_operated {
         true => format!(
             "frontend metrics\n    bind {METRICS}\n    http-request use-service prometheus-exporter\n"
@@ -130,7 +137,7 @@ fn site(setup: &Setup) -> String {
         "global
     nbthread {workers}
     maxconn {CONNECTIONS_MAX}
-{tuning}defaults
+{tuning}{quic_tuning}defaults
     mode http
     timeout connect 3s
     timeout client 1h
@@ -138,7 +145,7 @@ fn site(setup: &Setup) -> String {
     http-reuse always
 {splice}frontend bench
     bind {FRONT} backlog {BACKLOG} shards by-thread{tls}
-    http-request deny deny_status 421 unless {{ req.hdr(host) -i {NAME} }}
+{quic}    http-request deny deny_status 421 unless {{ req.hdr(host) -i {NAME} }}
     http-request redirect location {scheme}://{NAME}/page code 301 if {{ path /old }}
     http-request deny if {{ path_beg /admin/ }} !{{ src {OFFICE} }}
     http-request deny deny_status 404 if {{ path_end .php }}

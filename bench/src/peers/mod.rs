@@ -1,5 +1,6 @@
 //! The contenders, each configured as an expert would for this load on two cores, without logs.
 
+mod caddy;
 pub(super) mod cygnet;
 pub(super) mod haproxy;
 mod nginx;
@@ -28,6 +29,8 @@ pub(crate) enum Contender {
     Haproxy,
     /// nginx, two worker processes.
     Nginx,
+    /// Caddy, two threads; only for HTTP/3.
+    Caddy,
     /// Pen, two processes.
     Pen,
     /// Cygnet, two workers, the system's OpenSSL.
@@ -94,9 +97,10 @@ impl Contender {
     pub(super) fn serves(self, workload: Workload) -> bool {
         match (self, workload.front()) {
             (Self::Haproxy, front) => front != Front::Udp && workload.feature().is_none(),
+            (Self::Caddy, _) => workload.is_http3(),
             (Self::Pen, _) => !workload.is_site(),
             (Self::CygnetFast, front) => matches!(front, Front::Tls(_)),
-            (Self::CygnetOld, _) => workload.feature().is_none(),
+            (Self::CygnetOld, _) => workload.feature().is_none() && !workload.is_http3(),
             _ => true,
         }
     }
@@ -110,6 +114,7 @@ impl Contender {
         match self {
             Self::Haproxy => "HAProxy",
             Self::Nginx => "nginx",
+            Self::Caddy => "Caddy",
             Self::Pen => "Pen",
             Self::Cygnet => "Cygnet",
             Self::CygnetFast => "Cygnet/AWS-LC",
@@ -126,6 +131,7 @@ impl Contender {
     pub(super) fn check_installed(self) -> Result<()> {
         match self {
             Self::Haproxy => find("haproxy").map(drop),
+            Self::Caddy => find("caddy").map(drop),
             Self::Pen => find("pen").map(drop),
             Self::Nginx if !Path::new(&nginx_stream_module()).exists() => {
                 bail!("{} is not there: make bench-deps", nginx_stream_module())
@@ -140,6 +146,7 @@ impl Contender {
         Ok(match self {
             Self::Haproxy => version::of_program(&find("haproxy")?, "-v"),
             Self::Nginx => version::of_program(&find("nginx")?, "-v"),
+            Self::Caddy => version::of_program(&find("caddy")?, "version"),
             // Pen has no option that prints its version.
             Self::Pen => version::with_openssl(version::of_package("pen"), &find("pen")?, "--help"),
             Self::Cygnet | Self::CygnetFast | Self::CygnetOld => {
@@ -160,6 +167,7 @@ impl Contender {
         let started = match self {
             Self::Haproxy => haproxy::start(setup, &log),
             Self::Nginx => nginx::start(setup, &log),
+            Self::Caddy => caddy::start(setup, &log),
             Self::Pen => pen::start(setup, &log),
             Self::Cygnet | Self::CygnetFast | Self::CygnetOld => cygnet::start(self, setup, &log),
         };

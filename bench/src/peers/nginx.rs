@@ -106,6 +106,10 @@ fn site(setup: &Setup) -> String {
         ),
         None => format!("        listen {FRONT} reuseport backlog={BACKLOG};\n"),
     };
+    let quic = match setup.workload.is_http3() {
+        true => format!("        listen {FRONT} quic reuseport;\n        quic_gso on;\n"),
+        false => String::new(),
+    };
     let metrics = match setup.is_operated {
         true => format!("    server {{ listen {METRICS}; location / {{ stub_status; }} }}\n"),
         false => String::new(),
@@ -134,7 +138,7 @@ fn site(setup: &Setup) -> String {
         keepalive_requests 1000000000;
     }}
     server {{
-{front}        server_name {NAME};
+{front}{quic}        server_name {NAME};
         location = /old {{ return 301 $scheme://{NAME}/page; }}
         location ^~ /admin/ {{ allow {OFFICE}; deny all; proxy_pass http://servers; }}
         location ^~ /api/ {{ proxy_pass http://{API_SERVER}; }}

@@ -1,4 +1,4 @@
-//! Single requests to the site by curl, which speaks both versions of HTTP and verifies the certificate.
+//! Single requests to the site by curl, which speaks all versions of HTTP and verifies the certificate.
 
 use std::process::Command;
 
@@ -33,6 +33,7 @@ impl<'a> Curl<'a> {
     /// Sends `request` on a new connection. A response in another version of HTTP than the workload's is an error.
     pub(super) fn get(&self, request: &Request) -> Result<Response> {
         let (option, version) = match self.setup.workload.streams() {
+            Some(_) if self.setup.workload.is_http3() => ("--http3-only", "HTTP/3"),
             Some(_) => ("--http2", "HTTP/2"),
             None => ("--http1.1", "HTTP/1.1"),
         };

@@ -7,7 +7,6 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use cygnet_lab::many_sites::{Sites, name};
-use cygnet_lab::peers::version;
 use serde_json::json;
 
 use crate::Contender;
@@ -31,17 +30,17 @@ impl Proxy {
     /// The proxies that take part by default.
     pub(super) fn all() -> Vec<Self> {
         let all = Self::value_variants().iter().copied();
-        all.filter(|proxy| proxy.contender().is_none_or(Contender::is_default)).collect()
+        all.filter(|proxy| proxy.contender().is_default()).collect()
     }
 
-    /// The same program in the other benchmarks, which do not have Caddy.
-    const fn contender(self) -> Option<Contender> {
+    /// The same program in the other benchmarks.
+    const fn contender(self) -> Contender {
         match self {
-            Self::Haproxy => Some(Contender::Haproxy),
-            Self::Caddy => None,
-            Self::Cygnet => Some(Contender::Cygnet),
-            Self::CygnetFast => Some(Contender::CygnetFast),
-            Self::CygnetOld => Some(Contender::CygnetOld),
+            Self::Haproxy => Contender::Haproxy,
+            Self::Caddy => Contender::Caddy,
+            Self::Cygnet => Contender::Cygnet,
+            Self::CygnetFast => Contender::CygnetFast,
+            Self::CygnetOld => Contender::CygnetOld,
         }
     }
 
@@ -50,14 +49,11 @@ impl Proxy {
     }
 
     pub(super) fn title(self) -> &'static str {
-        self.contender().map_or("Caddy", Contender::title)
+        self.contender().title()
     }
 
     pub(super) fn version(self) -> Result<String> {
-        match self.contender() {
-            Some(contender) => contender.version(),
-            None => Ok(version::of_program(&find("caddy")?, "version")),
-        }
+        self.contender().version()
     }
 
     pub(super) fn configure(self, folder: &Path, sites: &Sites, servers: Servers<'_>) -> Result<()> {
@@ -95,9 +91,9 @@ impl Proxy {
     /// The program, with its state in `folder`.
     fn command(self, folder: &Path) -> Result<Command> {
         let mut command = Command::new(match self.contender() {
-            None => find("caddy")?,
-            Some(Contender::Haproxy) => find("haproxy")?,
-            Some(build) => cygnet::program(build)?,
+            Contender::Caddy => find("caddy")?,
+            Contender::Haproxy => find("haproxy")?,
+            build => cygnet::program(build)?,
         });
         command.env_clear().env("HOME", folder);
         Ok(command)
