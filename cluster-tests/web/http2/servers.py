@@ -108,7 +108,7 @@ def http_server(progress: Progress, address: str = "127.0.0.1") -> Iterator[None
 
 
 @contextmanager
-def grpc_server(progress: Progress) -> Iterator[None]:
+def grpc_server(progress: Progress, address: str = "127.0.0.1") -> Iterator[None]:
     """Messages are plain bytes, so no .proto file is needed."""
 
     def next_round(_: bytes, context: grpc.ServicerContext) -> bytes:
@@ -135,7 +135,7 @@ def grpc_server(progress: Progress) -> Iterator[None]:
         "fail": grpc.unary_stream_rpc_method_handler(fail),
     }
     server = grpc.server(ThreadPoolExecutor(32), [grpc.method_handlers_generic_handler("grpc", methods)])
-    server.add_insecure_port(f"127.0.0.1:{PLAIN}")
+    server.add_insecure_port(f"{address}:{PLAIN}")
     server.start()
     try:
         yield

@@ -1,7 +1,7 @@
 """Runs real HTTP/3 clients across an apply, upgrades and a switchover, and fails if any request does.
 
-Arguments: the folder for files and logs, then cases as CLIENT:NETWORK (default: all). The server and the rounds are those of
-the check of HTTP/2.
+Arguments: the folder for files and logs, then cases as CLIENT:NETWORK (default: all).
+The server and the rounds are those of the check of HTTP/2.
 """
 
 import json

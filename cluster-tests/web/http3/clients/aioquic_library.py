@@ -64,7 +64,7 @@ async def run_round() -> bool:
         uploads = [client.request("/echo", content(size)) for size in SIZES]
         order, *bodies = await asyncio.gather(client.request("/round"), *downloads, *uploads)
     assert bodies == [content(size) for size in SIZES * 2], "wrong content"
-    return order == b"next"
+    return bool(order == b"next")
 
 
 async def main() -> None:
