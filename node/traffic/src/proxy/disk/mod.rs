@@ -3,8 +3,9 @@
 mod directory;
 mod jobs;
 mod reader;
+mod splicer;
 pub(crate) mod spool;
 
 pub(crate) use self::directory::DirectoryId;
 pub(crate) use self::jobs::{Disk, STALL_TIMEOUT, Task};
-pub(crate) use self::reader::{OpenFile, Reader};
+pub(crate) use self::reader::{OpenFile, Reader, Spliced};

@@ -1,4 +1,4 @@
-//! Reads a part of a file block by block, without blocking the worker.
+//! Reads a part of a file block by block, or pipe by pipe, without blocking the worker.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};
@@ -10,11 +10,16 @@ use std::sync::Arc;
 use rustix::io::{ReadWriteFlags, preadv2};
 
 use super::jobs::{Disk, Task};
+use super::splicer::Splicer;
 use crate::proxy::io::slots::Key;
+use crate::proxy::io::splice::{FilledPipe, PipePool};
 use crate::proxy::limits::capacity::DescriptorPermit;
 
 /// The most that is read at a time, and so the memory of a slow receiver.
 const BLOCK: usize = 64 * 1024;
+
+/// A shorter rest is copied, which costs less than the detour through another thread.
+const SPLICE_MIN: u64 = 2 * BLOCK as u64;
 
 /// A file that counts against the descriptors for clients.
 pub(crate) struct OpenFile {
@@ -34,11 +39,21 @@ pub(crate) struct Reader {
     open: Arc<OpenFile>,
     rest: Range<u64>,
     task: Option<Task<io::Result<Vec<u8>>>>,
+    splicer: Splicer,
+}
+
+/// The result of [`Reader::splice`].
+pub(crate) enum Spliced {
+    Filled(FilledPipe),
+    /// The exchange will be woken.
+    Waiting,
+    /// The next part has to be read.
+    Unavailable,
 }
 
 impl Reader {
     pub(crate) fn new(directory: Arc<Path>, file: OpenFile, bytes: Range<u64>) -> Self {
-        Self { directory, open: Arc::new(file), rest: bytes, task: None }
+        Self { directory, open: Arc::new(file), rest: bytes, task: None, splicer: Splicer::default() }
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -46,7 +61,7 @@ impl Reader {
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
-        self.task.is_some()
+        self.task.is_some() || self.splicer.is_waiting()
     }
 
     /// Reads about `limit` bytes into `buffer`, which has room for a block. After `None`, `exchange` will be woken.
@@ -77,7 +92,33 @@ impl Reader {
         Ok(Some(&buffer[..count]))
     }
 
+    /// Fills a pipe with the next part. Once it was written, [`Self::take_sent`] has to precede any other call.
+    pub(crate) fn splice(&mut self, exchange: Key, pipes: &mut PipePool, disk: &mut Disk) -> Spliced {
+        if let Some(filled) = self.splicer.take() {
+            return Spliced::Filled(filled);
+        }
+        let length = self.rest.end - self.rest.start;
+        let is_worthwhile = length >= SPLICE_MIN || self.splicer.has_slow_receiver();
+        if is_worthwhile
+            && !self.is_waiting()
+            && !self.splicer.has_failed
+            && let Some(pipe) = pipes.acquire()
+        {
+            let part = (Arc::clone(&self.open), self.rest.start, length.try_into().unwrap_or(usize::MAX));
+            self.splicer.start(pipe, part, &self.directory, exchange, disk);
+        }
+        if self.splicer.is_waiting() { Spliced::Waiting } else { Spliced::Unavailable }
+    }
+
+    /// Advances by the bytes of the last pipe that were sent, and returns their number.
+    pub(crate) fn take_sent(&mut self) -> u64 {
+        let sent = self.splicer.take_sent() as u64;
+        self.rest.start += sent;
+        sent
+    }
+
     pub(crate) fn close(self, disk: &mut Disk) {
+        self.splicer.close(&self.directory, disk);
         disk.discard(&self.directory, self.open);
     }
 

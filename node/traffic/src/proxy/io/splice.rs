@@ -2,9 +2,12 @@
 //!
 //! A worker has few pipes. A direction of a relay borrows one after several reads in a row that nearly filled the buffer
 //! (tcp/relay/half.rs), and gives it back when it carries little or was idle for a tick. A direction that gets none
-//! goes on copying. An HTTP response borrows one only for a single read and write.
+//! goes on copying. An HTTP response borrows one only for a single read and write, from a server or from a file.
 
+use std::fs::File;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, read, retry_on_intr};
@@ -45,14 +48,16 @@ pub(crate) struct Pipe {
     output: OwnedFd,
     input: OwnedFd,
     size: usize,
+    /// Counts the pipe for its pool, also while another thread has it.
+    _lease: Arc<()>,
 }
 
 impl Pipe {
     /// The kernel may allow less than `size` (`fs.pipe-max-size`).
-    fn new(size: usize) -> Result<Self, Errno> {
+    fn new(size: usize, lease: Arc<()>) -> Result<Self, Errno> {
         let (output, input) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
         let size = fcntl_setpipe_size(&input, size).or_else(|_| fcntl_getpipe_size(&input))?;
-        Ok(Self { output, input, size })
+        Ok(Self { output, input, size, _lease: lease })
     }
 
     /// Fills the empty pipe from the socket; returns `None` if the socket has no input now, and 0 at the end of stream
@@ -73,6 +78,14 @@ impl Pipe {
                 Err(error) => return Err(from.record_error(error)),
             }
         }
+    }
+
+    /// Fills the empty pipe with references to a file's pages. Blocks on the disk. `None`: the file has ended, or its file
+    /// system cannot do that.
+    pub(crate) fn fill_from_file(self, file: &File, mut offset: u64, limit: usize) -> Option<FilledPipe> {
+        let filled =
+            retry_on_intr(|| splice(file, Some(&mut offset), &self.input, None, limit.min(self.size), FLAGS));
+        Some(FilledPipe { pipe: self, length: filled.ok().filter(|length| *length > 0)?, unsent: None })
     }
 
     /// Writes as many of the `held` bytes as the socket takes, possibly 0.
@@ -103,6 +116,8 @@ impl Pipe {
 pub(crate) struct FilledPipe {
     pipe: Pipe,
     length: usize,
+    /// See [`Self::report_unsent`].
+    unsent: Option<Arc<AtomicUsize>>,
 }
 
 impl FilledPipe {
@@ -116,11 +131,24 @@ impl FilledPipe {
         Ok(())
     }
 
-    /// Appends the whole content to `bytes`.
-    pub(crate) fn read(&mut self, bytes: &mut Vec<u8>) -> Result<(), Errno> {
-        bytes.reserve_exact(self.length);
+    /// For a source that can be read again: what the socket does not take is dropped, and its length is stored in `unsent`.
+    pub(crate) fn report_unsent(self, unsent: Arc<AtomicUsize>) -> Self {
+        Self { unsent: Some(unsent), ..self }
+    }
+
+    /// Appends what the socket has not taken to its pending output. If the rest is reported instead, that is one byte, with
+    /// which the stream waits for room as after any short write.
+    pub(crate) fn keep_rest(&mut self, pending: &mut Vec<u8>) -> Result<(), Errno> {
+        if let Some(unsent) = &self.unsent {
+            let mut byte = [0];
+            self.length -= retry_on_intr(|| read(&self.pipe.output, &mut byte))?;
+            pending.extend(byte);
+            unsent.store(self.length, Ordering::Relaxed);
+            return Ok(());
+        }
+        pending.reserve_exact(self.length);
         while self.length > 0 {
-            self.length -= retry_on_intr(|| read(&self.pipe.output, spare_capacity(bytes)))?;
+            self.length -= retry_on_intr(|| read(&self.pipe.output, spare_capacity(pending)))?;
         }
         Ok(())
     }
@@ -133,26 +161,22 @@ impl FilledPipe {
 #[derive(Debug)]
 pub(crate) struct PipePool {
     idle: Vec<Pipe>,
-    borrowed: usize,
+    /// Each pipe has a clone.
+    lease: Arc<()>,
     limits: PipeLimits,
 }
 
 impl PipePool {
     pub(crate) fn new(limits: PipeLimits) -> Self {
-        Self { idle: Vec::new(), borrowed: 0, limits }
+        Self { idle: Vec::new(), lease: Arc::default(), limits }
     }
 
     /// An empty pipe; `None` when all are borrowed, or no descriptors are left.
     pub(crate) fn acquire(&mut self) -> Option<Pipe> {
-        if self.borrowed >= self.limits.count {
-            return None;
-        }
-        let pipe = match self.idle.pop() {
-            Some(pipe) => pipe,
-            None => Pipe::new(self.limits.size).ok()?,
-        };
-        self.borrowed += 1;
-        Some(pipe)
+        let may_open = Arc::strong_count(&self.lease) <= self.limits.count;
+        self.idle
+            .pop()
+            .or_else(|| may_open.then(|| Pipe::new(self.limits.size, Arc::clone(&self.lease)).ok())?)
     }
 
     /// Borrows a pipe with at most `limit` bytes of a socket's input. `None` if there is no pipe or no data; the socket
@@ -160,7 +184,7 @@ impl PipePool {
     pub(crate) fn fill(&mut self, from: &mut Socket, limit: usize) -> Option<FilledPipe> {
         let pipe = self.acquire()?;
         if let Ok(Some(length @ 1..)) = pipe.fill_at_most(from, limit) {
-            return Some(FilledPipe { pipe, length });
+            return Some(FilledPipe { pipe, length, unsent: None });
         }
         self.release(pipe, true);
         None
@@ -168,7 +192,6 @@ impl PipePool {
 
     /// Takes a pipe back. One that still holds bytes is closed; they are lost with their connection.
     pub(crate) fn release(&mut self, pipe: Pipe, is_empty: bool) {
-        self.borrowed = self.borrowed.saturating_sub(1);
         if is_empty {
             self.idle.push(pipe);
         }
@@ -233,11 +256,9 @@ mod tests {
         rustix::io::write(&first.input, b"left").expect("room");
         pipes.release(first, false);
         pipes.release(second, true);
-        assert_eq!((pipes.borrowed, pipes.idle.len()), (0, 1), "the one with bytes is closed");
-        for _ in 0..2 {
-            let pipe = pipes.acquire().expect("again");
-            assert_eq!(read(&pipe.output, &mut [0; 8]), Err(Errno::AGAIN));
-        }
-        assert_eq!(pipes.borrowed, 2);
+        assert_eq!(pipes.idle.len(), 1, "the one with bytes is closed");
+        let again = [(); 2].map(|()| pipes.acquire().expect("again"));
+        assert!(again.iter().all(|pipe| read(&pipe.output, &mut [0; 8]) == Err(Errno::AGAIN)));
+        assert!(pipes.acquire().is_none());
     }
 }

@@ -184,22 +184,22 @@ impl Stream {
     }
 
     /// Writes `bytes` and then the content of `pipe`, without TLS. The part that the socket does not take is copied to the
-    /// pending output, so a slow peer holds no pipe.
+    /// pending output or dropped, so a slow peer holds no pipe. Returns the number of dropped bytes.
     pub(crate) fn write_spliced(
         &mut self,
         bytes: &[u8],
         mut pipe: FilledPipe,
         pipes: &mut PipePool,
-    ) -> Result<(), StreamError> {
+    ) -> Result<usize, StreamError> {
         let mut write = || {
             self.send_raw(bytes, true)?;
             if self.pending() == 0 && self.socket.ready().any(Ready::WRITE) {
                 pipe.send(&mut self.socket)?;
             }
             if pipe.length() > 0 {
-                pipe.read(&mut self.layer.get_or_insert_default().output)?;
+                pipe.keep_rest(&mut self.layer.get_or_insert_default().output)?;
             }
-            Ok(())
+            Ok(pipe.length())
         };
         let written = write();
         pipe.release(pipes);

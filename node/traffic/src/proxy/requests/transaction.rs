@@ -144,8 +144,18 @@ impl Transaction {
     /// Sends a part of the body that follows [`Self::send_own_head`].
     pub(super) fn send_own_data(&mut self, data: &[u8], sink: &mut impl ResponseSink, local: &WorkerLocal) {
         self.responder.send_data(data, sink);
+        self.count_own_data(data.len() as u64, local);
+    }
+
+    /// Counts a part of that body which the sink has got in a pipe.
+    pub(super) fn count_spliced(&mut self, length: u64, local: &WorkerLocal) {
+        self.responder.bytes += length;
+        self.count_own_data(length, local);
+    }
+
+    fn count_own_data(&self, length: u64, local: &WorkerLocal) {
         if let Some(service) = self.service() {
-            service.state.shard(local.worker.index).local_to_client.add(data.len() as u64);
+            service.state.shard(local.worker.index).local_to_client.add(length);
         }
     }
 

@@ -24,6 +24,7 @@ pub const ALPN: &str = "h3";
 
 /// The levels of encryption, as indices.
 const INITIAL: usize = 0;
+#[cfg(not(feature = "fast-tls"))]
 const HANDSHAKE: usize = 1;
 const APPLICATION: usize = 2;
 

@@ -16,7 +16,7 @@ use crate::http::Fault;
 use crate::http::files::{Selected, Wanted, directory_redirect};
 use crate::http::rules::FileRequest;
 use crate::outcome::Outcome;
-use crate::proxy::disk::{OpenFile, Reader, STALL_TIMEOUT, Task};
+use crate::proxy::disk::{OpenFile, Reader, STALL_TIMEOUT, Spliced, Task};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -201,30 +201,39 @@ fn send_block(
     buffers: &mut Buffers,
     local: &mut WorkerLocal,
 ) -> Result<Step, Failure> {
+    tx.count_spliced(reader.take_sent(), local);
     if !reader.is_done() {
         let (limit, was_waiting) = (sink.capacity(), reader.is_waiting());
         if limit == 0 {
             return Ok(Step::Yield(Progress::Pending));
         }
-        let Some(block) =
-            reader.read(limit, &mut buffers.plain, tx.key, &mut local.disk).map_err(Failure::File)?
-        else {
-            if !was_waiting {
-                tx.set_timeout(Some(READ_TIMEOUT), local);
+        if let Some(pipe) = sink.pipe() {
+            match reader.splice(tx.key, &mut local.pipes, &mut local.disk) {
+                Spliced::Filled(filled) => {
+                    *pipe = Some(filled);
+                    return Ok(Step::Yield(Progress::Again));
+                }
+                Spliced::Waiting => return wait_for_disk(was_waiting, tx, local),
+                Spliced::Unavailable => {}
             }
-            return if tx.signals.has_timed_out {
-                Err(no_response())
-            } else {
-                Ok(Step::Yield(Progress::Pending))
-            };
-        };
-        tx.send_own_data(block, sink, local);
+        }
+        match reader.read(limit, &mut buffers.plain, tx.key, &mut local.disk).map_err(Failure::File)? {
+            Some(block) => tx.send_own_data(block, sink, local),
+            None => return wait_for_disk(was_waiting, tx, local),
+        }
     }
     if !reader.is_done() {
         return Ok(Step::Yield(Progress::Again));
     }
     tx.responder.send_end(b"", sink);
     Ok(Step::End(Progress::Complete))
+}
+
+fn wait_for_disk(was_waiting: bool, tx: &mut Transaction, local: &mut WorkerLocal) -> Result<Step, Failure> {
+    if !was_waiting {
+        tx.set_timeout(Some(READ_TIMEOUT), local);
+    }
+    if tx.signals.has_timed_out { Err(no_response()) } else { Ok(Step::Yield(Progress::Pending)) }
 }
 
 /// Whether a request would get a file. Blocks on the disk.

@@ -445,7 +445,10 @@ impl Http1Client {
         if !out.is_empty() || spliced.is_some() || is_last {
             client.bytes_out += (out.len() + spliced.as_ref().map_or(0, FilledPipe::length)) as u64;
             written = match spliced {
-                Some(pipe) => client.stream.write_spliced(&out, pipe, &mut local.pipes),
+                Some(pipe) => client
+                    .stream
+                    .write_spliced(&out, pipe, &mut local.pipes)
+                    .map(|dropped| client.bytes_out -= dropped as u64),
                 None => client.stream.write(&out, is_last, &mut buffers.scratch),
             };
             local.timeouts.touch(key.index());

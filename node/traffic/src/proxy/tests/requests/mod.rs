@@ -3,6 +3,7 @@
 mod admission;
 mod affinity;
 mod fail2ban;
+mod files;
 mod http2;
 mod http3;
 mod large_bodies;

@@ -1,0 +1,73 @@
+//! Moves a part of a file into pipes, without a copy and without blocking the worker.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::jobs::{Disk, Task};
+use super::reader::OpenFile;
+use crate::proxy::io::slots::Key;
+use crate::proxy::io::splice::{FilledPipe, Pipe};
+
+/// After a short write, the next pipe gets twice as much as the socket has taken, but at least this.
+const LENGTH_MIN: usize = 64 * 1024;
+
+#[derive(Default)]
+pub(super) struct Splicer {
+    task: Option<Task<Option<FilledPipe>>>,
+    /// The length of the pipe that was handed out last, and the part of it that was not sent.
+    lent: Option<(usize, Arc<AtomicUsize>)>,
+    /// `None` while the socket takes all.
+    length_max: Option<usize>,
+    /// Copying then either works, or finds the error.
+    pub(super) has_failed: bool,
+}
+
+impl Splicer {
+    pub(super) fn is_waiting(&self) -> bool {
+        self.task.is_some()
+    }
+
+    /// A copied block would then wait in memory.
+    pub(super) fn has_slow_receiver(&self) -> bool {
+        self.length_max.is_some()
+    }
+
+    pub(super) fn start(
+        &mut self,
+        pipe: Pipe,
+        (open, offset, length): (Arc<OpenFile>, u64, usize),
+        directory: &Arc<Path>,
+        exchange: Key,
+        disk: &mut Disk,
+    ) {
+        let length = self.length_max.map_or(length, |most| most.min(length));
+        self.task =
+            Some(disk.run(directory, exchange, move || pipe.fill_from_file(&open.file, offset, length)));
+    }
+
+    /// The pipe, once it is filled.
+    pub(super) fn take(&mut self) -> Option<FilledPipe> {
+        let filled = self.task.as_ref()?.take()?;
+        (self.task, self.has_failed) = (None, filled.is_none());
+        let (filled, unsent) = (filled?, Arc::<AtomicUsize>::default());
+        self.lent = Some((filled.length(), Arc::clone(&unsent)));
+        Some(filled.report_unsent(unsent))
+    }
+
+    /// The bytes of the last pipe that were sent. Each pipe counts once.
+    pub(super) fn take_sent(&mut self) -> usize {
+        let Some((length, unsent)) = self.lent.take() else { return 0 };
+        let sent = length - unsent.load(Ordering::Relaxed);
+        if sent < length || self.length_max.is_some() {
+            self.length_max = Some((2 * sent).max(LENGTH_MIN));
+        }
+        sent
+    }
+
+    pub(super) fn close(self, directory: &Arc<Path>, disk: &mut Disk) {
+        if let Some(task) = self.task {
+            disk.cancel(directory, task);
+        }
+    }
+}

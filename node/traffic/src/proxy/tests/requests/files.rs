@@ -1,0 +1,68 @@
+//! Large files without TLS, which reach their clients through pipes.
+
+use std::fs::File;
+
+use socket2::{Domain, Socket, Type};
+
+use super::*;
+
+/// More than the buffers of two sockets take.
+const LENGTH: usize = 12_000_000;
+
+fn site() -> (Stand, tempfile::TempDir, String) {
+    let (mut stand, folder) = (Stand::with_workers(1, &[], None), tempfile::tempdir().unwrap());
+    let content: String = (0..LENGTH / 1000).map(|number| format!("{number:1000}")).collect();
+    std::fs::write(folder.path().join("big.bin"), &content).unwrap();
+    let (listen, root) = (stand.listen, folder.path());
+    let text = format!(
+        "[[site]]\nnames = ['h']\nlisten = ['{listen}']\ntls = false\nrule = [{{ files = {root:?} }}]"
+    );
+    stand.config = cygnet_config::parse_cluster(&text, "c").unwrap();
+    stand.apply();
+    (stand, folder, content)
+}
+
+/// A client whose small window makes most writes short.
+fn slow_client(stand: &Stand, requests: &str) -> Peer {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.set_recv_buffer_size(100_000).unwrap();
+    socket.connect(&stand.listen.into()).unwrap();
+    let mut client = Peer::new(socket.into());
+    client.send(requests);
+    client
+}
+
+fn get(headers: &str) -> String {
+    format!("GET /big.bin HTTP/1.1\r\nHost: h\r\n{headers}\r\n")
+}
+
+#[test]
+fn files_and_ranges_arrive_whole_after_short_writes_and_are_counted_once() {
+    let (stand, _folder, content) = site();
+    let mut client = slow_client(
+        &stand,
+        &[get(""), get("Range: bytes=4097-9000000\r\n"), get("Connection: close\r\n")].concat(),
+    );
+    let mut total = 0;
+    for expected in [&content[..], &content[4097..=9_000_000], &content[..]] {
+        assert!(client.message().body == expected);
+        total += expected.len() as u64;
+    }
+    client.expect_end();
+    let counted = stand.workers.plan().services[0].state.shard(0).local_to_client.get();
+    assert!((total..total + 2000).contains(&counted), "{counted} of {total}");
+}
+
+#[test]
+fn a_file_that_shrinks_resets_its_client() {
+    let (stand, folder, _) = site();
+    let mut client = slow_client(&stand, &get(""));
+    assert_eq!(client.head().status(), 200);
+    File::options()
+        .write(true)
+        .open(folder.path().join("big.bin"))
+        .unwrap()
+        .set_len(LENGTH as u64 - 1_000_000)
+        .unwrap();
+    assert!(client.until_reset().len() < LENGTH);
+}
