@@ -156,6 +156,7 @@ pub(super) fn cluster_contexts(table: &str) -> Vec<String> {
         "service.http" => {
             vec![
                 format!("{service}{SERVER}{tls}[service.http]\n@"),
+                format!("{service}{SERVER}{tls}[service.http]\nbalance = 'request'\n@"),
                 format!("{service}[service.http]\n@"),
                 format!("{by_request}@{api}"),
                 format!("{}@", by_request.replace("listen", "algorithm = 'header-hash'\nlisten")),
