@@ -163,16 +163,26 @@ fn closed_udp_ports_are_notes_on_both_nodes_and_move_no_address() -> Result<()> 
     enter::lab(|| {
         let site = Site::start(Pair::build()?)?;
         let (lb1, lb2) = (site.all.node("lb1")?, site.all.node("lb2")?);
-        firewall("lb1", "input", "udp dport { 443, 7303 } drop")?;
+        let mut download = Download::begin()?;
+        firewall("lb2", "input", "udp dport 7303 drop")?;
         for node in [lb1, lb2] {
             wait_for(
                 node,
-                &["OK  active=lb1", "HTTP/3: lb1 drops", "lb1 gets no response from lb2 on UDP 7303"],
+                &["OK  active=lb1", "lb1 gets no response from lb2", "lb2 gets no response from lb1"],
             )?;
         }
-        let output = lb1.command(&["switchover", "--dry-run"])?;
-        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-        ensure!(text.contains("connections of HTTP/3 do not survive"), "{text}");
+        let moved = &lb1.json(&["switchover", "--yes"])?["moved"][0];
+        ensure!(moved["breaks"].as_str().is_some_and(|why| why.contains("UDP 7303")), "{moved}");
+        download.0.acknowledge();
+        let end = download.goes_on();
+        ensure!(matches!(end, Err(Error::Lost(ConnectionError::Reset))), "{end:?}");
+
+        firewall("lb1", "input", "udp dport 443 drop")?;
+        wait_for(lb2, &["OK  active=lb2", "HTTP/3: lb1 drops"])?;
+        let warnings = &lb2.json(&["switchover", "--dry-run"])?["warnings"];
+        ensure!(warnings.to_string().contains("browsers use TCP"), "{warnings}");
+        firewall("lb2", "input", "udp dport 443 drop")?;
+        wait_for(lb1, &["OK  active=lb2", "HTTP/3: lb2 drops"])?;
         Ok(())
     })
 }

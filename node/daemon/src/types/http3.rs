@@ -8,6 +8,9 @@ pub struct Http3Report {
     /// Some service of the node has HTTP/3.
     #[serde(rename = "enabled")]
     pub is_enabled: bool,
+    /// The node has connections of HTTP/3, or old processes that may have some.
+    #[serde(rename = "in_use", skip_serializing_if = "std::ops::Not::not")]
+    pub has_connections: bool,
     /// The first UDP port that the node cannot open, with the error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closed_port: Option<String>,

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
+use cygnet_ha::vip::driver::VipHandle;
 use tokio::sync::watch;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
@@ -41,7 +42,7 @@ pub(crate) async fn run(
     old: Arc<OldProcesses>,
     report: watch::Sender<Http3Report>,
 ) {
-    let Some(mut vips) = node.vips.as_ref().map(|vips| vips.views()) else {
+    let Some(mut vips) = node.vips.as_ref().map(VipHandle::views) else {
         return std::future::pending().await;
     };
     let (mut running, quic) = (node.running.clone(), traffic.workers.quic());
@@ -49,7 +50,8 @@ pub(crate) async fn run(
     loop {
         running.mark_unchanged();
         let is_enabled = !traffic.workers.plan().quic_listeners().is_empty();
-        let is_draining = quic.routes().is_some() && (quic.has_connections() || !old.is_empty());
+        let has_connections = quic.has_connections() || !old.is_empty();
+        let is_draining = has_connections && quic.routes().is_some();
         if !is_enabled && !is_draining {
             (relays, closed_port) = (Relays::default(), None);
             report.send_replace(Http3Report::default());
@@ -59,7 +61,6 @@ pub(crate) async fn run(
             continue;
         }
         let (view, now) = (node.view(), traffic.workers.now());
-        let routes = routes::of(&view, &node.log.status().members, &Arc::clone(&vips.borrow_and_update()));
         if now >= retry_at {
             retry_at = now + RETRY_INTERVAL;
             let errors = block_in_place(|| quic.open_missing());
@@ -67,7 +68,14 @@ pub(crate) async fn run(
         }
         let unreachable =
             if is_enabled { relays.unreachable(now, &view, |id| quic.last_pong(id)) } else { Vec::new() };
-        report.send_replace(Http3Report { is_enabled, closed_port: closed_port.clone(), unreachable });
+        let vip_views = Arc::clone(&vips.borrow_and_update());
+        let routes = routes::of(&view, &node.log.status().members, &vip_views, &unreachable);
+        report.send_replace(Http3Report {
+            is_enabled,
+            has_connections,
+            closed_port: closed_port.clone(),
+            unreachable,
+        });
         if quic.routes().is_none_or(|known| *known != routes) {
             quic.set_routes(routes);
         }

@@ -9,10 +9,20 @@ use cygnet_traffic::http3::steering::{self, RELAY_PORT, Routes};
 
 use crate::shared::view::{ClusterView, Peer, Presence};
 
-pub(super) fn of(view: &ClusterView, members: &[MemberStatus], vips: &[VipView]) -> Routes {
+/// The clients of an `unreachable` node are reset too, because they would only hang.
+pub(super) fn of(
+    view: &ClusterView,
+    members: &[MemberStatus],
+    vips: &[VipView],
+    unreachable: &[String],
+) -> Routes {
     let peers = view.balancers().filter_map(|peer| {
         let member = members.iter().find(|member| member.id == peer.id)?;
-        Some(steering::Peer { id: peer.id, addresses: relays(member), is_gone: is_gone(peer, vips) })
+        Some(steering::Peer {
+            id: peer.id,
+            addresses: relays(member),
+            is_gone: is_gone(peer, vips) || unreachable.contains(&peer.name),
+        })
     });
     let held_elsewhere =
         vips.iter().filter(|vip| !vip.gets_clients()).filter_map(|vip| Some((vip, holder(vip, view)?)));

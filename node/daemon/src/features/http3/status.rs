@@ -4,8 +4,9 @@ use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_traffic::http3::steering::RELAY_PORT;
 
 use crate::features::probes;
-use crate::types::facts::Facts;
+use crate::types::facts::{Facts, MemberFacts};
 use crate::types::findings::{Findings, node, note};
+use crate::types::http3::Http3Report;
 
 /// Adds the notes of all nodes.
 pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
@@ -31,13 +32,17 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// A warning if the connections of HTTP/3 would not survive a move to `target`.
-pub(crate) fn move_warning(facts: &Facts, target: &str) -> Option<String> {
-    let own = facts.members.iter().find(|member| member.here)?.report.as_ref()?;
-    let is_unreachable = own.http3.unreachable.iter().any(|name| name == target);
-    is_unreachable.then(|| {
-        format!(
-            "{target} does not respond on UDP {RELAY_PORT}, so connections of HTTP/3 do not survive the move"
-        )
+/// A warning if `target` would serve no HTTP/3.
+pub(crate) fn move_warning(target: &MemberFacts) -> Option<String> {
+    let report = target.report_of_roles()?;
+    let is_closed = report.http3.closed_port.is_some()
+        || report.probes.as_ref().is_some_and(|it| it.closed_quic.is_some());
+    is_closed.then(|| format!("a UDP port of HTTP/3 is closed on {}, so browsers use TCP there", target.name))
+}
+
+/// Why the connections of a node with this report would not survive a move to `target`.
+pub(crate) fn breaks(report: &Http3Report, target: &str) -> Option<String> {
+    (report.has_connections && report.unreachable.iter().any(|name| name == target)).then(|| {
+        format!("{target} does not respond on UDP {RELAY_PORT}, which concerns only those of HTTP/3")
     })
 }

@@ -125,7 +125,7 @@ pub(crate) fn warnings(facts: &Facts, moved: &[Moved], stays_ready: bool) -> Vec
                 unfit(it).or(yields),
                 dropped_probes(it),
                 move_warning(facts, &it.name),
-                http3::status::move_warning(facts, &it.name),
+                http3::status::move_warning(it),
             ]
         })
         .flatten()

@@ -16,12 +16,14 @@ use cygnet_ha::vip::ranking::HAND_OVER;
 use crate::base::api::ApiResult;
 use crate::base::api::types::on_a_witness;
 use crate::features::forward::ForwardState;
+use crate::features::http3;
 use crate::features::probes::Probes;
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::Peers;
 use crate::types::facts::{FactSource, Facts};
 use crate::types::findings::Subject;
+use crate::types::report::NodeReport;
 use crate::types::switchover::{SwitchOver, SwitchedOver};
 
 /// The operations behind the routes that move addresses. The tests of the commands use a fake.
@@ -73,7 +75,7 @@ impl SwitchoverApi for Switchover {
         self.upgrade.check_idle()?;
         let vips = self.node.vips.as_ref().ok_or_else(on_a_witness)?;
         let node = self.node.config.name.clone();
-        let connections = self.status.report().connections;
+        let NodeReport { connections, http3, .. } = self.status.report();
         let SwitchOver { to, vips: names, dry_run, force, author, .. } = request;
         let request = HandOver { vips: names, to, dry_run };
         if !dry_run && !force {
@@ -89,7 +91,10 @@ impl SwitchoverApi for Switchover {
             );
         }
         let (reply, mut warnings) = assignment::hand_over(&self.node, vips, request).await;
-        let (moved, refused) = (reply.moved, reply.refused);
+        let (mut moved, refused) = (reply.moved, reply.refused);
+        for one in moved.iter_mut().filter(|one| one.breaks.is_none() && one.connections > 0) {
+            one.breaks = http3::status::breaks(&http3, &one.to);
+        }
         for one in moved.iter().filter(|_| !dry_run) {
             let (subject, what) =
                 (Subject::Vip(&one.vip).to_string(), format!("a command has moved it to {}", one.to));
