@@ -43,7 +43,7 @@ pub(crate) fn unidirectional(bytes: &[u8], piece: usize) -> Result<(), Error> {
 pub(crate) fn decode(section: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut fields = Vec::new();
     qpack::decode(section, &mut Vec::new(), |name, value| {
-        fields.push((name.to_ascii_lowercase(), value.to_vec()))
+        fields.push((name.to_ascii_lowercase(), value.to_vec()));
     })?;
     Some(fields)
 }

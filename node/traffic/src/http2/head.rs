@@ -244,7 +244,7 @@ impl TrailerWriter {
             Class::Malformed(malformed) => self.malformed = Some(malformed),
             Class::Pseudo(_) => self.malformed = Some(Malformed::PseudoField),
             _ if self.lines.len() + name.len() + value.len() > TRAILER_MAX => {
-                self.malformed = Some(Malformed::Trailer)
+                self.malformed = Some(Malformed::Trailer);
             }
             _ => append_line(name, value, &mut self.lines),
         }

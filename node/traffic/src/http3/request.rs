@@ -84,7 +84,7 @@ impl RequestReader {
                 }
                 (Part::Header { kind: DATA, length: 0 }, Phase::AfterHead { .. }) => {}
                 (Part::Header { kind: DATA | HEADERS, .. }, Phase::AfterHead { .. }) => {
-                    self.phase = Phase::BeforeBody
+                    self.phase = Phase::BeforeBody;
                 }
                 (Part::Header { kind, .. }, _) if frame::is_known(kind) => return Err(UNEXPECTED),
                 (Part::Header { .. } | Part::Payload { .. }, _) => {}
@@ -114,7 +114,7 @@ impl RequestReader {
         let [literal, values] = scratch;
         let mut writer = HeadWriter::new(text, values);
         qpack::decode(&self.section, literal, |name, value| {
-            writer.field(name, value, Class::of(name, value))
+            writer.field(name, value, Class::of(name, value));
         })
         .ok_or(UNDECODABLE)?;
         let Some(has_body) = has_body.or_else(|| writer.expects_body()) else {

@@ -75,7 +75,7 @@ pub fn encode(name: &[u8], value: &[u8], section: &mut Vec<u8>) {
     }
     match same_name {
         Some(index) if STATIC[index].0 == "set-cookie" => {
-            write_integer(index, SECRET_NAME_REFERENCE, section)
+            write_integer(index, SECRET_NAME_REFERENCE, section);
         }
         Some(index) => write_integer(index, NAME_REFERENCE, section),
         None => {

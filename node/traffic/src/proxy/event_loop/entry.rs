@@ -16,10 +16,6 @@ use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::{quic, tcp};
 
-#[expect(
-    clippy::large_enum_variant,
-    reason = "most are of TCP, and a box would cost each of them an allocation"
-)]
 pub(super) enum Entry {
     Tcp(tcp::connection::Connection),
     Quic(Box<quic::connection::Connection>),

@@ -157,7 +157,7 @@ impl EventLoop {
                 Some((Token::Datagrams(number), _)) => self.datagrams.on_event(number, &self.local),
                 Some((Token::Idler(key), ready)) => self.idlers.on_event(key, ready, &self.local),
                 Some((Token::Quic(key), _)) => {
-                    quic::receive(Some(key), &mut self.connections, &mut self.local)
+                    quic::receive(Some(key), &mut self.connections, &mut self.local);
                 }
                 Some((Token::Forwarded, _)) => quic::receive(None, &mut self.connections, &mut self.local),
                 Some((Token::Wake, _)) => was_woken = true,
@@ -431,7 +431,7 @@ impl EventLoop {
                     let _ = reply.try_send(Ok(()));
                 }
                 Command::Sweep(sweep) => {
-                    self.sweeper.begin(&sweep, self.connections.table.iter().map(|(key, _)| key))
+                    self.sweeper.begin(&sweep, self.connections.table.iter().map(|(key, _)| key));
                 }
                 Command::HurryReconnects => {
                     let clients = self.connections.http_clients().map(|(key, _)| key);

@@ -58,6 +58,7 @@ pub(crate) struct Admitted {
     pub(super) acceptor: Arc<Acceptor>,
 }
 
+#[allow(clippy::large_enum_variant, reason = "a box would cost an allocation for each packet")]
 pub(crate) enum Delivery {
     Packet(Key, ConnectionEvent),
     Client(Box<Admitted>),

@@ -125,6 +125,7 @@ struct Progress {
     level: usize,
 }
 
+#[allow(clippy::large_enum_variant, reason = "it is in a box already, and only during the handshake")]
 enum State {
     /// The hello selects the library's context, so it is collected first.
     Hello {

@@ -267,7 +267,7 @@ fn the_old_workers_of_an_upgrade_finish_their_requests_and_get_no_new_client() {
         let _others: Vec<_> = (0..4).map(|_| site.connect()).collect();
         assert_eq!(next.stats().services[0].accepted, 4);
         meanwhile(&mut client, || {
-            server.send(&format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{data}", data.len()))
+            server.send(&format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{data}", data.len()));
         });
         assert!(response(&mut client, id).unwrap().body == data.as_bytes());
         drop(client);
