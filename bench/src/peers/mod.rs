@@ -98,6 +98,8 @@ impl Contender {
         match (self, workload.front()) {
             (Self::Haproxy, front) => front != Front::Udp && workload.feature().is_none(),
             (Self::Caddy, _) => workload.is_http3(),
+            // Among so many connections to nginx, quinn closes some with CONNECTION_ID_LIMIT_ERROR.
+            (Self::Nginx, _) => workload != Workload::SiteIdleH3,
             (Self::Pen, _) => !workload.is_site(),
             (Self::CygnetFast, front) => matches!(front, Front::Tls(_)),
             (Self::CygnetOld, _) => workload.feature().is_none() && !workload.is_http3(),
