@@ -14,7 +14,7 @@ const SERVICES_MIN: usize = 5;
 /// Whether the value of a key makes a difference to a service, a site or a virtual address.
 type Affects = fn(&Table) -> bool;
 
-const KEYS: [(&str, &str, Affects); 26] = [
+const KEYS: [(&str, &str, Affects); 27] = [
     ("service", "algorithm", |_| true),
     ("service", "connect_timeout", connects),
     ("service", "connect_retry", connects),
@@ -40,13 +40,14 @@ const KEYS: [(&str, &str, Affects); 26] = [
     ("http", "client_header", accepts_requests),
     ("http", "max_body", forwards),
     ("http", "buffer", forwards),
+    ("http", "buffer_responses", forwards),
     ("http", "compress", |it| forwards(it) || has_rule(it, "files")),
 ];
 
 /// The value with which a table does without a default.
 fn off(key: &str) -> Option<Value> {
     match key {
-        "buffer" | "compress" | "refuse_trace" | "merge_slashes" => Some(false.into()),
+        "buffer" | "buffer_responses" | "compress" | "refuse_trace" | "merge_slashes" => Some(false.into()),
         "log" => Some("off".into()),
         _ => None,
     }

@@ -366,6 +366,15 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     buffer = true
     buffer = boolean, since: RELEASE_0_3_LEVEL, inheritable: true;
 
+    /// Stores the part of a response that a slow client has not taken yet, so that the server is free sooner.
+    /// Values: `true` or `false`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// No data is held back. Event streams, gRPC and upgrades are exempt (docs/web/applications.md).
+    ///
+    ///     buffer_responses = true
+    buffer_responses = boolean, since: RELEASE_0_4_LEVEL, inheritable: true;
+
     /// Compresses responses with gzip (docs/web/applications.md).
     /// Values: `true` for text, JavaScript, JSON, XML, SVG and WebAssembly; a list of media types, in which `*` matches any text; or `false`.
     /// Applies to: sites, and services with `balance = "request"`.

@@ -281,6 +281,12 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///     buffer = false
     buffer = boolean, default: Some("the service's `http.buffer`"), since: RELEASE_0_3_LEVEL;
 
+    /// Stores the part of a response that a slow client has not taken yet.
+    /// Values: `true` or `false`.
+    ///
+    ///     buffer_responses = false
+    buffer_responses = boolean, default: Some("the service's `http.buffer_responses`"), since: RELEASE_0_4_LEVEL;
+
     /// Compresses the response with gzip.
     /// Values: as for `service.http.compress`.
     ///

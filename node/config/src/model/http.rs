@@ -80,6 +80,8 @@ pub struct Http {
     pub scheme_header: Option<String>,
     /// Whether a request's whole body is read before a server is selected.
     pub buffer: bool,
+    /// Whether the part of a response that its client has not taken yet goes to the disk.
+    pub buffer_responses: bool,
     /// The responses that are compressed.
     pub compress: Compress,
     /// The value that [`HashOf::Header`](super::HashOf::Header) hashes.
@@ -128,6 +130,7 @@ impl Default for Http {
             client_header: None,
             scheme_header: None,
             buffer: false,
+            buffer_responses: false,
             compress: Compress::Off,
             hash_header: None,
             log_request_headers: Vec::new(),

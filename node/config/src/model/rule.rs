@@ -63,6 +63,8 @@ pub struct Rule {
     pub auth: Option<RuleAuth>,
     /// Whether bodies are buffered, instead of the setting of the service.
     pub buffer: Option<bool>,
+    /// The same for responses.
+    pub buffer_responses: Option<bool>,
     /// The compression, instead of that of the service.
     pub compress: Option<Compress>,
 }

@@ -102,6 +102,9 @@ fn web_feature(key: &str) -> Option<&'static str> {
             "write auth = { service = \"NAME\", path = \"/auth\" } in the table `http` or a policy"
         }
         "proxy_request_buffering" | "request_buffers" => "write buffer = true in the table `http` or a rule",
+        "proxy_buffering" | "response_buffers" => {
+            "write buffer_responses = true in the table `http` or a rule"
+        }
         "proxy_next_upstream" | "retry_on" | "retry-on" => {
             "write retry_statuses = [502, 503] in the table `http`"
         }

@@ -30,7 +30,7 @@ pub(super) const RESTRICTIONS: [&str; 16] = [
 const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basic_user_file break client_body_timeout client_header_timeout \
     client_max_body_size deny empty_gif grpc_bind grpc_connect_timeout grpc_hide_header grpc_next_upstream grpc_pass \
     grpc_read_timeout grpc_set_header grpc_socket_keepalive grpc_ssl_* hash health_check http2 http3 if include ip_hash \
-    keepalive_timeout least_conn least_time limit_except limit_req limit_req_status limit_req_zone listen location proxy_bind \
+    keepalive_timeout least_conn least_time limit_except limit_req limit_req_status limit_req_zone listen location proxy_bind proxy_buffering \
     proxy_connect_timeout proxy_half_close proxy_hide_header proxy_next_upstream proxy_pass proxy_protocol \
     proxy_read_timeout proxy_set_header proxy_socket_keepalive proxy_ssl proxy_ssl_certificate proxy_ssl_certificate_key \
     proxy_ssl_name proxy_ssl_server_name proxy_ssl_trusted_certificate proxy_ssl_verify proxy_timeout random return \
@@ -67,7 +67,7 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
          reset_timedout_connection lingering_* keepalive keepalive_requests keepalive_time keepalive_disable zone ntlm \
          types_hash_* server_names_hash_* variables_hash_* map_hash_* proxy_headers_hash_* client_body_buffer_size \
          client_body_temp_path client_header_buffer_size proxy_buffer_size proxy_buffers \
-         proxy_busy_buffers_size proxy_temp_* proxy_max_temp_file_size proxy_buffering \
+         proxy_busy_buffers_size proxy_temp_* proxy_max_temp_file_size \
          proxy_http_version open_file_cache* grpc_buffer_size preread_* http2_* http3_* quic_* subrequest_output_buffer_size \
          fastcgi_temp_path uwsgi_temp_path scgi_temp_path env working_directory *_pool_size client_body_in_single_buffer \
          read_ahead *send_lowat directio_alignment proxy_protocol_timeout msie_* check_shm_size check_keepalive_requests",

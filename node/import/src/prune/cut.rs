@@ -8,7 +8,7 @@ use crate::render::Path;
 const SERVICE_TUNING: &str = "algorithm blacklist check connect_retry connect_timeout emergency fail_statuses fail_timeout \
     fast_close idle_timeout keepalive listen log log_format max max_fails min_usable queue queue_timeout server servers \
     slow_start sticky sticky_by stubborn transparent when_none";
-const HTTP_TUNING: &str = "body_timeout compress cookie cookie_domain cookie_scope hash_header head_timeout http3 keep_alive log_request_headers log_response_headers \
+const HTTP_TUNING: &str = "body_timeout buffer_responses compress cookie cookie_domain cookie_scope hash_header head_timeout http3 keep_alive log_request_headers log_response_headers \
     pages pool_timeout response_timeout retry retry_statuses";
 const TLS_TUNING: &str = "alpn ciphers ciphersuites names ocsp prefer_own_order";
 const SERVER_TUNING: &str = "check_port max priority resolve weight";

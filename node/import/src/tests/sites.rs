@@ -1,6 +1,6 @@
 //! Sites with files, logins and proxies in front, and their lines in the report. `cases/nginx/application` has a whole file.
 
-use cygnet_config::model::{ClusterConfig, Rule};
+use cygnet_config::model::{ClusterConfig, Rule, Service};
 
 use super::import_texts;
 use crate::{Outcome, Verdict};
@@ -235,7 +235,7 @@ fn a_quic_listener_becomes_http3_and_its_announcement_is_left_out() {
     for (port, is_served) in [(443, true), (8443, false)] {
         for (outcome, cluster) in [of_nginx(port), of_haproxy(port)] {
             let text = outcome.text("cluster.toml").unwrap();
-            assert_eq!(cluster.services.iter().any(|service| service.has_http3()), is_served, "{text}");
+            assert_eq!(cluster.services.iter().any(Service::has_http3), is_served, "{text}");
             assert!(!text.to_lowercase().contains("alt-svc"), "{text}");
             assert_eq!(format!("{:?}", outcome.notes).contains("only on a port"), !is_served, "{text}");
         }

@@ -12,6 +12,7 @@
 //! refused while others before it are unanswered is refused after their responses, so that these stay complete.
 
 mod body;
+pub mod buffering;
 pub mod compression;
 mod date;
 mod edit;

@@ -116,6 +116,10 @@ impl<'a> Pools<'a> {
         let keys = [
             ("max_body", limits::max_body(scope, notes).map(limits::size_text).map(Value::from)),
             ("buffer", (to.module() == "proxy" && buffers(scope, notes)).then(|| true.into())),
+            (
+                "buffer_responses",
+                (to.module() == "proxy" && buffers_responses(scope, notes)).then(|| true.into()),
+            ),
             ("compress", responses::compression(scope, notes)),
         ];
         let is_shared = scope.blocks().any(|block| block.upstream(to.authority).is_some());
@@ -202,6 +206,14 @@ fn buffers(scope: &Scope<'_>, notes: &mut Notes) -> bool {
         notes.different(buffering.directive, how);
     }
     !can_send_chunks
+}
+
+/// Without a temporary file, nginx buffers no more than the sockets do.
+fn buffers_responses(scope: &Scope<'_>, notes: &mut Notes) -> bool {
+    let [buffering, file] = ["proxy_buffering", "proxy_max_temp_file_size"].map(|name| scope.get(name));
+    buffering.inspect(|it| notes.translated(it.directive));
+    !buffering.is_some_and(Statement::is_off)
+        && file.is_none_or(|it| it.args.peek().first().is_none_or(|size| size != "0"))
 }
 
 /// A URL with the servers of a `proxy_pass`, and its path. Returns `None` if the servers differ between requests.

@@ -241,7 +241,7 @@ fn settings(
     match scope.get("http3") {
         _ if sources.is_empty() => {}
         Some(off) if off.is_off() => {
-            sources.into_iter().chain([off.directive]).for_each(|it| context.notes.translated(it))
+            sources.into_iter().chain([off.directive]).for_each(|it| context.notes.translated(it));
         }
         on => _ = http.set("http3", true, sources.into_iter().chain(on.map(|it| it.directive))),
     }

@@ -254,8 +254,9 @@ fn hoist(rules: &mut [Rule], http: &mut Table) {
     let of_nginx = rules.iter_mut().map(|rule| &mut rule.action).filter(|action| !action.is_stand_in);
     let mut common = take_common(of_nginx.map(|action| &mut action.response_headers).collect());
     hoist_key("compress", rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.serves()), http);
-    hoist_key("buffer", rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.pool.is_some()), http);
-    hoist_key("max_body", rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.pool.is_some()), http);
+    for key in ["buffer", "buffer_responses", "max_body"] {
+        hoist_key(key, rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.pool.is_some()), http);
+    }
     let mut forwarding: Vec<_> =
         rules.iter_mut().map(|rule| &mut rule.action).filter(|it| it.pool.is_some()).collect();
     // Only a server sends these headers, so their removal leaves the other responses as they are.

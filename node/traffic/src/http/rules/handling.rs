@@ -33,6 +33,7 @@ pub(super) struct Handling<T> {
     /// The limit of the rule or its target, which no policy raises.
     route_max_body: Option<u64>,
     buffers: bool,
+    pub(super) buffers_responses: bool,
     pub(super) compress: Option<Arc<Compress>>,
     pub(super) forwarded: Forwarded,
     pub(super) uses_captures: bool,
@@ -115,6 +116,9 @@ impl<T: Target> Handling<T> {
                 })
                 .collect(),
             buffers: rule.buffer.unwrap_or_else(|| services.iter().any(|http| http.buffer)),
+            buffers_responses: rule
+                .buffer_responses
+                .unwrap_or_else(|| services.iter().any(|http| http.buffer_responses)),
             compress: compress.filter(is_on).cloned().map(Arc::new),
             forwarded: forwarded(http, of_target.unwrap_or(http)),
             uses_captures: rule.last_capture() > 0,

@@ -212,6 +212,12 @@ impl<T: Target> Rules<T> {
         self.handling(position).compress.as_ref()
     }
 
+    /// Whether responses are buffered under the rule at `position`, or under none.
+    #[must_use]
+    pub fn buffers_responses(&self, position: Option<usize>) -> bool {
+        self.handling(position).buffers_responses
+    }
+
     /// The client of a request, which a trusted proxy may have named.
     ///
     /// # Errors

@@ -52,8 +52,18 @@ pub(crate) enum Spliced {
 }
 
 impl Reader {
-    pub(crate) fn new(directory: Arc<Path>, file: OpenFile, bytes: Range<u64>) -> Self {
-        Self { directory, open: Arc::new(file), rest: bytes, task: None, splicer: Splicer::default() }
+    pub(crate) fn new(directory: Arc<Path>, open: Arc<OpenFile>, bytes: Range<u64>) -> Self {
+        Self { directory, open, rest: bytes, task: None, splicer: Splicer::default() }
+    }
+
+    /// Adds bytes that were appended to the file.
+    pub(crate) fn extend(&mut self, length: u64) {
+        self.rest.end += length;
+    }
+
+    /// The bytes that were not read yet.
+    pub(crate) fn left(&self) -> u64 {
+        self.rest.end - self.rest.start
     }
 
     pub(crate) fn is_done(&self) -> bool {

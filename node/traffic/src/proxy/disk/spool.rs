@@ -25,7 +25,7 @@ pub(crate) struct Share {
 
 /// A file without a name, so that no crash leaves it behind.
 pub(crate) struct Spool {
-    pub(crate) open: OpenFile,
+    pub(crate) open: Arc<OpenFile>,
     pub(crate) share: Share,
 }
 
@@ -43,12 +43,13 @@ impl Drop for Share {
 
 impl Spool {
     pub(crate) fn create(space: Arc<SpoolSpace>, permit: DescriptorPermit) -> io::Result<Self> {
-        let open = OpenFile::new(tempfile::tempfile_in(&space.directory)?, permit);
+        let open = Arc::new(OpenFile::new(tempfile::tempfile_in(&space.directory)?, permit));
         Ok(Self { open, share: Share { space, bytes: 0 } })
     }
 
-    /// Checks the free space for each write, because other programs use the disk too.
-    pub(crate) fn append(mut self, data: &[u8]) -> io::Result<Self> {
+    /// Checks the free space for each write, because other programs use the disk too. `percent` is the part of the space for
+    /// bodies up to which this one may grow.
+    pub(crate) fn append(&mut self, data: &[u8], percent: u64) -> io::Result<()> {
         let length = data.len() as u64;
         self.share.bytes += length;
         let used = self.share.space.used.fetch_add(length, Ordering::Relaxed) + length;
@@ -56,13 +57,12 @@ impl Spool {
         let [size, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
         let reserve = RESERVE.min(size / 4);
         // Bodies take at most half of the space that would be free without them.
-        if free.saturating_sub(length) < reserve.max(used) {
+        if free.saturating_sub(length) < reserve.max(used).saturating_mul(100) / percent {
             let [used, free, reserve] = [used, free, reserve].map(|bytes| bytes >> 20);
             return Err(io::Error::other(format!(
                 "bodies take {used} MiB, {free} MiB are free, and {reserve} MiB are reserved for the node's state"
             )));
         }
-        self.open.file.write_all(data)?;
-        Ok(self)
+        (&self.open.file).write_all(data)
     }
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use cygnet_ha::time::Time;
 
 use super::authentication::Authentication;
+use super::buffering::response::ResponseBuffer;
 use super::buffering::{Buffering, SpooledBody};
 use super::client::{ClientFacts, ClientState, Transferred};
 use super::compression::Compression;
@@ -49,6 +50,7 @@ pub(super) struct Exchange {
     forwarding: Forwarding,
     /// The part of a buffered body that is still on the disk.
     spooled: Option<Box<SpooledBody>>,
+    response_buffer: Option<Box<ResponseBuffer>>,
     compression: Option<Box<Compression>>,
     /// The bytes of a tunnel from and to the client; while it is open, the connection's bytes before it.
     tunnel_bytes: Transferred,
@@ -77,6 +79,7 @@ impl Exchange {
             charged: 0,
             forwarding: Forwarding::default(),
             spooled: None,
+            response_buffer: None,
             compression: None,
             tunnel_bytes: Transferred::default(),
         };
@@ -164,7 +167,9 @@ impl Exchange {
     pub(super) fn response_memory(&mut self) -> usize {
         let source = match &self.state {
             State::Serving(stage) => stage.memory(),
-            _ => self.forwarding.response_memory(),
+            _ => {
+                self.forwarding.response_memory() + self.response_buffer.as_ref().map_or(0, |it| it.memory())
+            }
         };
         size_of::<Self>() + self.tx.head.len() + self.tx.outgoing.head.len() + source
     }
@@ -322,8 +327,16 @@ impl Exchange {
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Step {
-        let Self { tx, forwarding, spooled, .. } = self;
-        let step = forwarding.advance(tx, sink, client, buffers, local);
+        let Self { tx, forwarding, spooled, response_buffer, .. } = self;
+        if response_buffer.is_none() && sink.capacity() == 0 && ResponseBuffer::suits(tx) {
+            *response_buffer = Some(Box::default());
+        }
+        let step = match response_buffer {
+            None => forwarding.advance(tx, sink, client, buffers, local),
+            Some(buffer) => buffer.advance(tx, sink, buffers, local, |tx, inlet, buffers, local| {
+                forwarding.advance(tx, inlet, client, buffers, local)
+            }),
+        };
         let Some(body) = spooled.as_mut() else { return step };
         if !forwarding.wants_body(tx) {
             return step;
@@ -425,6 +438,9 @@ impl Exchange {
         self.forwarding.release_server(&self.tx, local);
         if let Some(body) = self.spooled.take() {
             body.close(local);
+        }
+        if let Some(buffer) = self.response_buffer.take() {
+            buffer.close(&mut self.tx, local);
         }
         if let Some(compression) = self.compression.take() {
             compression.finish(&mut self.tx, local);

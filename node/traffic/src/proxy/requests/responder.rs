@@ -80,6 +80,11 @@ impl Responder {
         self.status != 0
     }
 
+    /// The final head, while its body is being sent.
+    pub(super) fn head(&self) -> Option<&[u8]> {
+        (self.status >= 200 && !self.is_complete).then_some(&self.lines)
+    }
+
     /// Passes a part of the server's response on.
     pub(super) fn forward(&mut self, part: Part<'_>, context: &Context<'_>, sink: &mut impl ResponseSink) {
         if let Some(discarded) = &mut self.discarded {

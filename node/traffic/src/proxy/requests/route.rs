@@ -131,6 +131,10 @@ impl Route {
         self.site.rules.as_ref()?.compress(self.matched.rule)
     }
 
+    pub(super) fn buffers_responses(&self) -> bool {
+        self.site.rules.as_ref().is_some_and(|rules| rules.buffers_responses(self.matched.rule))
+    }
+
     pub(super) fn sticky_key(&self, client: &impl ClientFacts) -> IpAddr {
         if self.origin.is_proxied { self.origin.client.ip() } else { client.sticky_key() }
     }

@@ -137,6 +137,7 @@ fn modifies(rule: &Rule) -> bool {
         || rule.request_rate.is_some()
         || rule.max_body.is_some()
         || rule.buffer.is_some()
+        || rule.buffer_responses.is_some()
         || rule.compress.is_some()
         || !rule.request_headers.is_empty()
         || !rule.response_headers.is_empty()
@@ -145,6 +146,7 @@ fn modifies(rule: &Rule) -> bool {
 /// Whether a policy can have all those keys.
 fn fits_policy(rule: &Rule) -> bool {
     rule.buffer.is_none()
+        && rule.buffer_responses.is_none()
         && rule.compress.is_none()
         && rule.basic_auth != Some(BasicAuth::Off)
         && rule.auth != Some(RuleAuth::Off)

@@ -1,5 +1,7 @@
 //! The stage that reads a request's whole body before a server is selected: into memory, and beyond that onto the disk.
 
+pub(super) mod response;
+
 use std::io;
 use std::sync::Arc;
 
@@ -180,7 +182,9 @@ fn write(
 ) -> Store {
     let length = data.len();
     Store::Writing(
-        local.disk.run(&local.worker.spool.directory, tx.key, move || spool()?.append(&data)),
+        local.disk.run(&local.worker.spool.directory, tx.key, move || {
+            spool().and_then(|mut spool| spool.append(&data, 100).map(|()| spool))
+        }),
         length,
     )
 }

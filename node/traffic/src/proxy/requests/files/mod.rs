@@ -154,7 +154,11 @@ impl Serving {
                 };
                 let body =
                     if tx.send_own_head(bytes.end - bytes.start, "", sink, local) { bytes } else { 0..0 };
-                State::FromDisk(Reader::new(Arc::clone(&self.root), OpenFile::new(file, permit), body))
+                State::FromDisk(Reader::new(
+                    Arc::clone(&self.root),
+                    Arc::new(OpenFile::new(file, permit)),
+                    body,
+                ))
             }
         };
         tx.outcome = Some(Outcome::File);

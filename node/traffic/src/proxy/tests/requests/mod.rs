@@ -2,6 +2,7 @@
 
 mod admission;
 mod affinity;
+mod buffered_responses;
 mod fail2ban;
 mod files;
 mod http2;
