@@ -1,6 +1,5 @@
 //! Reads a part of a file block by block, or pipe by pipe, without blocking the worker.
 
-use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -10,28 +9,16 @@ use std::sync::Arc;
 use rustix::io::{ReadWriteFlags, preadv2};
 
 use super::jobs::{Disk, Task};
+use super::open_file::OpenFile;
 use super::splicer::Splicer;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::{FilledPipe, PipePool};
-use crate::proxy::limits::capacity::DescriptorPermit;
 
 /// The most that is read at a time, and so the memory of a slow receiver.
 const BLOCK: usize = 64 * 1024;
 
 /// A shorter rest is copied, which costs less than the detour through another thread.
 const SPLICE_MIN: u64 = 2 * BLOCK as u64;
-
-/// A file that counts against the descriptors for clients.
-pub(crate) struct OpenFile {
-    pub(crate) file: File,
-    _permit: DescriptorPermit,
-}
-
-impl OpenFile {
-    pub(crate) fn new(file: File, permit: DescriptorPermit) -> Self {
-        Self { file, _permit: permit }
-    }
-}
 
 /// Its owner calls [`Reader::close`].
 pub(crate) struct Reader {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::jobs::{Disk, Task};
-use super::reader::OpenFile;
+use super::open_file::OpenFile;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::{FilledPipe, Pipe};
 

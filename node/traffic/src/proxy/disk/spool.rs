@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::reader::OpenFile;
+use super::open_file::OpenFile;
 use crate::proxy::limits::capacity::DescriptorPermit;
 
 /// The free space that is left to the node's state, or a quarter of a smaller disk.

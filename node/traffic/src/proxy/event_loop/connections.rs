@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use super::entry::Entry;
-use super::quic::Quic;
 use crate::plan::{Plan, ServicePlan};
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::limits::capacity::Permit;
+use crate::proxy::quic::stack::Quic;
 use crate::proxy::reporting::stage::Termination;
 use crate::proxy::requests::handle::Signal;
 use crate::proxy::requests::table::ExchangeTable;

@@ -4,7 +4,6 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
-use std::time::Duration;
 
 use cygnet_ha::events::Fault;
 use cygnet_netlink::sockets::flows::Flow;
@@ -13,10 +12,11 @@ use super::connections::Connections;
 use super::entry::Entry;
 use crate::plan::Plan;
 use crate::proxy::io::slots::Key;
-use crate::proxy::quic::connection::{Connection, Packet, Transport};
-use crate::proxy::quic::endpoint::{Delivery, Endpoint};
-use crate::proxy::quic::network::{Arrival, Network, Receivers};
+use crate::proxy::quic::connection::{Connection, Packet};
+use crate::proxy::quic::endpoint::Delivery;
+use crate::proxy::quic::network::Arrival;
 use crate::proxy::quic::ports::Port;
+use crate::proxy::quic::stack::Quic;
 use crate::proxy::reporting::stage::Termination;
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -35,31 +35,6 @@ pub(crate) enum QuicCommand {
     /// Close those of the sorted connections that are here, and return their number.
     Close(Vec<Flow>, SyncSender<usize>),
     CloseAll,
-}
-
-pub(super) struct Quic {
-    receivers: Receivers,
-    pub(super) network: Network,
-    endpoint: Endpoint,
-}
-
-impl Quic {
-    fn open(local: &WorkerLocal) -> io::Result<Box<Self>> {
-        let (network, endpoint) = (Network::new(local)?, Endpoint::new(local)?);
-        Ok(Box::new(Self { receivers: Receivers::open(local)?, network, endpoint }))
-    }
-
-    pub(super) fn transport(&mut self) -> Transport<'_> {
-        Transport { endpoint: &mut self.endpoint, network: &mut self.network }
-    }
-
-    /// The time until the next deadline of a connection.
-    pub(super) fn timeout(&self, local: &WorkerLocal) -> Option<Duration> {
-        let clock = local.worker.clock;
-        self.endpoint
-            .next_deadline()
-            .map(|deadline| deadline.saturating_duration_since(clock.instant(clock.now())))
-    }
 }
 
 /// Reads a UDP socket, or with `None` the packets that other workers have passed on.

@@ -14,4 +14,5 @@ pub(crate) mod endpoint;
 mod neighbours;
 pub(crate) mod network;
 pub(crate) mod ports;
+pub(crate) mod stack;
 mod stream;
