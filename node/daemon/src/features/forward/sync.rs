@@ -36,8 +36,8 @@ const NOT_COPIED: Fault = Fault::alert(
 
 /// The interval for changes without a notification: of the connected nodes, and of the held addresses.
 const POLL: Duration = Duration::from_millis(100);
-/// The delay after an event or a frame, so that they are handled in batches.
-const BATCH_DELAY: Duration = Duration::from_millis(5);
+/// The pause after events or frames, so that the next ones are handled in a batch. A copy waits for at most one pause.
+const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// The interval at which the connections of each server are counted: there may be 100,000.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The table is listed regularly, because events can be lost. The interval grows with the number of connections.
@@ -89,34 +89,30 @@ async fn synchronize(
     let mut driver = Driver::new(handles)?;
     // Subscribe before the first list, so that no change is missed in between.
     let (mut events, mut batch) = (Events::open(&driver.table)?, Vec::new());
+    let mut is_busy = false;
     loop {
         let changed =
             Some(services.borrow_and_update()).filter(|it| **it != driver.services).map(|it| it.clone());
         if changed.as_ref().unwrap_or(&driver.services).is_empty() {
             return Ok(());
         }
-        block_in_place(|| driver.turn(changed, log))?;
+        // One call for all, because each hands this thread's other tasks to another thread.
+        block_in_place(|| {
+            driver.take_batch(&mut batch, frames, log)?;
+            driver.turn(changed, log)
+        })?;
+        if is_busy {
+            sleep(BATCH_DELAY).await;
+        }
         let wait = driver.machine.due().since(driver.now()).min(POLL);
-        let mut is_busy = true;
+        is_busy = true;
         tokio::select! {
+            // Events come first, or they would wait for a further pause.
+            biased;
             read = events.read(&mut batch) => read?,
             Some((from, bytes)) = frames.recv() => driver.machine.received(driver.now(), from, &bytes),
             _ = services.changed() => {}
             () = sleep(wait) => is_busy = false,
-        }
-        // Take these first, because the kernel reports a reset by this node like any other end.
-        driver.take_ended(log);
-        // The kernel forwards as soon as an address is here, so the batch may have the ends of connections taken over.
-        block_in_place(|| {
-            driver.follow_addresses(log);
-            driver.table.revoke_false_ends(&mut batch, &driver.timeouts)
-        })?;
-        batch.drain(..).for_each(|event| log.take(&event, driver.on_event(&event)));
-        while let Ok((from, bytes)) = frames.try_recv() {
-            driver.machine.received(driver.now(), from, &bytes);
-        }
-        if is_busy {
-            sleep(BATCH_DELAY).await;
         }
     }
 }
@@ -187,6 +183,25 @@ impl<'h> Driver<'h> {
 
     fn is_shared(&self, connection: &Connection) -> bool {
         self.services.of(connection).is_some() && !is_private(&self.handles.node, connection)
+    }
+
+    /// Passes the kernel's events and the frames that have arrived to the machine.
+    fn take_batch(
+        &mut self,
+        batch: &mut Vec<Event>,
+        frames: &mut Frames,
+        log: &mut ConnectionLog<'_>,
+    ) -> io::Result<()> {
+        // Take these first, because the kernel reports a reset by this node like any other end.
+        self.take_ended(log);
+        // The kernel forwards as soon as an address is here, so the batch may have the ends of connections taken over.
+        self.follow_addresses(log);
+        self.table.revoke_false_ends(batch, &self.timeouts)?;
+        batch.drain(..).for_each(|event| log.take(&event, self.on_event(&event)));
+        while let Ok((from, bytes)) = frames.try_recv() {
+            self.machine.received(self.now(), from, &bytes);
+        }
+        Ok(())
     }
 
     fn take_ended(&mut self, log: &mut ConnectionLog<'_>) {
