@@ -1,6 +1,7 @@
 //! The state that the requests of one worker share.
 
 use std::collections::HashSet;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::http::compression::Compressors;
@@ -10,6 +11,12 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::timeouts::Timeouts;
 use crate::proxy::pool::Pool;
 use crate::proxy::worker_shared::plans::Plans;
+use crate::tls::INPUT_LEN;
+
+/// The memory that a worker's spooled uploads share. Each may hold one block, while the disk or the server is busy.
+const SPOOL_BLOCKS: usize = 4 << 20;
+/// The smallest block: one TLS record.
+const BLOCK_MIN: usize = 16 << 10;
 
 pub(crate) struct RequestResources {
     plans: Arc<Plans>,
@@ -24,6 +31,8 @@ pub(crate) struct RequestResources {
     pub(crate) http2_buffers: BufferPool,
     /// The memory of the bodies that are being buffered, bytes.
     pub(crate) buffered: usize,
+    /// Each upload on the disk holds a clone.
+    pub(crate) spooled_uploads: Rc<()>,
 }
 
 impl RequestResources {
@@ -37,11 +46,17 @@ impl RequestResources {
             compressors: Compressors::default(),
             http2_buffers: BufferPool::default(),
             buffered: 0,
+            spooled_uploads: Rc::default(),
         }
     }
 
     pub(crate) fn plan(&self) -> &Plan {
         &self.plan
+    }
+
+    /// The most bytes of a request's body to read at a time.
+    pub(crate) fn upload_block(&self) -> usize {
+        (SPOOL_BLOCKS / Rc::strong_count(&self.spooled_uploads)).clamp(BLOCK_MIN, INPUT_LEN)
     }
 
     /// Adopts the plan in force, and closes the idle connections that do not fit it.

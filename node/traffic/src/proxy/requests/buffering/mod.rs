@@ -3,6 +3,7 @@
 pub(super) mod response;
 
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use super::awaited::{Awaited, BODY_TIMED_OUT};
@@ -28,6 +29,8 @@ pub(super) struct Buffering {
     store: Store,
     /// The share of the worker's memory that the body takes.
     charged: usize,
+    /// Counts the body among the worker's spooled uploads.
+    counted: Option<Rc<()>>,
 }
 
 enum Store {
@@ -41,12 +44,13 @@ enum Store {
 pub(super) struct SpooledBody {
     reader: Reader,
     _share: Share,
+    _counted: Option<Rc<()>>,
 }
 
 impl Buffering {
     pub(super) fn begin(tx: &mut Transaction, local: &mut WorkerLocal) -> Box<Self> {
         restart_timeout(tx, local);
-        Box::new(Self { store: Store::Memory(Vec::new()), charged: 0 })
+        Box::new(Self { store: Store::Memory(Vec::new()), charged: 0, counted: None })
     }
 
     /// The bytes that wait for the disk. The client is not read meanwhile.
@@ -82,7 +86,7 @@ impl Buffering {
             tx.outgoing.restart(std::mem::take(body), true);
         } else if let Store::Written(Spool { open, share }) = self.take_store() {
             let reader = Reader::new(Arc::clone(&local.worker.spool.directory), open, 0..length);
-            *spooled = Some(Box::new(SpooledBody { reader, _share: share }));
+            *spooled = Some(Box::new(SpooledBody { reader, _share: share, _counted: self.counted.take() }));
             tx.outgoing.restart(Vec::new(), false);
         }
         Step::Decide
@@ -139,6 +143,7 @@ impl Buffering {
             return Err(no_response());
         }
         let permit = local.worker.capacity.acquire_descriptor().ok_or(rustix::io::Errno::MFILE)?;
+        self.counted = Some(Rc::clone(&local.requests.spooled_uploads));
         Ok(write(move || Spool::create(space, permit), body, tx, local))
     }
 
@@ -160,7 +165,8 @@ impl SpooledBody {
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Result<bool, Fault> {
-        let block = self.reader.read(usize::MAX, &mut buffers.plain, tx.key, &mut local.disk);
+        let block =
+            self.reader.read(local.requests.upload_block(), &mut buffers.plain, tx.key, &mut local.disk);
         let Some(block) = block.map_err(|error| report(&error, tx, local))? else { return Ok(false) };
         tx.outgoing.push(block);
         if self.reader.is_done() {

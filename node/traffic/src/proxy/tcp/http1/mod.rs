@@ -28,7 +28,6 @@ use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_local::reconnect::IdleTime;
-use crate::tls::INPUT_LEN;
 
 /// Rounds of reading and writing before the other connections of the worker get their turn.
 const ROUNDS_PER_TURN: usize = 8;
@@ -271,8 +270,8 @@ impl Http1Client {
         }
         if self.stored.is_empty() {
             let is_in_body = self.current.as_ref().is_some_and(|current| current.body.is_some());
-            let read =
-                client.stream.read_at_most(if is_in_body { INPUT_LEN } else { HEAD_READ }, buffers, false)?;
+            let limit = if is_in_body { local.requests.upload_block() } else { HEAD_READ };
+            let read = client.stream.read_at_most(limit, buffers, false)?;
             let input = &buffers.plain[..read.count];
             let used = self.consume(input, client, key, exchanges, local);
             self.stored.extend_from_slice(&input[used..]);
