@@ -93,6 +93,8 @@ struct Ring {
     events: VecDeque<Event>,
     census: Census,
     damping: Damping,
+    /// Called once, at the next event that the nodes share.
+    waker: Option<Box<dyn FnOnce() + Send>>,
 }
 
 impl Ring {
@@ -109,6 +111,9 @@ impl Ring {
             if let Some(evicted) = self.events.remove(victim) {
                 self.census.remove(&evicted.kind);
             }
+        }
+        if let Some(wake) = self.waker.take_if(|_| event.is_shared()) {
+            wake();
         }
         self.census.add(&event.kind);
         self.events.push_back(event);
@@ -190,6 +195,11 @@ impl EventLog {
     pub fn next_shared(&self, sequence: u64, count: usize) -> Vec<Event> {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         ring.after(sequence).filter(|event| event.is_shared()).take(count).cloned().collect()
+    }
+
+    /// Calls `wake` at the next event that the nodes share, instead of an earlier one. It must neither block nor use this log.
+    pub(crate) fn on_next_shared(&self, wake: impl FnOnce() + Send + 'static) {
+        self.ring.lock().unwrap_or_else(PoisonError::into_inner).waker = Some(Box::new(wake));
     }
 
     /// The number of events after `sequence` that the nodes share.

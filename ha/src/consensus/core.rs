@@ -144,7 +144,7 @@ impl<S: LogStore> Core<S> {
     }
 
     /// Whether neither the log nor the settings know another node. The log alone may be older than the second member.
-    fn is_only_member(&self) -> bool {
+    pub(crate) fn is_only_member(&self) -> bool {
         let own = [self.settings.id];
         self.voters() == own && self.learners().is_empty() && self.settings.voters == own
     }

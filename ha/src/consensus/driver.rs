@@ -211,7 +211,8 @@ impl Driver {
             let _ = to.send(result);
         }
         if let Some(after) = self.effects.events_after {
-            let events = &self.shared.settings.events;
+            let (events, shared) = (&self.shared.settings.events, Arc::downgrade(&self.shared));
+            events.on_next_shared(move || _ = shared.upgrade().map(|shared| shared.input(Input::NewEvents)));
             self.node.take(Input::Events(events.next_shared(after, BATCH_EVENTS_MAX)), now);
         }
         let after = self.effects.generate_key_after;

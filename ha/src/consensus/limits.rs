@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
-/// Raft's unit of time. 20 wake-ups a second when idle.
+/// Raft's unit of time.
 pub const TICK: Duration = Duration::from_millis(50);
+
+/// The only member of a cluster ticks for this long after an input, which covers its delayed batches and writes. Then it
+/// wakes only for its maintenance.
+pub const AWAKE_FOR: Duration = Duration::from_secs(2);
 
 /// A leader sends a heartbeat of some 20 bytes every 100 ms.
 pub const HEARTBEAT_TICKS: usize = 2;

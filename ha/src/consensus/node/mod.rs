@@ -40,7 +40,7 @@ use super::core::{Core, CoreError, NotProposed, Output};
 use super::countdown::Countdown;
 use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
-use super::limits::{ELECTION_TIME_MAX, MAINTENANCE_INTERVAL, TICK};
+use super::limits::{AWAKE_FOR, ELECTION_TIME_MAX, MAINTENANCE_INTERVAL, TICK};
 use super::reads::Reads;
 use super::status::{CoreView, HANDOVER_REASON};
 use super::store::LogStore;
@@ -68,6 +68,8 @@ pub struct Node<S, R> {
     context: NodeContext,
     next_sequence: u64,
     next_tick: Time,
+    /// See [`AWAKE_FOR`].
+    awake_until: Time,
     /// Rounds of this turn so far.
     rounds: u32,
     changes: BTreeMap<u64, Change<R>>,
@@ -111,6 +113,7 @@ impl<S: LogStore, R> Node<S, R> {
             context: NodeContext::default(),
             next_sequence: first,
             next_tick: now + TICK,
+            awake_until: now + AWAKE_FOR,
             rounds: 0,
             changes: BTreeMap::new(),
             reads: Reads::new(first),
@@ -163,11 +166,19 @@ impl<S: LogStore, R> Node<S, R> {
 
     /// When the next turn is due without an input.
     pub fn due(&self) -> Time {
-        self.next_tick
+        let is_alone = self.core.as_ref().is_some_and(|core| core.is_leader() && core.is_only_member());
+        if is_alone && self.next_tick > self.awake_until {
+            self.next_tick.max(self.maintain_not_before)
+        } else {
+            self.next_tick
+        }
     }
 
     /// Handles an input. Its results are in the effects of the next turn.
     pub fn take(&mut self, input: Input<R>, now: Time) {
+        if input.is_work() {
+            self.awake_until = now + AWAKE_FOR;
+        }
         let taken = self.take_one(input, now);
         self.unless_failed(taken);
     }
@@ -191,6 +202,7 @@ impl<S: LogStore, R> Node<S, R> {
             Input::Removed => {}
             Input::Clients { records, dropped } => self.records.offer(records, dropped),
             Input::ExpireClients(expiry) => self.propose_expiry(expiry),
+            Input::NewEvents => {}
             Input::Events(events) => self.propose_events(&events, now),
             Input::TicketKey { after, encrypted } => self.announce_ticket_key(after, encrypted, now),
             Input::Busy(took) => self.report_slow_turn(took, now),

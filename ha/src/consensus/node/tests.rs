@@ -223,3 +223,29 @@ fn events_missing_from_a_new_epoch_are_proposed_again() {
     bench.raft(snapshot_of(&told(8, 3)), 1);
     assert_eq!(asked(&mut bench), Some(3));
 }
+
+#[test]
+fn only_a_sole_member_without_work_skips_ticks() {
+    let turns_in_a_minute = |bench: &mut Bench| {
+        let (end, mut turns) = (bench.now + Duration::from_secs(60), 0);
+        while bench.now < end {
+            bench.turn(bench.node.due().since(bench.now));
+            // The driver responds to each request for events.
+            bench.take(Input::Events(Vec::new()));
+            turns += 1;
+        }
+        turns
+    };
+    assert_eq!(turns_in_a_minute(&mut Bench::new()), 1200);
+
+    let core = Core::open(CoreSettings::new(1, vec![1], Vec::new()), MemoryStore::default()).unwrap();
+    let mut sole =
+        Bench { node: Node::new(NodeSettings::new(1, Vec::new(), 0, LIFE), core, START), now: START };
+    sole.node.update(NodeContext { level: FEATURE_LEVEL, ..NodeContext::default() });
+    sole.node.begin(START);
+    assert!(turns_in_a_minute(&mut sole) < 150);
+    sole.take(Input::NewEvents);
+    assert!(sole.node.due() <= sole.now + TICK);
+    sole.put("# a change", "anna");
+    assert!(sole.turn(Duration::ZERO).1[0].result.is_ok());
+}

@@ -181,6 +181,8 @@ pub enum Input<R> {
     },
     /// These sticky clients are to be removed.
     ExpireClients(ClientExpiry),
+    /// This node has recorded an event since the last [`Input::Events`].
+    NewEvents,
     /// This node's events since [`Effects::events_after`].
     Events(Vec<Event>),
     /// The new key requested by [`Effects::generate_key_after`].
@@ -193,6 +195,15 @@ pub enum Input<R> {
 }
 
 impl<R> Input<R> {
+    /// False for the inputs that a driver also sends when nothing happens.
+    pub(super) fn is_work(&self) -> bool {
+        match self {
+            Self::Active(_) | Self::Busy(_) => false,
+            Self::Events(events) => !events.is_empty(),
+            _ => true,
+        }
+    }
+
     /// Converts a frame from node `from`, received in this epoch. Returns the frame if it is not for the raft thread.
     pub fn of(from: u64, epoch: u64, frame: Frame) -> Result<Self, Frame> {
         Ok(match frame {

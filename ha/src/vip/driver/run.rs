@@ -33,9 +33,7 @@ use crate::clock::utc;
 use crate::events::EventLog;
 use crate::time::Time;
 use crate::vip::auth::Stamps;
-use crate::vip::station::{
-    HandOverReply, Input, Order, POLL_INTERVAL, RouterId, SavedMove, Sent, Station, WireState,
-};
+use crate::vip::station::{HandOverReply, Input, Order, RouterId, SavedMove, Sent, Station, WireState};
 use crate::vip::{VipSettings, VipView};
 
 /// Frames that wait for the loop, of all interfaces together: at most 2 MB.
@@ -200,7 +198,7 @@ impl Driver {
         self.end_links().await;
         self.guardian.end();
         self.changed = true;
-        self.publish();
+        self.publish(self.now());
     }
 
     /// Waits for the next event, and handles it. Breaks at the stop, and when every handle is dropped.
@@ -268,7 +266,7 @@ impl Driver {
         ports
             .chain(self.guardian.poll_timeout())
             .chain(sockets_failed)
-            .chain([self.published + POLL_INTERVAL])
+            .chain([self.published + self.station.update_interval()])
             .fold(self.station.poll_timeout(), Ord::min)
     }
 
@@ -423,7 +421,8 @@ impl Driver {
         self.router_io.retain(|router, _| self.station.router(*router).is_some());
         self.poll_routes();
         self.poll_guard();
-        self.publish();
+        // With the station's time, so that both are due together and need one wake-up.
+        self.publish(now);
     }
 
     /// Runs after the timers, so that a process that was frozen gives way before it renews its lease.
@@ -435,10 +434,9 @@ impl Driver {
     }
 
     /// Publishes the views: at once after a change, otherwise periodically. Ages and counters wake no task.
-    fn publish(&mut self) {
-        let now = self.now();
+    fn publish(&mut self, now: Time) {
         self.changed |= self.station.has_changed();
-        if !self.changed && now.since(self.published) < POLL_INTERVAL {
+        if !self.changed && now.since(self.published) < self.station.update_interval() {
             return;
         }
         let has_changed = std::mem::take(&mut self.changed);

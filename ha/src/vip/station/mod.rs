@@ -60,7 +60,9 @@ use crate::events::Severity;
 use crate::time::Time;
 
 /// Maximum time between two updates, because the peers' status messages expire without any input.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
+/// The same on a node without a virtual router, where those messages decide nothing.
+const IDLE_UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state that all routers of this node share.
 #[derive(Default)]
@@ -286,7 +288,16 @@ impl Station {
             // `update` no longer runs these timers then, so one that is due would keep the thread busy.
             .chain(moves.filter(|_| !self.is_releasing()))
             .chain(speaks.then_some(self.status.due))
-            .fold(self.looked + POLL_INTERVAL, Ord::min)
+            .fold(self.looked + self.update_interval(), Ord::min)
+    }
+
+    /// The longest time between two [`Input::Time`].
+    pub(crate) fn update_interval(&self) -> Duration {
+        if self.routers.is_empty() && self.spreads.is_empty() {
+            IDLE_UPDATE_INTERVAL
+        } else {
+            UPDATE_INTERVAL
+        }
     }
 
     /// The interval at which the driver must poll while it waits for input: see [`Station::kept_waiting`].

@@ -58,6 +58,10 @@ pub(crate) async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<Stri
 
         let ended = if watches { daemon.ended().await } else { None };
         node.events.set_fault(&DAEMON_GONE, ended.map(|daemon| format!("{daemon} has ended")));
+        if cluster.vips.is_empty() {
+            drop(cluster);
+            node.wait_for_vips().await;
+        }
     }
 }
 

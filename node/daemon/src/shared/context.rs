@@ -93,6 +93,12 @@ impl NodeContext {
         let _ = self.phase.subscribe().wait_for(|phase| *phase != Phase::Starting).await;
     }
 
+    /// Waits until the running configuration has a virtual address.
+    pub(crate) async fn wait_for_vips(&self) {
+        // An error means that the node is about to end.
+        let _ = self.running.clone().wait_for(|running| !running.cluster.vips.is_empty()).await;
+    }
+
     /// Changes the phase, unless another change has come first.
     pub(crate) fn change_phase(&self, from: Phase, to: Phase) {
         self.phase.send_modify(|phase| *phase = if *phase == from { to } else { *phase });

@@ -113,6 +113,36 @@ fn a_request_is_served_under_valgrind() {
     assert!(user.end("TERM").success(), "{}", user.log());
 }
 
+#[test]
+fn an_idle_node_sleeps_and_then_keeps_its_timeouts() {
+    let mut user = User::ordinary();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (listen, server) = (user.listen, silent.local_addr().unwrap());
+    user.serve(&format!(
+        "[[service]]\nname = 'echo'\nlisten = '{listen}'\nservers = ['{server}']\nidle_timeout = '1s'\n"
+    ));
+    // With their ticks, these threads would wake 10 or 20 times a second.
+    let threads = ["worker-0", "vip", "cygnet-raft"];
+    until("a quiet period", || {
+        let before = threads.map(|name| wakeups(user.pid(), name));
+        thread::sleep(Duration::from_secs(2));
+        threads.iter().zip(before).all(|(name, before)| wakeups(user.pid(), name) - before <= 8)
+    });
+    let mut client = std::net::TcpStream::connect(listen).unwrap();
+    // With the tick of an idle worker, the timeout would take 12 s.
+    client.set_read_timeout(Some(Duration::from_secs(8))).unwrap();
+    let read = std::io::Read::read(&mut client, &mut [0]).map_err(|error| error.kind());
+    assert!(matches!(read, Ok(0) | Err(std::io::ErrorKind::ConnectionReset)), "{read:?}");
+}
+
+/// How often the thread with this name has waited.
+fn wakeups(pid: u32, name: &str) -> u64 {
+    let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let mut statuses = tasks.filter_map(|task| fs::read_to_string(task.path().join("status")).ok());
+    let status = statuses.find(|status| status.starts_with(&format!("Name:\t{name}\n"))).unwrap();
+    status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:\t")).unwrap().parse().unwrap()
+}
+
 /// The TCP ports on which a process listens, sorted.
 fn listening_ports(pid: u32) -> Vec<u16> {
     let links = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();

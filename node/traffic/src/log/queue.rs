@@ -129,6 +129,12 @@ impl Queue {
         }
     }
 
+    /// Whether no line waits for a tick.
+    #[must_use]
+    pub fn is_flushed(&self) -> bool {
+        self.batch.is_none()
+    }
+
     /// Sends the current batch to the log thread. Call this about ten times a second.
     pub fn tick(&mut self) {
         if self.batch.is_none() {

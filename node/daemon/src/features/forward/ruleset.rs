@@ -51,8 +51,9 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maintains the nftables rules until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
     let (mut running, mut health) = (handles.node.running.clone(), handles.health.changes());
-    let mut tick = interval(POLL);
+    let [mut tick, mut slow_tick] = [POLL, SLOW_POLL].map(interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    slow_tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // A node without CAP_NET_ADMIN has no rules.
     let mut transactions = RulesetChanges::open().ok();
     let mut ruleset = Ruleset::default();
@@ -67,9 +68,12 @@ pub(crate) async fn run(handles: Handles) {
             handles.state.shared().has_peers_former = had_report;
             handles.state.generation.send_replace(plan.generation);
         }
+        let generation = plan.generation;
         drop((current, plan));
         // A ruleset that changes all the time, or a flood of samples, must not keep this task busy.
         let pause = (start.elapsed() * 4).min(POLL);
+        // Without rules, only another node's report of former services can bring work.
+        let is_unused = ruleset.has_traces == Some(false) && ruleset.named == generation;
         let transaction = async {
             sleep(pause).await;
             transactions.as_mut()?.changed().await.ok()
@@ -93,7 +97,8 @@ pub(crate) async fn run(handles: Handles) {
             () = handles.state.has_new_bans.notified() => {}
             // A saved ruleset can bring the rules of a removed service back.
             Some(()) = transaction => ruleset.has_traces = ruleset.has_traces.filter(|has| *has),
-            _ = tick.tick() => {}
+            _ = tick.tick(), if !is_unused => {}
+            _ = slow_tick.tick(), if is_unused && !handles.node.config.standalone => {}
         }
     }
 }

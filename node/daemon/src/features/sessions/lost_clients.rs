@@ -139,6 +139,9 @@ impl Schedule {
 pub(crate) async fn sweep(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
     let mut schedule = Schedule::default();
     loop {
+        if schedule.configured.is_empty() {
+            node.wait_for_vips().await;
+        }
         sleep(POLL_INTERVAL).await;
         let mut due = schedule.step(&node.vip_views(), has_silent_peer(&node), node.now());
         if due == Sweep::default() {

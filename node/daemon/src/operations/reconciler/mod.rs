@@ -190,6 +190,7 @@ impl Reconciler {
     fn check_workers(&mut self) {
         let Some(traffic) = &self.inputs.traffic else { return };
         self.watchdog.observe(traffic.workers.turned());
+        traffic.workers.wake();
         let (stalls, hangs) = (self.watchdog.stalled(), self.watchdog.hung());
         if let (None, Some(worker)) = (self.running.hangs, hangs) {
             let why = "its share of the clients waits; a node that serves better takes over";

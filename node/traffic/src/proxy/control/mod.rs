@@ -273,6 +273,7 @@ impl Workers {
         }
         self.log.keep_files_of(plan);
         self.plans.set(Arc::clone(plan));
+        self.wake();
         self.quic().listen(plan);
         listeners.retain(|address| {
             let keep = plan.service_at(address).is_some();
@@ -352,7 +353,12 @@ impl Workers {
         Arc::new(move || clock.now())
     }
 
-    /// When each worker's loop last ran, by the workers' clock. It runs ten times a second at least.
+    /// Has each worker's loop run now. That of an idle worker otherwise runs only once a second.
+    pub fn wake(&self) {
+        self.threads.iter().for_each(|thread| thread.waker.wake());
+    }
+
+    /// When each worker's loop last ran, by the workers' clock.
     pub fn turned(&self) -> impl Iterator<Item = Time> {
         let turned = |thread: &Thread| thread.worker.counters.last_turn.load(Ordering::Relaxed);
         self.threads.iter().map(move |thread| Time(turned(thread)))

@@ -27,6 +27,7 @@ use crate::proxy::io::cursor::Cursor;
 use crate::proxy::io::reactor::{Reactor, Ready, Token};
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::PipeLimits;
+use crate::proxy::io::timeouts::TICK;
 use crate::proxy::reporting::stage::Termination;
 use crate::proxy::requests::handle::Signal;
 use crate::proxy::tcp::connection::Connection;
@@ -47,6 +48,9 @@ const OFFERS_PER_TURN: usize = 256;
 
 /// The rounds of wake-ups in one turn. A response from an HTTP/2 server takes two: its stream, then the client's session.
 const WAKEUP_ROUNDS: usize = 4;
+
+/// The tick of a worker that has no timeout to count.
+const IDLE_TICK: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
@@ -74,6 +78,7 @@ pub(crate) struct EventLoop {
     generation: u64,
     commands: Receiver<Command>,
     stopping: bool,
+    has_idle_tick: bool,
     /// Kept to reuse its memory.
     expired: Vec<usize>,
     /// Kept to reuse its memory.
@@ -106,6 +111,7 @@ impl EventLoop {
             plans,
             commands,
             stopping: false,
+            has_idle_tick: false,
             expired: Vec::new(),
             turns: Vec::new(),
             woken: Vec::new(),
@@ -199,7 +205,31 @@ impl EventLoop {
         self.listeners.resume(&self.local);
         self.listeners.drain_closing(&mut self.connections, &mut self.local);
         self.local.disk.dispatch(self.local.now);
+        // Only a tick slows the timer down, so that short connections do not set it twice each.
+        if has_ticked || self.has_idle_tick {
+            self.adjust_tick();
+        }
         self.should_continue()
+    }
+
+    fn adjust_tick(&mut self) {
+        let is_idle = self.is_idle();
+        if is_idle != self.has_idle_tick
+            && self.local.reactor.set_tick(if is_idle { IDLE_TICK } else { TICK }).is_ok()
+        {
+            self.has_idle_tick = is_idle;
+        }
+    }
+
+    /// Whether nothing counts ticks, or waits for the next one.
+    fn is_idle(&self) -> bool {
+        self.connections.table.is_empty()
+            && self.connections.exchanges.is_empty()
+            && self.local.requests.pool.is_empty()
+            && self.datagrams.udp.len() == 0
+            && self.local.log.queue.is_flushed()
+            && !self.connections.quic.as_ref().is_some_and(|quic| quic.network.has_peers())
+            && self.plans.current().ticking().is_empty()
     }
 
     /// How long to wait for the kernel. The next tick ends the wait in any case.

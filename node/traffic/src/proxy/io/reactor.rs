@@ -199,10 +199,21 @@ impl Reactor {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         let waker = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         epoll::add(&epoll, &waker, EventData::new_u64(Token::Wake.to_bits()), EventFlags::IN)?;
-        let timer = ticking(tick)?;
+        let timer =
+            timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
         epoll::add(&epoll, &timer, EventData::new_u64(Token::Tick.to_bits()), EventFlags::IN)?;
         let events = Vec::with_capacity(EVENTS_PER_TURN);
-        Ok(Self { epoll, waker: Arc::new(Waker(waker)), timer, events, ticked: false })
+        let reactor = Self { epoll, waker: Arc::new(Waker(waker)), timer, events, ticked: false };
+        reactor.set_tick(tick)?;
+        Ok(reactor)
+    }
+
+    /// Changes the time between two ticks, beginning now.
+    pub(crate) fn set_tick(&self, period: Duration) -> io::Result<()> {
+        let period = Timespec::try_from(period).map_err(io::Error::other)?;
+        let ticks = Itimerspec { it_interval: period, it_value: period };
+        timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &ticks)?;
+        Ok(())
     }
 
     pub(crate) fn waker(&self) -> Arc<Waker> {
@@ -284,15 +295,6 @@ impl Reactor {
     pub(crate) fn event(&self, n: usize) -> Option<(Token, Ready)> {
         self.events.get(n).copied()
     }
-}
-
-/// A timer that becomes readable once in each `period`.
-fn ticking(period: Duration) -> io::Result<OwnedFd> {
-    let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
-    let period = Timespec::try_from(period).map_err(io::Error::other)?;
-    let ticks = Itimerspec { it_interval: period, it_value: period };
-    timerfd_settime(&timer, TimerfdTimerFlags::empty(), &ticks)?;
-    Ok(timer)
 }
 
 #[cfg(test)]

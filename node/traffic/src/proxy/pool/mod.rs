@@ -56,6 +56,10 @@ impl Pool {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.sessions.is_empty()
+    }
+
     /// Adds a new connection that `exchange` uses, and directs its events to the returned entry.
     pub(crate) fn add(&mut self, stream: &Stream, exchange: Key, reactor: &Reactor) -> std::io::Result<Key> {
         let key = self.entries.insert(Entry::Busy(exchange));

@@ -159,6 +159,10 @@ impl Sessions {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Retires the connections that were idle for too long.
     pub(crate) fn tick(&mut self) {
         let mut expired = Vec::new();

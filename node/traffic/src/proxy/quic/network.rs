@@ -68,6 +68,7 @@ impl Receivers {
 
     /// Reads what other workers have passed on.
     pub(crate) fn read_forwarded(&mut self, network: &mut Network) {
+        network.follow_routes();
         for _ in 0..MESSAGES_PER_TURN {
             let Ok(length) = self.forwarded.recv(&mut self.message) else { return };
             for envelope in network.shared.keys.sealer.open(&self.message[..length]) {
@@ -122,6 +123,10 @@ impl Network {
     pub(crate) fn flush(&mut self) {
         self.ports.flush();
         self.neighbours.flush(&self.shared.keys.sealer);
+    }
+
+    pub(crate) fn has_peers(&self) -> bool {
+        self.routes.as_ref().is_some_and(|routes| !routes.peers.is_empty())
     }
 
     /// `pings`: this worker tests the ways to the other nodes.

@@ -236,6 +236,10 @@ impl ExchangeTable {
         Some(exchange.owner())
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Does the periodic work, and returns the signals that are due.
     pub(crate) fn tick(&self, local: &mut WorkerLocal) -> Vec<(Key, Signal)> {
         local.requests.follow_plan();
