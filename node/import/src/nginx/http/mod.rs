@@ -34,7 +34,7 @@ use crate::Severity::{self, Different, Minor};
 
 /// How every site differs, whatever its directives are.
 const DIFFERENCES: [(Severity, &str); 7] = [
-    (Different, "responses are not buffered, and `X-Accel-` headers have no effect"),
+    (Different, "`X-Accel-Redirect` and the other `X-Accel-` headers have no effect"),
     (Different, "paths are not normalized, apart from repeated slashes: ambiguous ones can get status 400"),
     (Minor, "rules with an error status ignore case, and malformed host names reach the servers"),
     (
