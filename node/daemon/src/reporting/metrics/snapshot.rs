@@ -184,7 +184,9 @@ fn write_spread(out: &mut MetricWriter<'_>, vips: &[VipView]) -> fmt::Result {
 
 fn write_services(out: &mut MetricWriter<'_>, services: &[ServiceFacts]) -> fmt::Result {
     let each = &mut ItemWriter { out, items: services, labels: |service| [("service", &service.name)] };
-    each.gauge("service_connections", "Connections of clients now", |service| service.connections)?;
+    each.gauge("service_connections", "Connections of clients now, or requests at a server", |service| {
+        service.connections
+    })?;
     each.counter("service_accepted", "Connections of clients since the start", |service| service.total)?;
     each.gauge("service_waiting", "Clients in the queue", |service| service.waiting)?;
     each.counter("service_failed", "Client connections that no server accepted", |service| service.failed)?;

@@ -130,7 +130,12 @@ impl Reader {
         let (open, offset) = (Arc::clone(&self.open), self.rest.start);
         self.task = Some(disk.run(&self.directory, exchange, move || {
             let mut block = vec![0; length];
-            open.file.read_exact_at(&mut block, offset).map(|()| block)
+            match open.file.read_exact_at(&mut block, offset) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    Err(io::Error::other("the file has become shorter"))
+                }
+                read => read.map(|()| block),
+            }
         }));
     }
 }

@@ -90,8 +90,20 @@ pub(crate) fn client_refused(
     peer: SocketAddr,
     reason: &str,
 ) {
+    client_affected(service, worker, now, peer, "was refused", reason);
+}
+
+/// Like [`client_refused`], with another `effect` on the client.
+pub(crate) fn client_affected(
+    service: &ServicePlan,
+    worker: &WorkerShared,
+    now: Time,
+    peer: SocketAddr,
+    effect: &str,
+    reason: &str,
+) {
     if let Some(suppressed) = service.state.refusals.pass(now, REPORT_INTERVAL) {
-        let what = format!("{} was refused{}", client(peer), more(suppressed));
+        let what = format!("{} {effect}{}", client(peer), more(suppressed));
         worker.events.record_kind(Severity::Warning, &subject(service), CLIENT_REFUSED, what, reason);
     }
 }

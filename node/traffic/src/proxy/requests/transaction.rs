@@ -172,8 +172,20 @@ impl Transaction {
 
     /// Records an event with the cause of a failure, which the client is not shown.
     pub(super) fn report(&self, cause: &str, local: &WorkerLocal) {
+        let effect = if self.responder.has_begun() { "got an incomplete response" } else { "was refused" };
+        self.report_as(effect, cause, local);
+    }
+
+    pub(super) fn report_as(&self, effect: &str, cause: &str, local: &WorkerLocal) {
         if let Some(route) = &self.route {
-            events::client_refused(&route.site, &local.worker, local.now, route.origin.client, cause);
+            events::client_affected(
+                &route.site,
+                &local.worker,
+                local.now,
+                route.origin.client,
+                effect,
+                cause,
+            );
         }
     }
 

@@ -202,11 +202,8 @@ impl ResponseBuffer {
         let directory = &local.worker.spool.directory;
         (self.writing, self.in_flight, self.spool) = (None, 0, spool);
         if let Err(error) = result {
-            let why = format!(
-                "its response cannot be buffered in {}, so the server waits: {error}",
-                directory.display()
-            );
-            tx.report(&why, local);
+            let why = format!("its response cannot be buffered in {}: {error}", directory.display());
+            tx.report_as("keeps its server waiting", &why, local);
             (self.inlet.block, self.is_full) = (block, true);
         } else if let Some(spool) = &self.spool {
             let reader = self

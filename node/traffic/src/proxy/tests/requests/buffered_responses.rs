@@ -74,5 +74,6 @@ fn a_stream_and_a_response_without_room_wait_for_their_client() {
         std::thread::sleep(Duration::from_millis(700));
         assert!(!sending.is_finished(), "{headers}");
         expect_body(&mut client);
+        assert_eq!(stand.events_with("was refused"), 0);
     }
 }

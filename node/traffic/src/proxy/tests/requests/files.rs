@@ -65,4 +65,8 @@ fn a_file_that_shrinks_resets_its_client() {
         .set_len(LENGTH as u64 - 1_000_000)
         .unwrap();
     assert!(client.until_reset().len() < LENGTH);
+    assert_eq!(
+        ["got an incomplete response", "has become shorter"].map(|text| stand.events_with(text)),
+        [1, 1]
+    );
 }
