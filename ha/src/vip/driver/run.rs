@@ -238,16 +238,25 @@ impl Driver {
             Some((from, message)) = self.outputs.words.recv() => self.on_message(from, &message),
             Some(asked) = self.outputs.asked.recv() => self.on_request(asked),
             Some(listed) = self.lists.recv() => self.input(listed),
-            Some(frame) = self.frames.recv() => self.receive(frame),
+            Some(frame) = self.frames.recv() => {
+                self.report_wait(planned);
+                self.receive(frame);
+            }
             Some(heartbeat) = self.heartbeats.next() => self.input(heartbeat),
             () = tokio::time::sleep_until(deadline) => {}
         }
+        self.report_wait(planned);
         if self.station.kept_waiting(self.now(), planned) {
             // Adverts that arrived during a stall are handled before a timer finds the holder silent.
             self.receive_queued(self.frames.len());
         }
         self.run_timers().await;
         ControlFlow::Continue(())
+    }
+
+    fn report_wait(&mut self, planned: Time) {
+        let now = self.now();
+        self.ports.values_mut().for_each(|port| port.watcher.kept_waiting(now, planned));
     }
 
     pub(super) fn now(&self) -> Time {

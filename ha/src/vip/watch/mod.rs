@@ -509,6 +509,12 @@ impl Watcher {
         events
     }
 
+    /// Handles a wake-up that was planned for `planned`. Call it before any packet: a stall is no silence of the holder.
+    pub fn kept_waiting(&mut self, now: Time, planned: Time) {
+        let routers = self.routers.iter_mut().chain(self.second.values_mut());
+        routers.for_each(|router| router.kept_waiting(now, planned));
+    }
+
     /// When something changes by the mere passing of time; at once before the first call of [`Watcher::timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {

@@ -83,6 +83,8 @@ pub(super) struct Router {
     neighbours: Neighbours,
     changes: VecDeque<Time>,
     nothing_heard_at: Option<Time>,
+    /// Nothing expires before this time: after a stall of this process, adverts may still wait in the socket.
+    expires_from: Time,
 }
 
 impl Router {
@@ -98,6 +100,7 @@ impl Router {
             neighbours: Neighbours::default(),
             changes: VecDeque::new(),
             nothing_heard_at: None,
+            expires_from: Time::ZERO,
         }
     }
 
@@ -455,7 +458,19 @@ impl Router {
 
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         let rivals = self.view.rivals.iter().filter_map(|rival| self.rival_deadline(*rival));
-        rivals.chain(self.holder_deadline()).chain(self.nothing_heard_at).min()
+        rivals
+            .chain(self.holder_deadline())
+            .chain(self.nothing_heard_at)
+            .min()
+            .map(|due| due.max(self.expires_from))
+    }
+
+    pub(super) fn kept_waiting(&mut self, now: Time, planned: Time) {
+        // Less than the interval that the election waits after a stall, so that a takeover follows the expiry.
+        let margin = self.usual_interval() / 2;
+        if now.since(planned) > margin {
+            self.expires_from = now + margin;
+        }
     }
 
     fn holder_deadline(&self) -> Option<Time> {

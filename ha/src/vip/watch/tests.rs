@@ -633,3 +633,18 @@ fn a_router_that_changes_to_the_virtual_mac_may_change_its_priority_as_well() {
     assert_eq!(watcher.hear_from(500, A, virtual_mac, &vrrp3(200)).discarded, None);
     assert_eq!(watcher.hear_from(600, A, mac(C), &vrrp3(0)).discarded, Some(Reason::Spoof));
 }
+
+#[test]
+fn a_stall_of_this_process_is_no_silence_of_the_holder() {
+    let stalled = || {
+        let mut watcher = watcher(Protocol::Vrrp3);
+        watcher.receive(0, A, &vrrp3(150));
+        watcher.kept_waiting(at(9000), at(100));
+        assert_eq!(watcher.timeout(at(9000)), []);
+        watcher
+    };
+    assert_eq!(stalled().receive(9001, A, &vrrp3(150)).events, []);
+    let mut without_adverts = stalled();
+    assert_eq!(without_adverts.poll_timeout(), Some(at(9500)));
+    assert!(matches!(without_adverts.timeout(at(9500))[..], [WatchEvent::TimedOut { .. }]));
+}
