@@ -352,7 +352,9 @@ impl Node {
             status::routes::routes(self.status.clone()),
             supervision::routes(self.supervisor.clone()),
             switchover::routes::routes(self.switchover.clone()),
-            upgrade::routes::routes(move |request| upgrade::upgrade(upgrader.clone(), request)),
+            upgrade::routes::routes(node.events.clone(), move |request| {
+                upgrade::upgrade(upgrader.clone(), request)
+            }),
             why::routes::routes(self.status.clone()),
         ])
     }

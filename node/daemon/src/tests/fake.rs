@@ -695,7 +695,7 @@ pub(crate) fn router(node: Shared) -> Router {
         machines::routes::routes(Arc::clone(&node), Arc::clone(&node)),
         servers::routes::routes(Arc::clone(&node)),
         switchover::routes::routes(Arc::clone(&node)),
-        upgrade::routes::routes(move |request| ready(node.upgrade(request))),
+        upgrade::routes::routes(EventLog::default(), move |request| ready(node.upgrade(request))),
     ])
 }
 

@@ -95,3 +95,12 @@ fn a_new_process_calls_a_server_with_cookies_idle_only_after_keep_alive() {
     assert_unknown(&user);
     assert!(wait(&user, "20s").ok());
 }
+
+#[test]
+fn an_upgrade_is_in_the_history_of_commands() {
+    let mut user = User::ordinary();
+    user.serve(&site(&user, &[server("blue")], ""));
+    run(&user, "upgrade");
+    let events = user.cygnet("events --cluster --kind command");
+    assert!(events.out.contains("cygnet upgrade: started"), "{events:?}");
+}

@@ -101,12 +101,28 @@ fn write_event(
     failed: Option<&NotDone>,
     caller: Option<&Caller>,
 ) {
-    let AuditedCommand(command_line, author, comment) = recorded;
-    let (severity, outcome) = match failed {
+    let outcome = match failed {
         None => (Severity::Info, "done".to_owned()),
         Some(NotDone(ErrorCode::TimedOut, error)) => (Severity::Warning, format!("undecided: {error}")),
         Some(NotDone(_, error)) => (Severity::Info, format!("not done: {error}")),
     };
+    write_outcome(events, recorded, outcome, caller);
+}
+
+/// Records that a command begins whose result comes too late for the history, because this process then has no log.
+pub(crate) fn record_start(events: &EventLog, command: &impl Command, caller: Option<&Caller>) {
+    if let AuditEntry { command_line: Some(line), author, comment } = command.audit() {
+        let recorded = AuditedCommand(line, author.to_owned(), comment.to_owned());
+        write_outcome(events, &recorded, (Severity::Info, "started".to_owned()), caller);
+    }
+}
+
+fn write_outcome(
+    events: &EventLog,
+    AuditedCommand(command_line, author, comment): &AuditedCommand,
+    (severity, outcome): (Severity, String),
+    caller: Option<&Caller>,
+) {
     let user = caller.map_or_else(|| "an unknown user".to_owned(), ToString::to_string);
     let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
     let (what, why) = (format!("cygnet {command_line}: {outcome}"), format!("by {author} ({user}){comment}"));

@@ -4,7 +4,9 @@ use axum::Router;
 use axum::extract::connect_info::ConnectInfo;
 use axum::routing::post;
 use cygnet_config::shortened;
+use cygnet_ha::events::EventLog;
 
+use crate::base::api::audit::record_start;
 use crate::base::api::handler::detached;
 use crate::base::api::roles::{ConnectedCaller, Role};
 use crate::base::api::types::{ApiError, ErrorCode};
@@ -12,13 +14,14 @@ use crate::base::api::{ApiResult, AuditEntry, Body, Command, command};
 use crate::types::upgrade::{Upgrade, Upgraded};
 
 /// `upgrade` carries a request out. It runs as a task, so that it continues if the caller disconnects.
-pub fn routes<F>(upgrade: impl Fn(Upgrade) -> F + Clone + Send + Sync + 'static) -> Router
+pub fn routes<F>(events: EventLog, upgrade: impl Fn(Upgrade) -> F + Clone + Send + Sync + 'static) -> Router
 where
     F: Future<Output = ApiResult<Upgraded>> + Send + 'static,
 {
     let handler = move |ConnectInfo(caller): ConnectInfo<ConnectedCaller>, request: Body<Upgrade>| {
         command(request, async move |request: Upgrade| {
             check_binary(&request, caller.role)?;
+            record_start(&events, &request, caller.caller.as_ref());
             detached(upgrade(request)).await
         })
     };
