@@ -17,6 +17,9 @@ use crate::proxy::io::splice::{FilledPipe, PipePool};
 /// The most that is read at a time, and so the memory of a slow receiver.
 const BLOCK: usize = 64 * 1024;
 
+/// The same while all pipes are in use, and so many transfers may be waiting.
+const CROWDED_BLOCK: usize = 16 * 1024;
+
 /// A shorter rest is copied, which costs less than the detour through another thread.
 const SPLICE_MIN: u64 = 2 * BLOCK as u64;
 
@@ -34,8 +37,8 @@ pub(crate) enum Spliced {
     Filled(FilledPipe),
     /// The exchange will be woken.
     Waiting,
-    /// The next part has to be read.
-    Unavailable,
+    /// The next part has to be read, with this limit.
+    Unavailable(usize),
 }
 
 impl Reader {
@@ -96,15 +99,12 @@ impl Reader {
         }
         let length = self.rest.end - self.rest.start;
         let is_worthwhile = length >= SPLICE_MIN || self.splicer.has_slow_receiver();
-        if is_worthwhile
-            && !self.is_waiting()
-            && !self.splicer.has_failed
-            && let Some(pipe) = pipes.acquire()
-        {
+        if is_worthwhile && !self.is_waiting() && !self.splicer.has_failed {
+            let Some(pipe) = pipes.acquire() else { return Spliced::Unavailable(CROWDED_BLOCK) };
             let part = (Arc::clone(&self.open), self.rest.start, length.try_into().unwrap_or(usize::MAX));
             self.splicer.start(pipe, part, &self.directory, exchange, disk);
         }
-        if self.splicer.is_waiting() { Spliced::Waiting } else { Spliced::Unavailable }
+        if self.splicer.is_waiting() { Spliced::Waiting } else { Spliced::Unavailable(BLOCK) }
     }
 
     /// Advances by the bytes of the last pipe that were sent, and returns their number.

@@ -207,7 +207,7 @@ fn send_block(
 ) -> Result<Step, Failure> {
     tx.count_spliced(reader.take_sent(), local);
     if !reader.is_done() {
-        let (limit, was_waiting) = (sink.capacity(), reader.is_waiting());
+        let (mut limit, was_waiting) = (sink.capacity(), reader.is_waiting());
         if limit == 0 {
             return Ok(Step::Yield(Progress::Pending));
         }
@@ -218,7 +218,7 @@ fn send_block(
                     return Ok(Step::Yield(Progress::Again));
                 }
                 Spliced::Waiting => return wait_for_disk(was_waiting, tx, local),
-                Spliced::Unavailable => {}
+                Spliced::Unavailable(most) => limit = limit.min(most),
             }
         }
         match reader.read(limit, &mut buffers.plain, tx.key, &mut local.disk).map_err(Failure::File)? {
