@@ -179,8 +179,8 @@ fn closed_udp_ports_are_notes_on_both_nodes_and_move_no_address() -> Result<()> 
 
         firewall("lb1", "input", "udp dport 443 drop")?;
         wait_for(lb2, &["OK  active=lb2", "HTTP/3: lb1 drops"])?;
-        let warnings = &lb2.json(&["switchover", "--dry-run"])?["warnings"];
-        ensure!(warnings.to_string().contains("browsers use TCP"), "{warnings}");
+        let planned = String::from_utf8(lb2.command(&["switchover", "--dry-run", "-o", "json"])?.stdout)?;
+        ensure!(planned.contains("browsers use TCP"), "{planned}");
         firewall("lb2", "input", "udp dport 443 drop")?;
         wait_for(lb1, &["OK  active=lb2", "HTTP/3: lb2 drops"])?;
         Ok(())
