@@ -261,6 +261,10 @@ impl Connection {
                 self.quic.handle_event(event);
                 self.has_signature |= HAS_VERIFIED.take();
             }
+            // A reset of the packets in flight may follow, and would replace the reason of the close.
+            if self.quic.is_closed() {
+                break;
+            }
         }
         self.quic.handle_timeout(Instant::now());
         while let Some(event) = self.quic.poll_endpoint_events() {
