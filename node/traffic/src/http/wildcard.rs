@@ -16,13 +16,19 @@ fn matches_by(pattern: &str, text: &[u8], is_same: impl Fn(u8, u8) -> bool) -> b
         let found = text.get(at..at + part.len());
         found.is_some_and(|found| part.iter().zip(found).all(|(wanted, byte)| is_same(*wanted, *byte)))
     };
-    let mut parts = pattern.as_bytes().split(|byte| *byte == b'*');
-    let first = parts.next().unwrap_or_default();
-    if !is_at(first, 0) {
-        return false;
-    }
-    let mut at = first.len();
-    let Some(last) = parts.next_back() else { return at == text.len() };
+    // Most names differ in their first byte, so the pattern is not searched for a star before that is known.
+    let (mut rest, mut at) = (pattern.as_bytes(), 0);
+    let rest = loop {
+        match rest {
+            [] => return at == text.len(),
+            [b'*', after @ ..] => break after,
+            [wanted, after @ ..] if text.get(at).is_some_and(|byte| is_same(*wanted, *byte)) => rest = after,
+            _ => return false,
+        }
+        at += 1;
+    };
+    let mut parts = rest.split(|byte| *byte == b'*');
+    let last = parts.next_back().unwrap_or_default();
     for part in parts {
         let Some(start) = (at..=text.len()).find(|start| is_at(part, *start)) else { return false };
         at = start + part.len();

@@ -84,9 +84,11 @@ impl<T> Authenticator<T> {
         }
         of_site.expand(variables, values);
         of_site.apply(values, 0, head);
-        let is_secret = |name: &[u8]| is_any(&SECRETS, name) && of_site.fixes(name);
-        lines::remove(head, |name| !is_passed(name) || own.filters(name) || is_secret(name));
-        lines::remove(head, |name| may_be_secret(name) && of_site.writes_text(name));
+        let is_secret = |name: &[u8]| of_site.fixes(name) && is_any(&SECRETS, name);
+        let is_doubtful = |name: &[u8]| of_site.writes_text(name) && may_be_secret(name);
+        lines::remove(head, |name| {
+            !is_passed(name) || own.filters(name) || is_secret(name) || is_doubtful(name)
+        });
         for field in fields(request.fields) {
             let is_own_secret = is_secret(field.name)
                 && is_passed(field.name)
