@@ -4,10 +4,26 @@ use std::ops::Range;
 
 use super::section::{elements, trim};
 
+/// The positions at which lines begin.
+fn starts(head: &[u8]) -> impl DoubleEndedIterator<Item = usize> {
+    std::iter::once(0).chain(memchr::memchr_iter(b'\n', head).map(|end| end + 1))
+}
+
+/// Whether a line begins with one of these texts, in any case.
+pub(super) fn any_begins_with(head: &[u8], prefixes: &[&str]) -> bool {
+    starts(head).any(|start| {
+        let is_prefix = |prefix: &&str| {
+            head[start..]
+                .get(..prefix.len())
+                .is_some_and(|found| found.eq_ignore_ascii_case(prefix.as_bytes()))
+        };
+        prefixes.iter().any(is_prefix)
+    })
+}
+
 /// The values of the lines with this name.
 pub(super) fn values<'a>(head: &'a [u8], name: &[u8]) -> impl DoubleEndedIterator<Item = &'a [u8]> {
-    let starts = std::iter::once(0).chain(memchr::memchr_iter(b'\n', head).map(|end| end + 1));
-    starts.filter_map(move |start| {
+    starts(head).filter_map(move |start| {
         let (found, rest) = head[start..].split_at_checked(name.len())?;
         let rest = rest.strip_prefix(b":").filter(|_| found.eq_ignore_ascii_case(name))?;
         Some(trim(&rest[..memchr::memchr2(b'\r', b'\n', rest).unwrap_or(rest.len())]))

@@ -79,6 +79,10 @@ impl Representation {
     /// Follows the order of RFC 9110 section 13.2.2. Only an equal date counts as unmodified, because a rollback
     /// restores an older file.
     fn select(&self, head: &[u8], tag: &[u8]) -> Selected {
+        let whole = Selected { status: 200, bytes: 0..self.length };
+        if !lines::any_begins_with(head, &["if-", "range:"]) {
+            return whole;
+        }
         let modified = date(self.modified);
         let date_in = |name| lines::value(head, name).and_then(parse_date);
         let lists_tag = |name: &[u8], allows_weak: bool| {
@@ -103,7 +107,7 @@ impl Representation {
             head.starts_with(b"GET ") && self.length > 0 && lines::value(head, "if-range").is_none_or(is_same)
         });
         match range.and_then(|range| parse_range(range, self.length)) {
-            None => Selected { status: 200, bytes: 0..self.length },
+            None => whole,
             Some(bytes) if bytes.is_empty() => Selected { status: 416, bytes: 0..0 },
             Some(bytes) => Selected { status: 206, bytes },
         }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
+use super::directory::OpenDirectory;
 use crate::http2::Wakeups;
 use crate::proxy::io::reactor::{Token, Waker};
 use crate::proxy::io::slots::Key;
@@ -26,7 +27,8 @@ const BATCH_MAX: usize = 32;
 /// The threads of one worker, without those that are blocked.
 const THREADS_MAX: usize = 4;
 
-type Job = Box<dyn FnOnce() + Send>;
+/// Gets its directory, if an earlier job of its batch has opened it.
+type Job = Box<dyn FnOnce(&mut Option<OpenDirectory>) + Send>;
 
 pub(crate) struct Disk {
     /// The directories that have jobs, waiting or running.
@@ -93,13 +95,24 @@ impl Disk {
         exchange: Key,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Task<T> {
+        self.run_in(directory, exchange, |_| job())
+    }
+
+    /// Like [`Self::run`], for a job that opens the directory and leaves it to the next ones. They are all older than the
+    /// start of their batch, so none misses a link that was switched before its request.
+    pub(crate) fn run_in<T: Send + 'static>(
+        &mut self,
+        directory: &Arc<Path>,
+        exchange: Key,
+        job: impl FnOnce(&mut Option<OpenDirectory>) -> T + Send + 'static,
+    ) -> Task<T> {
         let slot = Arc::new(Slot { result: Mutex::new(None), is_cancelled: AtomicBool::new(false) });
         let task = Task(Arc::clone(&slot));
-        let job = move || {
+        let job = move |opened: &mut Option<OpenDirectory>| {
             if slot.is_cancelled.load(Ordering::Relaxed) {
                 return;
             }
-            let result = job();
+            let result = job(opened);
             if let Ok(mut slot) = slot.result.lock() {
                 *slot = Some(result);
             }
@@ -116,7 +129,7 @@ impl Disk {
 
     /// Drops a value that holds a file, after the directory's earlier jobs.
     pub(crate) fn discard(&mut self, directory: &Arc<Path>, value: impl Send + 'static) {
-        self.push(directory, Box::new(move || drop(value)), None);
+        self.push(directory, Box::new(move |_| drop(value)), None);
     }
 
     fn push(&mut self, directory: &Arc<Path>, job: Job, exchange: Option<Key>) {
@@ -190,7 +203,9 @@ impl Thread {
         let thread = Self { batches, is_done: Arc::clone(&is_done) };
         let run = move || {
             for batch in received {
-                batch.into_iter().for_each(|job| job());
+                let mut opened = None;
+                batch.into_iter().for_each(|job| job(&mut opened));
+                drop(opened);
                 is_done.store(true, Ordering::Release);
                 worker.wake();
             }

@@ -10,18 +10,17 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
 use bytes::Bytes;
-use rustix::fs::{Mode, OFlags, fstat, open, openat};
+use rustix::fs::{AtFlags, Mode, OFlags, openat, statat};
 use rustix::io::Errno;
 
 use crate::http::files::{Candidate, PRECOMPRESSED, Representation, Role, Wanted, media_types};
-use crate::proxy::disk::DirectoryId;
+use crate::proxy::disk::{DirectoryId, OpenDirectory};
 
 /// A file of up to this size is read and closed at once.
 const SMALL_MAX: u64 = 32 * 1024;
 
-const DIRECTORY: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 /// Without `NONBLOCK`, opening a named pipe would wait for a writer.
-const READ: OFlags = OFlags::NONBLOCK.union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
+const READ: OFlags = OFlags::NONBLOCK.union(OFlags::NOCTTY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 
 pub(super) struct Found {
     pub(super) representation: Representation,
@@ -42,15 +41,19 @@ pub(super) enum Failure {
     File(io::Error),
 }
 
-/// The root is resolved for each request, so that a deployment can switch a link to it. That link must not reveal the
-/// keys in `state_dir`.
+/// The root is resolved unless it is `opened` already, so that a deployment can switch a link to it. That link must not
+/// reveal the keys in `state_dir`.
 pub(super) fn find(
     root: &Path,
+    opened: &mut Option<OpenDirectory>,
     wanted: &Wanted,
     state_dir: Option<DirectoryId>,
 ) -> Result<Option<Found>, Failure> {
-    let fd = open(root, DIRECTORY, Mode::empty()).map_err(|error| Failure::Root(error.into()))?;
-    Root { path: root, fd, link_targets: &wanted.directory.link_targets, state_dir }
+    let directory = match opened {
+        Some(directory) => directory,
+        None => opened.insert(OpenDirectory::at(root).map_err(|error| Failure::Root(error.into()))?),
+    };
+    Root { path: root, directory, link_targets: &wanted.directory.link_targets, state_dir }
         .find(wanted)
         .map_err(Failure::File)
 }
@@ -60,11 +63,13 @@ struct Opened {
     metadata: Metadata,
     /// The path without links, if it had any: relative within the root, and otherwise absolute.
     resolved: Option<PathBuf>,
+    /// The subdirectory of the root that has the file, if its path had no links.
+    parent: Option<OpenDirectory>,
 }
 
 struct Root<'a> {
     path: &'a Path,
-    fd: OwnedFd,
+    directory: &'a OpenDirectory,
     link_targets: &'a [PathBuf],
     state_dir: Option<DirectoryId>,
 }
@@ -81,7 +86,7 @@ impl Root<'_> {
 
     /// Opens a file in the best coding that the client accepts.
     fn load(&self, Candidate { path, role }: &Candidate, wanted: &Wanted) -> io::Result<Option<Found>> {
-        let Some(Opened { mut file, mut metadata, resolved }) = self.open_regular(path)? else {
+        let Some(Opened { mut file, mut metadata, resolved, parent }) = self.open_regular(path)? else {
             return Ok(None);
         };
         let mut representation = Representation {
@@ -101,8 +106,12 @@ impl Root<'_> {
             }
         }
         for (coding, is_accepted) in PRECOMPRESSED.into_iter().zip(wanted.accepts) {
+            let sibling = path.with_added_extension(coding.extension);
+            if resolved.is_none() && lacks(parent.as_ref().unwrap_or(self.directory), &sibling) {
+                continue;
+            }
             // An older sibling has the content from before an edit.
-            if let Ok(Some(sibling)) = self.open_regular(&path.with_added_extension(coding.extension))
+            if let Ok(Some(sibling)) = self.open_regular(&sibling)
                 && sibling.metadata.mtime() >= metadata.mtime()
             {
                 representation.has_variants = true;
@@ -128,11 +137,13 @@ impl Root<'_> {
 
     /// `None` unless the path leads to a regular file.
     fn open_regular(&self, path: &Path) -> io::Result<Option<Opened>> {
-        let opened = match self.open_without_links(&self.fd, path) {
-            Err(Errno::LOOP | Errno::NOTDIR) => self.open_resolved(path).map(|(fd, real)| (fd, Some(real))),
-            opened => opened.map(|fd| (fd, None)),
+        let opened = match self.open_without_links(self.directory, path) {
+            Err(Errno::LOOP | Errno::NOTDIR) => {
+                self.open_resolved(path).map(|(fd, real)| (fd, None, Some(real)))
+            }
+            opened => opened.map(|(fd, parent)| (fd, parent, None)),
         };
-        let (fd, resolved) = match opened {
+        let (fd, parent, resolved) = match opened {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG | Errno::NXIO) => {
                 return Ok(None);
             }
@@ -144,7 +155,7 @@ impl Root<'_> {
         };
         let file = File::from(fd);
         let metadata = file.metadata()?;
-        Ok(metadata.is_file().then_some(Opened { file, metadata, resolved }))
+        Ok(metadata.is_file().then_some(Opened { file, metadata, resolved, parent }))
     }
 
     /// The resolved path is opened without links too, in case one has changed meanwhile.
@@ -155,31 +166,43 @@ impl Root<'_> {
         let root = resolve(self.path)?;
         let file = resolve(&root.join(path))?;
         if let Ok(below) = file.strip_prefix(&root) {
-            return Ok((self.open_without_links(&self.fd, below)?, below.to_owned()));
+            return Ok((self.open_without_links(self.directory, below)?.0, below.to_owned()));
         }
         for target in self.link_targets.iter().filter_map(|target| fs::canonicalize(target).ok()) {
             if let Ok(below) = file.strip_prefix(&target) {
-                let directory = open(&target, DIRECTORY, Mode::empty())?;
-                return Ok((self.open_without_links(&directory, below)?, file));
+                return Ok((self.open_without_links(&OpenDirectory::at(&target)?, below)?.0, file));
             }
         }
         Err(Errno::XDEV)
     }
 
-    fn open_without_links(&self, directory: &OwnedFd, path: &Path) -> Result<OwnedFd, Errno> {
+    /// Returns the file, and its parent unless that is `directory`.
+    fn open_without_links(
+        &self,
+        directory: &OpenDirectory,
+        path: &Path,
+    ) -> Result<(OwnedFd, Option<OpenDirectory>), Errno> {
         let (mut opened, mut names) = (None, path.components().peekable());
-        while let Some(name) = names.next() {
-            let Component::Normal(name) = name else { return Err(Errno::NOENT) };
-            let flags = if names.peek().is_some() { DIRECTORY } else { READ };
+        while let Some(Component::Normal(name)) = names.next() {
             let parent = opened.as_ref().unwrap_or(directory);
-            let child = openat(parent, name, flags | OFlags::NOFOLLOW, Mode::empty())?;
-            if flags == READ && self.state_dir == Some(DirectoryId::of(&fstat(parent)?)) {
-                return Err(Errno::NOENT);
+            if names.peek().is_some() {
+                opened = Some(parent.child(name)?);
+                continue;
             }
-            opened = Some(child);
+            let file = openat(&parent.fd, name, READ, Mode::empty())?;
+            if self.state_dir == Some(parent.id()?) {
+                break;
+            }
+            return Ok((file, opened));
         }
-        opened.ok_or(Errno::NOENT)
+        Err(Errno::NOENT)
     }
+}
+
+/// Whether `parent` has no entry with the last name of `path`. That saves a walk from the root.
+fn lacks(parent: &OpenDirectory, path: &Path) -> bool {
+    let status = |name| statat(&parent.fd, name, AtFlags::SYMLINK_NOFOLLOW);
+    path.file_name().is_some_and(|name| matches!(status(name), Err(Errno::NOENT)))
 }
 
 /// Reads all of a small file, or as much of a large one.

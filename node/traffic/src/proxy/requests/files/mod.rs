@@ -52,7 +52,9 @@ impl Serving {
         if local.disk.admits(&root, local.now) {
             let (path, state_dir) = (Arc::clone(&root), local.worker.state_dir);
             state = State::Opening(
-                local.disk.run(&root, tx.key, move || lookup::find(&path, &wanted, state_dir)),
+                local
+                    .disk
+                    .run_in(&root, tx.key, move |opened| lookup::find(&path, opened, &wanted, state_dir)),
             );
             tx.set_timeout(Some(STALL_TIMEOUT), local);
         }
@@ -242,7 +244,7 @@ fn wait_for_disk(was_waiting: bool, tx: &mut Transaction, local: &mut WorkerLoca
 
 /// Whether a request would get a file. Blocks on the disk.
 pub(crate) fn find_file(root: &Path, wanted: &Wanted) -> io::Result<bool> {
-    match lookup::find(root, wanted, None) {
+    match lookup::find(root, &mut None, wanted, None) {
         Ok(found) => Ok(found.is_some()),
         Err(Failure::Root(error) | Failure::File(error)) => Err(error),
     }

@@ -41,7 +41,7 @@ fn tree() -> tempfile::TempDir {
 
 fn content(top: &tempfile::TempDir, path: &str) -> Option<String> {
     let wanted = Directory::of(&Rule::default()).wanted(path.as_bytes(), b"Accept-Encoding: gzip\r\n");
-    let found = match find(&top.path().join("root"), &wanted, None) {
+    let found = match find(&top.path().join("root"), &mut None, &wanted, None) {
         Err(Failure::File(error)) if error.to_string().starts_with("a link leaves the directory") => None,
         found => found.unwrap_or_else(|_| panic!("{path} fails")),
     };
@@ -91,8 +91,9 @@ fn no_root_reveals_the_state_directory() {
     let state_dir = DirectoryId::at(&top.path().join("root2")).ok();
     let directory = Directory::of(&Rule { link_targets: vec![top.path().join("root2")], ..Rule::default() });
     for (root, path) in [("root", "/twin/f"), ("root/twin", "/f"), ("root/up", "/root2/f")] {
-        let find =
-            |state_dir| find(&top.path().join(root), &directory.wanted(path.as_bytes(), b""), state_dir);
+        let find = |state_dir| {
+            find(&top.path().join(root), &mut None, &directory.wanted(path.as_bytes(), b""), state_dir)
+        };
         assert!(matches!([find(None), find(state_dir)], [Ok(Some(_)), Ok(None)]), "{root}");
     }
 }
@@ -105,7 +106,28 @@ fn a_link_may_lead_into_a_permitted_directory_but_not_through_it() {
     let link_targets = vec![top.path().join("missing"), top.path().join("current")];
     let directory = Directory::of(&Rule { link_targets, ..Rule::default() });
     for (path, expected) in [("/twin/f", true), ("/twin/out", false), ("/out", false), ("/up/f", false)] {
-        let found = find(&top.path().join("root"), &directory.wanted(path.as_bytes(), b""), None);
+        let found = find(&top.path().join("root"), &mut None, &directory.wanted(path.as_bytes(), b""), None);
         assert_eq!(matches!(found, Ok(Some(_))), expected, "{path}");
+    }
+}
+
+#[test]
+fn a_precompressed_sibling_is_found_beside_the_name_in_the_request() {
+    let top = tree();
+    let at = |path: &str| top.path().join("root").join(path);
+    fs::write(at("d/f.gz"), "compressed").unwrap();
+    fs::write(at("own.gz"), "beside the link").unwrap();
+    symlink("f.gz", at("d/index.html.gz")).unwrap();
+    symlink("../f", at("e/g")).unwrap();
+    fs::write(at("e/g.gz"), "beside the link").unwrap();
+    for (path, expected) in [
+        ("/d/f", "compressed"),
+        ("/in/f", "compressed"),
+        ("/d/", "compressed"),
+        ("/own", "beside the link"),
+        ("/e/g", "beside the link"),
+        ("/f", "public"),
+    ] {
+        assert_eq!(content(&top, path).as_deref(), Some(expected), "{path}");
     }
 }
