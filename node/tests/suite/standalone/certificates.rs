@@ -80,6 +80,36 @@ fn an_upgrade_keeps_the_broken_certificates_of_a_directory_and_warns_if_they_are
 }
 
 #[test]
+fn a_large_start_serves_first_and_never_hides_a_certificate_that_is_not_verified() {
+    let mut user = User::ordinary();
+    let (listen, server) = (user.listen, server("one"));
+    issue(&user, "good", "*.good", "first");
+    let for_clients = user.run(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 99 -keyout bad.key -out bad.crt \
+         -subj /CN=bad -addext subjectAltName=DNS:bad.test -addext extendedKeyUsage=clientAuth",
+    );
+    assert!(for_clients.ok(), "{for_clients:?}");
+    let site = |name: &str, file: &str| {
+        format!(
+            "[[site]]\nnames = ['{name}.test']\nlisten = ['{listen}']\nservers = ['{server}']\n\
+             tls = {{ certificate = '{file}.crt', key = '{file}.key' }}\n"
+        )
+    };
+    let good = (0..300).map(|number| site(&format!("s{number}.good"), "good"));
+    user.serve(&good.chain([site("bad", "bad"), site("lost", "missing")]).collect::<String>());
+    until("the verification", || {
+        let status = user.cygnet("status --json").out;
+        let is_reported = status.contains("does not verify as the certificate of a TLS server");
+        assert!(is_reported || status.contains("not verified yet"), "{status}");
+        is_reported && !status.contains("not verified yet")
+    });
+    let status = user.cygnet("status").out;
+    assert!(status.contains("missing.crt") && user.log().contains("missing.crt"), "{status}\n{}", user.log());
+    let shown = user.run(&format!("openssl s_client -connect {listen} -servername s7.good.test </dev/null"));
+    assert!(shown.out.contains("good-first"), "{shown:?}");
+}
+
+#[test]
 fn a_restart_keeps_a_local_certificate() {
     let mut user = User::ordinary();
     let site = user.site(server("one")).replace("tls = false", "tls = true");

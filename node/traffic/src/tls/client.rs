@@ -17,13 +17,14 @@ use super::client_hello::is_host_name;
 use super::credentials::{Credentials, Paths, valid_now};
 use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
-use super::flaws::{Review, verify};
+use super::flaws::Review;
 use super::needed::needed;
 use super::replacement::Accepted;
 use super::rules::{harden, install};
 use super::server::Reload;
 use super::stamp::{Reported, Stamp};
 use super::trust::{Peers, Trust};
+use super::verification::LazyVerification;
 use crate::file_digests::FileDigests;
 
 /// Authorities, own certificate and settings of connections to a server. Cheap to clone: all clones share one
@@ -255,7 +256,7 @@ impl Loaded {
         if let Some((path, own)) = connect.certificate.as_ref().zip(credentials.as_ref()) {
             install(&mut context, own).map_err(|stack| ContextError::refused(path, &stack))?;
             let chain = needed(&own.certificate, own.chain.iter().map(|member| &**member).collect())?;
-            defect = verify(own, &chain, X509PurposeId::SSL_CLIENT)?;
+            defect = LazyVerification::new(own, &chain, X509PurposeId::SSL_CLIENT).run()?;
             lifetime = Some(Lifetime::of(&own.certificate, chain)?);
         }
         Ok(Self { context: context.build(), credentials, lifetime, defect, trust, stamp, accepted })

@@ -7,15 +7,13 @@ use std::path::Path;
 
 use cygnet_ha::names::FirstNames;
 use openssl::error::ErrorStack;
-use openssl::stack::Stack;
-use openssl::x509::store::X509StoreBuilder;
-use openssl::x509::verify::X509VerifyFlags;
-use openssl::x509::{X509PurposeId, X509Ref, X509StoreContext};
+use openssl::x509::{X509PurposeId, X509Ref};
 use serde::{Deserialize, Serialize};
 
 use super::credentials::{Credentials, is_root};
 use super::expiry::Lifetime;
 use super::needed::needed;
+use super::verification::LazyVerification;
 
 /// The start of the DER of the policies 2.23.140.1.2.N, by which the CA/Browser Forum marks public server certificates.
 const PUBLIC_POLICY: &[u8] = &[0x06, 0x06, 0x67, 0x81, 0x0c, 0x01, 0x02];
@@ -108,7 +106,6 @@ impl Cause {
 }
 
 /// The properties of a certificate that clients check.
-#[derive(Debug)]
 pub(super) struct Assessment {
     /// The names for which it is valid, in lower case.
     pub(super) names: Vec<String>,
@@ -116,7 +113,8 @@ pub(super) struct Assessment {
     pub(super) lifetime: Lifetime,
     /// From when the whole chain is valid.
     begins: i64,
-    /// What is wrong at any time, and for any name.
+    chain: LazyVerification,
+    /// What else is wrong at any time, and for any name.
     defect: Option<Cause>,
     has_only_common_name: bool,
     /// The RSA certificate in the same file.
@@ -141,15 +139,13 @@ impl Assessment {
         let lacks_issuer = credentials.issuer.is_none()
             && !is_root(&credentials.certificate)
             && (is_public || credentials.has_others);
-        let defect = verify(credentials, &chain, X509PurposeId::SSL_SERVER)?
-            .map(Cause::Invalid)
-            .or(is_staging.then_some(Cause::Staging))
-            .or(trial)
-            .or(lacks_issuer.then_some(Cause::IssuerMissing));
+        let defect =
+            is_staging.then_some(Cause::Staging).or(trial).or(lacks_issuer.then_some(Cause::IssuerMissing));
         Ok(Self {
             names: credentials.names().iter().map(|name| name.to_ascii_lowercase()).collect(),
             lifetime: Lifetime::of(certificate, chain.iter().copied())?,
             begins,
+            chain: LazyVerification::new(credentials, &chain, X509PurposeId::SSL_SERVER),
             defect,
             has_only_common_name: certificate.subject_alt_names().is_none(),
             rsa: None,
@@ -161,13 +157,17 @@ impl Assessment {
         match name {
             Some(name) if !covers(&self.names, name) => Some(Cause::OtherNames),
             Some(name) if self.needs_top_level_wildcard(name) && now <= self.lifetime.ends => {
-                self.defect.or(Some(Cause::TopLevelWildcard))
+                self.defect().or(Some(Cause::TopLevelWildcard))
             }
             _ if now > self.lifetime.ends => Some(Cause::Expired),
             _ if now < self.begins => Some(Cause::NotYetValid),
-            Some(_) if self.has_only_common_name => self.defect.or(Some(Cause::OnlyCommonName)),
-            _ => self.defect.or_else(|| self.rsa.as_ref()?.cause(name, now).map(|_| Cause::RsaFlawed)),
+            Some(_) if self.has_only_common_name => self.defect().or(Some(Cause::OnlyCommonName)),
+            _ => self.defect().or_else(|| self.rsa.as_ref()?.cause(name, now).map(|_| Cause::RsaFlawed)),
         }
+    }
+
+    fn defect(&self) -> Option<Cause> {
+        self.chain.failure().map(Cause::Invalid).or(self.defect)
     }
 
     /// Whether a name that the certificate covers depends on a wildcard such as `*.lan`, which OpenSSL and curl ignore.
@@ -237,43 +237,6 @@ impl Assessment {
         };
         Flaw { kind, file, names, what, remedy: remedy.to_owned() }
     }
-}
-
-/// Why a peer that trusts the top of the `chain` refuses the certificate for this purpose, apart from names and dates.
-pub(super) fn verify(
-    credentials: &Credentials,
-    chain: &[&X509Ref],
-    purpose: X509PurposeId,
-) -> Result<Option<&'static str>, ErrorStack> {
-    let certificate: &X509Ref = &credentials.certificate;
-    let anchor = chain.last().copied().or(credentials.issuer.as_deref()).unwrap_or(certificate);
-    let mut input = purpose.as_raw().to_be_bytes().to_vec();
-    for member in [certificate, anchor].iter().chain(chain) {
-        input.extend(member.to_der()?);
-    }
-    super::parsed::verdict(&input, || verify_with(anchor, certificate, chain, purpose))
-}
-
-fn verify_with(
-    anchor: &X509Ref,
-    certificate: &X509Ref,
-    chain: &[&X509Ref],
-    purpose: X509PurposeId,
-) -> Result<Option<&'static str>, ErrorStack> {
-    let mut store = X509StoreBuilder::new()?;
-    store.add_cert(anchor.to_owned())?;
-    store.set_flags(X509VerifyFlags::PARTIAL_CHAIN | X509VerifyFlags::NO_CHECK_TIME)?;
-    store.set_purpose(purpose)?;
-    let mut others = Stack::new()?;
-    for member in chain {
-        others.push((*member).to_owned())?;
-    }
-    let reason = X509StoreContext::new()?.init(&store.build(), certificate, &others, |context| {
-        Ok((!context.verify_cert()?).then(|| context.error().error_string()))
-    });
-    // A wrong signature leaves errors in the thread's queue, where the next failure would find them.
-    drop(ErrorStack::get());
-    reason
 }
 
 /// Whether a certificate for `names` is valid for `wanted`, which is in lower case. A wildcard needs the same wildcard.

@@ -45,6 +45,7 @@ mod tickets;
 mod trial;
 mod trust;
 mod typed_key;
+mod verification;
 mod wire;
 
 pub use cygnet_netlink::tls::ssl::{TICKET_KEY_LEN, TICKET_KEYS_MAX, TicketKey, TicketKeys};

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use cygnet_config::model::{Certificate, ClusterConfig, NodeConfig, Service};
 use cygnet_config::shared_files::with_copies;
+use cygnet_config::size::SMALL_SERVICES_MAX;
 use cygnet_config::{CLUSTER_FILE, Problem, directory, locate_all};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_ha::state::FileContents;
@@ -86,7 +87,7 @@ pub(crate) fn check_change(
     let mut problems = match guard::roots::leading_to_state(node, running, &checked.cluster) {
         Ok(forbidden) => {
             object(forbidden, text)?;
-            file_problems(node, &checked.cluster, running, kept)
+            file_problems(node, &checked.cluster, running, kept, change.is_start)
         }
         Err(timeout) => vec![timeout],
     };
@@ -115,19 +116,26 @@ fn is_witness(node: &NodeConfig) -> bool {
     node.members.iter().any(|member| member.name == node.name && member.witness)
 }
 
-/// The problems with the files, programs and secrets that `cluster` names and `running` does not.
+/// The problems with the files, programs and secrets that `cluster` names and `running` does not. `only_warns`: they
+/// will not prevent the change.
 pub(crate) fn file_problems(
     node: &NodeConfig,
     cluster: &ClusterConfig,
     running: &ClusterConfig,
     kept: &Arc<KeptCertificates>,
+    only_warns: bool,
 ) -> Vec<Problem> {
-    let new = with_new_files(cluster, running);
+    let mut new = with_new_files(cluster, running);
     await_certificates(&new, kept);
     let mut problems = acme::preflight::problems(node, cluster, running, kept);
+    let shared_trust = check_shared_trust(&new, running);
+    if only_warns && new.services.len() > SMALL_SERVICES_MAX {
+        // The plan loads these certificates and reports their faults too. Clients would wait for both passes.
+        new.services.iter_mut().for_each(|service| service.tls = None);
+    }
     problems.extend(check_files(&new, node.countries.as_deref(), kept));
     problems.extend(check_rule_files(&new, running));
-    problems.extend(check_shared_trust(&new, running));
+    problems.extend(shared_trust);
     problems.extend(passwords::missing(&new, kept));
     problems.extend(hooks::missing(&new));
     problems.extend(health::local::missing_programs(&new));

@@ -24,7 +24,11 @@ pub(crate) fn routes(status: Arc<StatusCollector>) -> Router {
 async fn show(State(collector): State<Arc<StatusCollector>>, public: Option<Extension<Public>>) -> Response {
     collector.cluster_file.refresh().await;
     respond(async {
+        // This precedes the facts, so that a review that ends between the two has its flaws among them.
+        let running = Arc::clone(&collector.node.running.borrow());
+        let pending = collector.expiry.flaws.pending_note(&running);
         let mut status = Status::of(collector.facts_with_counts().await);
+        status.reasons.extend(pending);
         if public.is_none() {
             status.reasons.extend(private_notes(&collector));
         } else {

@@ -237,7 +237,7 @@ impl Reloader {
             // A refused start would leave nothing running, so the stored contents stand in for the files that a reload refuses.
             if is_start && !attached.is_incomplete {
                 let invalid = fallback::keep_working_files(&manager.node, &mut read, |new, stored| {
-                    file_problems(&manager.node.config, new, stored, &manager.kept)
+                    file_problems(&manager.node.config, new, stored, &manager.kept, false)
                 })?;
                 let invalid = invalid.into_iter().map(|(name, why)| (directory.join(name), why));
                 let unreadable = attached.errors.drain(..).map(|(path, error)| (path, error.to_string()));
