@@ -356,6 +356,8 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Sett
     };
     if settled == Settled::Done {
         node.upgrader.state.old.set_complete();
+        // A reload waits for tasks that begin in this phase.
+        node.context.change_phase(Phase::Starting, Phase::Running);
         if let Some(directory) = node.directory() {
             directory.write_pid(std::process::id());
             // The old process could not apply a change during the hand-over. Commands wait until the API opens.
@@ -363,7 +365,6 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Sett
                 let _ = node.reloader.reload(standalone::AUTHOR).await;
             }
         }
-        node.context.change_phase(Phase::Starting, Phase::Running);
         tokio::spawn(Arc::clone(&node.cluster_file).warn_if_different(known_after));
     }
     settled

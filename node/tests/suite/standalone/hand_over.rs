@@ -104,3 +104,14 @@ fn an_upgrade_is_in_the_history_of_commands() {
     let events = user.cygnet("events --cluster --kind command");
     assert!(events.out.contains("cygnet upgrade: started"), "{events:?}");
 }
+
+#[test]
+fn an_upgrade_applies_an_edited_file_as_a_reload_does() {
+    let mut user = User::ordinary();
+    user.serve(&site(&user, &[server("blue")], ""));
+    user.write("site.toml", &site(&user, &[server("green")], ""));
+    run(&user, "upgrade");
+    assert_eq!(user.get().unwrap(), "green");
+    // The console is quiet until the process is in charge, and a reload before that would wait for its timeout.
+    until("the new version is logged", || user.log().contains("configuration v2 runs"));
+}
