@@ -189,6 +189,7 @@ pub(crate) fn facts() -> Facts {
             leader: Some("lb1".into()),
             term: 3,
             stopped: None,
+            upgrading: false,
         },
         insecure: false,
         tickets: None,

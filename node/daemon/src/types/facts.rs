@@ -202,6 +202,9 @@ pub struct QuorumFacts {
     /// Why this node itself no longer takes part: a fault, or its disk.
     #[serde(default)]
     pub stopped: Option<String>,
+    /// Whether that is only because this process hands its log over in an upgrade.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub upgrading: bool,
 }
 
 impl QuorumFacts {

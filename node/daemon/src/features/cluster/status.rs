@@ -29,7 +29,9 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         return found.add(Kind::NoQuorum, CLUSTER, degraded(what, remedy));
     }
     let quorum = &facts.quorum;
-    if let Some(why) = &quorum.stopped {
+    if quorum.upgrading {
+        found.add_line(note(format!("{} is upgrading", facts.node), ""));
+    } else if let Some(why) = &quorum.stopped {
         let what = format!("{} takes no part in the cluster any more: {why}", facts.node);
         found.add(Kind::NoQuorum, CLUSTER, degraded(what, "fix the cause, and restart the node"));
     } else if !quorum.reached {

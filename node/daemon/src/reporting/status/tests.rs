@@ -36,6 +36,16 @@ fn a_node_that_has_left_the_consensus_reports_why_and_does_not_blame_the_others(
 }
 
 #[test]
+fn a_log_that_is_handed_over_in_an_upgrade_is_no_fault() {
+    let (verdict, _, reasons) = judged(|facts| {
+        facts.quorum.reached = false;
+        facts.quorum.stopped = Some("a new process of this node is taking the log over".to_owned());
+        facts.quorum.upgrading = true;
+    });
+    assert_eq!((verdict, reasons), (Verdict::Ok, vec!["lb1 is upgrading".to_owned()]));
+}
+
+#[test]
 fn a_ticket_key_that_cannot_be_rotated_degrades() {
     let key = TicketKeyAge { number: 7, age_ms: 3 * 3_600_000 };
     let tickets = TicketStatus { wanted: true, current: Some(key), ..TicketStatus::default() };
