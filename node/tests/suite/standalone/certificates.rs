@@ -110,6 +110,23 @@ fn a_large_start_serves_first_and_never_hides_a_certificate_that_is_not_verified
 }
 
 #[test]
+fn a_reload_warns_of_a_new_certificate_that_clients_refuse() {
+    let mut user = User::ordinary();
+    let (listen, server) = (user.listen, server("one"));
+    issue(&user, "good", "good", "first");
+    let site = |name: &str| {
+        format!(
+            "[[site]]\nnames = ['{name}.test']\nlisten = ['{listen}']\nservers = ['{server}']\n\
+             tls = {{ certificate = 'good.crt', key = 'good.key' }}\n"
+        )
+    };
+    user.serve(&site("good"));
+    user.write("site.toml", &(site("good") + &site("other")));
+    let reloaded = user.cygnet("reload");
+    assert!(reloaded.ok() && format!("{reloaded:?}").contains("not valid for other.test"), "{reloaded:?}");
+}
+
+#[test]
 fn a_restart_keeps_a_local_certificate() {
     let mut user = User::ordinary();
     let site = user.site(server("one")).replace("tls = false", "tls = true");

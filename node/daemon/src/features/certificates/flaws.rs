@@ -5,7 +5,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cygnet_traffic::tls::{Flaw, FlawKind, Review};
 
-use crate::shared::running::Running;
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::certificates::CertificateFlaw;
 use crate::types::findings::{Reason, note, subject};
@@ -72,13 +71,9 @@ impl FlawMonitor {
         notes
     }
 
-    /// The remark that the certificates of a large configuration, which take seconds, are not judged yet.
-    pub(crate) fn pending_note(&self, running: &Running) -> Option<Reason> {
-        let is_pending = running.size().is_large()
-            && self.checked().version != Some(running.version)
-            && running.cluster.services.iter().any(|service| service.tls.is_some());
-        let what = format!("the certificates of v{} are in use, but not verified yet", running.version);
-        is_pending.then(|| note(what, "look again in a few seconds"))
+    /// The version of the configuration whose certificates were checked last.
+    pub(crate) fn version(&self) -> Option<u64> {
+        self.checked().version
     }
 
     /// The times at which CAs and revocation lists are about to expire, seconds since 1970.

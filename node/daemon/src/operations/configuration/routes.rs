@@ -317,6 +317,18 @@ pub(crate) fn difference<A: ConfigApi>(
     ConfigDiff { changes: diff(&old, new), ..consequences(api, running, new, new_text) }
 }
 
+/// The [`difference`] with the flaws of the new certificates. It reads their keys, so a reader may not cause it.
+pub(crate) fn difference_with_flaws<A: ConfigApi>(
+    api: &A,
+    running: &ConfigVersion,
+    new: &ClusterConfig,
+    new_text: &str,
+) -> ConfigDiff {
+    let mut difference = difference(api, running, new, new_text);
+    difference.warnings.extend(api.certificate_warnings(&parsed(running), new));
+    difference
+}
+
 /// The [`difference`] without its list of changes, which has each field of each new site and server.
 pub(crate) fn consequences<A: ConfigApi>(
     api: &A,
@@ -569,8 +581,7 @@ async fn roll_back<A: ConfigApi>(api: &A, role: Role, request: RollBack) -> ApiR
     let kept_lists = if trial.is_some() { Vec::new() } else { api.keep_newer_lists(&mut config)? };
     let ConfigText { text, file, files } = config;
     let new = check_here(api, &text, &file)?;
-    let mut difference = difference(api, &running, &new, &text);
-    difference.warnings.extend(api.certificate_warnings(&parsed(&running), &new));
+    let mut difference = difference_with_flaws(api, &running, &new, &text);
     if trial.is_some() {
         difference.warnings.extend(restored_lists(&parsed(&running), &new));
     }

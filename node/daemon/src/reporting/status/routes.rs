@@ -25,10 +25,11 @@ async fn show(State(collector): State<Arc<StatusCollector>>, public: Option<Exte
     collector.cluster_file.refresh().await;
     respond(async {
         // This precedes the facts, so that a review that ends between the two has its flaws among them.
-        let running = Arc::clone(&collector.node.running.borrow());
-        let pending = collector.expiry.flaws.pending_note(&running);
+        let verified = collector.expiry.flaws.version();
         let mut status = Status::of(collector.facts_with_counts().await);
-        status.reasons.extend(pending);
+        if verified != Some(status.facts.config.running) {
+            status.reasons.extend(unverified_note(&collector, status.facts.config.running));
+        }
         if public.is_none() {
             status.reasons.extend(private_notes(&collector));
         } else {
@@ -37,6 +38,14 @@ async fn show(State(collector): State<Arc<StatusCollector>>, public: Option<Exte
         Ok(status)
     })
     .await
+}
+
+/// The note for a large configuration, whose certificates take seconds to verify.
+fn unverified_note(collector: &StatusCollector, version: u64) -> Option<Reason> {
+    let running = Arc::clone(&collector.node.running.borrow());
+    let has_tls = running.cluster.services.iter().any(|service| service.tls.is_some());
+    let what = format!("the certificates of v{version} are in use, but not verified yet");
+    (has_tls && running.size().is_large()).then(|| note(what, "look again in a few seconds"))
 }
 
 /// The notes on guards and TLS files. They are not among the facts, because a public page must not show how to get in.

@@ -27,7 +27,9 @@ use crate::features::dns;
 use crate::operations::configuration::ConfigManager;
 use crate::operations::configuration::cluster_file::{self, ClusterFile, Content};
 use crate::operations::configuration::preflight::file_problems;
-use crate::operations::configuration::routes::{ConfigApi as _, admit, consequences, difference, preflight};
+use crate::operations::configuration::routes::{
+    ConfigApi as _, admit, consequences, difference, difference_with_flaws, preflight,
+};
 use crate::operations::configuration::shared_files::{fallback, sources};
 use crate::operations::configuration::source::Source;
 use crate::reporting::page::PortFacts;
@@ -40,7 +42,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of services in the greeting.
 const SERVICES_SHOWN: usize = 40;
 
-/// [`difference`], or only [`consequences`] at the start, which prints no changes.
+/// A kind of [`difference`], or only [`consequences`] at the start, which prints no changes.
 type Compare = fn(&ConfigManager, &ConfigVersion, &ClusterConfig, &str) -> ConfigDiff;
 
 pub(crate) struct Reloader {
@@ -113,7 +115,7 @@ impl Reloader {
         let _reloading = self.reloading.lock().await;
         let (node, content) = (&self.configuration.node, self.read().await);
         let shown = self.file.path().display();
-        let mut committed = self.commit(&content, author, difference).await;
+        let mut committed = self.commit(&content, author, difference_with_flaws).await;
         self.file.set_refused(committed.as_ref().err().map(|refusal| (content, refusal.why())));
         let running = node.running.borrow().version;
         match &mut committed {
