@@ -80,7 +80,7 @@ fn serve(node: &str, number: u8, port: u16) -> Result<()> {
     Ok(())
 }
 
-fn start(cluster: &str, node_lines: &str) -> Result<(Pair, Vec<Cygnet>)> {
+fn start_nodes(cluster: &str, node_lines: &str) -> Result<(Pair, Vec<Cygnet>)> {
     let pair = Pair::build()?;
     for (number, node) in (1..).zip(SERVERS) {
         PROXIED.into_iter().chain(FORWARDED).try_for_each(|port| serve(node, number, port))?;
@@ -89,6 +89,17 @@ fn start(cluster: &str, node_lines: &str) -> Result<(Pair, Vec<Cygnet>)> {
     let nodes = settings.iter().map(Cygnet::start).collect::<Result<Vec<_>>>()?;
     nodes[0].apply(cluster)?;
     wait_until_well(&nodes[0])?;
+    Ok((pair, nodes))
+}
+
+/// Starts a pair in which lb1 is active. Without preemption, either node may win the first election.
+fn start(cluster: &str) -> Result<(Pair, Vec<Cygnet>)> {
+    let (pair, nodes) = start_nodes(cluster, &format!("[vip.inside]\ninterface = \"{BACK}\"\n"))?;
+    if pair.lab.holders(VIP)? != ["lb1"] {
+        nodes[1].json(&["switchover", "--to", "lb1", "--yes"])?;
+        until(LIMIT, "lb1 to hold the address", || Ok((pair.lab.holders(VIP)? == ["lb1"]).then_some(())))?;
+        wait_until_well(&nodes[0])?;
+    }
     Ok((pair, nodes))
 }
 
@@ -181,14 +192,10 @@ fn output(node: &Cygnet, args: &[&str]) -> Result<String> {
     Ok(String::from_utf8(node.command(args)?.stdout)?)
 }
 
-fn inside_lines() -> String {
-    format!("[vip.inside]\ninterface = \"{BACK}\"\n")
-}
-
 #[test]
 fn a_client_keeps_its_server_on_all_ports_whatever_happens_to_the_nodes() -> Result<()> {
     enter::lab(|| {
-        let (pair, mut nodes) = start(&cluster(), &inside_lines())?;
+        let (pair, mut nodes) = start(&cluster())?;
         let servers = all_servers_of_clients()?;
         try_closed_ports()?;
         ensure!(all_servers_of_clients()? == servers, "closed ports have moved clients");
@@ -225,7 +232,7 @@ fn a_client_keeps_its_server_on_all_ports_whatever_happens_to_the_nodes() -> Res
 #[test]
 fn connections_to_data_ports_count_for_their_server_and_end_with_it() -> Result<()> {
     enter::lab(|| {
-        let (_pair, nodes) = start(&cluster(), &inside_lines())?;
+        let (_pair, nodes) = start(&cluster())?;
         let mut session = Session::open(1, Type::STREAM, FORWARDED[1])?;
         let server = format!("10.1.0.1{}", session.request()?.server);
         let listed =
@@ -241,7 +248,7 @@ fn connections_to_data_ports_count_for_their_server_and_end_with_it() -> Result<
 #[test]
 fn data_ports_that_a_firewall_hides_raise_no_alarm() -> Result<()> {
     enter::lab(|| {
-        let (_pair, nodes) = start(&cluster(), &inside_lines())?;
+        let (_pair, nodes) = start(&cluster())?;
         let servers = all_servers_of_clients()?;
         let rules = "table ip hide { chain in { type filter hook input priority 0; th dport { 30000-30400, 40000-40400 } drop; }; }";
         SERVERS.into_iter().try_for_each(|server| cygnet_lab::net::nft(server, rules).map(drop))?;
@@ -267,7 +274,7 @@ fn a_range_changes_between_the_proxy_and_the_kernel_without_losing_a_connection(
     enter::lab(|| {
         let with_proxy = format!("{CLUSTER}{}", proxied());
         let with_kernel = with_proxy.replace("sticky = '1h'", "forward = 'kernel'\nsource = '10.1.0.100'");
-        let (_pair, nodes) = start(&with_proxy, &inside_lines())?;
+        let (_pair, nodes) = start(&with_proxy)?;
         let mut sessions = Vec::new();
         for (text, source) in [(&with_kernel, 100), (&with_proxy, 1)] {
             sessions.push(Session::open(1, Type::STREAM, PROXIED[1])?);
@@ -286,7 +293,7 @@ fn a_range_changes_between_the_proxy_and_the_kernel_without_losing_a_connection(
 fn all_nodes_of_a_spread_address_serve_a_range() -> Result<()> {
     enter::lab(|| {
         let vip = "[[vip]]\nname = 'www'\naddress = '192.0.2.100'\nid = 51\nspread = 'source-hash'\n";
-        let (_pair, _nodes) = start(&format!("{vip}{}", proxied()), "")?;
+        let (_pair, _nodes) = start_nodes(&format!("{vip}{}", proxied()), "")?;
         for kind in [Type::STREAM, Type::DGRAM] {
             until(LIMIT, "both nodes to serve", || {
                 let nodes: BTreeSet<u8> =
@@ -301,7 +308,7 @@ fn all_nodes_of_a_spread_address_serve_a_range() -> Result<()> {
 #[test]
 fn occupied_ports_of_a_range_are_one_problem() -> Result<()> {
     enter::lab(|| {
-        let (_pair, nodes) = start(&format!("{CLUSTER}{}", proxied()), &inside_lines())?;
+        let (_pair, nodes) = start(&format!("{CLUSTER}{}", proxied()))?;
         let occupy = |port| Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?);
         let occupants = inside::call("lb2", || (9000..9050).map(occupy).collect::<Result<Vec<_>>>())?;
         nodes[0].apply(&format!(
