@@ -128,17 +128,27 @@ pub(super) fn forwarded(plan: &Plan) -> impl Iterator<Item = &ServicePlan> {
 
 /// Determines which servers get new clients.
 pub(super) fn serving_now(plan: &Plan, now: Time) -> Serving {
-    let of = |service: &ServicePlan| (service.name.to_string(), serving_by_family(service, now));
-    let pending =
-        forwarded(plan).filter(|service| service.is_pending()).map(|it| it.name.to_string()).collect();
-    let mut trials = BTreeMap::new();
+    let mut all = Serving { generation: plan.generation, ..Serving::default() };
     for service in forwarded(plan) {
-        let servers = [true, false].map(|is_ipv4| on_trial(service, is_ipv4, now));
-        if servers.iter().any(|family| !family.is_empty()) {
-            trials.insert(service.name.to_string(), servers);
+        let name = service.name.to_string();
+        // Admissions change meanwhile, so a wait may end before the servers are read, or begin then.
+        let was_pending = service.is_pending();
+        let servers = serving_by_family(service, now);
+        if was_pending || (servers.iter().all(Vec::is_empty) && awaits_server(service)) {
+            all.pending.insert(name.clone());
         }
+        let trials = [true, false].map(|is_ipv4| on_trial(service, is_ipv4, now));
+        if trials.iter().any(|family| !family.is_empty()) {
+            all.trials.insert(name.clone(), trials);
+        }
+        all.servers.push((name, servers));
     }
-    Serving { generation: plan.generation, servers: forwarded(plan).map(of).collect(), trials, pending }
+    all
+}
+
+/// Whether a decision or the next plan may bring a server. A removed primary is closed before that plan is in force.
+fn awaits_server(service: &ServicePlan) -> bool {
+    service.is_pending() || service.servers.iter().any(|server| server.state.is_removed())
 }
 
 fn serving_by_family(service: &ServicePlan, now: Time) -> [Vec<usize>; 2] {

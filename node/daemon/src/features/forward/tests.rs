@@ -264,3 +264,19 @@ fn writers_wait_while_their_new_primary_is_still_rejected() {
     };
     assert!(is_pending("192.0.2.12:5432") && !is_pending("192.0.2.11:5433"));
 }
+
+#[test]
+fn clients_of_an_outdated_plan_without_servers_wait_for_the_next_one() {
+    let (cluster, plan) = plan("");
+    let is_pending = || {
+        rules(&plan, &cluster, &serving_now(&plan, Time(1)), &BTreeSet::new(), &BTreeSet::new())[0].is_pending
+    };
+    let [first, second] = [0, 1].map(|position| &plan.services[1].servers[position].state);
+    first.set_removed(true);
+    first.set_admission(Admission::Closed);
+    assert!(!is_pending(), "the other server serves");
+    second.set_admission(Admission::Closed);
+    assert!(is_pending());
+    first.set_removed(false);
+    assert!(!is_pending(), "no plan follows, so clients are refused");
+}
