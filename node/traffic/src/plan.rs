@@ -26,7 +26,6 @@ mod results;
 pub mod roots;
 mod routes;
 mod rule_state;
-mod samples;
 mod schedule;
 mod shards;
 mod shared_trust;
@@ -41,7 +40,6 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,7 +73,6 @@ pub use responses::Responses;
 pub use results::{PassiveCheck, RequestFailure, Streak};
 pub use routes::Routes;
 pub use rule_state::check_rule_files;
-pub use samples::{ControlRequest, Sample, Samples};
 pub use schedule::Schedule;
 pub use shared_trust::{check_shared_trust, replaced_revocations};
 pub use sites::Sites;
@@ -421,12 +418,6 @@ impl Plan {
         }
         let tls = service.tls.as_ref()?.as_ref().ok()?;
         tls.acme_defect(now).map(str::to_owned)
-    }
-
-    /// A list or password file of the service that has lost all its entries, and how long ago.
-    #[must_use]
-    pub fn emptied_file(&self, service: &str) -> Option<(&Path, Duration)> {
-        self.rule_files_of(service).filter_map(rule_state::WatchedFile::emptied).min_by_key(|(_, age)| *age)
     }
 
     fn rule_files_of(&self, service: &str) -> impl Iterator<Item = &rule_state::WatchedFile> {

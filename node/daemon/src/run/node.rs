@@ -31,14 +31,15 @@ use crate::features::hooks::{self, Hooks};
 use crate::features::http3::{self, flows::QuicFlows};
 use crate::features::local_files::lifecycle::RuleFilesInUse;
 use crate::features::node_mode::file::DrainFile;
-use crate::features::outages::{self, Outages};
 use crate::features::probes::{self, Probes};
 use crate::features::responses::{self, ResponseMonitor};
 use crate::features::servers::drains::Drains;
 use crate::features::servers::{self, Servers};
 use crate::features::sessions::{self, Sessions};
 use crate::features::transparent::Transparent;
-use crate::features::{access, certificates, clients, cluster, events, machines, node_check, watch_mode};
+use crate::features::{
+    access, certificates, clients, cluster, events, machines, node_check, verdict, watch_mode,
+};
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::operations::configuration::{self, ConfigManager};
 use crate::operations::drain::{self, NodeDrain};
@@ -153,7 +154,6 @@ impl Node {
             health: health.clone(),
             forward: forward.clone(),
             dsr: dsr.clone(),
-            outages: Arc::new(Outages::new(node.clone(), traffic.clone())),
             probes: probes.clone(),
             expiry: expiry.clone(),
             old: old.clone(),
@@ -208,7 +208,6 @@ impl Node {
             .with(&acme)
             .with(&dsr)
             .with(&probes)
-            .with(&servers.outages)
             .with(&names)
             .with(&transparent)
             .with(&stats);
@@ -438,11 +437,10 @@ impl Node {
         }));
         tasks.spawn(self.load.clone().record());
         tasks.spawn(self.responses.clone().record());
-        tasks.spawn(outages::driver::run(outages::driver::Handles {
-            outages: self.servers.outages.clone(),
-            health: self.health.clone(),
-            expiry: self.expiry.clone(),
-            peers: self.peers.clone(),
+        let files = self.context.files.clone();
+        tasks.spawn(self.when_in_charge(async move {
+            verdict::saved::load(files).await;
+            std::future::pending::<()>().await;
         }));
         tasks.spawn(self.when_in_charge(probes::driver::run(self.probes.clone())));
         tasks.spawn(servers::losses::report(self.servers.clone(), self.peers.clone()));
@@ -527,16 +525,9 @@ impl Node {
             PeerRequest::TestServices(services) => {
                 Ok(PeerResponse::Unreachable(connect_test::unreachable(&self.health, services).await))
             }
-            PeerRequest::SendControls(test) => Ok(PeerResponse::ControlResults(
-                outages::requests::serve_peer(&self.servers.outages, *test).await,
-            )),
-            PeerRequest::AdoptBaselines(baselines) => {
-                outages::baselines::adopt(&self.servers.outages, &baselines);
-                Ok(PeerResponse::BaselinesAdopted)
-            }
-            PeerRequest::ControlTests => {
-                Ok(PeerResponse::ControlTests(outages::start::tests_for_peer(&self.servers.outages)))
-            }
+            PeerRequest::SendControls(_) => Ok(PeerResponse::ControlResults([])),
+            PeerRequest::AdoptBaselines(_) => Ok(PeerResponse::BaselinesAdopted),
+            PeerRequest::ControlTests => Ok(PeerResponse::ControlTests([])),
             PeerRequest::CheckPrograms(vips) => {
                 Ok(PeerResponse::ProgramsPassed(health::local::passing(&self.health, vips).await))
             }

@@ -5,7 +5,6 @@ pub mod access;
 pub mod acme;
 pub mod attachments;
 pub mod bans;
-pub(crate) mod baseline;
 pub mod certificates;
 pub mod clients;
 pub mod cluster;

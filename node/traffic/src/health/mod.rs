@@ -9,7 +9,6 @@
 //! workers read one atomic for each server, its [`Admission`](crate::plan::Admission).
 
 mod checks;
-pub mod control;
 pub mod datagrams;
 mod event_limit;
 mod password;

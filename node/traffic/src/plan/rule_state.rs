@@ -5,7 +5,6 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use cygnet_config::model::{ClientRate, ClusterConfig, HttpFile, Rule, Service};
@@ -156,8 +155,6 @@ pub(super) struct WatchedFile {
     digest: ArcSwapOption<[u8; 32]>,
     /// The version that was read last, and why it is unusable.
     last: Mutex<Option<(Stamp, Option<String>)>>,
-    /// When a reload has found the file empty, while it is.
-    emptied: ArcSwapOption<Instant>,
 }
 
 impl WatchedFile {
@@ -169,7 +166,6 @@ impl WatchedFile {
             bytes: ArcSwapOption::empty(),
             digest: ArcSwapOption::empty(),
             last: Mutex::default(),
-            emptied: ArcSwapOption::empty(),
         }
     }
 
@@ -195,22 +191,12 @@ impl WatchedFile {
     }
 
     fn install(&self, bytes: Vec<u8>) -> Result<(), String> {
-        let is_empty = self.kind != HttpFile::Page && bytes.trim_ascii().is_empty();
         let digest = digest(self.kind, &bytes);
         let content = parse(self.kind, &self.path, bytes.clone())?;
-        let was_loaded = self.content.swap(Some(Arc::new(content))).is_some();
+        self.content.store(Some(Arc::new(content)));
         self.bytes.store(Some(Arc::new(bytes)));
         self.digest.store(Some(Arc::new(digest)));
-        if !is_empty {
-            self.emptied.store(None);
-        } else if was_loaded && self.emptied.load().is_none() {
-            self.emptied.store(Some(Arc::new(Instant::now())));
-        }
         Ok(())
-    }
-
-    pub(super) fn emptied(&self) -> Option<(&Path, Duration)> {
-        Some((&self.path, self.emptied.load().as_ref()?.elapsed()))
     }
 
     /// The path of a list or password file that was never loaded. Takes no lock.

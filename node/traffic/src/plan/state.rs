@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::shards::Shards;
 use super::unknown_hosts::UnknownHosts;
-use super::{Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, Samples, SlowStart};
+use super::{Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, SlowStart};
 use crate::availability::{Availability, Change, Evidence, FixedBlacklist, Outage, Rules, State};
 use crate::clients::Rates;
 use crate::ending::{By, End};
@@ -470,7 +470,6 @@ pub struct ServiceState {
     pub refused_locally: super::LastTime,
     /// When a request was last refused because the disk did not take its body.
     pub refused_body: super::LastTime,
-    pub samples: Samples,
     has_responded: AtomicBool,
     /// The process that has taken over has a usable server that this one cannot select.
     pub is_outdated: AtomicBool,
@@ -502,7 +501,6 @@ impl ServiceState {
             refused_full: super::LastTime::default(),
             refused_body: super::LastTime::default(),
             refused_locally: super::LastTime::default(),
-            samples: Samples::default(),
             has_responded: AtomicBool::new(false),
             is_outdated: AtomicBool::new(false),
             lost_lines_logged: Counter::default(),

@@ -6,10 +6,11 @@ use cygnet_ha::events::ConditionKind;
 use cygnet_ha::names::FirstNames;
 
 use super::window::PERIOD;
-use crate::features::outages::status::SEE_LOGS;
 use crate::types::facts::{ServiceFacts, TrafficFaults};
 use crate::types::findings::{Findings, degraded, note, subject};
 use crate::types::responses::ErringServer;
+
+const SEE_LOGS: &str = "see the servers' logs, and check what they depend on, such as a database";
 
 /// Adds the conditions of this node's results, after those of its outages. `servers` are grouped by service.
 pub(crate) fn reasons(node: &str, services: &[ServiceFacts], servers: &[ErringServer], found: &mut Findings) {

@@ -31,7 +31,6 @@ use crate::features::forward::ForwardState;
 use crate::features::health::{Monitor, local};
 use crate::features::node_check::Unassignable;
 use crate::features::old_processes::OldProcesses;
-use crate::features::outages::Outages;
 use crate::features::probes::Probes;
 use crate::features::spread::holder_problem;
 use crate::shared::ability::{Inabilities, Inputs, inabilities_of};
@@ -51,7 +50,6 @@ pub(crate) struct Servers {
     pub(crate) health: Arc<Monitor>,
     pub(crate) forward: Arc<ForwardState>,
     pub(crate) dsr: Arc<DsrState>,
-    pub(crate) outages: Arc<Outages>,
     pub(crate) probes: Arc<Probes>,
     pub(crate) expiry: Arc<ExpiryMonitor>,
     pub(crate) unassignable: Arc<Unassignable>,
@@ -182,7 +180,6 @@ impl Servers {
         };
         let mut inabilities = inabilities_of(&running.cluster, &inputs);
         self.probes.add_inabilities(&running.cluster, &mut inabilities);
-        self.outages.add_inabilities(&mut inabilities);
         inabilities
     }
 }

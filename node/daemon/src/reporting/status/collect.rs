@@ -332,20 +332,13 @@ impl StatusCollector {
         }));
         let mut logs = traffic.workers.log_faults();
         logs.retain(|(to, _)| plan.services.iter().any(|service| service.settings.log.as_ref() == Some(to)));
-        let outages = &self.servers.outages;
-        let (provoked, erring_servers): (Vec<_>, Vec<_>) =
-            self.responses.erring_servers().into_iter().partition(|it| {
-                outages.only_strangers_fail(&it.service) && !self.responses.has_sound_server(&it.service)
-            });
-        let mut unconfirmed_errors = outages.suspects();
-        unconfirmed_errors.extend(provoked.into_iter().map(|it| it.service));
         TrafficFaults {
             full: refusing(|state| &state.refused_full),
             cannot_connect: refusing(|state| &state.refused_locally),
             logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
-            erring_servers,
-            outages: outages.list(),
-            unconfirmed_errors: unconfirmed_errors.into_iter().collect(),
+            erring_servers: self.responses.erring_servers(),
+            outages: Vec::new(),
+            unconfirmed_errors: Vec::new(),
             requests_without_site: plan.requests_without_site().try_into().ok(),
             unknown_hosts: plan.unknown_hosts(traffic.workers.now()),
             connection_limit: traffic.workers.reached_limit(),

@@ -4,8 +4,8 @@
 use cygnet_ha::events::{ConditionKind as Kind, OpenFault};
 
 use super::services::{describe_lost_server, lost_servers};
+use crate::features::responses;
 use crate::features::servers::status::EJECTED;
-use crate::features::{outages, responses};
 use crate::types::facts::{Facts, ServiceFacts, TrafficFaults};
 use crate::types::findings::{
     self, Condition, Findings, PAGE_SUBJECT, Reason, degraded, down, named, subject,
@@ -55,17 +55,7 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
 fn local_conditions(facts: &Facts, found: &mut Findings) {
     let (
         node,
-        TrafficFaults {
-            full,
-            cannot_connect,
-            logs,
-            erring_servers,
-            outages,
-            connection_limit,
-            page,
-            open,
-            ..
-        },
+        TrafficFaults { full, cannot_connect, logs, erring_servers, connection_limit, page, open, .. },
     ) = (&facts.node, &facts.faults);
     let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
         let reason =
@@ -95,8 +85,6 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
         let subject = findings::node(node);
         found.add(kind, &subject, degraded(format!("{subject}: {what}: {why}"), remedy));
     }
-    outages::status::reasons(node, outages, found);
-    outages::status::unconfirmed_errors(node, &facts.faults.unconfirmed_errors, found);
     responses::status::reasons(node, &facts.services, erring_servers, found);
     responses::status::unknown_hosts(node, &facts.faults, found);
     if let Some(connections) = connection_limit {

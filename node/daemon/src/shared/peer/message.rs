@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 
 use cygnet_ha::state::BanWrite;
-use cygnet_traffic::health::control::ControlResult;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::base::api::ApiResult;
-use crate::types::baseline::{ControlTest, ServiceBaseline};
 use crate::types::configuration::Trial;
 use crate::types::connections::{Connections, ConnectionsEnded, ConnectionsQuery, EndConnections};
 use crate::types::counts::{Counts, CountsQuery};
@@ -74,12 +73,12 @@ pub(crate) enum PeerRequest {
     PendingDrain(DrainSetting),
     /// Enforce the committed bans, or this write that cannot be committed now.
     EnforceBans(Option<BanWrite>),
-    /// Send these control requests too.
-    SendControls(Box<ControlTest>),
-    /// List the control requests for a node that starts.
+    /// Version 0.4.0 wants its clients' requests repeated. The response is empty.
+    SendControls(Value),
+    /// It wants such requests to repeat. The response is empty.
     ControlTests,
-    /// Remember the clients and requests that the requesting node has served.
-    AdoptBaselines(Vec<ServiceBaseline>),
+    /// It wants such requests stored. They are discarded.
+    AdoptBaselines(Value),
     /// Run the checks of these virtual addresses now.
     CheckPrograms(Vec<String>),
 }
@@ -136,8 +135,8 @@ pub(crate) enum PeerResponse {
     DrainApplied,
     /// The error, if the node does not enforce all bans.
     BansEnforced(Option<String>),
-    ControlResults(Vec<ControlResult>),
-    ControlTests(Vec<ControlTest>),
+    ControlResults([(); 0]),
+    ControlTests([(); 0]),
     BaselinesAdopted,
     ProgramsPassed(Vec<String>),
 }

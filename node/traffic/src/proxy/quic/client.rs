@@ -13,7 +13,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::access_log::Subject;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
-use crate::proxy::reporting::outcomes::{self, Judged};
+use crate::proxy::reporting::outcomes;
 use crate::proxy::requests::client::{ClientFacts, ClientState, Transferred};
 use crate::proxy::upstream::downstream::Destination;
 use crate::proxy::worker_local::WorkerLocal;
@@ -47,9 +47,7 @@ impl Client {
     /// Records the outcome of a connection without requests, for the site with this name.
     pub(super) fn record(&mut self, outcome: Outcome, name: Option<&str>, local: &WorkerLocal) {
         self.lifecycle.outcome = Some(outcome);
-        let trust = self.tls.client_facts().verification.content;
-        let judged = Judged { site: self.service.site_named(name), client: self.peer.ip(), trust };
-        judged.record(outcome, 0, local.worker.index, local.now);
+        outcomes::record(outcome, self.service.site_named(name), local.worker.index, local.now);
     }
 
     pub(crate) fn report_failed_handshake(

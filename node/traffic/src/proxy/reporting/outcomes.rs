@@ -1,12 +1,10 @@
 //! Records the outcomes of all requests, connections and flows.
 
-use std::net::IpAddr;
-
 use cygnet_ha::time::Time;
 
 use crate::balance::NoServer;
 use crate::outcome::Outcome;
-use crate::plan::{Sample, ServicePlan};
+use crate::plan::ServicePlan;
 use crate::tls::TlsError;
 
 #[inline]
@@ -33,23 +31,6 @@ pub(crate) fn of_refusal(why: &NoServer, has_local_error: bool, last_attempt: Op
         Outcome::Full
     } else {
         last_attempt.unwrap_or(Outcome::NoServer)
-    }
-}
-
-/// A connection whose outcome is recorded by itself, and not by an exchange.
-pub(crate) struct Judged<'a> {
-    pub(crate) site: &'a ServicePlan,
-    pub(crate) client: IpAddr,
-    /// [`Sample::trust`].
-    pub(crate) trust: u64,
-}
-
-impl Judged<'_> {
-    /// `status` is 0 without a response.
-    pub(crate) fn record(&self, outcome: Outcome, status: u16, worker: usize, now: Time) {
-        record(outcome, self.site, worker, now);
-        let sample = || Sample { status, trust: self.trust, ..Sample::new(outcome, self.client) };
-        self.site.state.samples.offer(outcome, false, sample);
     }
 }
 

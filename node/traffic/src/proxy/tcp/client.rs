@@ -19,7 +19,7 @@ use crate::proxy::io::stream::Stream;
 use crate::proxy::reporting::access_log::Subject;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
-use crate::proxy::reporting::outcomes::Judged;
+use crate::proxy::reporting::outcomes;
 use crate::proxy::reporting::stage::{Step, Termination};
 use crate::proxy::requests::client::{ClientFacts, ClientState, Transferred};
 use crate::proxy::upstream::downstream::{Destination, Downstream, Presence};
@@ -104,11 +104,9 @@ impl Client {
     }
 
     /// Records the outcome of the connection, or of a request that it relays. `status` is 0 without a response.
-    pub(super) fn record(&mut self, outcome: Outcome, status: u16, local: &WorkerLocal) {
+    pub(super) fn record(&mut self, outcome: Outcome, _status: u16, local: &WorkerLocal) {
         self.lifecycle.outcome = Some(outcome);
-        let trust = self.tls().map_or(0, |tls| tls.verification.content);
-        let judged = Judged { site: self.requested_site(), client: self.peer.ip(), trust };
-        judged.record(outcome, status, local.worker.index, local.now);
+        outcomes::record(outcome, self.requested_site(), local.worker.index, local.now);
     }
 
     /// Records that an access list, a ban or `client_rate` has refused the connection.

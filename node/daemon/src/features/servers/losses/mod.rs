@@ -41,7 +41,6 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
     let mut health = servers.health.changes();
     let mut running = servers.node.running.clone();
     let mut closed = servers.probes.changes();
-    let mut outages = servers.outages.changes();
     let mut confirmations = Confirmations::default();
     let mut programs = Programs::default();
     let mut scope = Scope::default();
@@ -57,7 +56,6 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
             Ok(()) = health.changed() => sleep(delay).await,
             Ok(()) = running.changed() => {}
             Ok(()) = closed.changed() => {}
-            Ok(()) = outages.changed() => {}
             () = programs.receive() => {}
             Some(Ok(results)) = requests.join_next() => {
                 // A server that a peer has reached may have just returned.
@@ -89,7 +87,6 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
 
 fn awaits_files_or_probes(servers: &Servers, running: &Running) -> bool {
     running.version == 0
-        || servers.outages.is_awaited()
         || servers.expiry.flaws.report(running.version).is_none()
         || servers.traffic.as_ref().is_some_and(|traffic| traffic.workers.plan().roots.is_awaited())
         || servers.probes.report().is_some_and(|report| report.is_testing)

@@ -1,0 +1,3 @@
+//! The verdict from what clients get.
+
+pub(crate) mod saved;

@@ -1,0 +1,105 @@
+//! The part of the verdict that outlasts a restart: the regulars, and the tests that have passed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+
+use crate::shared::state_files::StateFiles;
+
+const FILE: &str = "baselines.json";
+
+/// By the names of the services.
+pub(crate) type Saved = BTreeMap<String, SavedService>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SavedService {
+    /// The hashes of their addresses, the latest last.
+    pub(crate) regulars: Vec<u64>,
+    /// A hash of the test's host and path, if that test has ever passed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) passed_test: Option<u64>,
+}
+
+/// Version 0.4.0 has stored a list of these. Their other fields have URLs and addresses of clients.
+#[derive(Deserialize)]
+struct ReleasedEntry {
+    service: String,
+    baseline: ReleasedBaseline,
+}
+
+#[derive(Deserialize)]
+struct ReleasedBaseline {
+    /// The hashes of served clients, the latest first.
+    #[serde(default)]
+    keys: Vec<u64>,
+}
+
+/// Reads the file. One of version 0.4.0 is rewritten at once, so that its URLs leave the disk.
+pub(crate) async fn load(files: Arc<StateFiles>) -> Saved {
+    spawn_blocking(move || read(&files)).await.unwrap_or_default()
+}
+
+fn read(files: &StateFiles) -> Saved {
+    let Ok(content) = files.read(FILE) else { return Saved::new() };
+    if let Ok(saved) = serde_json::from_slice(&content) {
+        return saved;
+    }
+    // A damaged file is replaced too, because it may have URLs.
+    let saved = migrate(serde_json::from_slice(&content).unwrap_or_default());
+    write(files, &saved);
+    saved
+}
+
+fn migrate(entries: Vec<ReleasedEntry>) -> Saved {
+    let mut saved = Saved::new();
+    for ReleasedEntry { service, baseline } in entries {
+        let regulars = &mut saved.entry(service).or_default().regulars;
+        for key in baseline.keys.into_iter().rev() {
+            if !regulars.contains(&key) {
+                regulars.push(key);
+            }
+        }
+    }
+    saved
+}
+
+/// Blocks on the disk.
+pub(super) fn write(files: &StateFiles, saved: &Saved) {
+    if let Err(error) = files.write_json(FILE, saved) {
+        tracing::warn!("{FILE} cannot be written: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RELEASED: &str =
+        include_str!("../../../../../ha/fixtures/released/251f8fd/baselines-with-urls.json");
+
+    /// Returns what is read from a file with this content, and the content afterwards.
+    fn open(content: &str) -> (Saved, String) {
+        let directory = tempfile::tempdir().unwrap();
+        let files = StateFiles::new(directory.path(), BTreeMap::new());
+        std::fs::write(files.path(FILE), content).unwrap();
+        (read(&files), std::fs::read_to_string(files.path(FILE)).unwrap())
+    }
+
+    #[test]
+    fn a_released_file_keeps_its_clients_and_loses_its_urls() {
+        let (saved, content) = open(RELEASED);
+        for collected in ["send-invoices", "s3cret", "127.0.0.11"] {
+            assert!(RELEASED.contains(collected) && !content.contains(collected), "{content}");
+        }
+        assert!(!saved["shop.example"].regulars.is_empty());
+        assert_eq!(open(&content), (saved, content.clone()));
+    }
+
+    #[test]
+    fn a_truncated_file_loses_its_urls_too() {
+        assert_eq!(open(&RELEASED[..RELEASED.len() - 9]), (Saved::new(), "{}".to_owned()));
+    }
+}
