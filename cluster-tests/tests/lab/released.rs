@@ -55,6 +55,14 @@ const FIFTH: Release = Release {
     certificate_not_after: 1_956_647_738,
 };
 
+const SIXTH: Release = Release {
+    commit: "251f8fd",
+    restart_unix_s: 1_799_064_954,
+    waiting_unix_ms: ["1799064860952", "1799064939272", "1799064943190"],
+    open: &["failing-hook"],
+    certificate_not_after: 1_956_831_331,
+};
+
 /// The values that the stored standalone node of a release must still show.
 struct Standalone {
     release: &'static Release,
@@ -166,6 +174,11 @@ fn a_pair_of_the_fifth_release_continues_with_its_hooks_conditions_statistics_an
     pair_continues(&FIFTH)
 }
 
+#[test]
+fn a_pair_of_the_sixth_release_continues_with_its_hooks_conditions_statistics_and_site() -> Result<()> {
+    pair_continues(&SIXTH)
+}
+
 fn pair_continues(release: &Release) -> Result<()> {
     enter::once(|| {
         let _lab = build_network(release)?;
@@ -230,6 +243,15 @@ fn a_standalone_node_of_the_fifth_release_continues_with_its_history_drain_and_c
         release: &FIFTH,
         restart_unix_s: 1_798_881_364,
         versions_unix_ms: [1_798_881_351_709, 1_798_881_347_640],
+    })
+}
+
+#[test]
+fn a_standalone_node_of_the_sixth_release_continues_with_its_history_drain_and_ca() -> Result<()> {
+    standalone_continues(&Standalone {
+        release: &SIXTH,
+        restart_unix_s: 1_799_064_980,
+        versions_unix_ms: [1_799_064_966_736, 1_799_064_961_926],
     })
 }
 

@@ -10,7 +10,7 @@ use crate::consensus::store::redb::{FILE_NAME, RedbStore};
 use crate::consensus::store::{Identity, Stored};
 use crate::state::{Admin, MACHINES_LEVEL, State};
 
-const RELEASES: [&str; 5] = ["3b59fad", "c129c41", "9434252", "754d506", "816c27a"];
+const RELEASES: [&str; 6] = ["3b59fad", "c129c41", "9434252", "754d506", "816c27a", "251f8fd"];
 
 fn folder(release: &str, node: u64) -> PathBuf {
     crate::repository().join(format!("ha/fixtures/released/{release}/lb{node}"))
@@ -117,6 +117,13 @@ fn a_pair_of_the_fifth_release_is_opened_whole_and_goes_on() {
     let state = opened_with_machines("816c27a", "10.77.0.51");
     assert!(state.acme().iter().count() >= 2, "an account and a certificate");
     assert!(state.level() <= 17, "a node of that release can still follow");
+}
+
+#[test]
+fn a_pair_of_the_sixth_release_is_opened_whole_and_goes_on() {
+    let state = opened_with_machines("251f8fd", "10.77.0.51");
+    assert!(state.acme().iter().count() >= 2, "an account and a certificate");
+    assert!(state.level() <= 18, "a node of that release can still follow");
 }
 
 #[test]
