@@ -54,7 +54,7 @@ kinds! {
     /// A service is unavailable because of its listener, its certificate, or the `[vip.check]` of its address. Or no connected node
     /// has an address in its `listen`.
     ServiceDown = "service-down", Some(Alert);
-    /// All requests of a service fail, although no other condition explains it. See docs/reference/outcomes.md.
+    /// Most clients of a service fail, or none is served, although no other condition explains it. See docs/reference/verdict.md.
     RequestsFail = "requests-fail", Some(Alert);
     /// A node has as many connections as its limit on open files allows, so new clients wait. The verdict is `DOWN`.
     ConnectionLimit = "connection-limit", Some(Alert);
@@ -87,9 +87,8 @@ kinds! {
     RenewalFailed = "renewal-failed", Some(Alert);
     /// A service has fewer usable servers than `min_usable`, or a replica, emergency server or abuse server has failed.
     ServerFailed = "server-failed", Some(Warning);
-    /// A server that gets clients has responded with 5xx to a quarter of its requests, or cut their responses off, in the last 30 s,
-    /// at least ten times, and for at least 10 s. Or it has sent no response for 30 s, while its clients keep giving up. It stays in
-    /// use unless a health check or `max_fails` takes it out. See docs/services/health-checks.md.
+    /// A quarter of the clients of a service or of one server fail, or the test of a site fails. See docs/reference/verdict.md.
+    /// The server stays in use unless a health check or `max_fails` takes it out.
     ServerErrors = "server-errors", Some(Warning);
     /// A node cannot serve a service that the other one serves.
     CannotServe = "cannot-serve", Some(Warning);

@@ -42,7 +42,8 @@ use super::servers::Admin;
 /// 16: thousands of services, and their certificates ([`LARGE_LEVEL`]).
 /// 17: the keys and values of the cluster file that came with version 0.3.0.
 /// 18: those that came with version 0.4.0.
-pub const FEATURE_LEVEL: u32 = 18;
+/// 19: those that came with version 0.5.0.
+pub const FEATURE_LEVEL: u32 = 19;
 
 /// From this level on a cluster file may have more than 256 services, and the log takes a long text and more records of ACME.
 pub const LARGE_LEVEL: u32 = 16;

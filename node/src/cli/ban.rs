@@ -47,6 +47,9 @@ enum Verb {
         /// The reason, for other operators
         #[arg(long, value_name = "TEXT", default_value = "")]
         comment: String,
+        /// Ban nothing, but warn if this would shut out many recent clients
+        #[arg(long)]
+        dry_run: bool,
     },
     /// End bans before their time
     #[command(after_help = "Example: cygnet ban remove 198.51.100.7\n\n\
@@ -99,12 +102,19 @@ pub(super) fn run(args: &BanArgs, session: &mut Session<'_>) -> Outcome {
     let author = session.author.to_owned();
     match args.verb.as_ref().unwrap_or(&Verb::List { client: None }) {
         Verb::List { client } => list(client.clone(), session),
-        Verb::Add { networks, duration, comment } => {
+        Verb::Add { networks, duration, comment, dry_run } => {
             let for_ms = milliseconds(*duration);
-            let request = AddBans { networks: networks.read()?, for_ms, author, comment: comment.clone() };
+            let request = AddBans {
+                networks: networks.read()?,
+                for_ms,
+                author,
+                comment: comment.clone(),
+                dry_run: *dry_run,
+            };
             let done: BansChanged = session.client.post("/v1/bans", &request)?;
+            let verb = if *dry_run { "would be banned" } else { "banned" };
             let headline =
-                format!("{} banned for {}", count(done.changed), humantime::format_duration(*duration));
+                format!("{} {verb} for {}", count(done.changed), humantime::format_duration(*duration));
             Ok(report(&done, &headline, &mut session.screen)?)
         }
         Verb::Remove { networks, if_comment } => {
@@ -123,6 +133,7 @@ fn count(networks: u64) -> String {
 fn report(done: &BansChanged, headline: &str, screen: &mut Screen<'_>) -> io::Result<Exit> {
     if !screen.write_if_json(done)? {
         screen.line(headline)?;
+        screen.list("warning: ", &done.warnings)?;
         let kept = done
             .kept
             .iter()

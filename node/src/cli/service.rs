@@ -47,7 +47,8 @@ pub(super) fn run(args: &ServiceArgs, session: &mut Session<'_>) -> Outcome {
     // The reasons that remain are the notes about nodes whose connections are not counted.
     status.reasons.clear();
     counts::complete(&mut status, session)?;
-    let (table, _) = status::services(&status, session.screen.is_wide(), (usize::MAX, usize::MAX));
+    let (table, _) =
+        status::services(&status, session.screen.is_wide(), status::Totals::Always, (usize::MAX, usize::MAX));
     session.screen.table(&table)?;
     for note in &status.reasons {
         session.screen.print_advice("", 2, &note.what, &note.remedy)?;

@@ -17,6 +17,7 @@ use cygnet_daemon::reporting::status::{Status, spread_role};
 use cygnet_daemon::types::facts::{CertificateFacts, MemberFacts, ServiceFacts};
 use cygnet_daemon::types::findings::{Reason, Verdict};
 use cygnet_daemon::types::upgrade::OldProcessView;
+use cygnet_daemon::types::verdict::Evidence;
 
 /// Number of reasons that fit on a screen; `-o wide` shows all.
 const REASONS_SHOWN: usize = 8;
@@ -96,7 +97,7 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
     if !status.facts.services.is_empty() {
         screen.line("")?;
         let most = if is_whole { usize::MAX } else { SERVICES_MAX };
-        let (table, left_out) = services(status, screen.is_wide(), (most, services_shown));
+        let (table, left_out) = services(status, screen.is_wide(), Totals::OnlyWide, (most, services_shown));
         screen.table(&table)?;
         if left_out > 0 {
             screen.line(&format!("and {left_out} more: cygnet status -o wide"))?;
@@ -120,6 +121,9 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
             member.map_or_else(|| format!("node {id}"), |member| member.name.clone())
         };
         screen.line(&forward.describe(name))?;
+    }
+    if let Some(bans) = status.facts.bans {
+        screen.line(&bans.describe())?;
     }
     if let Some(tickets) = status.facts.tickets.as_ref().filter(|tickets| tickets.wanted) {
         screen.line(&describe_tickets(tickets, status.facts.is_one_machine()))?;
@@ -225,9 +229,21 @@ fn describe_expiry(certificate: &CertificateFacts) -> String {
     moment(u64::try_from(certificate.not_after).unwrap_or(0).saturating_mul(1000))
 }
 
+/// Whether the table of services has the totals of connections. With them, it is wider than 80 characters.
+#[derive(Clone, Copy)]
+pub(super) enum Totals {
+    Always,
+    OnlyWide,
+}
+
 /// The table of services, and the number of services that it leaves out. With more than `most` of them, it has the
 /// `shown` worst and busiest.
-pub(super) fn services(status: &Status, wide: bool, (most, shown): (usize, usize)) -> (Table, usize) {
+pub(super) fn services(
+    status: &Status,
+    wide: bool,
+    totals: Totals,
+    (most, shown): (usize, usize),
+) -> (Table, usize) {
     let mut services: Vec<&ServiceFacts> = status.facts.services.iter().collect();
     if services.len() > most {
         let rank = |service: &&ServiceFacts| {
@@ -237,7 +253,11 @@ pub(super) fn services(status: &Status, wide: bool, (most, shown): (usize, usize
         services.sort_by_key(rank);
         services.truncate(shown);
     }
-    let columns: [ColumnSpec<'_, &ServiceFacts>; 9] = [
+    let [total, failed] = match totals {
+        Totals::Always => [">TOTAL", ">FAILED"],
+        Totals::OnlyWide => ["+>TOTAL", "+>FAILED"],
+    };
+    let columns: [ColumnSpec<'_, &ServiceFacts>; 11] = [
         ("SERVICE", &|service| Cell::from(&service.name)),
         ("LISTEN", &|service| match &service.listen[..] {
             [first, more @ ..] if !wide && !more.is_empty() => Cell::from(format!("{first} +{}", more.len())),
@@ -247,16 +267,27 @@ pub(super) fn services(status: &Status, wide: bool, (most, shown): (usize, usize
             0 => Cell::from(service.connections),
             some => Cell::coloured(format!("{} (+{some} waiting)", service.connections), Colour::Warning),
         }),
-        (">TOTAL", &|service| Cell::from(service.total)),
-        (">FAILED", &|service| Cell::from(service.failed)),
+        (total, &|service| Cell::from(service.total)),
+        (failed, &|service| Cell::from(service.failed)),
         (">USABLE SERVERS", &|service| usable_cell(service, wide)),
+        ("CLIENTS", &|service| evidence_cell(&service.evidence, wide)),
         ("+>DRAINED", &|service| Cell::from(service.servers_drained)),
         ("+FAILED SERVERS", &|service| Cell::from(service.servers_failed.join(" "))),
         ("+CERTIFICATE ENDS", &|service| {
             Cell::from(or_dash(service.certificates.first().map(describe_expiry)))
         }),
+        ("+TEST", &|service| Cell::from(or_dash(service.evidence.test.as_ref()))),
     ];
     (Table::of(&services, &columns), status.facts.services.len() - services.len())
+}
+
+/// Older versions report no evidence.
+fn evidence_cell(evidence: &Evidence, has_causes: bool) -> Cell {
+    let text = if has_causes { evidence.with_causes() } else { evidence.summary.clone() };
+    match evidence.causes[..] {
+        [] => Cell::from(or_dash(Some(text).filter(|text| !text.is_empty()))),
+        _ => Cell::coloured(text, Colour::Warning),
+    }
 }
 
 fn usable_cell(service: &ServiceFacts, wide: bool) -> Cell {

@@ -1,5 +1,7 @@
 //! The outcomes for clients. Each request has one outcome, and so has each connection or flow that carries no requests.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use crate::ending::By;
@@ -122,6 +124,105 @@ impl Outcome {
             By::Operator => Self::Closed,
             By::Server | By::ServerDown | By::ServerTimeout => Self::Interrupted,
             By::Exhausted => Self::Overloaded,
+        }
+    }
+}
+
+/// What an outcome means for its client's vote (docs/reference/verdict.md).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientResult {
+    Served,
+    Failed(FailureCause),
+}
+
+impl ClientResult {
+    /// `None` if the outcome says nothing about the service. `status` is 0 without a response.
+    #[inline]
+    #[must_use]
+    pub fn of(outcome: Outcome, status: u16) -> Option<Self> {
+        match outcome {
+            Outcome::Response | Outcome::File => Some(Self::Served),
+            // A redirect works while all else fails. So does one to a login.
+            Outcome::LocalResponse => None,
+            Outcome::Denied if (300..400).contains(&status) => None,
+            Outcome::Completed
+            | Outcome::Closed
+            | Outcome::Invalid
+            | Outcome::Left
+            | Outcome::ClosedPort
+            | Outcome::Interrupted => None,
+            Outcome::Rejected | Outcome::ServerError => Some(Self::Failed(FailureCause::Status(status))),
+            _ => Some(Self::Failed(FailureCause::Outcome(outcome))),
+        }
+    }
+}
+
+/// Why a client was not served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FailureCause {
+    Outcome(Outcome),
+    /// The status of a server's response.
+    Status(u16),
+    Ban,
+    /// A new UDP flow has got no response.
+    Silence,
+}
+
+/// How easily a client can get a failure from a service that works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureKind {
+    /// Scanners get these all the time.
+    Refusal,
+    Error,
+    /// No client can cause these.
+    Fault,
+}
+
+impl FailureCause {
+    #[must_use]
+    pub fn kind(self) -> FailureKind {
+        match self {
+            Self::Status(..500)
+            | Self::Ban
+            | Self::Silence
+            | Self::Outcome(
+                Outcome::Denied
+                | Outcome::Full
+                | Outcome::NotFound
+                | Outcome::Unreadable
+                | Outcome::Handshake
+                | Outcome::UnknownIssuer,
+            ) => FailureKind::Refusal,
+            Self::Outcome(
+                Outcome::Connect
+                | Outcome::ServerTls
+                | Outcome::CannotConnect
+                | Outcome::RuleFile
+                | Outcome::Certificate
+                | Outcome::Revocations,
+            ) => FailureKind::Fault,
+            Self::Status(_) | Self::Outcome(_) => FailureKind::Error,
+        }
+    }
+
+    /// The short form for tables.
+    #[must_use]
+    pub fn label(self) -> String {
+        match self {
+            Self::Outcome(outcome) => outcome.cause().to_owned(),
+            other => other.to_string(),
+        }
+    }
+}
+
+impl fmt::Display for FailureCause {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Outcome(outcome) => out.write_str(outcome.description()),
+            Self::Status(status) => write!(out, "status {status}"),
+            Self::Ban => out.write_str("banned"),
+            Self::Silence => out.write_str("no response"),
         }
     }
 }

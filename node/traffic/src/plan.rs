@@ -26,6 +26,7 @@ mod results;
 pub mod roots;
 mod routes;
 mod rule_state;
+mod samples;
 mod schedule;
 mod shards;
 mod shared_trust;
@@ -55,6 +56,7 @@ use crate::http::HttpPlan;
 use crate::http::message::cookie;
 use crate::http::rules::{Page, Rules};
 use crate::observer::Observer;
+use crate::outcome::ClientResult;
 use crate::tls::{ClientContext, ClientPolicy, ServerContext};
 
 pub use crate::http::rules::LocalResponse;
@@ -73,6 +75,7 @@ pub use responses::Responses;
 pub use results::{PassiveCheck, RequestFailure, Streak};
 pub use routes::Routes;
 pub use rule_state::check_rule_files;
+pub use samples::{SAMPLES_MAX, Sample, Samples, client_id};
 pub use schedule::Schedule;
 pub use shared_trust::{check_shared_trust, replaced_revocations};
 pub use sites::Sites;
@@ -359,6 +362,12 @@ impl Plan {
         client_errors + server_errors
     }
 
+    /// Takes the samples of the clients that have failed at a port of sites before they could name one.
+    #[must_use]
+    pub fn take_samples_without_site(&self) -> Vec<Sample> {
+        self.ports.first().map(|port| port.state.take_samples()).unwrap_or_default()
+    }
+
     /// The hosts that clients have requested lately, and that still no site has; the most frequent first.
     #[must_use]
     pub fn unknown_hosts(&self, now: Time) -> Vec<String> {
@@ -509,6 +518,16 @@ impl ServicePlan {
     #[must_use]
     pub fn is_data_port(&self, position: usize, port: Option<u16>) -> bool {
         port.is_some_and(|port| self.settings.is_data_port(&self.servers[position].settings, port))
+    }
+
+    /// Adds a client's result to the samples of the server at this position, or without one to those of the service.
+    #[inline]
+    pub fn sample(&self, client: IpAddr, result: ClientResult, server: Option<usize>, worker: usize) {
+        let samples = match server.and_then(|position| self.servers.get(position)) {
+            Some(server) => &server.state.shard(worker).samples,
+            None => &self.state.shard(worker).samples,
+        };
+        samples.add(client, result);
     }
 
     /// Whether a server is selected for each HTTP request.

@@ -10,8 +10,10 @@ use super::service::statuses;
 use super::show::words;
 use super::{Key, Shape, Show, edits, forward_auth, keys, put, word};
 use crate::edit::secrets::Mask;
-use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, SITES_LEVEL};
-use crate::model::{Balance, Compress, Forwarded, Http, Lookup, Piece, Redirect, Retry, SameSite, Template};
+use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, RELEASE_0_5_LEVEL, SITES_LEVEL};
+use crate::model::{
+    Balance, Compress, Forwarded, Http, Lookup, Piece, Redirect, Retry, SameSite, SiteTest, Template,
+};
 use crate::parse::tls::LIST_BYTES_MAX;
 use crate::text::problem::Fault;
 use crate::text::section::{shortened, wrong_type};
@@ -21,6 +23,7 @@ use crate::values::{host_values, template};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3600);
+const TEST_BYTES_MAX: usize = 1024;
 
 /// The keys that a service can have without balancing by request.
 pub(crate) const CONNECTION_KEYS: [&str; 6] =
@@ -382,6 +385,19 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     compress = true
     compress = http::compress, since: RELEASE_0_3_LEVEL, shape: Some(Shape::TEXTS_OR_BOOLEAN), inheritable: true;
 
+    /// The page that a node requests to test the site (docs/reference/verdict.md).
+    /// Values: a path; a host name followed by a path, as in `"shop.example.org/health"`; or `false` for no test.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// Choose a page that needs no login, and that has no effect when it is requested every few seconds.
+    ///
+    ///     test = "/health"
+    test,
+        read: Some(|http, v| put(&mut http.test, v, |v| site_test(v).map(Some))),
+        show: |http| http.test.as_ref().map(show_site_test),
+        default: Some(r#"`"/"`; `false` for a service without `listen`"#), since: RELEASE_0_5_LEVEL,
+        shape: Some(Shape::TEXT_OR_FALSE), mask: Some(Mask::Query), inheritable: true;
+
     /// The value that `algorithm = "header-hash"` hashes.
     /// Values: the name of a header, or text with variables, such as `"{cookie.session}"`.
     /// Applies to: sites, and services with `balance = "request"`.
@@ -448,6 +464,31 @@ fn body_timeout(value: &DeValue<'_>) -> Result<Duration, Fault> {
 }
 
 /// Parses an HSTS value: a list of directives that must include `max-age` (RFC 6797 section 6.1).
+fn site_test(value: &DeValue<'_>) -> Result<SiteTest, Fault> {
+    let remedy =
+        "write a path such as \"/health\", a host and a path such as \"shop.example.org/health\", or false";
+    if value.as_bool() == Some(false) {
+        return Ok(SiteTest::Off);
+    }
+    let given = value.as_str().ok_or_else(|| wrong_type("a string or false", value, remedy))?;
+    let invalid = || Fault::new(format!("\"{}\" is not a page that can be tested", shortened(given)), remedy);
+    let (host, path) = given.split_at(given.find('/').ok_or_else(invalid)?);
+    let is_host = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
+    let is_path = path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#');
+    if !is_host || !is_path || given.len() > TEST_BYTES_MAX {
+        return Err(invalid());
+    }
+    let host = (!host.is_empty()).then(|| host.to_ascii_lowercase());
+    Ok(SiteTest::Get { host, path: path.to_owned() })
+}
+
+fn show_site_test(test: &SiteTest) -> Value {
+    match test {
+        SiteTest::Off => false.into(),
+        SiteTest::Get { host, path } => format!("{}{path}", host.as_deref().unwrap_or_default()).into(),
+    }
+}
+
 fn hsts(value: &DeValue<'_>) -> Result<String, Fault> {
     let remedy = "write hsts = \"max-age=63072000\"";
     let value = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;

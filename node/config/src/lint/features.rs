@@ -29,6 +29,9 @@ pub const RELEASE_0_3_LEVEL: u32 = 17;
 /// The same for version 0.4.0.
 pub const RELEASE_0_4_LEVEL: u32 = 18;
 
+/// The same for version 0.5.0.
+pub(crate) const RELEASE_0_5_LEVEL: u32 = 19;
+
 /// The tables of the top level that have a feature level, which their keys share.
 const NEW_TABLES: [(&str, u32); 3] = [("site", SITES_LEVEL), ("acme", SITES_LEVEL), ("page", SITES_LEVEL)];
 
@@ -402,6 +405,7 @@ mod tests {
             (14, include_str!("../../../../ha/fixtures/released/9434252/keys.txt")),
             (16, include_str!("../../../../ha/fixtures/released/754d506/keys.txt")),
             (17, include_str!("../../../../ha/fixtures/released/816c27a/keys.txt")),
+            (18, include_str!("../../../../ha/fixtures/released/251f8fd/keys.txt")),
         ];
         // The node file is not shared.
         for entry in tables().iter().skip_while(|table| table.path != "vip").flat_map(|table| &table.entries)

@@ -90,6 +90,22 @@ pub struct Http {
     pub log_request_headers: Vec<String>,
     /// The response headers that the access log records.
     pub log_response_headers: Vec<String>,
+    /// The node's own request to the service; `None` for the default.
+    pub test: Option<SiteTest>,
+}
+
+/// The request by which a node tests a site.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SiteTest {
+    /// `test = false`.
+    Off,
+    /// A `GET` request.
+    Get {
+        /// `None` for the site's first name.
+        host: Option<String>,
+        /// Begins with a slash.
+        path: String,
+    },
 }
 
 impl Default for Http {
@@ -133,6 +149,7 @@ impl Default for Http {
             buffer_responses: false,
             compress: Compress::Off,
             hash_header: None,
+            test: None,
             log_request_headers: Vec::new(),
             log_response_headers: Vec::new(),
         }

@@ -42,7 +42,9 @@ pub use edit::{Change, HeaderEdit};
 pub use forward::{DataPath, Forward};
 pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, HookKind, Trigger};
 pub use hostname::{AddressFamily, Dns, HostName, Resolve};
-pub use http::{Auth, Balance, ByteSize, Compress, Forwarded, Http, HttpFile, Redirect, Retry, SameSite};
+pub use http::{
+    Auth, Balance, ByteSize, Compress, Forwarded, Http, HttpFile, Redirect, Retry, SameSite, SiteTest,
+};
 pub use log::{LogFormat, LogTo};
 pub use node::{ApiRoles, Grantee, Member, NodeConfig, NodeVip, Remote, Source};
 pub use page::Page;

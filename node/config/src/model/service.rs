@@ -263,6 +263,16 @@ impl Service {
         routed.chain(self.rules.iter().filter_map(|rule| rule.service.as_deref())).chain(self.auth_services())
     }
 
+    /// The other services to which its rules forward requests, sorted.
+    #[must_use]
+    pub fn rule_targets(&self) -> Vec<String> {
+        let named = self.rules.iter().filter(|rule| rule.forwards()).filter_map(|rule| rule.service.as_ref());
+        let mut names: Vec<String> = named.filter(|name| **name != self.name).cloned().collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
     /// The `auth` settings of the service itself, of its rules and of its policies.
     pub fn auths(&self) -> impl Iterator<Item = &Auth> {
         let own = self.http.iter().flat_map(|http| &http.auth);

@@ -37,9 +37,8 @@ use crate::features::servers::drains::Drains;
 use crate::features::servers::{self, Servers};
 use crate::features::sessions::{self, Sessions};
 use crate::features::transparent::Transparent;
-use crate::features::{
-    access, certificates, clients, cluster, events, machines, node_check, verdict, watch_mode,
-};
+use crate::features::verdict::{self, Verdicts};
+use crate::features::{access, certificates, clients, cluster, events, machines, node_check, watch_mode};
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::operations::configuration::{self, ConfigManager};
 use crate::operations::drain::{self, NodeDrain};
@@ -59,6 +58,7 @@ use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::Features;
 use crate::shared::network::NetworkState;
 use crate::shared::peer::Peers;
+use crate::shared::peer::comparison::TestKind;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::running::Running;
 use crate::shared::{parsed, running};
@@ -122,6 +122,7 @@ impl Node {
         let cluster_file = Arc::new(ClusterFile::new(node.clone(), layout.source.clone()));
         let peers = Arc::new(Peers::new(node.clone()));
         let probes = Arc::new(Probes::new(node.clone(), traffic.clone(), peers.clone()));
+        let verdicts = Arc::new(Verdicts::new(node.clone(), traffic.clone()));
         let names = Arc::new(HostNames::new(node.clone()));
         let hooks = Arc::new(Hooks::new(node.clone(), kept.clone()));
         certificates::local::restore(&node, &kept.local);
@@ -155,10 +156,11 @@ impl Node {
             forward: forward.clone(),
             dsr: dsr.clone(),
             probes: probes.clone(),
+            verdicts: verdicts.clone(),
             expiry: expiry.clone(),
             old: old.clone(),
         });
-        let responses = Arc::new(ResponseMonitor::new(traffic.clone(), health.clone(), peers.clone()));
+        let responses = Arc::new(ResponseMonitor::new(traffic.clone(), peers.clone()));
         let status = Arc::new(StatusCollector {
             node: node.clone(),
             traffic: traffic.clone(),
@@ -208,6 +210,7 @@ impl Node {
             .with(&acme)
             .with(&dsr)
             .with(&probes)
+            .with(&verdicts)
             .with(&names)
             .with(&transparent)
             .with(&stats);
@@ -226,6 +229,7 @@ impl Node {
             forward: forward.clone(),
             status: status.clone(),
             peers: peers.clone(),
+            verdicts: verdicts.clone(),
         });
         Self {
             reloader: Arc::new(Reloader {
@@ -246,9 +250,16 @@ impl Node {
                 node: node.clone(),
                 peers: peers.clone(),
                 store: ban_store,
+                verdicts: verdicts.clone(),
                 enforcer,
             }),
-            drills: Arc::new(Drills::new(node.clone(), switchover.clone(), peers.clone(), upgrade.clone())),
+            drills: Arc::new(Drills::new(
+                node.clone(),
+                switchover.clone(),
+                peers.clone(),
+                upgrade.clone(),
+                verdicts,
+            )),
             load: Arc::new(LoadHistory {
                 node: node.clone(),
                 traffic: traffic.clone(),
@@ -437,11 +448,12 @@ impl Node {
         }));
         tasks.spawn(self.load.clone().record());
         tasks.spawn(self.responses.clone().record());
-        let files = self.context.files.clone();
-        tasks.spawn(self.when_in_charge(async move {
-            verdict::saved::load(files).await;
-            std::future::pending::<()>().await;
-        }));
+        tasks.spawn(self.when_in_charge(verdict::run(verdict::Handles {
+            verdicts: self.servers.verdicts.clone(),
+            health: self.health.clone(),
+            expiry: self.expiry.clone(),
+            peers: self.peers.clone(),
+        })));
         tasks.spawn(self.when_in_charge(probes::driver::run(self.probes.clone())));
         tasks.spawn(servers::losses::report(self.servers.clone(), self.peers.clone()));
         tasks.spawn(self.when_in_charge(self.servers.drains.clone().commit_pending()));
@@ -494,6 +506,19 @@ impl Node {
         }
     }
 
+    /// Runs the tests of these names for another node, and returns the names that pass.
+    async fn run_tests(&self, kind: TestKind, mut names: Vec<String>) -> Vec<String> {
+        match kind {
+            TestKind::Connect => {
+                let unreachable = connect_test::unreachable(&self.health, names.clone()).await;
+                names.retain(|name| !unreachable.contains(name));
+                names
+            }
+            TestKind::Program => health::local::passing(&self.health, names).await,
+            TestKind::Site => verdict::tester::passing(&self.servers.verdicts, names).await,
+        }
+    }
+
     async fn serve_peer(self: Arc<Self>, request: PeerRequest) -> Result<PeerResponse, String> {
         let response = match request {
             PeerRequest::StartProbe { drill, leg, vantage, targets } => {
@@ -529,7 +554,13 @@ impl Node {
             PeerRequest::AdoptBaselines(_) => Ok(PeerResponse::BaselinesAdopted),
             PeerRequest::ControlTests => Ok(PeerResponse::ControlTests([])),
             PeerRequest::CheckPrograms(vips) => {
-                Ok(PeerResponse::ProgramsPassed(health::local::passing(&self.health, vips).await))
+                Ok(PeerResponse::TestsPassed(self.run_tests(TestKind::Program, vips).await))
+            }
+            PeerRequest::RunTests { kind, names } => {
+                Ok(PeerResponse::TestsPassed(self.run_tests(kind, names).await))
+            }
+            PeerRequest::Votes(query) => {
+                Ok(PeerResponse::Votes(verdict::exchange::serve(&self.servers.verdicts, query).await))
             }
             PeerRequest::CheckDrain => Ok(PeerResponse::DrainObjection(self.drain.objection())),
             PeerRequest::PendingDrain(drain) => {

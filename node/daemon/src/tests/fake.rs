@@ -32,6 +32,7 @@ use cygnet_daemon::reporting::dashboard;
 use cygnet_daemon::reporting::status::{Status, Vips};
 use cygnet_daemon::reporting::why::{WhyQuery, explain};
 use cygnet_daemon::types::access::{AccessGranted, NewAccess};
+use cygnet_daemon::types::attachments::Attachments;
 use cygnet_daemon::types::certificates::{
     CertificateContent, PutCertificate, RemoveCertificate, StoredCertificate, StoredCertificates,
 };
@@ -183,6 +184,15 @@ impl ConfigApi for FakeNode {
         self.world().facts.clone()
     }
 
+    fn client_warnings(
+        &self,
+        _: &cygnet_config::model::ClusterConfig,
+        _: &cygnet_config::model::ClusterConfig,
+        _: &Attachments,
+    ) -> Vec<String> {
+        Vec::new()
+    }
+
     fn certificate_warnings(
         &self,
         _: &cygnet_config::model::ClusterConfig,
@@ -246,11 +256,7 @@ impl ConfigApi for FakeNode {
         Ok(self.world().versions.iter().rev().cloned().collect())
     }
 
-    async fn preflight(
-        &self,
-        _text: &str,
-        _: &cygnet_daemon::types::attachments::Attachments,
-    ) -> ApiResult<Vec<PeerCheck>> {
+    async fn preflight(&self, _text: &str, _: &Attachments) -> ApiResult<Vec<PeerCheck>> {
         Ok(self.world().peers.clone())
     }
 

@@ -9,6 +9,7 @@ use cygnet_daemon::types::facts::{ConfigFacts, Facts, MemberFacts, QuorumFacts, 
 use cygnet_daemon::types::report::NodeReport;
 use cygnet_daemon::types::responses::ResponseCount;
 use cygnet_daemon::types::servers::ServerView;
+use cygnet_daemon::types::verdict::Evidence;
 use cygnet_ha::spread::{NodeShare, SpreadHash, SpreadRole, SpreadView};
 use cygnet_ha::vip::{Mode, MovedView, Protocol, Role, VipView, WireView};
 use cygnet_traffic::plan::Distribution;
@@ -173,6 +174,7 @@ fn member(id: u64, here: bool) -> MemberFacts {
 /// A pair without problems.
 pub(crate) fn facts() -> Facts {
     Facts {
+        bans: None,
         node: "lb1".into(),
         cluster: "demo".into(),
         program: "0.1.0".into(),
@@ -200,6 +202,13 @@ pub(crate) fn facts() -> Facts {
         removed_holders: Vec::new(),
         vips: vec![vip()],
         services: vec![ServiceFacts {
+            evidence: Evidence {
+                summary: "14 of 14 clients served".into(),
+                clients: 14,
+                served: 14,
+                ..Evidence::default()
+            },
+            leads_to: Vec::new(),
             primaries: Vec::new(),
             deposed: Vec::new(),
             servers_untried: Vec::new(),

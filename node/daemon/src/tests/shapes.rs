@@ -75,7 +75,8 @@ fn the_json_of_the_status_is_stable() {
         "services": [{
             "name": "web", "listen": ["192.0.2.100:80"], "listen_problems": [], "connections": 12, "total": 3456,
             "waiting": 0, "failed": 1, "servers": 2, "servers_usable": 2, "servers_drained": 0, "servers_failed": [],
-            "servers_enough": 2, "vips": ["www"]
+            "servers_enough": 2, "vips": ["www"],
+            "evidence": {"summary": "14 of 14 clients served", "clients": 14, "served": 14}
         }],
         "soft": {"clients": 7, "clients_max": 65536, "evicted": 0, "busy": 0, "queued": 0, "queued_max": 4096, "dropped": 0}
     });

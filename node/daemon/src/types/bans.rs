@@ -33,6 +33,9 @@ pub struct AddBans {
     pub author: String,
     #[serde(default)]
     pub comment: String,
+    /// Ban nothing, but report the warnings.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
 /// `POST /v1/bans/remove`.
@@ -58,6 +61,9 @@ pub struct BansChanged {
     pub pending: bool,
     /// The nodes that cannot be reached, and those that do not enforce the bans.
     pub unconfirmed: Vec<SilentNode>,
+    /// The services that lose a quarter of their recent clients by an addition.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The parameters of `GET /v1/bans`.

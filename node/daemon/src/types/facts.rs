@@ -25,6 +25,7 @@ use crate::types::obstacle::Obstacle;
 use crate::types::report::{NodeReport, Unable, Unfit, is_zero};
 use crate::types::responses::{ErringServer, Outage};
 use crate::types::upgrade::OldProcessView;
+use crate::types::verdict::{Alarm, BanFacts, Evidence};
 
 /// The source of the facts, for operations that judge the whole node before they act. The status implements it.
 pub(crate) trait FactSource: Send + Sync {
@@ -114,6 +115,9 @@ pub struct Facts {
     /// Recent refusals of clients, logs that cannot be written, and servers with many errors.
     #[serde(default, skip_serializing_if = "TrafficFaults::is_empty")]
     pub faults: TrafficFaults,
+    /// `None` while no ban is in force.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bans: Option<BanFacts>,
 }
 
 impl Facts {
@@ -372,6 +376,12 @@ pub struct ServiceFacts {
     /// Why new certificate files could not be loaded. The previous ones stay in use until the node restarts.
     #[serde(rename = "spoilt", default, skip_serializing_if = "Option::is_none")]
     pub reload_error: Option<String>,
+    /// The recent clients and the test, on which the service's verdict rests.
+    #[serde(default)]
+    pub evidence: Evidence,
+    /// The services to which its rules forward requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leads_to: Vec<String>,
 }
 
 /// Maximum number of servers of a service whose problems are listed.
@@ -506,13 +516,16 @@ pub struct TrafficFaults {
     pub cannot_connect: Vec<String>,
     /// The destinations of logs that cannot be written, with the error.
     pub logs: BTreeMap<String, String>,
-    /// The servers that respond with many errors or not at all, by service.
+    /// The services and servers whose clients fail, by service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alarms: Vec<Alarm>,
+    /// The servers among `alarms`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub erring_servers: Vec<ErringServer>,
-    /// The services none of whose requests has succeeded lately.
+    /// The services among `alarms` that have the condition `requests-fail`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,
-    /// The services with many errors that have hit only strangers.
+    /// The services in which a quarter of the clients fail without an alarm.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed_errors: Vec<String>,
     /// The requests that were refused before a site was chosen, since the start.

@@ -48,6 +48,11 @@ impl Findings {
         self.reasons.push(reason);
     }
 
+    /// Whether a condition with this kind and subject has been added.
+    pub(crate) fn has(&self, kind: ConditionKind, subject: &str) -> bool {
+        self.conditions.iter().any(|it| it.kind == kind.word() && it.subject == subject)
+    }
+
     /// Whether a condition with this kind and subject makes the verdict `DOWN`.
     pub(crate) fn is_down(&self, kind: ConditionKind, subject: &str) -> bool {
         self.conditions

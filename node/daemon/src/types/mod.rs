@@ -33,3 +33,4 @@ pub mod switchover;
 pub mod tally;
 pub mod traffic_report;
 pub mod upgrade;
+pub mod verdict;

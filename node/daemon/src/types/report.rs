@@ -118,6 +118,9 @@ pub struct NodeReport {
     /// Its progress with the records of ACME.
     #[serde(default, skip_serializing_if = "AcmeReport::is_empty")]
     pub acme: AcmeReport,
+    /// The connections, flows and requests that its bans have refused since its process started.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub ban_hits: u64,
     /// The level of peer requests that the node supports.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub request_level: u64,

@@ -64,7 +64,7 @@ pub struct ErringServer {
     pub server: String,
     /// How many of its recent responses had a status of 500 or more, or were cut off; 0 if it has stopped responding.
     pub errors: u64,
-    /// Whether it has had no other responses lately.
+    /// Whether all its recent clients fail.
     #[serde(default)]
     pub fails_all: bool,
     /// The requests in flight, if it has stopped responding; otherwise 0.
@@ -78,7 +78,7 @@ pub struct Outage {
     pub service: String,
     /// The addresses of the servers that get its clients.
     pub servers: Vec<String>,
-    /// The number of failures in a row.
+    /// The number of recent clients that fail.
     pub failures: u64,
     /// The commonest cause.
     pub cause: String,

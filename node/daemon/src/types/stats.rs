@@ -235,7 +235,7 @@ pub enum ServiceKind {
     Dsr,
 }
 
-/// The worst verdict among the conditions of a service in `/v1/status`.
+/// The worst verdict among the conditions of a service in `/v1/status`, and of the services behind its rules.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceState {

@@ -134,8 +134,8 @@ fn status_starts_with_a_verdict() {
         VIP  ADDRESS      INTERFACE  ROLE    SINCE  PRIORITY  HOLDER    HEARD
         www  192.0.2.100  eth0       active  1m2s        150  10.0.0.1  -
 
-        SERVICE  LISTEN          CONNECTIONS  TOTAL  FAILED  USABLE SERVERS
-        web      192.0.2.100:80           12   3456       1             2/2
+        SERVICE  LISTEN          CONNECTIONS  USABLE SERVERS  CLIENTS
+        web      192.0.2.100:80           12             2/2  14 of 14 clients served
 
         sticky clients 7/65536  up 1h2m  version 0.1.0
         ";

@@ -148,18 +148,11 @@ fn traffic_pane<T>(
 
 /// The worst verdict of each service, as on the page. Older versions report no incidents, only conditions.
 pub(super) fn service_verdicts(status: &Status) -> BTreeMap<&str, Verdict> {
-    let own = status.conditions.iter().filter_map(|it| Some((it.about().service()?, it.reason.verdict)));
-    let affected = status.incidents.iter().flat_map(|it| {
-        let down = it.services_down.iter().map(|name| (name.as_str(), Verdict::Down));
-        down.chain(it.services_degraded.iter().map(|name| (name.as_str(), Verdict::Degraded)))
-    });
-    let mut verdicts: BTreeMap<_, _> =
-        status.facts.services.iter().map(|it| (it.name.as_str(), Verdict::Ok)).collect();
+    let worst = status.service_verdicts();
     // The incidents also name the services that a selection leaves out.
-    verdicts.extend(affected.clone().map(|(name, _)| (name, Verdict::Ok)));
-    for (name, verdict) in own.chain(affected) {
-        verdicts.entry(name).and_modify(|worst| *worst = verdict.max(*worst));
-    }
+    let mut verdicts: BTreeMap<_, _> = worst.iter().collect();
+    verdicts
+        .extend(status.facts.services.iter().map(|it| (it.name.as_str(), worst.of(&it.name, &it.leads_to))));
     verdicts
 }
 
@@ -197,13 +190,13 @@ pub(super) fn services(overview: &Overview, only: Option<&str>, order: Order) ->
         all => Cell::from(format!("{}/{all}", it.servers_usable)),
     });
     let listen: ColumnSpec<'_, ServiceFacts> = ("+LISTEN", &|it| Cell::from(it.listen.join(" ")));
-    let note = |service: &ServiceFacts| match service.waiting {
-        0 if service.servers == 0 => FirstNames(&service.directories).to_string(),
-        0 => String::new(),
-        waiting => format!("{waiting} waiting"),
-    };
-    let mut pane =
-        traffic_pane((Kind::Services, "SERVICE"), items.collect(), order, [&[servers], &[listen]], note);
+    let clients: ColumnSpec<'_, ServiceFacts> = (">SERVED", &|it| match it.evidence.clients {
+        0 => Cell::from("-"),
+        all => Cell::from(format!("{}/{all}", it.evidence.served)),
+    });
+    let note = |service: &ServiceFacts| service_note(service, only.is_some());
+    let own: [&[_]; 2] = [&[servers, clients], &[listen]];
+    let mut pane = traffic_pane((Kind::Services, "SERVICE"), items.collect(), order, own, note);
     let stats = overview.stats.iter().flat_map(|stats| &stats.services);
     let servers: BTreeMap<&str, _> = stats.map(|it| (it.name.as_str(), &it.servers)).collect();
     for row in &mut pane.rows {
@@ -221,6 +214,18 @@ pub(super) fn services(overview: &Overview, only: Option<&str>, order: Order) ->
         (pane.detail, pane.placeholder) = (String::new(), missing.to_owned());
     }
     pane
+}
+
+/// The evidence of the verdict takes a line, so the list has it only where clients fail.
+fn service_note(service: &ServiceFacts, is_open: bool) -> String {
+    let evidence = &service.evidence;
+    let parts = [
+        (is_open || !evidence.causes.is_empty()).then(|| evidence.with_causes()),
+        evidence.test.as_ref().filter(|_| is_open).map(|test| format!("test {test}")),
+        (service.waiting > 0).then(|| format!("{} waiting", service.waiting)),
+        (service.servers == 0).then(|| FirstNames(&service.directories).to_string()),
+    ];
+    parts.into_iter().flatten().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
 pub(super) fn servers(overview: &Overview, service: &str, order: Order) -> Pane {

@@ -100,7 +100,7 @@ fn render_screen(
     let share = (HEIGHT / SERVICES_HEIGHT_DIVISOR).min(HEIGHT.saturating_sub(needed));
     let most = share.max(HEIGHT.saturating_sub(others)).saturating_sub(2).max(1);
     let mut screen = Screen { format, colour, folds: true, out: &mut text, err: &mut errors };
-    let (services, left_out) = status::services(status, false, (most, most));
+    let (services, left_out) = status::services(status, false, status::Totals::OnlyWide, (most, most));
     screen.table(&services)?;
     if left_out > 0 {
         screen.line(&format!("and {left_out} more: cygnet status -o wide"))?;

@@ -26,7 +26,7 @@ const TREND_STEPS: usize = 30;
 /// The widest text in a pop-up.
 const POPUP_WIDTH_MAX: usize = 76;
 
-const HELP: [(&str, &str); 11] = [
+const HELP: [(&str, &str); 12] = [
     ("↑ ↓ j k", "select a row; also PgUp, PgDn, Home, End"),
     ("Tab", "go to the next table, which gets more room"),
     ("Enter", "open a service, or show a row in full"),
@@ -36,6 +36,7 @@ const HELP: [(&str, &str); 11] = [
     ("b", "group connections by client, server or service"),
     ("p Space", "pause or resume"),
     ("q", "quit"),
+    ("SERVED", "how many of the last clients, 16 at most, were served"),
     ("RATE/S", "HTTP requests, otherwise new connections, of all nodes"),
     ("ERR/S", "5xx responses, otherwise failed connections"),
 ];
@@ -154,6 +155,9 @@ fn nodes(status: &Status, palette: Palette) -> Line<'static> {
         parts.push([Span::raw("quorum "), Span::styled(quorum.fraction(), style)]);
     }
     parts.push([Span::raw("config "), Span::raw(format!("v{}", status.facts.config.running))]);
+    if let Some(bans) = status.facts.bans {
+        parts.push([Span::raw("bans "), Span::raw(format!("{} with {} hits", bans.networks, bans.hits))]);
+    }
     joined(parts.into_iter())
 }
 

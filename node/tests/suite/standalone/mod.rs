@@ -279,7 +279,7 @@ fn the_status_shows_the_directory_of_a_static_site_and_the_public_page_does_not(
     ));
     serves(&user, "home");
     let status = user.cygnet("status");
-    assert!(status.out.contains("/htdocs\n") && !status.out.contains(" 0/0"), "{status:?}");
+    assert!(status.out.contains("/htdocs ") && !status.out.contains(" 0/0"), "{status:?}");
     let get = |path: &str| Client::connect(page(&user)).unwrap().get(path);
     until("the statistics have started", || get("/v1/stats").is_ok());
     let stats: Value = serde_json::from_str(&get("/v1/stats").unwrap()).unwrap();

@@ -15,6 +15,7 @@ mod password;
 mod pool;
 pub mod probe;
 mod protocol;
+pub mod site_test;
 mod verdict;
 
 pub use checks::{

@@ -191,16 +191,16 @@ pub async fn probe(target: &Target) -> Outcome {
 }
 
 /// The status that a server sends for the request of an HTTP check, or why it sends none; `None` if this node cannot send it.
+/// The caller limits the time.
 pub(super) async fn http_status(target: &Target) -> Option<Result<u16, String>> {
     let CheckKind::Http(check) = &target.check.kind else { return None };
     let start = *target.start.as_ref().ok()?;
     let stage = AtomicU8::new(CONNECT);
     let request = async { http::status(reach(target, start, &stage).await?.0, check, target).await };
-    match timeout(target.check.timeout, request).await {
-        Ok(Ok(status)) => Some(Ok(status)),
-        Ok(Err(Failure::Server(reason))) => Some(Err(truncate_reason(reason))),
-        Ok(Err(Failure::Local(_) | Failure::Unhealthy(_))) => None,
-        Err(_) => Some(Err(timeout_reason(stage.load(Ordering::Relaxed), target))),
+    match request.await {
+        Ok(status) => Some(Ok(status)),
+        Err(Failure::Server(reason)) => Some(Err(truncate_reason(reason))),
+        Err(Failure::Local(_) | Failure::Unhealthy(_)) => None,
     }
 }
 

@@ -243,7 +243,7 @@ fn defect(root: &Path) -> Option<String> {
 }
 
 /// False if it is certain that no file below a directory can be served. Blocks on the disk.
-pub(crate) fn may_have_readable_file(root: &Path) -> bool {
+fn may_have_readable_file(root: &Path) -> bool {
     let mut pending = vec![root.to_owned()];
     for _ in 0..ENTRIES_MAX {
         let Some(path) = pending.pop() else { return false };

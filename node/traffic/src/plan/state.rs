@@ -11,7 +11,9 @@ use tokio::sync::Notify;
 
 use super::shards::Shards;
 use super::unknown_hosts::UnknownHosts;
-use super::{Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, SlowStart};
+use super::{
+    Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, Sample, Samples, SlowStart,
+};
 use crate::availability::{Availability, Change, Evidence, FixedBlacklist, Outage, Rules, State};
 use crate::clients::Rates;
 use crate::ending::{By, End};
@@ -53,8 +55,7 @@ pub struct ServerShard {
     /// How often the time to the server's first byte was measured, and the sum of these times.
     pub first_bytes: Counter,
     pub first_byte_us: Counter,
-    /// Requests whose clients gave up while they waited for a response.
-    pub abandoned: Counter,
+    pub samples: Samples,
 }
 
 impl ServerShard {
@@ -335,6 +336,14 @@ impl ServerState {
         Responses::sum(self.shards.iter().map(|shard| &shard.responses))
     }
 
+    /// Empties the samples of all workers, and returns their sum.
+    #[must_use]
+    pub fn take_samples(&self) -> Vec<Sample> {
+        let mut sum = Vec::new();
+        self.shards.iter().for_each(|shard| shard.samples.drain_into(&mut sum));
+        sum
+    }
+
     /// The sum of one counter over all workers.
     #[must_use]
     pub fn sum(&self, figure: impl Fn(&ServerShard) -> &Counter) -> u64 {
@@ -413,6 +422,8 @@ pub struct ServiceShard {
     pub responses: Responses,
     /// Indexed by [`Outcome`].
     pub outcomes: [Counter; Outcome::ALL.len()],
+    /// The results of clients that have reached none of its own servers.
+    pub samples: Samples,
     /// The bytes from and to clients that have passed no server: those of files, redirects and errors.
     pub local_from_client: Counter,
     pub local_to_client: Counter,
@@ -609,6 +620,14 @@ impl ServiceState {
     #[must_use]
     pub fn delegated(&self) -> [u64; 5] {
         Responses::sum(self.shards.iter().map(|shard| &shard.delegated))
+    }
+
+    /// Empties the samples of all workers, and returns their sum.
+    #[must_use]
+    pub fn take_samples(&self) -> Vec<Sample> {
+        let mut sum = Vec::new();
+        self.shards.iter().for_each(|shard| shard.samples.drain_into(&mut sum));
+        sum
     }
 
     /// The sum of one counter over all workers.

@@ -67,6 +67,7 @@ pub use server::{Reload, ServerContext};
 pub use session::{Handshake, LEFT_MAX, ReadOutcome, Session, TlsInfo};
 pub(crate) use stamp::Stamp;
 pub use tickets::{TICKET_ROTATION, Tickets};
+pub(crate) use trial::try_handshake;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use cygnet_config::model::TlsVersion;
+use cygnet_config::model::{TlsListen, TlsVersion};
 use cygnet_netlink::tls::ssl::{Channel, set_ciphersuites};
 use openssl::error::ErrorStack;
 use openssl::ssl::{ErrorCode, Ssl, SslContextBuilder, SslContextRef, SslMethod};
 
 use super::credentials::Credentials;
-use super::error::ContextError;
+use super::error::{ContextError, TlsError};
 use super::flaws::Cause;
 use super::rules::{Carrier, Rules, name, set_signatures, supported_suites, version};
-use super::scratch::Input;
-use super::session::server_ssl;
+use super::scratch::{Input, Scratch};
+use super::server::ServerContext;
+use super::session::{Handshake, Session, server_ssl};
 use super::wire::Wire;
 
 /// The flights of each side in the longest handshake, which has a HelloRetryRequest.
@@ -60,7 +61,10 @@ pub(super) fn defect(
     let mut failed = Vec::new();
     for &only in &combination.versions {
         let succeeds = |groups| {
-            Ok::<_, ContextError>(handshake(client(rules, only, groups)?, server.choose(None, Carrier::Tcp))?)
+            Ok::<_, ContextError>(handshake(
+                client(listen, only, groups)?,
+                server.choose(None, Carrier::Tcp),
+            )?)
         };
         // In TLS 1.2 the client's groups must also have the certificate's curve, which ours need not.
         if !succeeds(None)? && !succeeds(listen.groups.as_deref())? {
@@ -79,16 +83,62 @@ pub(super) fn defect(
     Ok(defect)
 }
 
+/// Makes a handshake with the context in use, as a client without a certificate. One version that works is enough.
+///
+/// # Errors
+/// The server's error in the first attempt.
+pub(crate) fn try_handshake(
+    context: &ServerContext,
+    listen: &TlsListen,
+    name: Option<&str>,
+) -> Result<(), TlsError> {
+    let allowed = listen.oldest..=listen.newest.unwrap_or(TlsVersion::Tls13);
+    let mut first_error = None;
+    for only in [TlsVersion::Tls13, TlsVersion::Tls12].into_iter().filter(|it| allowed.contains(it)) {
+        for groups in [None, listen.groups.as_deref()] {
+            // A client that cannot be made says nothing about the server.
+            let Ok(mut client) = client(listen, only, groups) else { continue };
+            if let Some(name) = name {
+                client.set_hostname(name)?;
+            }
+            match accept(client, context) {
+                Ok(()) => return Ok(()),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+    }
+    first_error.map_or(Ok(()), Err)
+}
+
+/// Runs a handshake through the session that real clients get.
+fn accept(client: Ssl, context: &ServerContext) -> Result<(), TlsError> {
+    let mut client = Channel::new(client)?;
+    let mut server = Session::accept(context)?;
+    let mut scratch = Scratch::new();
+    for _ in 0..FLIGHTS_MAX {
+        let mut input = Input::default();
+        input.append(&std::mem::take(&mut scratch.output));
+        let mut flight = Vec::new();
+        // A client that fails sends an alert, which fails the server.
+        let _ = client.handshake(&mut Wire { input: &mut input, output: &mut flight, held: &mut Vec::new() });
+        scratch.input.append(&flight);
+        if server.handshake(&mut scratch)? == Handshake::Done {
+            return Ok(());
+        }
+    }
+    Err(TlsError::Handshake("it does not end".into()))
+}
+
 /// A client of one version that offers the service's own ciphers, and accepts any certificate.
-fn client(rules: &Rules<'_>, only: TlsVersion, groups: Option<&str>) -> Result<Ssl, ContextError> {
+fn client(listen: &TlsListen, only: TlsVersion, groups: Option<&str>) -> Result<Ssl, ContextError> {
     let mut context = SslContextBuilder::new(SslMethod::tls_client())?;
     context.set_min_proto_version(Some(version(only)))?;
     context.set_max_proto_version(Some(version(only)))?;
     set_signatures(&mut context)?;
-    if let Some(ciphers) = &rules.listen.ciphers {
+    if let Some(ciphers) = &listen.ciphers {
         context.set_cipher_list(ciphers)?;
     }
-    if let Some(suites) = &rules.listen.ciphersuites {
+    if let Some(suites) = &listen.ciphersuites {
         set_ciphersuites(&mut context, &supported_suites(suites)?)?;
     }
     if let Some(groups) = groups {

@@ -19,6 +19,7 @@ use cygnet_ha::state::BanWrite;
 use self::enforcer::Enforcer;
 use self::store::BanStore;
 use crate::base::api::ApiResult;
+use crate::features::verdict::Verdicts;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::Peers;
 
@@ -27,6 +28,7 @@ pub(crate) struct BanCommands {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) store: Arc<BanStore>,
+    pub(crate) verdicts: Arc<Verdicts>,
     /// `None` on a witness.
     pub(crate) enforcer: Option<Arc<Enforcer>>,
 }

@@ -22,6 +22,7 @@ use crate::base::age::age;
 use crate::base::api::handler::short_line;
 use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::base::api::{ApiResult, AuditEntry, Body, Command, Params, command, params, respond};
+use crate::base::costly::aside;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::bans::{
     AddBans, BAN_COMMENT_BYTES_MAX, BAN_TIME_MAX, BanListing, BanView, BansChanged, BansQuery,
@@ -53,7 +54,7 @@ async fn list(State(bans): State<Arc<BanCommands>>, query: Params<BansQuery>) ->
 }
 
 async fn add(State(bans): State<Arc<BanCommands>>, request: Body<AddBans>) -> Response {
-    command(request, async |AddBans { networks, for_ms, author, comment }| {
+    command(request, async |AddBans { networks, for_ms, author, comment, dry_run }| {
         let enforcer = bans.enforcer.as_ref().ok_or_else(on_a_witness)?;
         let networks = networks_of(&networks)?;
         let change = bans.store.begin_change().await?;
@@ -64,9 +65,17 @@ async fn add(State(bans): State<Arc<BanCommands>>, request: Body<AddBans>) -> Re
         let is_longer = |known: &Ban| known.until_unix_ms > ban.until_unix_ms;
         let (longer, changed): (Vec<IpNet>, Vec<IpNet>) =
             networks.iter().partition(|network| change.bans.get(**network, now).is_some_and(is_longer));
-        let done = bans.write(enforcer, change, ban, &changed).await?;
+        let banned: NetworkSet = changed.iter().copied().collect();
+        let warnings = aside(|| {
+            bans.verdicts.recent_clients().lockouts(|_, client| banned.contains(client.to_canonical()))
+        });
+        let done = if dry_run {
+            BansChanged { changed: changed.len() as u64, ..BansChanged::default() }
+        } else {
+            bans.write(enforcer, change, ban, &changed).await?
+        };
         let kept = bans.views(|network| longer.binary_search(&network).is_ok(), KEPT_LISTED_MAX);
-        Ok(BansChanged { kept, ..done })
+        Ok(BansChanged { kept, warnings, ..done })
     })
     .await
 }
@@ -107,7 +116,7 @@ impl BanCommands {
             unconfirmed.extend(elsewhere);
         }
         let pending = self.store.pending_count() > 0;
-        Ok(BansChanged { changed: networks.len() as u64, kept: Vec::new(), pending, unconfirmed })
+        Ok(BansChanged { changed: networks.len() as u64, pending, unconfirmed, ..BansChanged::default() })
     }
 
     /// Returns the other nodes that do not confirm a `pending` write, or else the committed ones.
@@ -210,7 +219,11 @@ fn describe(networks: &[String]) -> String {
 impl Command for AddBans {
     fn audit(&self) -> AuditEntry<'_> {
         let command_line = format!("ban add {} --for {}", describe(&self.networks), age(self.for_ms));
-        AuditEntry { command_line: Some(command_line), author: &self.author, comment: &self.comment }
+        AuditEntry {
+            command_line: (!self.dry_run).then_some(command_line),
+            author: &self.author,
+            comment: &self.comment,
+        }
     }
 
     fn validate(&self) -> ApiResult<()> {

@@ -62,16 +62,19 @@ impl KernelBans {
         self.rules.insert(rules).set(settings)
     }
 
-    /// Adds the banned clients to those that each service has refused. Blocks on the kernel.
-    pub(super) fn add_refused(&mut self, counters: &mut BTreeMap<String, Counters>) {
+    /// Adds the banned clients to those that each service has refused, and returns the new ones. Blocks on the kernel.
+    pub(super) fn add_refused(&mut self, counters: &mut BTreeMap<String, Counters>) -> u64 {
         // After an error, the next reading has these clients.
         let new = self.rules.as_mut().and_then(|rules| rules.take_refused().ok());
+        let mut hits = 0;
         for (service, count) in new.into_iter().flatten() {
+            hits += count;
             *self.refused.entry(service).or_default() += count;
         }
         self.refused.retain(|service, count| {
             counters.get_mut(service).map(|counters| counters.refused += *count).is_some()
         });
+        hits
     }
 }
 

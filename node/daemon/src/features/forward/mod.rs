@@ -19,7 +19,6 @@ pub(crate) mod keepalive;
 mod ledger;
 mod local_clients;
 mod log;
-mod no_response;
 mod ports;
 pub(crate) mod preflight;
 pub(crate) mod readiness;
@@ -27,12 +26,14 @@ mod refusals;
 mod removed;
 mod rules;
 pub(crate) mod ruleset;
+mod samples;
 pub(crate) mod sessions;
 mod state;
 pub mod status;
 pub(crate) mod sync;
 #[cfg(test)]
 mod tests;
+mod unreplied;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

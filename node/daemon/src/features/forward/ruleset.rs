@@ -23,14 +23,15 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::bans::KernelBans;
 use super::failures::udp::UdpFailures;
-use super::no_response::NoResponse;
 use super::refusals::Refusals;
 use super::rules::{self, Serving};
+use super::samples;
 use super::state::{Listen, Routing, Shared};
-use super::status::{NO_RESPONSE, RETURN_PATH};
+use super::unreplied::Unreplied;
 use super::{Handles, SUBJECT, held, journal};
 use crate::shared::context::NodeContext;
 use crate::shared::running::Running;
+use cygnet_traffic::outcome::{ClientResult, FailureCause, Outcome};
 
 /// The interval for changes without a notification: of the servers that get clients, and of sysctls.
 const POLL: Duration = Duration::from_millis(200);
@@ -142,7 +143,7 @@ struct Ruleset {
     failures: UdpFailures,
     bans: KernelBans,
     refusals: Refusals,
-    no_response: NoResponse,
+    unreplied: Unreplied,
     /// Whether the host has rules or sysctls from this process or an earlier one; `None`: unknown.
     has_traces: Option<bool>,
     /// The addresses of the proxy, at which an earlier process may have left forwarded connections.
@@ -340,7 +341,8 @@ impl Ruleset {
         // `dropped` reads the kernel too, so it must not come between the counters and those of the tables.
         let (Ok(dropped), Ok(counters)) = (forward.dropped(), forward.counters()) else { return };
         let mut counters: BTreeMap<String, Counters> = installed.names().cloned().zip(counters).collect();
-        self.bans.add_refused(&mut counters);
+        let ban_hits = self.bans.add_refused(&mut counters);
+        handles.state.shared().ban_hits += ban_hits;
         for (name, counted) in &counters {
             if let Some(refused) = self.refusals.update(name, counted.refused, Instant::now()) {
                 let what = format!("the kernel has refused clients ({refused} packets)");
@@ -349,7 +351,7 @@ impl Ruleset {
             }
         }
         self.refusals.keep(|name| counters.contains_key(name));
-        find_silent_services(&mut self.no_response, handles, plan, &counters);
+        sample_unreplied(&mut self.unreplied, handles, plan, &counters);
         let translated = || rules::forwarded(plan).filter(|service| !service.settings.direct_return);
         let is_remote =
             |address: &Endpoint| address.inet().is_some_and(|at| !self.paths.local.contains(&at.ip()));
@@ -454,42 +456,38 @@ fn report_changes(node: &NodeContext, changes: Vec<Change>, why: &str) {
     }
 }
 
-/// Finds the services whose servers are up, but whose responses do not arrive.
-fn find_silent_services(
-    detector: &mut NoResponse,
+/// Counts the clients whose servers do not reply as failing.
+fn sample_unreplied(
+    unreplied: &mut Unreplied,
     handles: &Handles,
     plan: &Plan,
     counters: &BTreeMap<String, Counters>,
 ) {
-    let (now, established) = (Instant::now(), handles.state.shared().begun.clone());
-    let mut is_silent = |service: &&ServicePlan| {
-        // Some datagrams need no response, and with direct return none passes this node.
-        let has_responses = service.settings.transport == Transport::Tcp && !service.settings.direct_return;
-        let Some(counted) = counters.get(&*service.name).filter(|_| has_responses) else { return false };
-        let established =
-            established.iter().filter(|((name, _), _)| **name == *service.name).map(|(_, count)| count);
-        detector.update(&service.name, counted.begun, established.sum(), now)
-            && has_unreplied(handles, service)
-    };
-    let found: Vec<String> =
-        rules::forwarded(plan).filter(&mut is_silent).map(|it| it.name.to_string()).collect();
-    detector.keep(|name| counters.contains_key(name));
-    let before = std::mem::replace(&mut handles.state.shared().no_response, found.clone());
-    for name in found.iter().filter(|name| !before.contains(name)) {
-        handles.node.events.record(Severity::Warning, &format!("service {name}"), NO_RESPONSE, RETURN_PATH);
+    let established = handles.state.shared().begun.clone();
+    // Some datagrams need no response, and with direct return none passes this node.
+    let has_replies =
+        |it: &&ServicePlan| it.settings.transport == Transport::Tcp && !it.settings.direct_return;
+    for service in rules::forwarded(plan).filter(has_replies) {
+        let Some(counted) = counters.get(&*service.name) else { continue };
+        let established = established.iter().filter(|((name, _), _)| **name == *service.name);
+        let counts = (counted.begun, established.map(|(_, count)| count).sum());
+        for connection in unreplied.update(&service.name, counts, || list_unreplied(handles, service)) {
+            samples::add(service, &connection, ClientResult::Failed(FailureCause::Outcome(Outcome::Connect)));
+        }
     }
+    unreplied.keep(|name| counters.contains_key(name));
 }
 
-/// Whether connections of a service wait for their server. Those of an address that has moved away do not count, because
+/// The connections of a service that wait for their server. Those of an address that has moved away do not count, because
 /// their responses go to the new holder. Nor do those to data ports, which anyone can try while they are closed.
-fn has_unreplied(Handles { node, state, .. }: &Handles, service: &ServicePlan) -> bool {
+fn list_unreplied(Handles { node, state, .. }: &Handles, service: &ServicePlan) -> Vec<Connection> {
     let (services, held) = (state.services(), held(node));
     let matches = |it: &Connection| {
         held.contains(&it.service.ip())
             && services.of(it).is_some_and(|name| **name == *service.name)
             && !service.settings.has_data_port(it.service.port())
     };
-    Table::open().and_then(|table| table.unreplied(matches)).is_ok_and(|waiting| !waiting.is_empty())
+    Table::open().and_then(|table| table.unreplied(matches)).unwrap_or_default()
 }
 
 /// Records why the rules cannot be installed, and when they can again.

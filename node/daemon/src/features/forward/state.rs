@@ -107,8 +107,8 @@ pub(super) struct Shared {
     pub(super) begun: BTreeMap<(String, SocketAddr), u64>,
     /// Since when the kernel has forwarded new clients of these addresses.
     pub(super) forwarded_since: BTreeMap<forward::Endpoint, Instant>,
-    /// The services whose servers respond to no client.
-    pub(super) no_response: Vec<String>,
+    /// The packets that bans have refused since the start of this process.
+    pub(super) ban_hits: u64,
     /// The services and servers of the TCP connections that have just ended without a handshake.
     pub(super) unreplied: BTreeSet<(String, SocketAddr)>,
     pub(super) scarce_ports: Vec<ScarcePorts>,
@@ -221,6 +221,10 @@ impl Services {
 }
 
 impl ForwardState {
+    pub(crate) fn ban_hits(&self) -> u64 {
+        self.shared().ban_hits
+    }
+
     /// `is_upgrade`: the previous process has installed the rules, and maintains them until it hands over.
     pub(crate) fn new(is_upgrade: bool) -> Self {
         let services = watch::Sender::new(Services { attempted: is_upgrade, ..Services::default() });
@@ -387,7 +391,7 @@ impl ForwardState {
         Some(ForwardFacts {
             problem: shared.problem.clone(),
             blocked: is_blocked.then(|| PERMIT.to_owned()),
-            unanswered: shared.no_response.clone(),
+            unanswered: Vec::new(),
             scarce_ports: shared.scarce_ports.clone(),
             connections,
             table_entries: usage.map_or(0, |usage| usage.entries),

@@ -4,7 +4,7 @@ use cygnet_ha::events::ConditionKind as Kind;
 
 use crate::base::age::age;
 use crate::types::facts::MemberFacts;
-use crate::types::findings::{self, Findings, degraded, down};
+use crate::types::findings::{self, Findings, degraded};
 use crate::types::forward::{ForwardFacts, ScarcePorts};
 
 /// How long another node may lag, for example while it joins, before that is a problem, ms.
@@ -14,22 +14,10 @@ const NEARLY_FULL: u64 = 80;
 
 const BLOCKED: &str = "another firewall on this host drops connections that the kernel should forward";
 
-/// The description and the remedy if servers are up, but their responses do not arrive.
-pub(super) const NO_RESPONSE: &str = "new clients get no response, although its servers are up";
-pub(super) const RETURN_PATH: &str = "servers respond to the virtual address, and must be able to reach it: add a \
-    virtual address of their network as `source` (docs/services/forward.md, \"What servers see\")";
-
 /// Adds the problems of kernel forwarding to the status.
 pub(crate) fn reasons(here: &str, forward: &ForwardFacts, members: &[MemberFacts], found: &mut Findings) {
     if let Some(remedy) = &forward.blocked {
         found.add(Kind::FirewallBlocks, &findings::node(here), degraded(BLOCKED.to_owned(), remedy.clone()));
-    }
-    for service in &forward.unanswered {
-        found.add(
-            Kind::ServiceDown,
-            &findings::subject(service),
-            down(format!("service {service}: {NO_RESPONSE}"), RETURN_PATH),
-        );
     }
     unsynced(here, forward, members, found);
     capacity(here, forward, found);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_ha::connections::{Connections, Output, Step};
@@ -14,6 +15,8 @@ use cygnet_netlink::netfilter::conntrack::{
     Connection, Entry, Event, Events, Table, Timeouts, Transport, Usage,
 };
 use cygnet_netlink::netfilter::forward::find_endpoint;
+use cygnet_traffic::outcome::{ClientResult, FailureCause};
+use cygnet_traffic::plan::Plan;
 use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
@@ -23,7 +26,7 @@ use super::ports::Ports;
 use super::rules::server_address;
 use super::ruleset::{traffic_nodes, udp_ports};
 use super::state::{Services, SyncState};
-use super::{Handles, SUBJECT, held, is_private};
+use super::{Handles, SUBJECT, held, is_private, samples};
 use crate::features::health::ForwardedFlows;
 use crate::types::forward::{FormerService, ScarcePorts};
 
@@ -128,6 +131,8 @@ struct Driver<'h> {
     timeouts: Timeouts,
     table_limit: usize,
     services: Services,
+    /// The plan at the start of the current batch of events.
+    plan: Arc<Plan>,
     /// The virtual addresses of the services, and all that this node holds.
     addresses: BTreeSet<IpAddr>,
     held: BTreeSet<IpAddr>,
@@ -162,6 +167,7 @@ impl<'h> Driver<'h> {
             timeouts: Timeouts::read(),
             table_limit: usize::MAX,
             services: Services::default(),
+            plan: handles.traffic.workers.plan(),
             addresses: BTreeSet::new(),
             held: BTreeSet::new(),
             peers: traffic_nodes(&handles.node).1.saturating_sub(1),
@@ -196,6 +202,7 @@ impl<'h> Driver<'h> {
         self.take_ended(log);
         // The kernel forwards as soon as an address is here, so the batch may have the ends of connections taken over.
         self.follow_addresses(log);
+        self.plan = self.handles.traffic.workers.plan();
         self.table.revoke_false_ends(batch, &self.timeouts)?;
         batch.drain(..).for_each(|event| log.take(&event, self.on_event(&event)));
         while let Ok((from, bytes)) = frames.try_recv() {
@@ -236,6 +243,7 @@ impl<'h> Driver<'h> {
                 }
                 self.flows.entry(key).or_default().responded += 1;
                 self.last_begun = Instant::now();
+                self.sample(connection, ClientResult::Served);
                 return true;
             }
             Event::Closed { .. } | Event::Ended(_) => self.machine.ended(now, connection),
@@ -245,9 +253,18 @@ impl<'h> Driver<'h> {
                 state.shared().unreplied.extend(found.map(|(_, name)| (name.clone(), server)));
                 state.has_unreplied.notify_one();
             }
+            Event::Unreplied(_) if self.held.contains(&service.ip()) => {
+                self.sample(connection, ClientResult::Failed(FailureCause::Silence));
+            }
             _ => {}
         }
         false
+    }
+
+    fn sample(&self, connection: &Connection, result: ClientResult) {
+        if let Some(service) = self.services.of(connection).and_then(|name| self.plan.service(name)) {
+            samples::add(service, connection, result);
+        }
     }
 
     fn follow_addresses(&mut self, log: &mut ConnectionLog<'_>) {

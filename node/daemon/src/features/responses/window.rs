@@ -5,19 +5,12 @@ use std::time::Duration;
 
 use cygnet_config::model::Endpoint;
 
-use crate::types::responses::{ErringServer, ResponseCount};
+use crate::types::responses::ResponseCount;
 
 /// The time between two samples.
 pub(super) const STEP: Duration = Duration::from_secs(2);
-pub(super) const STEPS: usize = 15;
+const STEPS: usize = 15;
 pub(super) const PERIOD: Duration = STEP.saturating_mul(STEPS as u32);
-
-/// A server errs if it has at least this many errors within [`PERIOD`],
-const ERRORS_MIN: u64 = 10;
-/// if they are at least this share of its responses,
-const PERCENT_MIN: u64 = 25;
-/// and if they are spread over this many steps, unlike the burst of a restart.
-pub(super) const ERRING_STEPS_MIN: usize = 5;
 
 /// The histories of a service and of its servers.
 #[derive(Debug, Default)]
@@ -55,10 +48,6 @@ impl Window {
         self.addresses = addresses;
     }
 
-    pub(super) fn has_server(&self, name: &str, address: &Endpoint) -> bool {
-        self.addresses.get(name) == Some(address)
-    }
-
     /// Takes a sample, unless it would add an empty step to a window that has only such.
     pub(super) fn step(&mut self, fingerprint: Fingerprint, totals: impl FnOnce() -> Vec<ResponseCount>) {
         let is_same = std::mem::replace(&mut self.fingerprint, fingerprint) == fingerprint;
@@ -87,24 +76,6 @@ impl Window {
     pub(super) fn counts(&self) -> impl Iterator<Item = ResponseCount> {
         self.histories.iter().map(|(key, history)| history.count(key)).filter(|count| count.total() > 0)
     }
-
-    pub(super) fn has_sound_server(&self) -> bool {
-        self.counts()
-            .any(|count| count.server.is_some() && count.by_class[1] >= ERRORS_MIN && count.errors() == 0)
-    }
-
-    pub(super) fn erring_servers(&self) -> impl Iterator<Item = ErringServer> {
-        self.histories.iter().filter(|(_, history)| history.erring_steps() >= ERRING_STEPS_MIN).filter_map(
-            |(key, history)| {
-                let count = history.count(key);
-                let (errors, percent) = (count.errors(), count.errors() * 100 / count.total());
-                let server = count.server.filter(|_| errors >= ERRORS_MIN && percent >= PERCENT_MIN)?;
-                let recent = history.steps.iter().rev().take(ERRING_STEPS_MIN);
-                let fails_all = recent.flat_map(|[others @ .., _]| others).all(|count| *count == 0);
-                Some(ErringServer { service: count.service, server, errors, fails_all, waiting: 0 })
-            },
-        )
-    }
 }
 
 impl History {
@@ -124,10 +95,6 @@ impl History {
         let by_class = std::array::from_fn(|class| self.steps.iter().map(|step| step[class]).sum());
         ResponseCount { service: service.clone(), server: server.clone(), by_class }
     }
-
-    fn erring_steps(&self) -> usize {
-        self.steps.iter().filter(|[.., errors]| *errors > 0).count()
-    }
 }
 
 #[cfg(test)]
@@ -145,33 +112,10 @@ mod tests {
         window
     }
 
-    fn reported(steps: &[(u64, u64)]) -> Vec<u64> {
-        window_of(steps).erring_servers().map(|server| server.errors).collect()
-    }
-
     #[test]
-    fn lasting_errors_count_and_a_burst_a_few_or_a_small_share_do_not() {
-        assert_eq!(reported(&[(2, 2); 5]), [10]);
-        assert!(reported(&[(0, 1000); 4]).is_empty());
-        assert!(reported(&[(0, 1); 9]).is_empty());
-        assert!(reported(&[(80, 20); 15]).is_empty());
-    }
-
-    #[test]
-    fn a_server_fails_all_requests_if_none_has_succeeded_lately() {
-        let fails_all = |steps: &[(u64, u64)]| window_of(steps).erring_servers().all(|it| it.fails_all);
-        assert!(fails_all(&[[(9, 0); 5], [(0, 9); 5]].concat()));
-        assert!(!fails_all(&[(1, 9); 5]));
-    }
-
-    #[test]
-    fn errors_are_forgotten_after_a_repair_and_without_traffic() {
-        for later in [(1, 0), (0, 0)] {
-            let steps = |after| [vec![(0, 100); 20], vec![later; after]].concat();
-            assert_eq!(reported(&steps(10)).len(), 1);
-            assert!(reported(&steps(11)).is_empty());
-        }
-        assert_eq!(window_of(&[vec![(5, 5)], vec![(0, 0); STEPS]].concat()).counts().count(), 0);
+    fn responses_are_forgotten_after_half_a_minute() {
+        let counts = |later| window_of(&[vec![(5, 5)], vec![(0, 0); later]].concat()).counts().count();
+        assert_eq!([counts(STEPS - 1), counts(STEPS)], [2, 0]);
     }
 
     #[test]
@@ -201,10 +145,8 @@ mod tests {
         let mut window = window_of(&[(0, 100); 10]);
         window.addresses.insert("s1".to_owned(), old.clone());
         window.set_addresses([("s1".to_owned(), old)].into());
-        assert_eq!(window.erring_servers().count(), 1);
-        assert!(!window.has_server("s1", &new));
+        assert_eq!(window.counts().count(), 2);
         window.set_addresses([("s1".to_owned(), new)].into());
-        assert_eq!(window.erring_servers().count(), 0);
         assert_eq!(window.counts().count(), 1, "the service keeps its history");
     }
 

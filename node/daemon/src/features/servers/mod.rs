@@ -33,6 +33,7 @@ use crate::features::node_check::Unassignable;
 use crate::features::old_processes::OldProcesses;
 use crate::features::probes::Probes;
 use crate::features::spread::holder_problem;
+use crate::features::verdict::Verdicts;
 use crate::shared::ability::{Inabilities, Inputs, inabilities_of};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::deferred::is_deferring;
@@ -51,6 +52,7 @@ pub(crate) struct Servers {
     pub(crate) forward: Arc<ForwardState>,
     pub(crate) dsr: Arc<DsrState>,
     pub(crate) probes: Arc<Probes>,
+    pub(crate) verdicts: Arc<Verdicts>,
     pub(crate) expiry: Arc<ExpiryMonitor>,
     pub(crate) unassignable: Arc<Unassignable>,
     pub(crate) drains: Arc<Drains>,
@@ -180,6 +182,7 @@ impl Servers {
         };
         let mut inabilities = inabilities_of(&running.cluster, &inputs);
         self.probes.add_inabilities(&running.cluster, &mut inabilities);
+        self.verdicts.add_inabilities(&mut inabilities);
         inabilities
     }
 }

@@ -14,6 +14,7 @@ use crate::shared::ability::{Inabilities, vips_of};
 use crate::shared::running::Running;
 use crate::types::facts::{CHECKS_SHOWN, DirectFacts, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble};
 use crate::types::health::{CHECK_THE_SERVER, CheckView, ServerCheck};
+use crate::types::verdict::Evidence;
 
 /// The [`Trouble::state`] of a server that its passive check has taken out of the rotation.
 pub(crate) const EJECTED: &str = "out of the rotation";
@@ -52,6 +53,7 @@ fn selected(
     let Some(stats) = servers.stats_of(is_wanted) else { return Vec::new() };
     let mut services = Vec::with_capacity(stats.services.len());
     let peers = servers.node.peer_reports();
+    let plan = servers.traffic.as_ref().map(|traffic| traffic.workers.plan());
     let (by_name, referrers) = (running.cluster.services_by_name(), running.cluster.referrers());
     let mut missing: HashMap<&str, Vec<IpAddr>> = HashMap::new();
     for (service, address) in &running.address_check.missing {
@@ -61,11 +63,15 @@ fn selected(
         let decisions = servers.health.decisions(&stats.name, stats.servers.iter().map(|it| &*it.name));
         let mut service = service_facts(servers, stats, &decisions);
         service.unable = inabilities.remove(&service.name).map(|inability| inability.why);
+        if let Some(planned) = plan.as_ref().and_then(|plan| plan.service(&service.name)) {
+            service.evidence = servers.verdicts.evidence(planned);
+        }
         let configured = by_name.get(service.name.as_str()).copied();
         if let Some(configured) = configured {
             service.listen_problems.splice(..0, running.listen_problems_of(configured));
             service.vips = vips_of(&running.cluster, &referrers, configured);
             service.directories = directories(configured);
+            service.leads_to = configured.rule_targets();
             let enough = configured.min_usable.and_then(|enough| usize::try_from(enough).ok());
             service.servers_enough = enough.unwrap_or(service.servers_enough);
         }
@@ -135,6 +141,8 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
     let listen_problems = Vec::from_iter(direct.as_ref().and_then(|direct| direct.problem.clone()));
     let servers_usable = reachable(regular().filter(usable).count(), direct.as_ref());
     ServiceFacts {
+        evidence: Evidence::default(),
+        leads_to: Vec::new(),
         name: service.name.clone(),
         listen: service.listen.clone(),
         listen_problems,

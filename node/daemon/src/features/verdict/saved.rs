@@ -2,25 +2,32 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
+use super::Verdicts;
 use crate::shared::state_files::StateFiles;
 
 const FILE: &str = "baselines.json";
+/// The tests of a start have ended by then.
+const FIRST_SAVE_AFTER: Duration = Duration::from_secs(10);
+/// A stop saves the file too, and an older one is almost as good.
+const SAVE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// By the names of the services.
-pub(crate) type Saved = BTreeMap<String, SavedService>;
+pub(super) type Saved = BTreeMap<String, SavedService>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct SavedService {
+pub(super) struct SavedService {
     /// The hashes of their addresses, the latest last.
-    pub(crate) regulars: Vec<u64>,
+    pub(super) regulars: Vec<u64>,
     /// A hash of the test's host and path, if that test has ever passed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) passed_test: Option<u64>,
+    pub(super) passed_test: Option<u64>,
 }
 
 /// Version 0.4.0 has stored a list of these. Their other fields have URLs and addresses of clients.
@@ -38,8 +45,32 @@ struct ReleasedBaseline {
 }
 
 /// Reads the file. One of version 0.4.0 is rewritten at once, so that its URLs leave the disk.
-pub(crate) async fn load(files: Arc<StateFiles>) -> Saved {
+pub(super) async fn load(files: Arc<StateFiles>) -> Saved {
     spawn_blocking(move || read(&files)).await.unwrap_or_default()
+}
+
+/// Writes the file whenever it differs from what was `written` last. Runs until it is dropped.
+pub(super) async fn keep_current(verdicts: &Verdicts, mut written: Saved) {
+    sleep(FIRST_SAVE_AFTER).await;
+    loop {
+        let current = verdicts.records().save();
+        if let Some(current) = current.filter(|current| *current != written) {
+            written = current;
+            save(verdicts).await;
+        }
+        sleep(SAVE_INTERVAL).await;
+    }
+}
+
+pub(super) async fn save(verdicts: &Verdicts) {
+    let Some(saved) = verdicts.records().save() else { return };
+    let files = Arc::clone(&verdicts.node.files);
+    let _ = spawn_blocking(move || {
+        if !saved.is_empty() || files.read(FILE).is_ok() {
+            write(&files, &saved);
+        }
+    })
+    .await;
 }
 
 fn read(files: &StateFiles) -> Saved {
@@ -67,7 +98,7 @@ fn migrate(entries: Vec<ReleasedEntry>) -> Saved {
 }
 
 /// Blocks on the disk.
-pub(super) fn write(files: &StateFiles, saved: &Saved) {
+fn write(files: &StateFiles, saved: &Saved) {
     if let Err(error) = files.write_json(FILE, saved) {
         tracing::warn!("{FILE} cannot be written: {error}");
     }

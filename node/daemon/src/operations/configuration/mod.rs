@@ -14,6 +14,7 @@ pub mod addresses_in_use;
 pub(crate) mod cluster_file;
 mod drains;
 pub mod guard;
+mod lockouts;
 mod network_needs;
 mod older_nodes;
 pub mod preflight;
@@ -38,9 +39,11 @@ use cygnet_traffic::tls::KeptCertificates;
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::costly::aside;
 use crate::features::acme::Acme;
 use crate::features::dns::{self, HostNames};
 use crate::features::forward::ForwardState;
+use crate::features::verdict::Verdicts;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::LASTING_MOVES_LEVEL;
@@ -65,6 +68,7 @@ pub(crate) struct ConfigManager {
     pub(crate) forward: Arc<ForwardState>,
     pub(crate) status: Arc<dyn FactSource>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) verdicts: Arc<Verdicts>,
 }
 
 impl ConfigApi for ConfigManager {
@@ -110,6 +114,10 @@ impl ConfigApi for ConfigManager {
     fn certificate_warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
         let warnings = cygnet_traffic::plan::certificate_warnings(new, old, &self.kept);
         warnings.into_iter().map(|it| format!("{}: {}; {}", it.key, it.what, it.remedy)).collect()
+    }
+
+    fn client_warnings(&self, old: &ClusterConfig, new: &ClusterConfig, files: &Attachments) -> Vec<String> {
+        aside(|| lockouts::warnings(self, old, new, files))
     }
 
     fn drained_servers(&self) -> drains::Drains {

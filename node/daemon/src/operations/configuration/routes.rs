@@ -65,6 +65,9 @@ pub trait ConfigApi: Send + Sync + 'static {
     /// Why clients would refuse the certificates that a change gives them. Reads files.
     fn certificate_warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String>;
 
+    /// The services that a change would cost many of their recent clients. Reads files.
+    fn client_warnings(&self, old: &ClusterConfig, new: &ClusterConfig, files: &Attachments) -> Vec<String>;
+
     /// Edits the text of a rollback so that it undoes no revocation, and returns the lists that stay. Reads files.
     fn keep_newer_lists(&self, config: &mut ConfigText) -> ApiResult<Vec<String>>;
 
@@ -284,7 +287,7 @@ async fn show_diff<A: ConfigApi>(
     request: Body<ConfigText>,
 ) -> Response {
     respond(async {
-        let ConfigText { text, file, .. } = body(request)?;
+        let ConfigText { text, file, files } = body(request)?;
         let new = parse_for(api.as_ref(), caller.role, &text, &file).await?;
         if api.config(None).await?.text == text {
             // A node that has just started may lack a newer version. Without a quorum, it compares with its own.
@@ -296,6 +299,7 @@ async fn show_diff<A: ConfigApi>(
         if caller.role >= Role::Operator && authorise(api.as_ref(), caller.role, &running, &new).is_ok() {
             difference.warnings.extend(api.network_warnings(&parsed(&running), &new, &text).await);
             difference.warnings.extend(api.certificate_warnings(&parsed(&running), &new));
+            difference.warnings.extend(api.client_warnings(&parsed(&running), &new, &files));
         }
         Ok(difference)
     })

@@ -96,8 +96,13 @@ fn is_conclusive(result: &ProbeResult) -> bool {
     result.vantage != Vantage::Outside || result.failed < result.attempts
 }
 
-/// Computes the verdict, with its reasons.
-pub(crate) fn evaluate(node: &str, moves: &[DrillMove], seen: &[ProbeResult]) -> (DrillVerdict, Vec<String>) {
+/// Computes the verdict, with its reasons. `failed_clients` describes the real clients that the other node has failed.
+pub(crate) fn evaluate(
+    node: &str,
+    moves: &[DrillMove],
+    seen: &[ProbeResult],
+    failed_clients: Vec<String>,
+) -> (DrillVerdict, Vec<String>) {
     let stays = |leg: Leg| moves.iter().filter(move |one| one.leg == leg && one.stays.is_some());
     let describe = |one: &DrillMove| {
         format!("{} is on {}: {}", one.vip, one.from, one.stays.as_deref().unwrap_or_default())
@@ -129,7 +134,7 @@ pub(crate) fn evaluate(node: &str, moves: &[DrillMove], seen: &[ProbeResult]) ->
     let long = seen.iter().filter(|result| is_conclusive(result) && result.gap_ms > GAP_MAX_MS);
     let long =
         long.map(|one| format!("no new connection from {} was accepted for {} ms", one.node, one.gap_ms));
-    let losses: Vec<String> = broken.chain(failed).chain(long).chain(silent).collect();
+    let losses: Vec<String> = broken.chain(failed).chain(long).chain(silent).chain(failed_clients).collect();
     let verdict = if losses.is_empty() { DrillVerdict::Passed } else { DrillVerdict::WithLosses };
     (verdict, losses)
 }
@@ -137,6 +142,10 @@ pub(crate) fn evaluate(node: &str, moves: &[DrillMove], seen: &[ProbeResult]) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn evaluate(node: &str, moves: &[DrillMove], seen: &[ProbeResult]) -> (DrillVerdict, Vec<String>) {
+        super::evaluate(node, moves, seen, Vec::new())
+    }
 
     fn attempts(ends: &[(u64, End)]) -> Vec<Attempt> {
         let target = SocketAddr::from(([192, 0, 2, 100], 80));

@@ -7,21 +7,17 @@ use cygnet_traffic::health::Health;
 
 use crate::reporting::status::Status;
 use crate::types::facts::{ServiceFacts, TrafficFaults};
-use crate::types::findings::Condition;
+use crate::types::findings::{Condition, Verdict};
 use crate::types::stats::{
-    CertificateStats, Figures, Matches, Order, Selection, ServerStats, ServiceState, ServiceStats, Stats,
-    StatsQuery,
+    CertificateStats, Matches, Order, Selection, ServerStats, ServiceState, ServiceStats, Stats, StatsQuery,
 };
 
 /// Maximum number of servers of a selected service, except for the one in focus.
 const SERVERS_LISTED: usize = 16;
 /// Maximum length of the other lists in the status of a selection.
 const ENTRIES_MAX: usize = 200;
-/// The shares of errors from which they count as trouble, as on the page.
-const ERRORS_WARN: f32 = 0.01;
-const ERRORS_BAD: f32 = 0.05;
 /// The states of a service, the worst first.
-const STATES: [&str; 5] = ["down", "failing", "degraded", "errors", "up"];
+const STATES: [&str; 3] = ["down", "degraded", "up"];
 
 /// The statistics and the status at one moment, from which many requests select.
 pub(super) struct Catalog {
@@ -50,22 +46,19 @@ impl Catalog {
     pub(super) fn new(mut stats: Stats, mut status: Status) -> Self {
         let mut facts: HashMap<String, ServiceFacts> =
             take(&mut status.facts.services).into_iter().map(|it| (it.name.clone(), it)).collect();
-        let down: HashSet<&String> = status.incidents.iter().flat_map(|it| &it.services_down).collect();
-        let degraded: HashSet<&String> =
-            status.incidents.iter().flat_map(|it| &it.services_degraded).collect();
+        let verdicts = status.service_verdicts();
         let entry = |mut service: ServiceStats| {
-            let errors = error_share(&service.figures);
+            let facts = facts.remove(&service.name)?;
+            let verdict = verdicts.of(&facts.name, &facts.leads_to);
             let applies = [
-                service.state == ServiceState::Down || down.contains(&service.name),
-                errors >= ERRORS_BAD,
-                service.state == ServiceState::Degraded || degraded.contains(&service.name),
-                errors >= ERRORS_WARN,
+                service.state == ServiceState::Down || verdict == Verdict::Down,
+                service.state == ServiceState::Degraded || verdict == Verdict::Degraded,
             ];
             let state = applies.iter().position(|it| *it).unwrap_or(applies.len());
             let mut servers = take(&mut service.servers);
             servers.sort_by_key(|server| !server_has_trouble(server));
             let has_trouble = applies.contains(&true) || servers.first().is_some_and(server_has_trouble);
-            Some(Entry { facts: facts.remove(&service.name)?, service, servers, state, has_trouble })
+            Some(Entry { facts, service, servers, state, has_trouble })
         };
         let entries: Vec<Entry> = take(&mut stats.services).into_iter().filter_map(entry).collect();
         let mut certificates = take(&mut stats.certificates);
@@ -225,16 +218,10 @@ fn figure(entry: &Entry, order: Order) -> f64 {
     }
 }
 
-/// Failed connects count as errors but not in the rate, so there can be more errors than requests.
-fn error_share(figures: &Figures) -> f32 {
-    if figures.error_rate > 0.0 { figures.error_rate / figures.rate.max(figures.error_rate) } else { 0.0 }
-}
-
 /// The state that the page shows: `serverState` in `states.js`.
 fn server_state(server: &ServerStats) -> &'static str {
     match server.state {
         state if !matches!(state, Health::Up | Health::Unchecked) => state.word(),
-        _ if error_share(&server.figures) >= ERRORS_BAD => "failing",
         _ if !server.down_from.is_empty() => "partly-down",
         _ if server.backup => "backup",
         _ if !server.usable => "blacklisted",
@@ -245,7 +232,7 @@ fn server_state(server: &ServerStats) -> &'static str {
 fn server_has_trouble(server: &ServerStats) -> bool {
     match server.state {
         Health::Up | Health::Unchecked => {
-            matches!(server_state(server), "failing" | "partly-down" | "blacklisted")
+            matches!(server_state(server), "partly-down" | "blacklisted")
         }
         Health::OtherRole | Health::Drained => false,
         Health::Full | Health::Starting | Health::SecondPrimary | Health::Down => true,
@@ -269,6 +256,7 @@ mod tests {
     use super::*;
     use crate::tests::fake::facts;
     use crate::types::facts::Facts;
+    use crate::types::stats::Figures;
 
     /// Service `sN` has N requests and 20 servers. The last server of `s7` is down.
     fn catalog() -> Catalog {

@@ -255,7 +255,7 @@ impl Statistics {
         let Sources { servers, status, .. } = &self.sources;
         let Some(traffic) = &servers.traffic else { return Vec::new() };
         let plan = traffic.workers.plan();
-        let names = plan.services.iter().map(|service| &*service.name);
+        let names = plan.services.iter().map(|service| (&*service.name, service.settings.rule_targets()));
         let mut states = Vec::new();
         for (service, state) in plan.services.iter().zip(view::service_states(&status.evaluate(), names)) {
             states.push((Subject::service(&service.name), state.word()));
@@ -270,7 +270,10 @@ impl Statistics {
     fn snapshot(&self) -> Snapshot {
         let status = Status::of(self.sources.status.facts());
         let servers = self.sources.servers.list().unwrap_or_default();
-        let states = view::service_states(&status, status.facts.services.iter().map(|it| &*it.name));
+        let states = view::service_states(
+            &status,
+            status.facts.services.iter().map(|it| (&*it.name, it.leads_to.clone())),
+        );
         Snapshot { states, status, servers }
     }
 

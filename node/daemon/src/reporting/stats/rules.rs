@@ -12,10 +12,10 @@ use crate::types::stats::RuleSummary;
 
 /// The other services that get clients or requests from this one.
 pub(super) fn targets(service: &Service) -> Vec<String> {
-    let of_rules =
-        service.rules.iter().filter(|rule| rule.forwards()).filter_map(|rule| rule.service.as_ref());
-    let all = service.routes.iter().map(|route| &route.service).chain(of_rules);
-    let mut names: Vec<String> = all.filter(|name| **name != service.name).cloned().collect();
+    let mut names = service.rule_targets();
+    names.extend(
+        service.routes.iter().map(|route| route.service.clone()).filter(|name| *name != service.name),
+    );
     names.extend(service.auth_services().map(str::to_owned));
     names.sort();
     names.dedup();

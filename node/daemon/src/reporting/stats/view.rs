@@ -1,6 +1,6 @@
 //! Describes services, servers, addresses and certificates for `GET /v1/stats`. Pure.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_config::model::{CLUSTER_CERTIFICATE, DataPath, Page, Service, Transport};
@@ -10,27 +10,28 @@ use cygnet_traffic::health::{Health, LastCheck};
 use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, LOCAL_RENEWAL_MARGIN, Stage};
 
 use crate::base::api::types::Admin;
-use crate::reporting::status::Status;
+use crate::reporting::status::{ServiceVerdicts, Status};
 use crate::types::acme::{AcmeCertificate, is_acme};
 use crate::types::facts::{CertificateFacts, Facts, MemberFacts};
-use crate::types::findings::{Verdict, subject};
+use crate::types::findings::Verdict;
 use crate::types::machines::MachineDrain;
 use crate::types::servers::ServerView;
 use crate::types::stats::{
     AddressStats, CertificateSource, CertificateStats, CheckResult, ServerStats, ServiceKind, ServiceState,
 };
 
-/// The state of each of these services.
-pub(super) fn service_states<'n>(status: &Status, names: impl Iterator<Item = &'n str>) -> Vec<ServiceState> {
-    let mut worst: HashMap<&str, Verdict> = HashMap::new();
-    for condition in &status.conditions {
-        let verdict = worst.entry(&condition.subject).or_insert(Verdict::Ok);
-        *verdict = condition.reason.verdict.max(*verdict);
-    }
-    let states = names.map(|name| match worst.get(&*subject(name)) {
-        None | Some(Verdict::Ok) => ServiceState::Up,
-        Some(Verdict::Degraded) => ServiceState::Degraded,
-        Some(Verdict::Down) => ServiceState::Down,
+/// The state of each of these services. Each comes with the services behind its rules.
+pub(super) fn service_states<'n>(
+    status: &Status,
+    services: impl Iterator<Item = (&'n str, Vec<String>)>,
+) -> Vec<ServiceState> {
+    let conditions = status.conditions.iter();
+    let verdicts: ServiceVerdicts<'_> =
+        conditions.filter_map(|it| Some((it.about().service()?, it.reason.verdict))).collect();
+    let states = services.map(|(name, leads_to)| match verdicts.of(name, &leads_to) {
+        Verdict::Ok => ServiceState::Up,
+        Verdict::Degraded => ServiceState::Degraded,
+        Verdict::Down => ServiceState::Down,
     });
     states.collect()
 }

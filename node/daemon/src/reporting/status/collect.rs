@@ -38,6 +38,7 @@ use crate::features::responses::ResponseMonitor;
 use crate::features::servers::Servers;
 use crate::features::servers::status::{services, suspect_services};
 use crate::features::spread::limits;
+use crate::features::verdict::released_fields::{erring_server, outage};
 use crate::features::{countries, events, machines};
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::reporting::page::PortFacts;
@@ -49,9 +50,11 @@ use crate::types::facts::{
     ConfigFacts, FactSource, Facts, MemberFacts, QuorumFacts, REFUSALS_SHOWN_FOR, SoftFacts, TrafficFaults,
 };
 use crate::types::findings::Subject;
+use crate::types::forward::ForwardFacts;
 use crate::types::http3::Http3Report;
 use crate::types::report::{ConditionsReport, MOVES_REPORTED, NodeReport, Unable};
 use crate::types::traffic_report::TrafficReport;
+use crate::types::verdict::BanFacts;
 
 /// Maximum number of services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
 const CERTIFICATES_REPORTED: usize = 32;
@@ -103,6 +106,7 @@ impl FactSource for StatusCollector {
     fn node_facts(&self) -> Facts {
         let running = self.node.running.borrow().clone();
         let status = self.node.log.status();
+        let members = self.members(&status);
         Facts {
             node: self.node.config.name.clone(),
             cluster: self.node.config.cluster.clone(),
@@ -126,7 +130,8 @@ impl FactSource for StatusCollector {
             tickets: self.traffic.as_ref().map(|_| status.tickets.clone()),
             contradictions: status.contradictions.clone(),
             unusable: status.unusable.clone(),
-            members: self.members(&status),
+            bans: self.ban_facts(&members),
+            members,
             removed: status.removed,
             removed_holders: former::facts(&self.node),
             vips: self.node.vip_views().to_vec(),
@@ -140,7 +145,10 @@ impl FactSource for StatusCollector {
             machines: drained_machines::facts(&running),
             remembered: events::newest(&self.node, &status, MOVES_REPORTED, is_move),
             soft: self.client_table_facts(&status),
-            forward: self.forward.facts(),
+            forward: self.forward.facts().map(|facts| ForwardFacts {
+                unanswered: self.servers.verdicts.forwarded_without_reply(),
+                ..facts
+            }),
             before: self.old.views(),
             faults: TrafficFaults::default(),
         }
@@ -196,6 +204,7 @@ impl FactSource for StatusCollector {
             conditions: self.conditions.borrow().clone(),
             moves: self.node.events.newest(MOVES_REPORTED, is_move),
             acme: *self.acme.report().borrow(),
+            ban_hits: self.traffic.as_ref().map_or(0, |it| it.workers.ban_hits()) + self.forward.ban_hits(),
             request_level: peer::message::LEVEL,
             phase: view.phase,
             unfit: view.unfit.clone(),
@@ -299,6 +308,12 @@ impl StatusCollector {
         status.members.iter().map(member).collect()
     }
 
+    fn ban_facts(&self, members: &[MemberFacts]) -> Option<BanFacts> {
+        let networks = self.traffic.as_ref()?.workers.bans().banned().len();
+        let hits = members.iter().filter_map(MemberFacts::current_report).map(|report| report.ban_hits);
+        (networks > 0).then(|| BanFacts { networks, hits: hits.fold(0, u64::saturating_add) })
+    }
+
     fn client_table_facts(&self, status: &consensus::Status) -> SoftFacts {
         let of = |figure: fn(&ClientTable) -> u64| {
             self.traffic.as_ref().map_or(0, |traffic| figure(&traffic.clients))
@@ -332,13 +347,19 @@ impl StatusCollector {
         }));
         let mut logs = traffic.workers.log_faults();
         logs.retain(|(to, _)| plan.services.iter().any(|service| service.settings.log.as_ref() == Some(to)));
+        let alarms = self.servers.verdicts.alarms();
+        let recent = if alarms.is_empty() { Vec::new() } else { self.responses.recent_here() };
+        let with_services = || alarms.iter().filter_map(|alarm| Some((alarm, plan.service(&alarm.service)?)));
         TrafficFaults {
             full: refusing(|state| &state.refused_full),
             cannot_connect: refusing(|state| &state.refused_locally),
             logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
-            erring_servers: self.responses.erring_servers(),
-            outages: Vec::new(),
-            unconfirmed_errors: Vec::new(),
+            erring_servers: with_services()
+                .filter_map(|(alarm, it)| erring_server(alarm, it, &recent))
+                .collect(),
+            outages: with_services().filter_map(|(alarm, it)| outage(alarm, it)).collect(),
+            unconfirmed_errors: self.servers.verdicts.unconfirmed(),
+            alarms,
             requests_without_site: plan.requests_without_site().try_into().ok(),
             unknown_hosts: plan.unknown_hosts(traffic.workers.now()),
             connection_limit: traffic.workers.reached_limit(),

@@ -40,7 +40,7 @@ impl Focus {
 /// The services that the verdict looks up because other facts name them.
 fn mentioned(facts: &Facts) -> Vec<&str> {
     let mut names: Vec<&String> = facts.certificate_flaws.iter().map(|it| &it.service).collect();
-    names.extend(facts.faults.erring_servers.iter().map(|it| &it.service));
+    names.extend(facts.faults.alarms.iter().map(|it| &it.service));
     for report in facts.members.iter().filter(|it| !it.here).filter_map(|it| it.report.as_ref()) {
         names.extend(report.certificates.keys());
         names.extend(

@@ -4,8 +4,8 @@
 use cygnet_ha::events::{ConditionKind as Kind, OpenFault};
 
 use super::services::{describe_lost_server, lost_servers};
-use crate::features::responses;
 use crate::features::servers::status::EJECTED;
+use crate::features::{responses, verdict};
 use crate::types::facts::{Facts, ServiceFacts, TrafficFaults};
 use crate::types::findings::{
     self, Condition, Findings, PAGE_SUBJECT, Reason, degraded, down, named, subject,
@@ -43,7 +43,7 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     for Condition { kind, subject, reason } in reports.flat_map(|report| &report.local) {
         match Kind::from_word(kind) {
             // The line of the outage says it all.
-            Some(Kind::ServerErrors) if found.is_down(Kind::RequestsFail, subject) => {
+            Some(Kind::ServerErrors) if found.has(Kind::RequestsFail, subject) => {
                 found.add_grouped(Kind::ServerErrors, subject, reason.clone());
             }
             Some(kind) => found.add(kind, subject, reason.clone()),
@@ -53,10 +53,8 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
 }
 
 fn local_conditions(facts: &Facts, found: &mut Findings) {
-    let (
-        node,
-        TrafficFaults { full, cannot_connect, logs, erring_servers, connection_limit, page, open, .. },
-    ) = (&facts.node, &facts.faults);
+    let (node, TrafficFaults { full, cannot_connect, logs, alarms, connection_limit, page, open, .. }) =
+        (&facts.node, &facts.faults);
     let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
         let reason =
             |names: &[String]| degraded(format!("{}: {node} refuses clients: {why}", named(names)), remedy);
@@ -85,7 +83,7 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
         let subject = findings::node(node);
         found.add(kind, &subject, degraded(format!("{subject}: {what}: {why}"), remedy));
     }
-    responses::status::reasons(node, &facts.services, erring_servers, found);
+    verdict::status::reasons(node, &facts.services, alarms, found);
     responses::status::unknown_hosts(node, &facts.faults, found);
     if let Some(connections) = connection_limit {
         found.add(Kind::ConnectionLimit, &findings::node(node), at_connection_limit(facts, *connections));

@@ -22,6 +22,8 @@ mod tests;
 pub(crate) mod verdict;
 mod vips;
 
+use std::collections::BTreeMap;
+
 use cygnet_ha::vip::VipView;
 use serde::{Deserialize, Serialize};
 
@@ -78,10 +80,49 @@ impl Status {
         Self { verdict, summary, reasons, conditions, incidents, facts }
     }
 
+    /// The worst verdict of each service that is not `OK`, by its conditions and its incidents.
+    #[must_use]
+    pub fn service_verdicts(&self) -> ServiceVerdicts<'_> {
+        let own = self.conditions.iter().filter_map(|it| Some((it.about().service()?, it.reason.verdict)));
+        let affected = self.incidents.iter().flat_map(|it| {
+            let down = it.services_down.iter().map(|name| (name.as_str(), Verdict::Down));
+            down.chain(it.services_degraded.iter().map(|name| (name.as_str(), Verdict::Degraded)))
+        });
+        own.chain(affected).collect()
+    }
+
     /// Lists the services that each node cannot serve, with the reason. Shown after a change.
     #[must_use]
     pub fn unable(&self) -> Vec<String> {
         services::unable(&self.facts)
+    }
+}
+
+/// The worst verdict of each service, by its name.
+#[derive(Debug, Default)]
+pub struct ServiceVerdicts<'s>(BTreeMap<&'s str, Verdict>);
+
+impl<'s> ServiceVerdicts<'s> {
+    /// The verdict for a service's row: the worst of its own, and of those of the services behind its rules.
+    #[must_use]
+    pub fn of(&self, service: &str, leads_to: &[String]) -> Verdict {
+        let names = leads_to.iter().map(String::as_str).chain([service]);
+        names.filter_map(|name| self.0.get(name).copied()).fold(Verdict::Ok, Verdict::max)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&'s str, Verdict)> {
+        self.0.iter().map(|(name, verdict)| (*name, *verdict))
+    }
+}
+
+impl<'s> FromIterator<(&'s str, Verdict)> for ServiceVerdicts<'s> {
+    fn from_iter<I: IntoIterator<Item = (&'s str, Verdict)>>(verdicts: I) -> Self {
+        let mut worst = BTreeMap::new();
+        for (service, verdict) in verdicts.into_iter().filter(|(_, verdict)| *verdict > Verdict::Ok) {
+            let known = worst.entry(service).or_insert(verdict);
+            *known = verdict.max(*known);
+        }
+        Self(worst)
     }
 }
 

@@ -41,16 +41,16 @@ impl Core {
         Self { working, end, down_since: None }
     }
 
-    /// `down` has the services that are down now, each with the reason.
+    /// `down` has the services that are down or fail their clients now, each with the reason.
     pub(super) fn decide(&mut self, down: &BTreeMap<&str, String>, now: Time) -> Decision {
-        let Some((service, why)) = down.iter().find(|(service, _)| self.working.contains(**service)) else {
+        let Some((_, why)) = down.iter().find(|(service, _)| self.working.contains(**service)) else {
             self.down_since = None;
             return if now >= self.end { Decision::Confirm } else { Decision::Wait };
         };
         if now.since(*self.down_since.get_or_insert(now)) < DOWN_FOR && now < self.end {
             return Decision::Wait;
         }
-        Decision::RollBack(format!("{service} is down: {why}"))
+        Decision::RollBack(why.clone())
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
     fn only_a_service_that_has_worked_and_stays_down_undoes_the_change() {
         let at = |seconds| Time::ZERO + Duration::from_secs(seconds);
         let down = |service| BTreeMap::from([(service, "status 502".to_owned())]);
-        let undone = Decision::RollBack("web is down: status 502".to_owned());
+        let undone = Decision::RollBack("status 502".to_owned());
         let core = || Core::new(["web".to_owned()].into(), at(60));
         let mut brief = core();
         for (second, service) in [(1, "web"), (5, "web"), (6, "new"), (20, "new"), (21, "web")] {

@@ -3,7 +3,6 @@
 //! The node that got the command decides, also if the command is interrupted. If that node stops, the log's own deadline
 //! rolls the change back.
 
-mod collapse;
 mod core;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +14,7 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
 use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::Severity;
+use cygnet_ha::events::{ConditionKind, Severity};
 use cygnet_ha::names::FirstNames;
 use cygnet_ha::state::ReturnConfig;
 use tokio::sync::watch;
@@ -32,7 +31,7 @@ use crate::shared::context::NodeContext;
 use crate::shared::parsed;
 use crate::types::configuration::{SUPERVISION_MARGIN, Supervise, Supervision, SupervisionState};
 use crate::types::facts::FactSource as _;
-use crate::types::findings::Verdict;
+use crate::types::findings::{Condition, Verdict};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const AUTHOR: &str = "cygnet";
@@ -77,10 +76,10 @@ impl Supervisor {
         if self.latest.send_replace(supervision.clone()) != supervision {
             let renamed =
                 aside(|| successors(&working, &self.services_of(version - 1), &self.services_of(version)));
-            working.extend(renamed.clone());
+            working.extend(renamed);
             let core = Core::new(working, self.node.now() + left.saturating_sub(SUPERVISION_MARGIN));
             tokio::spawn(async move {
-                let result = self.run(version, core, &renamed).await;
+                let result = self.run(version, core).await;
                 if self.latest.borrow().version == version {
                     self.latest.send_replace(result);
                 }
@@ -101,16 +100,18 @@ impl Supervisor {
         Some(Duration::from_millis(waiting.left_ms))
     }
 
-    async fn run(&self, version: u64, mut core: Core, renamed: &[String]) -> Supervision {
-        let (changed_ms, before) = (unix_ms(), self.successes().await);
+    async fn run(&self, version: u64, mut core: Core) -> Supervision {
+        let before = self.successes().await;
+        // Failures take longer to show than this takes to begin, so these are not the change's.
+        let known: BTreeSet<_> = failing_clients(&self.current_status()).map(key_of).collect();
         while self.time_left(version).is_some() {
-            let status = aside(|| Status::of(self.status.facts()));
-            let mut down = self.collapsed(&before, changed_ms).await;
-            for service in renamed {
-                let points = self.stats.own_points(Some(service)).await.unwrap_or_default();
-                down.extend(collapse::find_without_history(&points).map(|why| (service.as_str(), why)));
+            let status = self.current_status();
+            let mut down = services_down(&status);
+            for condition in failing_clients(&status).filter(|it| !known.contains(&key_of(it))) {
+                down.extend(
+                    condition.about().service().map(|service| (service, condition.reason.what.clone())),
+                );
             }
-            down.extend(services_down(&status));
             // Without a quorum, the decision is made again.
             let result = match core.decide(&down, self.node.now()) {
                 Decision::Wait => None,
@@ -132,17 +133,8 @@ impl Supervisor {
         }
     }
 
-    async fn collapsed<'s>(
-        &self,
-        successes: &'s BTreeMap<String, u64>,
-        changed_ms: u64,
-    ) -> BTreeMap<&'s str, String> {
-        let mut collapsed = BTreeMap::new();
-        for (service, _) in successes.iter().filter(|(_, count)| **count > 0) {
-            let points = self.stats.own_points(Some(service)).await.unwrap_or_default();
-            collapsed.extend(collapse::find(&points, changed_ms).map(|why| (service.as_str(), why)));
-        }
-        collapsed
+    fn current_status(&self) -> Status {
+        aside(|| Status::of(self.status.facts()))
     }
 
     /// The requests or connections of each service that have not failed, in the whole cluster.
@@ -200,13 +192,23 @@ impl Supervisor {
     }
 }
 
+/// The conditions that come from the clients' votes and the tests of sites.
+fn failing_clients(status: &Status) -> impl Iterator<Item = &Condition> {
+    let kinds = [ConditionKind::RequestsFail, ConditionKind::ServerErrors];
+    status.conditions.iter().filter(move |it| kinds.iter().any(|kind| kind.word() == it.kind))
+}
+
+fn key_of(condition: &Condition) -> (String, String) {
+    (condition.kind.clone(), condition.subject.clone())
+}
+
 fn services_down(status: &Status) -> BTreeMap<&str, String> {
     let mut down = BTreeMap::new();
     for incident in &status.incidents {
         for service in &incident.services_down {
             down.entry(service.as_str()).or_insert_with(|| match incident.details.first() {
-                Some(detail) => format!("{}: {detail}", incident.title),
-                None => incident.title.clone(),
+                Some(detail) => format!("{service} is down: {}: {detail}", incident.title),
+                None => format!("{service} is down: {}", incident.title),
             });
         }
     }

@@ -188,7 +188,12 @@ impl Reloader {
         self.check_ports(Arc::clone(&new), file, text).await?;
         match preflight(manager, text, file, files).await?.into_iter().find_map(|check| check.objection) {
             Some(objection) => Err(Refusal::permanent(objection)),
-            None => Ok(compare(manager, &committed, &new, text)),
+            None => {
+                let mut difference = compare(manager, &committed, &new, text);
+                let old = parsed::peek(&committed.text).unwrap_or_default();
+                difference.warnings.extend(manager.client_warnings(&old, &new, files));
+                Ok(difference)
+            }
         }
     }
 

@@ -6,6 +6,7 @@ use cygnet_ha::state::BanWrite;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::comparison::TestKind;
 use crate::base::api::ApiResult;
 use crate::types::configuration::Trial;
 use crate::types::connections::{Connections, ConnectionsEnded, ConnectionsQuery, EndConnections};
@@ -17,15 +18,18 @@ use crate::types::servers::DrainSetting;
 use crate::types::stats::Point;
 use crate::types::switchover::{Relayed, SwitchOver, SwitchedOver};
 use crate::types::tally::{Reading, Subject};
+use crate::types::verdict::{ServiceVotes, VotesQuery};
 
 /// The level of requests that this version supports; see [`PeerRequest::level`].
-pub(crate) const LEVEL: u64 = 7;
+pub(crate) const LEVEL: u64 = 8;
 /// The level that has [`PeerRequest::RelayedSwitchOver`].
 pub(crate) const RELAYED_SWITCHOVER_LEVEL: u64 = 4;
 /// The level that has [`PeerRequest::TestServices`], and probes from a virtual address.
 pub(crate) const RANKING_LEVEL: u64 = 6;
 /// The level from which connections outlast a change of the addresses, and those of a move an upgrade.
 pub(crate) const LASTING_MOVES_LEVEL: u64 = 7;
+/// The level that has [`PeerRequest::RunTests`] and [`PeerRequest::Votes`].
+const VOTES_LEVEL: u64 = 8;
 
 /// A request to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -65,25 +69,42 @@ pub(crate) enum PeerRequest {
     StatsFrom(Subject),
     /// Report the history that that node has recorded of a service, or of the cluster.
     History(Option<String>),
-    /// Run the connect tests of these services now.
-    TestServices(Vec<String>),
     /// Run the checks of a drain of that node, and change nothing.
     CheckDrain,
     /// Apply a setting that cannot be committed now.
     PendingDrain(DrainSetting),
     /// Enforce the committed bans, or this write that cannot be committed now.
     EnforceBans(Option<BanWrite>),
+    /// Run these tests now.
+    RunTests { kind: TestKind, names: Vec<String> },
+    /// Report the recent clients of that node.
+    Votes(VotesQuery),
+    /// The form of [`TestKind::Connect`] up to version 0.4.0.
+    TestServices(Vec<String>),
+    /// The form of [`TestKind::Program`] in version 0.4.0.
+    CheckPrograms(Vec<String>),
     /// Version 0.4.0 wants its clients' requests repeated. The response is empty.
     SendControls(Value),
     /// It wants such requests to repeat. The response is empty.
     ControlTests,
     /// It wants such requests stored. They are discarded.
     AdoptBaselines(Value),
-    /// Run the checks of these virtual addresses now.
-    CheckPrograms(Vec<String>),
 }
 
 impl PeerRequest {
+    /// The form of the request for a node with this [`LEVEL`].
+    pub(super) fn for_level(self, level: u64) -> Self {
+        match self {
+            Self::RunTests { kind: TestKind::Connect, names } if level < VOTES_LEVEL => {
+                Self::TestServices(names)
+            }
+            Self::RunTests { kind: TestKind::Program, names } if level < VOTES_LEVEL => {
+                Self::CheckPrograms(names)
+            }
+            request => request,
+        }
+    }
+
     /// The lowest [`LEVEL`] that supports the request.
     pub(super) fn level(&self) -> u64 {
         match self {
@@ -104,6 +125,7 @@ impl PeerRequest {
             | Self::ReviewVips(_)
             | Self::EnforceBans(_)
             | Self::CheckDrain => 7,
+            Self::RunTests { .. } | Self::Votes(_) => VOTES_LEVEL,
         }
     }
 }
@@ -138,7 +160,9 @@ pub(crate) enum PeerResponse {
     ControlResults([(); 0]),
     ControlTests([(); 0]),
     BaselinesAdopted,
-    ProgramsPassed(Vec<String>),
+    #[serde(rename = "programs_passed")]
+    TestsPassed(Vec<String>),
+    Votes(Vec<ServiceVotes>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

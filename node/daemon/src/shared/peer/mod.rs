@@ -4,6 +4,7 @@
 //! Requests are JSON. They share a connection with the protobuf messages of the elections, which never begin with a
 //! brace. A version that does not know a request ignores it, so each node reports its `LEVEL`.
 
+pub(crate) mod comparison;
 mod fragment;
 pub(crate) mod message;
 
@@ -101,6 +102,7 @@ impl Peers {
                     return Err(silent(Gap::Disconnected, "it cannot be reached"));
                 }
                 let level = peers.level_of(member.id).unwrap_or(LEVEL);
+                let request = request.for_level(level);
                 if level < request.level() {
                     return Err(silent(Gap::Node, "it runs an older version"));
                 }

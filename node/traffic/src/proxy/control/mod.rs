@@ -478,6 +478,12 @@ impl Workers {
         self.bans.load_full()
     }
 
+    /// The connections, flows and requests that a ban has refused so far.
+    #[must_use]
+    pub fn ban_hits(&self) -> u64 {
+        self.threads.iter().map(|thread| thread.worker.counters.ban_hits.load(Ordering::Relaxed)).sum()
+    }
+
     /// Ends the connections whose clients are gone, within seconds. Waits only while a worker's queue is full.
     pub fn sweep(&self, sweep: Sweep) {
         let sweep = Arc::new(sweep);

@@ -61,7 +61,12 @@ impl Host for WorkerHost<'_> {
 
     fn refused(&self, service: &ServicePlan, client: SocketAddr, why: &NoServer, now: Time) {
         events::no_server(service, self.worker, now, client, why, None);
-        outcomes::record(outcomes::of_refusal(why, false, None), service, self.worker.index, now);
+        if why.is_banned {
+            outcomes::record_ban(client.ip(), service, self.worker, now);
+        } else {
+            let outcome = outcomes::of_refusal(why, false, None);
+            outcomes::record_client((outcome, 0), client.ip(), (service, None), self.worker.index, now);
+        }
     }
 
     fn failed(&self, service: &ServicePlan, position: usize, error: &io::Error, now: Time) {

@@ -72,7 +72,7 @@ pub(crate) struct EventLoop {
     to_end: Vec<Key>,
     sweeper: Sweeper,
     /// The connections whose sticky entries are renewed next.
-    sticky_cursor: Cursor,
+    visit_cursor: Cursor,
     plans: Arc<Plans>,
     /// The generation of the plan that the listeners and the flows use.
     generation: u64,
@@ -106,7 +106,7 @@ impl EventLoop {
             to_close: Vec::new(),
             to_end: Vec::new(),
             sweeper: Sweeper::default(),
-            sticky_cursor: Cursor::default(),
+            visit_cursor: Cursor::default(),
             generation: 0,
             plans,
             commands,
@@ -331,19 +331,23 @@ impl EventLoop {
             .handshakes
             .prune(|key| connections.get(key).is_none_or(|connection| !connection.is_in_handshake()));
         self.connections.limit_responses(&mut self.local);
-        self.keep_sticky();
+        self.visit_connections();
         self.follow_plan();
         self.datagrams.tick(&mut self.local);
         quic::tick(&mut self.connections, &self.local);
         self.local.log.queue.tick();
     }
 
-    fn keep_sticky(&mut self) {
-        for slot in self.sticky_cursor.advance(self.connections.table.slots()) {
+    /// Renews the sticky entries of some open connections, and samples their data.
+    fn visit_connections(&mut self) {
+        for slot in self.visit_cursor.advance(self.connections.table.slots()) {
             if let Some(key) = self.connections.table.key_at(slot)
                 && let Some(connection) = self.connections.table.get(key)
             {
                 connection.keep_sticky(key, &self.connections.exchanges, &self.local);
+                if let Some(connection) = connection.tcp_mut() {
+                    connection.sample_data(&self.local);
+                }
             }
         }
     }

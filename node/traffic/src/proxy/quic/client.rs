@@ -47,7 +47,8 @@ impl Client {
     /// Records the outcome of a connection without requests, for the site with this name.
     pub(super) fn record(&mut self, outcome: Outcome, name: Option<&str>, local: &WorkerLocal) {
         self.lifecycle.outcome = Some(outcome);
-        outcomes::record(outcome, self.service.site_named(name), local.worker.index, local.now);
+        let place = (self.service.site_named(name), None);
+        outcomes::record_client((outcome, 0), self.peer.ip(), place, local.worker.index, local.now);
     }
 
     pub(crate) fn report_failed_handshake(

@@ -103,17 +103,28 @@ impl Client {
         Step::End(Termination::Refused)
     }
 
-    /// Records the outcome of the connection, or of a request that it relays. `status` is 0 without a response.
-    pub(super) fn record(&mut self, outcome: Outcome, _status: u16, local: &WorkerLocal) {
-        self.lifecycle.outcome = Some(outcome);
-        outcomes::record(outcome, self.requested_site(), local.worker.index, local.now);
+    /// Records the outcome of a connection that no server has decided.
+    pub(super) fn record(&mut self, outcome: Outcome, local: &WorkerLocal) {
+        self.record_at(None, (outcome, 0), local);
+    }
+
+    /// Records the outcome and the status of the connection, or of a request that it relays, at the server in this position.
+    pub(super) fn record_at(&mut self, server: Option<usize>, result: (Outcome, u16), local: &WorkerLocal) {
+        self.lifecycle.outcome = Some(result.0);
+        let place = (self.requested_site(), server);
+        outcomes::record_client(result, self.peer.ip(), place, local.worker.index, local.now);
     }
 
     /// Records that an access list, a ban or `client_rate` has refused the connection.
     pub(super) fn deny(&mut self, why: &NoServer, local: &WorkerLocal) {
         events::no_server(&self.service, &local.worker, local.now, self.peer, why, None);
         let outcome = self.lifecycle.blame_refusal(why, false);
-        self.record(outcome, 0, local);
+        if why.is_banned {
+            self.lifecycle.outcome = Some(outcome);
+            outcomes::record_ban(self.peer.ip(), &self.service, &local.worker, local.now);
+        } else {
+            self.record(outcome, local);
+        }
     }
 
     /// Denies the connection if its client is banned, and returns whether it is.

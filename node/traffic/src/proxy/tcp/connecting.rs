@@ -105,7 +105,7 @@ impl Connecting {
             events::no_server(&client.service, &local.worker, local.now, client.peer, why, local_error);
         }
         let outcome = client.lifecycle.blame_refusal(why, local_error.is_some());
-        client.record(outcome, 0, local);
+        client.record(outcome, local);
         let is_denied = why.denied || why.rate_limited.is_some();
         if is_denied || !client.service.http.as_ref().is_some_and(|http| http.is_strict()) {
             return Step::End(Termination::Refused);

@@ -305,6 +305,13 @@ impl Connection {
         }
     }
 
+    /// Counts the client of a relay as served if it has carried data since the last call.
+    pub(crate) fn sample_data(&mut self, local: &WorkerLocal) {
+        if let State::Relay(relay) = &mut self.state {
+            relay.sample_data(&self.client, local);
+        }
+    }
+
     /// Checks whether a pending reset can be sent. Called once a tick.
     pub(crate) fn poll_reset(&mut self, key: Key, local: &mut WorkerLocal) -> Option<Termination> {
         let State::Closing(closing) = &mut self.state else { return None };
@@ -528,7 +535,7 @@ impl Connection {
         let had_requests = self.client.service.balances_requests()
             && exchanges.close_client(key, end, &mut self.client, local);
         if !had_requests && self.client.lifecycle.outcome.is_none() {
-            self.client.record(Outcome::of_end(end.by), 0, local);
+            self.client.record(Outcome::of_end(end.by), local);
         }
         let (client, worker) = (&self.client, local.worker.index);
         if client.service.is_logged {

@@ -90,7 +90,7 @@ impl Handshake {
             && let Err(reason) = start_tls(client)
         {
             events::client_refused(&client.service, &local.worker, local.now, client.peer, &reason);
-            client.record(Outcome::Certificate, 0, local);
+            client.record(Outcome::Certificate, local);
             return None;
         }
         local.handshakes.begin(key);
@@ -114,7 +114,7 @@ impl Handshake {
             }
             Err(Interrupted::WouldBlock) => return Progress::Incomplete(Step::Continue),
             Err(Interrupted::Tls(outcome, reason)) => {
-                client.record(outcome, 0, local);
+                client.record(outcome, local);
                 events::client_tls_failed(
                     client.requested_site(),
                     &local.worker,

@@ -17,7 +17,7 @@ use crate::availability::{Evidence, Failure};
 use crate::balance::{Choice, NoServer, Pick, may_retry_datagram, refresh};
 use crate::ending::{By, End, Phase};
 use crate::log::{Kind, Record, Spans};
-use crate::outcome::Outcome;
+use crate::outcome::{ClientResult, FailureCause, Outcome};
 use crate::plan::{Role, ServerPlan, ServicePlan, SourceAddress};
 use crate::proxy::reporting::outcomes;
 use crate::proxy::upstream::failure::is_local;
@@ -275,6 +275,10 @@ impl Udp {
             return None;
         }
         let retry = if is_evidence { next_retry(service, flow, now) } else { None };
+        if retry.is_none() && !is_closed_port {
+            let result = ClientResult::Failed(FailureCause::Silence);
+            service.sample(key.client.ip(), result, Some(flow.server), self.worker);
+        }
         let pending = flow.pending;
         self.finish(index, id, Some(AfterFlow::Close), now);
         if retry.is_some()
@@ -301,9 +305,10 @@ impl Udp {
     fn finish(&mut self, index: usize, id: FlowId, after: Option<AfterFlow>, now: Time) {
         if let Some(Some(listening)) = self.listeners.get_mut(index)
             && let Some(seen) = listening.flows.seen(id)
-            && let Some((key, flow)) = listening.flows.remove(id)
+            && let Some((key, mut flow)) = listening.flows.remove(id)
         {
             let service = &listening.service;
+            flow.sample(key.client, service, self.worker, now);
             if after != Some(AfterFlow::Close) {
                 refresh(service, &self.clients, key.client.ip(), flow.server, self.unix);
             }

@@ -40,6 +40,7 @@ use crate::availability::{Evidence, RESOLUTION};
 use crate::balance::{FlowFacts, NoServer, refresh};
 use crate::clients::ClientTable;
 use crate::log::Record;
+use crate::outcome::{ClientResult, FailureCause};
 use crate::plan::{Admin, Lease, Role, ServerState, ServicePlan, Standing};
 use crate::proxy::io::cursor::Cursor;
 use crate::proxy::limits::capacity::Capacity;
@@ -127,6 +128,8 @@ struct Flow {
     retries: u8,
     /// The time of the first datagram since the last response.
     waiting_since: Option<Time>,
+    /// The count of responses when the flow last gave its client a result.
+    sampled_responses: Option<u32>,
 }
 
 impl Flow {
@@ -146,7 +149,23 @@ impl Flow {
             pending: None,
             retries: 0,
             waiting_since: None,
+            sampled_responses: None,
         }
+    }
+
+    /// Gives the client a result if there is news: a response, or none in time for a new flow. Later silence is no news,
+    /// because many protocols have keepalives without a response.
+    fn sample(&mut self, client: SocketAddr, service: &ServicePlan, worker: usize, now: Time) {
+        let is_overdue = !self.is_data && now.since(self.begun) >= RESPONSE_TIMEOUT;
+        let result = match self.responses {
+            responses if self.sampled_responses == Some(responses) => return,
+            0 if is_overdue => ClientResult::Failed(FailureCause::Silence),
+            0 => return,
+            _ if service.role(self.server) == Role::Abuse => return,
+            _ => ClientResult::Served,
+        };
+        self.sampled_responses = Some(self.responses);
+        service.sample(client.ip(), result, Some(self.server), worker);
     }
 
     fn facts(&self, now: Time) -> FlowFacts {
@@ -209,18 +228,20 @@ struct Listening {
     socket: Listener,
     service: Arc<ServicePlan>,
     flows: FlowTable<Flow>,
-    /// The flows whose sticky entries are renewed next.
-    sticky_cursor: Cursor,
+    /// The flows that are visited next.
+    cursor: Cursor,
 }
 
 impl Listening {
-    /// Keeps the sticky entries of open flows from expiring. Under Pen's rules they do expire.
-    fn keep_sticky(&mut self, clients: &ClientTable, unix: u32) {
-        if self.service.sticky.is_none() || self.service.settings.quirks.remembers_attempts {
-            return;
-        }
-        for (key, flow) in self.flows.next_part(&mut self.sticky_cursor) {
-            refresh(&self.service, clients, key.client.ip(), flow.server, unix);
+    /// Samples some flows, and keeps their sticky entries from expiring. Under Pen's rules those do expire.
+    fn visit_flows(&mut self, clients: &ClientTable, unix: u32, worker: usize, now: Time) {
+        let service = &self.service;
+        let renews = service.sticky.is_some() && !service.settings.quirks.remembers_attempts;
+        for (key, flow) in self.flows.next_part(&mut self.cursor) {
+            flow.sample(key.client, service, worker, now);
+            if renews {
+                refresh(service, clients, key.client.ip(), flow.server, unix);
+            }
         }
     }
 }
@@ -317,7 +338,7 @@ impl Udp {
             socket,
             service: Arc::clone(service),
             flows: FlowTable::default(),
-            sticky_cursor: Cursor::default(),
+            cursor: Cursor::default(),
         };
         self.batches.get_or_insert_default();
         match self.listeners.get_mut(index) {
@@ -464,7 +485,7 @@ impl Udp {
     pub(super) fn tick(&mut self, now: Time, unix: u32) {
         self.unix = unix;
         for listening in self.listeners.iter_mut().flatten() {
-            listening.keep_sticky(&self.clients, unix);
+            listening.visit_flows(&self.clients, unix, self.worker, now);
         }
         let mut left = EXPIRED_PER_TICK;
         for index in 0..self.listeners.len() {

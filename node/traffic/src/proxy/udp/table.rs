@@ -150,9 +150,9 @@ impl<T> FlowTable<T> {
     }
 
     /// The flows in the next part of the table.
-    pub(super) fn next_part(&self, cursor: &mut Cursor) -> impl Iterator<Item = (&Key, &T)> {
-        let entries = self.entries[cursor.advance(self.entries.len())].iter().flatten();
-        entries.map(|entry| (&entry.key, &entry.value))
+    pub(super) fn next_part(&mut self, cursor: &mut Cursor) -> impl Iterator<Item = (&Key, &mut T)> {
+        let part = cursor.advance(self.entries.len());
+        self.entries[part].iter_mut().flatten().map(|entry| (&entry.key, &mut entry.value))
     }
 
     pub(super) fn for_each(&mut self, mut each: impl FnMut(FlowId, &mut T)) {

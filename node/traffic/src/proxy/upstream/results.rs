@@ -61,7 +61,6 @@ pub(crate) fn record(
             if waited < ABANDONED_AFTER || !lifecycle.set_failed() {
                 return None;
             }
-            server.shard(local.worker.index).abandoned.add(1);
             Some(Outcome::Abandoned)
         }
     }

@@ -115,6 +115,8 @@ pub(crate) struct WorkerCounters {
     pub(crate) flows: AtomicUsize,
     /// Clients accepted so far.
     pub(crate) accepted: AtomicU64,
+    /// Connections, flows and requests that a ban has refused so far.
+    pub(crate) ban_hits: AtomicU64,
     /// Connections to servers that are kept open without a client.
     pub(crate) idlers: AtomicUsize,
     /// When the worker's loop last ran, in nanoseconds of its clock.

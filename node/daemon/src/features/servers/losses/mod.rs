@@ -19,7 +19,8 @@ use crate::features::cluster::fitness::unknown_services;
 use crate::features::health::connect_test;
 use crate::shared::ability;
 use crate::shared::peer::Peers;
-use crate::shared::peer::message::{PeerRequest, PeerResponse, RANKING_LEVEL};
+use crate::shared::peer::comparison::{self, TestKind};
+use crate::shared::peer::message::RANKING_LEVEL;
 use crate::shared::running::Running;
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::obstacle::Obstacle;
@@ -41,6 +42,7 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
     let mut health = servers.health.changes();
     let mut running = servers.node.running.clone();
     let mut closed = servers.probes.changes();
+    let mut tests = servers.verdicts.changes();
     let mut confirmations = Confirmations::default();
     let mut programs = Programs::default();
     let mut scope = Scope::default();
@@ -56,6 +58,7 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
             Ok(()) = health.changed() => sleep(delay).await,
             Ok(()) = running.changed() => {}
             Ok(()) = closed.changed() => {}
+            Ok(()) = tests.changed() => {}
             () = programs.receive() => {}
             Some(Ok(results)) = requests.join_next() => {
                 // A server that a peer has reached may have just returned.
@@ -87,6 +90,7 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
 
 fn awaits_files_or_probes(servers: &Servers, running: &Running) -> bool {
     running.version == 0
+        || servers.verdicts.is_awaited()
         || servers.expiry.flaws.report(running.version).is_none()
         || servers.traffic.as_ref().is_some_and(|traffic| traffic.workers.plan().roots.is_awaited())
         || servers.probes.report().is_some_and(|report| report.is_testing)
@@ -131,15 +135,10 @@ fn can_confirm(view: &ClusterView) -> bool {
 
 /// Returns each service with whether a peer reaches it; nothing if no peer responds.
 async fn compare(peers: Arc<Peers>, services: Vec<String>) -> Vec<(String, bool)> {
-    let body = |response| match response {
-        PeerResponse::Unreachable(services) => Some(services),
-        _ => None,
-    };
-    let request = PeerRequest::TestServices(services.clone());
-    let responses = peers.broadcast(None, request, connect_test::INTERVAL, body).await;
+    let responses =
+        comparison::compare(&peers, None, TestKind::Connect, services.clone(), connect_test::INTERVAL).await;
     let result = |service: String| {
-        let is_reached =
-            responses.iter().flatten().map(|response| !response.body.contains(&service)).max()?;
+        let is_reached = responses.iter().map(|response| response.passed.contains(&service)).max()?;
         Some((service, is_reached))
     };
     services.into_iter().filter_map(result).collect()

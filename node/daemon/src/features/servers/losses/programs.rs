@@ -7,7 +7,7 @@ use cygnet_ha::vip::ranking::WORSE_FOR;
 use tokio::task::JoinSet;
 
 use crate::shared::peer::Peers;
-use crate::shared::peer::message::{PeerRequest, PeerResponse};
+use crate::shared::peer::comparison::{Comparison, TestKind, compare};
 use crate::types::findings::VIP;
 
 /// The names of peers, by the checks that they have passed.
@@ -18,7 +18,7 @@ pub(super) struct Programs {
     /// Has an entry for each check that fails here.
     passed_by: PassedBy,
     /// Each yields the peers that have responded, with the checks that they have passed.
-    requests: JoinSet<Vec<(String, Vec<String>)>>,
+    requests: JoinSet<Vec<Comparison>>,
 }
 
 impl Programs {
@@ -40,19 +40,14 @@ impl Programs {
     /// Waits for the responses to a request. Can be cancelled.
     pub(super) async fn receive(&mut self) {
         let Some(responses) = self.requests.join_next().await else { return std::future::pending().await };
-        for (peer, passed) in responses.unwrap_or_default() {
+        for Comparison { node, passed } in responses.unwrap_or_default() {
             for (_, peers) in self.passed_by.iter_mut().filter(|(name, _)| passed.contains(name)) {
-                peers.insert(peer.clone());
+                peers.insert(node.clone());
             }
         }
     }
 }
 
-async fn request(peers: Arc<Peers>, checks: Vec<String>) -> Vec<(String, Vec<String>)> {
-    let body = |response| match response {
-        PeerResponse::ProgramsPassed(checks) => Some(checks),
-        _ => None,
-    };
-    let responses = peers.broadcast(None, PeerRequest::CheckPrograms(checks), WORSE_FOR, body).await;
-    responses.into_iter().flatten().map(|response| (response.node, response.body)).collect()
+async fn request(peers: Arc<Peers>, checks: Vec<String>) -> Vec<Comparison> {
+    compare(&peers, None, TestKind::Program, checks, WORSE_FOR).await
 }

@@ -60,7 +60,7 @@ impl Incident {
     #[must_use]
     pub fn fails_requests(&self) -> bool {
         self.kind == Kind::ServerErrors.word()
-            || (self.kind == Kind::RequestsFail.word() && self.verdict == Verdict::Down)
+            || (self.kind == Kind::RequestsFail.word() && self.verdict > Verdict::Ok)
     }
 
     /// `causes` have one kind. Without them there is no incident.
@@ -90,11 +90,7 @@ impl Incident {
         Some(Self {
             verdict: all().map(|condition| condition.reason.verdict).fold(Verdict::Ok, Verdict::max),
             kind: first.kind.clone(),
-            title: if fails_all(first) {
-                title::compose_total_failure(&subjects)
-            } else {
-                title::compose(&first.kind, &subjects)
-            },
+            title: title::compose(&first.kind, &subjects),
             subjects,
             details,
             remedy: first.reason.remedy.clone(),
@@ -154,11 +150,6 @@ fn verdict_of<'c>(service: &ServiceFacts, conditions: impl Iterator<Item = &'c C
     if !lost_vips.is_empty() && lost_vips.len() == service.vips.len() { Verdict::Down } else { verdict }
 }
 
-/// Whether the condition reports that all requests of a service fail.
-fn fails_all(condition: &Condition) -> bool {
-    is_any(condition, &[Kind::RequestsFail]) && condition.reason.verdict == Verdict::Down
-}
-
 fn is_any(condition: &Condition, kinds: &[Kind]) -> bool {
     kinds.iter().any(|kind| condition.kind == kind.word())
 }
@@ -215,9 +206,9 @@ fn stopped_logs(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
     Incident::new(facts, &causes, &effects)
 }
 
-/// Services whose requests all fail, with the errors of their servers.
+/// Services whose clients fail, with the errors of their servers.
 fn outages(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
-    let causes = take(rest, fails_all);
+    let causes = take(rest, |it| is_any(it, &[Kind::RequestsFail]));
     let failing = subjects(causes.iter().copied());
     let effects = take(rest, |it| is_any(it, &[Kind::ServerErrors]) && failing.contains(&it.subject));
     Incident::new(facts, &causes, &effects)

@@ -8,7 +8,7 @@ use crate::tests::fake::facts;
 use crate::types::facts::{CertificateFacts, Facts, ServiceFacts, Trouble};
 use crate::types::findings::Verdict;
 use crate::types::obstacle::Obstacle;
-use crate::types::responses::{ErringServer, Outage};
+use crate::types::verdict::{Alarm, Level};
 
 fn incidents(change: impl FnOnce(&mut Facts)) -> Vec<Incident> {
     let mut facts = facts();
@@ -222,32 +222,33 @@ fn services_whose_requests_all_fail_are_down_and_come_first() {
     let found = incidents(|facts| {
         many(facts, 4);
         fail(&mut facts.services[3], &[11]);
-        let erring = |service: &str, server: &str, waiting| ErringServer {
+        let alarm = |service: &str, server: Option<&str>| Alarm {
             service: service.into(),
-            server: server.into(),
-            errors: if waiting == 0 { 30 } else { 0 },
-            fails_all: waiting == 0,
-            waiting,
+            server: server.map(str::to_owned),
+            level: Level::Down,
+            clients: 4,
+            failing: 4,
+            cause: "status 500".into(),
+            ..Alarm::default()
         };
-        facts.faults.erring_servers = vec![
-            erring("web-00", "s1", 0),
-            erring("web-01", "s1", 0),
-            erring("web-01", "s2", 0),
-            erring("web-02", "s1", 13),
-            erring("web-02", "s2", 13),
+        facts.faults.alarms = vec![
+            alarm("web-00", Some("s1")),
+            alarm("web-01", None),
+            alarm("web-01", Some("s1")),
+            alarm("web-02", None),
+            alarm("web-02", Some("s1")),
+            alarm("web-02", Some("s2")),
         ];
-        let outage = |service: &str| Outage { service: service.into(), ..Outage::default() };
-        facts.faults.outages = vec![outage("web-01"), outage("web-02")];
     });
     assert_eq!(
         titles(&found),
         [
-            "all requests of web-01, web-02 fail",
+            "services web-01, web-02 are not serving clients",
             "service web-00 has failing requests",
             "server s11 of web-03 is down"
         ]
     );
-    assert!(found[0].details[3].ends_with("no response for over 30s from s1 (13 waiting), s2 (13 waiting)"));
+    assert!(found[0].details[3].ends_with("at server s2: status 500 (through lb1); also at s1"));
     assert_eq!(found[0].services_down, ["web-01", "web-02"]);
     assert!(found[1].remedy.contains("drain web-00 s1"));
 }

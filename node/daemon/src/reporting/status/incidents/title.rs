@@ -32,11 +32,6 @@ pub(super) fn compose(kind: &str, subjects: &[String]) -> String {
     }
 }
 
-/// `all requests of shop, blog fail`.
-pub(super) fn compose_total_failure(subjects: &[String]) -> String {
-    format!("all requests of {} fail", FirstNames(&names(subjects)))
-}
-
 fn names(subjects: &[String]) -> Vec<&str> {
     subjects.iter().filter_map(|subject| Some(subject.split_once(' ')?.1)).collect()
 }
@@ -46,7 +41,7 @@ fn predicate(kind: Kind) -> Predicate {
     match kind {
         Kind::NoServer => Has("no usable server"),
         Kind::ServiceDown => Is("unavailable"),
-        Kind::RequestsFail => Is("not verified since an outage"),
+        Kind::RequestsFail => Is("not serving clients"),
         Kind::ConnectionLimit => Is("at the connection limit"),
         Kind::NodeFault => Has("a fault"),
         Kind::NodeImpaired => Is("impaired"),

@@ -41,12 +41,20 @@ pub(super) struct Duplex {
     pub(super) server_failed: bool,
     /// Sampled only after the server has closed.
     pub(super) acks: AckProgress,
+    /// The count of bytes at the last sample, modulo a prime so that it fits into padding.
+    sampled_bytes: u8,
 }
 
 impl Duplex {
     pub(super) fn new(server: ServerConnection, early_data: Vec<u8>) -> Self {
         let (up, down) = (Half::with_early_data(early_data), Half::default());
-        Self { server, up, down, server_failed: false, acks: AckProgress::default() }
+        Self { server, up, down, server_failed: false, acks: AckProgress::default(), sampled_bytes: 0 }
+    }
+
+    /// Whether the count of bytes has changed since the last call. It misses one change in 251.
+    pub(super) fn has_new_data(&mut self, bytes: u64) -> bool {
+        let remainder = (bytes % 251) as u8;
+        std::mem::replace(&mut self.sampled_bytes, remainder) != remainder
     }
 
     /// Accounts for a turn that made progress, with the bytes read in each direction.

@@ -174,7 +174,7 @@ impl Relay {
             }
             Path::Layered(layered) => layered.http,
         };
-        let Duplex { server, up, down, server_failed, acks } = self.duplex;
+        let Duplex { server, up, down, server_failed, acks, .. } = self.duplex;
         let position = server.position();
         server.close(client.sticky_key(), &client.service, local);
         Leftover {
@@ -194,6 +194,10 @@ impl Relay {
 
     pub(super) fn keep_sticky(&mut self, client: &Client, local: &WorkerLocal) {
         self.duplex.server.keep_sticky(client.sticky_key(), &client.service, local);
+    }
+
+    pub(super) fn sample_data(&mut self, client: &Client, local: &WorkerLocal) {
+        observe::sample_data(&mut self.duplex, client, local);
     }
 
     pub(super) fn take_exchanges(&mut self) -> Option<Box<Exchanges>> {

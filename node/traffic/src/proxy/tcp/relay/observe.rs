@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::duplex::Duplex;
 use crate::ending::By;
 use crate::http::Filter;
+use crate::outcome::ClientResult;
 use crate::plan::RequestFailure;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::results::{self, Observation};
@@ -52,8 +53,22 @@ pub(super) fn after(
         if let Some(outcome) =
             results::record(observation, &client.service, position, &mut client.lifecycle, local)
         {
-            client.record(outcome, status, local);
+            client.record_at(Some(position), (outcome, status), local);
         }
+    }
+}
+
+/// Counts a client as served if its connection has carried data since the last call. The clients of a database keep their
+/// connections for hours, so new ones say little.
+pub(super) fn sample_data(duplex: &mut Duplex, client: &Client, local: &WorkerLocal) {
+    let service = &client.service;
+    if service.http.is_some() || !client.lifecycle.has_succeeded() {
+        return;
+    }
+    let bytes = if service.state.has_responded() { client.bytes_out } else { client.bytes_in };
+    if duplex.has_new_data(bytes) {
+        let server = Some(duplex.server.position() as usize);
+        service.sample(client.peer.ip(), ClientResult::Served, server, local.worker.index);
     }
 }
 

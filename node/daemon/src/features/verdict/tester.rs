@@ -1,0 +1,201 @@
+//! Sends the tests of sites that are due, and has the other nodes repeat those that do not pass.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cygnet_ha::vip::Role;
+use cygnet_traffic::health::site_test::{self, SiteTestResult, TestRequest};
+use cygnet_traffic::plan::ServicePlan;
+use futures_util::future::join_all;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::records::TESTED_SITES_MAX;
+use super::site_test::{Elsewhere, SiteTest};
+use super::{Handles, Verdicts};
+use crate::shared::ability::vips_of;
+use crate::shared::peer::Peers;
+use crate::shared::peer::comparison::{TestKind, compare};
+use crate::types::facts::Presence;
+
+/// Maximum number of tests in progress.
+const RUNNING_MAX: usize = TESTED_SITES_MAX;
+const PEER_TIMEOUT: Duration = site_test::TIMEOUT.saturating_add(Duration::from_secs(1));
+/// How often a node that starts looks whether it can test.
+const START_INTERVAL: Duration = Duration::from_millis(100);
+
+type Test = (Arc<ServicePlan>, TestRequest);
+
+/// Runs until it is dropped.
+pub(super) async fn run(handles: &Handles) {
+    let Handles { verdicts, peers, .. } = handles;
+    while verdicts.is_awaited() && !can_test(handles) {
+        sleep(START_INTERVAL).await;
+    }
+    let mut sampled = verdicts.sampled.subscribe();
+    sampled.mark_changed();
+    let mut batches = JoinSet::new();
+    let mut running = 0;
+    // Clients may cause further tests all the time, which a start must not wait for.
+    let first = undecided(verdicts);
+    loop {
+        tokio::select! {
+            _ = sampled.changed() => {
+                let tests = take_due(verdicts, RUNNING_MAX - running);
+                if !tests.is_empty() {
+                    running += tests.len();
+                    batches.spawn(run_batch(Arc::clone(verdicts), Arc::clone(peers), tests));
+                }
+            }
+            Some(Ok(count)) = batches.join_next() => running -= count,
+        }
+        publish(verdicts);
+        if verdicts.is_awaited() && undecided(verdicts).iter().all(|site| !first.contains(site)) {
+            verdicts.is_awaited.store(false, Ordering::SeqCst);
+        }
+    }
+}
+
+/// Whether the servers have their first results, and another node is connected or no longer expected.
+fn can_test(handles: &Handles) -> bool {
+    let view = handles.verdicts.node.view();
+    let has = |presence| view.balancers().any(|peer| peer.presence == presence);
+    (has(Presence::Connected) || !has(Presence::Awaited)) && handles.health.awaited().is_empty()
+}
+
+/// The sites of which it is still open whether another node serves them better.
+fn undecided(verdicts: &Verdicts) -> Vec<String> {
+    // A failure that no other node has repeated may be this node's alone. That matters while it could take an address.
+    let needs_peer = verdicts.node.view().balancers().next().is_some()
+        && verdicts.node.vip_views().iter().all(|view| view.role != Role::Active);
+    let records = verdicts.records();
+    let open =
+        records.iter().filter(|(_, it)| it.test.as_ref().is_some_and(|test| test.is_undecided(needs_peer)));
+    open.map(|(name, _)| name.clone()).collect()
+}
+
+/// Begins the tests that have waited longest, so that many failing sites cannot hide another one.
+fn take_due(verdicts: &Verdicts, count: usize) -> Vec<Test> {
+    let now = verdicts.now();
+    let mut records = verdicts.records();
+    let plan = records.plan();
+    let due =
+        records.iter().filter_map(|(name, it)| Some((it.test.as_ref()?.due(now)?, plan.service(name)?)));
+    let mut due: Vec<_> = due.collect();
+    due.sort_by_key(|(began, _)| *began);
+    let begin = |(_, site): (_, &Arc<ServicePlan>)| {
+        let request = TestRequest::of(site)?;
+        records.of(site).test.as_mut()?.begin(now);
+        Some((Arc::clone(site), request))
+    };
+    due.into_iter().take(count).filter_map(begin).collect()
+}
+
+/// Returns the number of the tests.
+async fn run_batch(verdicts: Arc<Verdicts>, peers: Arc<Peers>, tests: Vec<Test>) -> usize {
+    let run_one = async |test: &Test| {
+        let result = send(&verdicts, test).await;
+        update(&verdicts, test, |it| it.record(result)) == Some(true)
+    };
+    let goes_on = join_all(tests.iter().map(run_one)).await;
+    let open: Vec<&Test> =
+        tests.iter().zip(goes_on).filter_map(|(test, is_open)| is_open.then_some(test)).collect();
+    if open.is_empty() {
+        return tests.len();
+    }
+    let names = open.iter().map(|(site, _)| site.name.to_string()).collect();
+    let responses = compare(&peers, None, TestKind::Site, names, PEER_TIMEOUT).await;
+    for test in open {
+        let elsewhere =
+            match responses.iter().map(|it| it.passed.iter().any(|name| **name == *test.0.name)).max() {
+                Some(true) => Elsewhere::Passes,
+                Some(false) => Elsewhere::DoesNotPass,
+                None => Elsewhere::Unknown,
+            };
+        update(&verdicts, test, |it| it.compare(elsewhere));
+    }
+    tests.len()
+}
+
+async fn send(verdicts: &Verdicts, (site, request): &Test) -> SiteTestResult {
+    let now = verdicts.traffic.as_ref().map(|traffic| traffic.workers.now()).unwrap_or_default();
+    site_test::send(site, request, now).await
+}
+
+/// `None` if the site or its test has been replaced meanwhile.
+fn update<T>(
+    verdicts: &Verdicts,
+    (site, request): &Test,
+    change: impl FnOnce(&mut SiteTest) -> T,
+) -> Option<T> {
+    let mut records = verdicts.records();
+    let plan = records.plan();
+    let site = plan.version_of(site).or(plan.service(&site.name))?;
+    records.of(site).update_test(request.id(), verdicts.now(), change)
+}
+
+fn publish(verdicts: &Verdicts) {
+    let records = verdicts.records();
+    let plan = records.plan();
+    let mut only_here = BTreeMap::new();
+    for (name, record) in records.iter().filter(|(_, record)| record.fails_only_here()) {
+        if let Some(test) = plan.service(name).and_then(|site| record.failing_test(site)) {
+            only_here.insert(name.clone(), format!("the test fails only on this node ({test})"));
+        }
+    }
+    drop(records);
+    if *verdicts.only_here.borrow() != only_here {
+        verdicts.only_here.send_replace(only_here);
+    }
+}
+
+/// Tests these sites for another node, and returns those that pass.
+pub(crate) async fn passing(verdicts: &Verdicts, names: Vec<String>) -> Vec<String> {
+    let plan = verdicts.plan();
+    let passes = async |name: String| {
+        let site = plan.service(&name)?;
+        let test = (Arc::clone(site), TestRequest::of(site)?);
+        let result = send(verdicts, &test).await;
+        update(verdicts, &test, |it| it.record_for_peer(&result));
+        matches!(result, SiteTestResult::Passed(_)).then_some(name)
+    };
+    join_all(names.into_iter().take(RUNNING_MAX).map(passes)).await.into_iter().flatten().collect()
+}
+
+/// The most used sites of these addresses whose test does not pass on `node`, although it should.
+pub(crate) async fn failing_on(
+    verdicts: &Verdicts,
+    peers: &Arc<Peers>,
+    node: &str,
+    vips: &[String],
+) -> Vec<String> {
+    let plan = verdicts.plan();
+    let cluster = Arc::clone(&verdicts.node.running.borrow().cluster);
+    let referrers = cluster.referrers();
+    let moves = |site: &ServicePlan| {
+        vips_of(&cluster, &referrers, &site.settings).iter().any(|vip| vips.contains(vip))
+    };
+    let sites = plan.services.iter().filter(|site| TestRequest::of(site).is_some() && moves(site)).collect();
+    let sites = verdicts.records().most_used(sites);
+    let should_pass = async |site: &Arc<ServicePlan>| {
+        let test = (Arc::clone(site), TestRequest::of(site)?);
+        let counts = match send(verdicts, &test).await {
+            SiteTestResult::Passed(_) | SiteTestResult::Failed(_) => true,
+            SiteTestResult::Doubtful(_) => verdicts.records().get(&site.name)?.test.as_ref()?.has_passed(),
+            SiteTestResult::Skipped(_) => false,
+        };
+        counts.then(|| site.name.to_string())
+    };
+    let names = sites.iter().map(|site| site.name.to_string()).collect();
+    let (expected, responses) = tokio::join!(
+        join_all(sites.iter().copied().map(should_pass)),
+        compare(peers, Some(node), TestKind::Site, names, PEER_TIMEOUT)
+    );
+    expected
+        .into_iter()
+        .flatten()
+        .filter(|site| responses.iter().any(|it| !it.passed.contains(site)))
+        .collect()
+}

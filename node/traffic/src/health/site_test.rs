@@ -1,0 +1,350 @@
+//! Sends the test of a site: one `GET` through its TLS and its rules, to its files or its servers.
+//!
+//! The request comes from the configuration alone. It does not pass a worker, so it counts in no metric, log or limit.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::host_patterns::HostPattern;
+use cygnet_config::model::{Check, CheckKind, Endpoint, HostName, HttpCheck, Service, SiteTest};
+use cygnet_ha::time::Time;
+use serde::{Deserialize, Serialize};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::timeout;
+
+use super::probe::{Target, http_status};
+use crate::access::bans::BanList;
+use crate::access::may_pass;
+use crate::hash::hash_of_name;
+use crate::http::message::{ParsedRequest, RequestChanges, fields};
+use crate::http::rules::{FileRequest, History, Origin, Request, Scratch};
+use crate::outcome::Outcome;
+use crate::plan::{Action, Forward, ServerPlan, ServicePlan, dispatch, roots};
+use crate::proxy::find_file;
+use crate::tls::{ClientFacts, HandshakeFailure, TlsError, try_handshake};
+
+/// The time limit of the response.
+pub const TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of servers that get the request.
+const SERVERS_MAX: usize = 3;
+/// The client address of the test, from the range for benchmarks (RFC 2544). It is the same on all nodes, so that no list
+/// favours one of them, and a server that bans it bans no node.
+pub const TEST_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 19, 255, 254));
+
+/// The best result comes first. The texts say what has happened.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SiteTestResult {
+    Passed(String),
+    /// Status 4xx, or no response in time. For some sites that is normal.
+    Doubtful(String),
+    Failed(String),
+    /// The test says nothing about the site.
+    Skipped(String),
+}
+
+/// The request of a test.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TestRequest {
+    /// `None` if the site has only patterns as names.
+    host: Option<String>,
+    path: String,
+}
+
+impl TestRequest {
+    /// `None` if the service has no test.
+    #[must_use]
+    pub fn of(service: &ServicePlan) -> Option<Self> {
+        let settings = &service.settings;
+        let http =
+            settings.http.as_ref().filter(|_| service.balances_requests() && !settings.refuses_tls())?;
+        match &http.test {
+            Some(SiteTest::Off) => None,
+            Some(SiteTest::Get { host, path }) => {
+                Some(Self { host: host.clone().or_else(|| host_of(settings)), path: path.clone() })
+            }
+            None if settings.listen.is_empty() => None,
+            None => Some(Self { host: host_of(settings), path: "/".to_owned() }),
+        }
+    }
+
+    /// Differs for another host or path. State files have it.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        hash_of_name(&format!("{}{}", self.host.as_deref().unwrap_or_default(), self.path))
+    }
+
+    /// The request for people. It has only the first segment of the path, because the rest may be a secret.
+    #[must_use]
+    pub fn label(&self) -> String {
+        match self.path[1..].find(['/', '?', ';']) {
+            Some(end) => format!("GET {}…", &self.path[..end + 2]),
+            None => format!("GET {}", self.path),
+        }
+    }
+}
+
+/// The first host name of a site. Where any host will do, it is the address that clients connect to.
+fn host_of(settings: &Service) -> Option<String> {
+    let names = || settings.site.iter().flat_map(|site| &site.names).map(|name| HostPattern::of(name));
+    let exact = names().find_map(|name| if let HostPattern::Exact(name) = name { Some(name) } else { None });
+    let listens_at = settings.listen.iter().filter_map(Endpoint::inet).map(|address| address.ip());
+    let host = match (exact, listens_at.into_iter().find(|address| !address.is_unspecified())) {
+        (Some(name), _) => name.to_owned(),
+        _ if settings.site.is_some() && names().all(|name| name != HostPattern::Any) => return None,
+        (None, Some(address)) => address.to_string(),
+        (None, None) => "localhost".to_owned(),
+    };
+    Some(if host.contains(':') { format!("[{host}]") } else { host })
+}
+
+/// Where the rules lead the request.
+enum Destination {
+    File(FileRequest),
+    Servers(Vec<Target>),
+    LoginService(Vec<Target>),
+    Nowhere(SiteTestResult),
+}
+
+/// Tests a site on this node.
+pub async fn send(site: &Arc<ServicePlan>, request: &TestRequest, now: Time) -> SiteTestResult {
+    let Some(host) = &request.host else {
+        return SiteTestResult::Skipped(
+            "the site has only patterns as names, so `test` needs a host".to_owned(),
+        );
+    };
+    if let Err(result) = handshake(site, host).await {
+        return result;
+    }
+    let head = head_of(host, &request.path);
+    let mut lacks_file = false;
+    loop {
+        match route(site, head.as_bytes(), lacks_file, now) {
+            Destination::File(file) => {
+                let has_servers = file.has_servers && !lacks_file;
+                match open(file).await {
+                    Some(result) => return result,
+                    None if has_servers => lacks_file = true,
+                    None => return of_status(404),
+                }
+            }
+            Destination::Servers(targets) => return forward(targets, of_status).await,
+            Destination::LoginService(targets) => return forward(targets, of_login_status).await,
+            Destination::Nowhere(result) => return result,
+        }
+    }
+}
+
+/// Whether a service refuses a client for its address. With rules, that is status 403 for the page of the test, or for `/`.
+#[must_use]
+pub fn shuts_out(service: &Arc<ServicePlan>, client: IpAddr, is_https: bool) -> bool {
+    let client = SocketAddr::new(client, 0);
+    if !may_pass(service.clients.as_ref(), client) {
+        return true;
+    }
+    if !service.balances_requests() {
+        return false;
+    }
+    let TestRequest { host, path } = TestRequest::of(service)
+        .unwrap_or_else(|| TestRequest { host: host_of(&service.settings), path: "/".to_owned() });
+    let head = head_of(&host.unwrap_or_default(), &path);
+    let Ok(parsed) = ParsedRequest::parse(head.as_bytes()) else { return false };
+    let history = History::uncounted();
+    let request = view_of(&parsed, service, Origin::direct(client, is_https), &history);
+    let mut scratch = Scratch::default();
+    let action = dispatch(service, &request, &BanList::default(), &mut scratch, Time::ZERO).action;
+    matches!(action, Action::Respond(response) if response.status == 403)
+}
+
+fn head_of(host: &str, path: &str) -> String {
+    format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: cygnet-check\r\nAccept: text/html\r\n\r\n")
+}
+
+/// The request as the rules see it.
+fn view_of<'a>(
+    parsed: &ParsedRequest<'a>,
+    site: &ServicePlan,
+    origin: Origin,
+    history: &'a History,
+) -> Request<'a> {
+    let tls = site.tls.as_ref().and_then(|context| context.as_ref().ok()).map(|context| {
+        let verification = context.verification(&String::from_utf8_lossy(parsed.host())).unwrap_or_default();
+        ClientFacts { verification, certificate: None }
+    });
+    Request {
+        method: parsed.method(),
+        target: parsed.target(),
+        host: parsed.host(),
+        fields: parsed.lines(),
+        content_length: None,
+        origin,
+        tls,
+        history,
+    }
+}
+
+/// An error is the result of the whole test.
+async fn handshake(site: &Arc<ServicePlan>, host: &str) -> Result<(), SiteTestResult> {
+    let skipped = |why: &str| Err(SiteTestResult::Skipped(why.to_owned()));
+    let context = match &site.tls {
+        None => return Ok(()),
+        Some(Ok(context)) => context.clone(),
+        Some(Err(_)) => return skipped("the site has no certificate"),
+    };
+    // Clients send no server name for an IP address (RFC 6066 section 3).
+    let name = host.trim_matches(['[', ']']).parse::<IpAddr>().is_err().then(|| host.to_owned());
+    let settings = Arc::clone(&site.settings);
+    let attempt = move || settings.tls.as_ref().map(|tls| try_handshake(&context, tls, name.as_deref()));
+    match spawn_blocking(attempt).await.ok().flatten() {
+        None | Some(Ok(())) => Ok(()),
+        Some(Err(TlsError::UnrecognizedName)) => {
+            skipped("no certificate has its name, so `test` needs a host")
+        }
+        Some(Err(error)) if HandshakeFailure::of(&error) == HandshakeFailure::CertificateMissing => {
+            skipped("the site requires a client certificate")
+        }
+        Some(Err(error)) => Err(SiteTestResult::Failed(format!("TLS: {error}"))),
+    }
+}
+
+fn route(site: &Arc<ServicePlan>, head: &[u8], lacks_file: bool, now: Time) -> Destination {
+    let skipped = |why: String| Destination::Nowhere(SiteTestResult::Skipped(why));
+    let invalid = || skipped("the request is invalid".to_owned());
+    let Ok(parsed) = ParsedRequest::parse(head) else { return invalid() };
+    let history = History { lacks_file, ..History::uncounted() };
+    let origin = Origin::direct(SocketAddr::new(TEST_CLIENT, 0), site.tls.is_some());
+    let request = view_of(&parsed, site, origin, &history);
+    let mut scratch = Scratch::default();
+    match dispatch(site, &request, &BanList::default(), &mut scratch, now).action {
+        Action::Serve(file, _) => Destination::File(file),
+        // Such a client would get the abuse server.
+        Action::Forward(forward) if !may_pass(forward.service.clients.as_ref(), origin.client) => {
+            skipped(format!("the access list refuses {TEST_CLIENT}"))
+        }
+        Action::Forward(forward) => targets(forward.service, &edited(&parsed, &request, &forward), now)
+            .map_or_else(invalid, Destination::Servers),
+        Action::Authenticate(subrequest) => {
+            targets(subrequest.service, subrequest.head, now).map_or_else(invalid, Destination::LoginService)
+        }
+        Action::Respond(response) if response.outcome == Outcome::LocalResponse => {
+            Destination::Nowhere(of_status(response.status))
+        }
+        Action::Respond(response) => {
+            skipped(format!("the rules give {TEST_CLIENT} status {}", response.status))
+        }
+        Action::Wait(_) => skipped("the rules delay it".to_owned()),
+    }
+}
+
+/// The head as the servers get it.
+fn edited(parsed: &ParsedRequest<'_>, request: &Request<'_>, forward: &Forward<'_>) -> Vec<u8> {
+    let changes = RequestChanges {
+        target: forward.target,
+        removes: &|name| forward.request_edits.removes(name),
+        filters: &|name| forward.filters(name),
+        checked: forward.checked,
+        edit: &|head| forward.edit(request.history, head),
+        buffered: None,
+        forwarded: forward.forwarded,
+        client: TEST_CLIENT,
+        is_https: request.origin.is_https,
+        destination: &|| None,
+    };
+    let mut head = Vec::new();
+    parsed.write(&changes, &mut head);
+    head
+}
+
+/// The first usable servers of a service, each with this request. `None` if the head is invalid.
+fn targets(service: &ServicePlan, head: &[u8], now: Time) -> Option<Vec<Target>> {
+    let request = ParsedRequest::parse(head).ok()?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    // A check writes these itself.
+    let is_default = |name: &[u8]| {
+        ["host", "accept", "user-agent"].iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+    };
+    let headers = fields(request.lines()).filter(|field| !is_default(field.name));
+    let http = HttpCheck {
+        path: text(request.target()),
+        host: Some(text(request.host())),
+        headers: headers.map(|field| format!("{}: {}", text(field.name), text(field.value))).collect(),
+        ..HttpCheck::default()
+    };
+    let check = Arc::new(Check::new(CheckKind::Http(http)));
+    let servers = service.regular().iter();
+    let usable =
+        servers.filter(|server| !server.settings.on_demand && !server.is_away(now, &service.settings));
+    Some(usable.take(SERVERS_MAX).map(|server| target(server, &check)).collect())
+}
+
+/// Unlike a health check, the test always has the port and the TLS of real requests.
+fn target(server: &ServerPlan, check: &Arc<Check>) -> Target {
+    let settings = &server.settings;
+    Target {
+        proxy_protocol: settings.proxy_protocol,
+        proxy_v1: settings.proxy_v1,
+        http2: settings.http2,
+        tls: server.tls.clone(),
+        tls_name: settings.host.as_ref().map(HostName::certificate_name).map(str::to_owned),
+        ..Target::new(server.address.clone(), server.source.clone(), Arc::clone(check))
+    }
+}
+
+/// The best result of the servers. One that passes is enough.
+async fn forward(targets: Vec<Target>, of_status: fn(u16) -> SiteTestResult) -> SiteTestResult {
+    let mut requests = JoinSet::new();
+    for target in targets {
+        requests.spawn(async move {
+            match timeout(TIMEOUT, http_status(&target)).await {
+                Ok(Some(Ok(status))) => of_status(status),
+                Ok(Some(Err(reason))) => SiteTestResult::Failed(reason),
+                Ok(None) => SiteTestResult::Skipped("this node cannot send it".to_owned()),
+                Err(_) => SiteTestResult::Doubtful(format!("no response within {TIMEOUT:?}")),
+            }
+        });
+    }
+    let mut results = Vec::new();
+    while let Some(Ok(result)) = requests.join_next().await {
+        if matches!(result, SiteTestResult::Passed(_)) {
+            // The other servers would log a request that is broken off.
+            requests.detach_all();
+            return result;
+        }
+        results.push(result);
+    }
+    results.into_iter().min().unwrap_or_else(|| SiteTestResult::Skipped("no server is usable".to_owned()))
+}
+
+fn of_status(status: u16) -> SiteTestResult {
+    let what = format!("status {status}");
+    match Outcome::of_status(status) {
+        Outcome::Rejected => SiteTestResult::Doubtful(what),
+        Outcome::ServerError => SiteTestResult::Failed(what),
+        _ => SiteTestResult::Passed(what),
+    }
+}
+
+/// The test has no credentials, so it ends at the login service.
+fn of_login_status(status: u16) -> SiteTestResult {
+    let what = format!("status {status} from the login service");
+    if status < 500 { SiteTestResult::Passed(what) } else { SiteTestResult::Failed(what) }
+}
+
+/// `None` if there is no such file.
+async fn open(FileRequest { root, wanted, .. }: FileRequest) -> Option<SiteTestResult> {
+    let found = spawn_blocking(move || roots::with_timeout(TIMEOUT, move || find_file(&root, &wanted))).await;
+    match found.ok().flatten() {
+        Some(Ok(true)) => Some(of_status(200)),
+        Some(Ok(false)) => None,
+        Some(Err(error)) if error.kind() == ErrorKind::NotFound => None,
+        Some(Err(error)) if error.kind() == ErrorKind::PermissionDenied => Some(of_status(403)),
+        Some(Err(error)) => Some(SiteTestResult::Failed(format!("the file cannot be read: {error}"))),
+        // The plan's roots report a directory that hangs.
+        None => Some(SiteTestResult::Skipped("the disk does not respond".to_owned())),
+    }
+}
+
+#[cfg(test)]
+mod tests;
