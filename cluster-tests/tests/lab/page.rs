@@ -121,23 +121,22 @@ fn a_dead_node_is_one_card_and_its_address_is_shown_on_the_survivor() -> Result<
 
 #[test]
 #[ignore = "make page-check"]
-fn errors_colour_the_banner_and_the_servers_before_they_change_the_verdict() -> Result<()> {
+fn errors_colour_their_figure_but_the_banner_follows_the_verdict() -> Result<()> {
     enter::lab(|| {
         let stage = Stage::start(&stage::site_with_rules("hunter2"))?;
         let mut tab = Tab::open("lb1")?;
         tab.wait_for(".verdict.good h1", "Both services are up")?;
         let errors = stage::keep_requesting("/error")?;
         tab.wait_until("!!document.querySelector('.tile.bad')")?;
-        ensure!(tab.texts(".verdict.good")?.is_empty());
-        tab.wait_for(".verdict.bad h1", "% of requests of www fail")?;
-        tab.wait_for(".meter", "Servers 2 failing 1 healthy")?;
+        tab.wait_for(".verdict.good h1", "Both services are up")?;
+        tab.wait_for(".service", "clients served")?;
         ensure!(stage.cluster.node("lb1")?.get("/v1/status")?["verdict"] == "OK");
         tab.audit("errors")?;
 
         drop(errors);
         let _orders = stage::keep_requesting("/orders")?;
         tab.go("#/services/orders")?;
-        tab.wait_for(".server", "orders1 10.2.1.1:8000 Failing no health check is configured")?;
+        tab.wait_for(".evidence", "0 of 1 clients served (")?;
         tab.wait_until("parseFloat(document.querySelector('.chart .key.errors b')?.innerText) > 0")?;
         tab.audit("all-fail")?;
         tab.close()

@@ -1,28 +1,16 @@
 // The verdict in one sentence, with its extent.
 
 /** @import { Feed } from "./feed.js" */
-/** @import { Member, Service, Stats, Status, Tone } from "./types.js" */
+/** @import { Member, Stats, Status, Tone } from "./types.js" */
 
 import { ApiError } from "./api.js";
-import { capitalize, duration, firstNames, percent, serverLabel, time } from "./format.js";
-import {
-  allServerStates,
-  errorShare,
-  errorTone,
-  isFailing,
-  isHttp,
-  isOneMachine,
-  isWorse,
-  SERVICE_STATES,
-  serverState,
-  serviceStates,
-  VERDICT_TONES,
-} from "./states.js";
+import { capitalize, duration, firstNames, serverLabel, time } from "./format.js";
+import { allServerStates, isOneMachine, isWorse, serverState, VERDICT_TONES } from "./states.js";
 
 /** @typedef {{ tone: Tone, text: string, advice?: string }} Headline */
 
 /**
- * The verdict, unless the figures look worse: errors begin at once and at 1 %, long before they make a condition.
+ * The verdict. It is at least amber while a server is red, also if its service can spare that server.
  * @param {Feed<Status>} feed
  * @param {Stats | null} stats `null` if there are no current figures
  * @returns {Headline}
@@ -31,42 +19,8 @@ export function headline(feed, stats) {
   if (feed.isStale) return describeOutage(feed);
   if (feed.value === null) return { tone: "idle", text: "Loading…" };
   const verdict = { tone: VERDICT_TONES[feed.value.verdict], text: describe(feed.value) };
-  const found = stats && (describeErrors(feed.value, stats) ?? describeServers(stats));
+  const found = stats && describeServers(stats);
   return found && isWorse(found.tone, verdict.tone) ? found : verdict;
-}
-
-/**
- * The services with the worst errors.
- * @param {Status} status
- * @param {Stats} stats
- * @returns {Headline | null}
- */
-function describeErrors(status, stats) {
-  const stateOf = serviceStates(status, stats);
-  /** @type {(state: keyof typeof SERVICE_STATES) => Service[]} */
-  const having = (state) => stats.services.filter(({ name }) => stateOf(name) === state);
-  const state = having("failing").length > 0 ? "failing" : "errors";
-  const services = having(state);
-  const [first] = services;
-  if (first === undefined) {
-    // Services that count different things can have a worse sum than any of them.
-    const tone = errorTone(stats.figures);
-    return tone && { tone, text: `${percent(errorShare(stats.figures))} of all traffic fails` };
-  }
-  const share = errorShare(first.figures);
-  const total = stats.selection?.service_states[state] ?? services.length;
-  const extent = total > 1 ? "" : share >= 0.9995 ? "All " : `${percent(share)} of `;
-  const noun = services.every(isHttp) ? "requests" : services.some(isHttp) ? "requests and connections" : "connections";
-  const text = capitalize(
-    `${extent}${noun} of ${firstNames(
-      services.map(({ name }) => name),
-      total,
-    )} fail`,
-  );
-  const servers = services.flatMap((service) => service.servers.filter(isFailing).map(serverLabel));
-  const hasCard = status.incidents.some((incident) => incident.verdict !== "OK");
-  const advice = servers.length > 0 && !hasCard ? { advice: `See the logs of ${firstNames(servers)}.` } : {};
-  return { tone: SERVICE_STATES[state].tone, text, ...advice };
 }
 
 /**
@@ -84,7 +38,7 @@ function describeServers(stats) {
   if (total === 0) return null;
   const trouble =
     total > 1 || first === undefined
-      ? `${total} ${total > 1 ? "servers are" : "server is"} down or failing`
+      ? `${total} ${total > 1 ? "servers are" : "server is"} down`
       : `server ${serverLabel(first.server)} of ${first.service} is ${serverState(first.server).label.toLowerCase()}`;
   const all = allServices(selection?.services.all ?? services.length, services[0]?.name);
   return { tone: "warn", text: `${all} up, but ${trouble}` };
@@ -94,10 +48,7 @@ function describeServers(stats) {
 function describe(status) {
   const total = status.worst?.selection?.services.all ?? status.services.length;
   const all = allServices(total, status.services[0]?.name);
-  const stateOf = serviceStates(status, null);
-  const down = status.worst
-    ? [...new Set(status.incidents.flatMap((incident) => incident.services_down))]
-    : status.services.map(({ name }) => name).filter((name) => stateOf(name) === "down");
+  const down = [...new Set(status.incidents.flatMap((incident) => incident.services_down))];
   if (down.length > 0) {
     if (down.length === total) return `${all} down`;
     return `${down.length} of ${total} services ${down.length === 1 ? "is" : "are"} down: ${firstNames(down)}`;
@@ -105,7 +56,7 @@ function describe(status) {
   const problem = status.incidents.find((incident) => incident.verdict !== "OK");
   const whole = isOneMachine(status) ? "machine" : "cluster";
   if (problem === undefined) return total === 0 ? `The ${whole} is healthy` : `${all} up`;
-  const failsClients = problem.verdict === "DOWN" || problem.kind === "server-errors";
+  const failsClients = problem.verdict === "DOWN" || ["server-errors", "requests-fail"].includes(problem.kind);
   if (failsClients || total === 0) return capitalize(problem.title);
   return `${all} up, but ${problem.title.replace(/^services? /, "")}`;
 }

@@ -5,14 +5,12 @@
 /** @type {Record<Verdict, Tone>} */
 export const VERDICT_TONES = { OK: "good", DEGRADED: "warn", DOWN: "bad" };
 
-/** @typedef {Service["state"] | "failing" | "errors"} ServiceState */
+/** @typedef {Service["state"]} ServiceState */
 
 /** @type {Record<ServiceState, State>} */
 export const SERVICE_STATES = {
   down: { label: "Down", tone: "bad" },
-  failing: { label: "Failing", tone: "bad" },
   degraded: { label: "Degraded", tone: "warn" },
-  errors: { label: "Errors", tone: "warn" },
   up: { label: "Up", tone: "good" },
 };
 
@@ -26,7 +24,6 @@ const SERVER_STATES = {
   "second-primary": { label: "Second primary", tone: "bad" },
   down: { label: "Down", tone: "bad" },
   drained: { label: "Drained", tone: "idle" },
-  failing: { label: "Failing", tone: "bad" },
   "partly-down": { label: "Partly down", tone: "warn" },
   backup: { label: "Backup", tone: "idle" },
   blacklisted: { label: "Blacklisted", tone: "warn" },
@@ -35,7 +32,7 @@ const SERVER_STATES = {
 /** @type {Record<Tone, number>} */
 const RANKS = { bad: 0, warn: 1, good: 2, idle: 2 };
 
-/** The shares of errors from which they count as trouble. */
+/** The shares of errors from which their figure has a colour. They decide no state. */
 export const ERRORS_WARN = 0.01;
 const ERRORS_BAD = 0.05;
 /** The longest time that a rate covers. */
@@ -55,14 +52,6 @@ export function isWorse(tone, other) {
 }
 
 /**
- * Whether a server that is meant to serve has a red share of errors. Its check may well pass.
- * @param {Server} server
- */
-export function isFailing(server) {
-  return SERVER_STATES[server.state]?.tone === "good" && errorTone(server.figures) === "bad";
-}
-
-/**
  * @param {string} word
  * @returns {State}
  */
@@ -78,7 +67,6 @@ function namedServerState(word) {
 export function serverState(server) {
   const state = namedServerState(server.state);
   if (state.tone !== "good") return state;
-  if (isFailing(server)) return namedServerState("failing");
   if (server.down_from.length > 0) return namedServerState("partly-down");
   if (server.backup) return namedServerState("backup");
   return server.usable ? state : namedServerState("blacklisted");
@@ -103,7 +91,7 @@ export function allServerStates({ selection, services }) {
 export function allServiceStates(status, stats) {
   if (stats.selection)
     return expand(stats.selection.service_states, (word) => SERVICE_STATES[/** @type {ServiceState} */ (word)]);
-  const stateOf = serviceStates(status, stats);
+  const stateOf = serviceStates(status);
   return status.services.map(({ name }) => SERVICE_STATES[stateOf(name)]);
 }
 
@@ -117,21 +105,19 @@ function expand(counts, stateOf) {
 }
 
 /**
- * The state of each service: the worse of its incidents and its share of errors. The headline, the meters and the
- * tables all use it, so that none can look better than the verdict or a figure.
+ * The state of each service: the worst of its incidents and of those of the services behind its rules, as
+ * `ServiceVerdicts::of`. The headline, the meters and the tables all use it.
  * @param {Status} status
- * @param {Stats | null} stats
  * @returns {(name: string) => ServiceState}
  */
-export function serviceStates({ incidents }, stats) {
+export function serviceStates({ incidents, services }) {
   const down = new Set(incidents.flatMap((incident) => incident.services_down));
   const degraded = new Set(incidents.flatMap((incident) => incident.services_degraded));
-  const errors = new Map(stats?.services.map(({ name, figures }) => [name, errorTone(figures)]));
+  const targets = new Map(services.map(({ name, leads_to = [] }) => [name, leads_to]));
   return (name) => {
-    if (down.has(name)) return "down";
-    if (errors.get(name) === "bad") return "failing";
-    if (degraded.has(name)) return "degraded";
-    return errors.get(name) === "warn" ? "errors" : "up";
+    const names = [name, ...(targets.get(name) ?? [])];
+    if (names.some((it) => down.has(it))) return "down";
+    return names.some((it) => degraded.has(it)) ? "degraded" : "up";
   };
 }
 
@@ -162,12 +148,13 @@ export function sortServers(servers) {
  * @param {Snapshot} data
  * @param {Service[]} services
  */
-export function rankServices({ status, stats }, services) {
-  const stateOf = serviceStates(status, stats);
+export function rankServices({ status }, services) {
+  const evidence = new Map(status.services.map((it) => [it.name, it.evidence]));
+  const stateOf = serviceStates(status);
   const ranked = services.map((service) => {
     const state = stateOf(service.name);
     const hasTrouble = state !== "up" || service.servers.some(serverHasTrouble);
-    return { service, state, hasTrouble };
+    return { service, state, hasTrouble, evidence: evidence.get(service.name) };
   });
   /** @param {(typeof ranked)[number]} entry */
   const rank = ({ state, hasTrouble }) => RANKS[SERVICE_STATES[state].tone] + Number(!hasTrouble);

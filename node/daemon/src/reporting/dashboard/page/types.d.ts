@@ -43,9 +43,16 @@ export interface Status {
   quorum: { reached: boolean; connected: number; voters: number; needed: number };
   members: Member[];
   vips: unknown[];
-  services: { name: string }[];
+  services: { name: string; evidence?: Evidence; leads_to?: string[] }[];
+  bans?: { networks: number; hits: number };
   /** In a large configuration: the figures of the worst services, which came with the status. */
   worst?: Stats;
+}
+
+export interface Evidence {
+  summary: string;
+  causes?: { cause: string; clients: number }[];
+  test?: string;
 }
 
 export interface Rates {

@@ -1,7 +1,7 @@
 // Services, each with its servers below it.
 
 /** @import { RankedService } from "../states.js" */
-/** @import { Child, Server, Service, Stats } from "../types.js" */
+/** @import { Child, Evidence, Server, Service, Stats } from "../types.js" */
 
 import { h } from "../dom.js";
 import {
@@ -19,7 +19,7 @@ import {
   serverLabel,
 } from "../format.js";
 import { serviceLink } from "../route.js";
-import { errorShare, errorTone, isFailing, measured, SERVICE_STATES, serverState, sortServers } from "../states.js";
+import { errorShare, errorTone, measured, SERVICE_STATES, serverState, sortServers } from "../states.js";
 import { sparkline } from "./plot.js";
 import { row, table, twoLines } from "./table.js";
 import { badge, serviceLinks } from "./widgets.js";
@@ -55,6 +55,15 @@ export function describeService({ name, kind, listen }, stats, describeAddresses
     [KINDS[kind] ?? kind, describeAddresses(addresses)].filter(Boolean).join(" · "),
     sources.length > 0 && [" · via ", serviceLinks(sources)],
   ];
+}
+
+/**
+ * What the verdict rests on, as `Evidence::with_causes`.
+ * @param {Evidence | undefined} evidence
+ */
+export function describeEvidence(evidence) {
+  const causes = evidence?.causes?.map(({ cause, clients }) => `${cause}: ${clients}`) ?? [];
+  return causes.length > 0 ? `${evidence?.summary} (${causes.join(", ")})` : evidence?.summary;
 }
 
 /**
@@ -112,7 +121,7 @@ export function serverTable(servers, service) {
  * @param {RankedService} entry
  * @param {Stats} stats
  */
-function serviceRow({ service, state }, stats) {
+function serviceRow({ service, state, evidence }, stats) {
   const { name, servers, servers_omitted = 0, servers_usable, waiting } = service;
   const dots = sortServers(servers)
     .slice(0, DOTS_MAX)
@@ -126,7 +135,10 @@ function serviceRow({ service, state }, stats) {
       describeService(service, stats, service.kind === "site" ? ports : firstNames),
     ),
     twoLines(badge(SERVICE_STATES[state]), since),
-    servers.length === 0 ? describeFiles(service) : twoLines(h("span", { class: "dots" }, dots), usable),
+    [
+      servers.length === 0 ? describeFiles(service) : twoLines(h("span", { class: "dots" }, dots), usable),
+      h("div", {}, h("small", {}, describeEvidence(evidence))),
+    ],
     ...figureCells(service, measured(service)),
   ]);
 }
@@ -149,7 +161,7 @@ function serverRow(server, service) {
   const settings = [host, label !== address && address, weight !== 1 && `weight ${weight}`, max > 0 && `max ${max}`];
   return row(COLUMNS, { key: name, class: "server" }, [
     twoLines(label, settings.filter(Boolean).join(" · ")),
-    twoLines(badge(serverState(server)), !isFailing(server) && `for ${duration(server.state_ms)}`),
+    twoLines(badge(serverState(server)), `for ${duration(server.state_ms)}`),
     health(server, service),
     ...figureCells(server, measured(service)),
   ]);

@@ -42,6 +42,8 @@ export function overview(data) {
       status.incidents.filter((incident) => incident.verdict === "OK"),
       data,
     ),
+    status.bans &&
+      h("p", { class: "rest bans" }, `Bans: ${status.bans.networks} in force, ${count(status.bans.hits, "hit")}.`),
     hasServices && panel("Services", all, serviceTable(entries, SERVERS_MAX, stats)),
     panel(
       "Latest events",

@@ -11,7 +11,7 @@ import { eventList, joinNodes, namedEvents } from "../parts/event-list.js";
 import { filterBar, readFilter, showMore } from "../parts/filter.js";
 import { incidentCards } from "../parts/incidents.js";
 import { policyPanel, rulePanel } from "../parts/rule-table.js";
-import { describeService, serverTable, totalsNote } from "../parts/service-table.js";
+import { describeEvidence, describeService, serverTable, totalsNote } from "../parts/service-table.js";
 import { missingNodes, tiles } from "../parts/tiles.js";
 import { badge, empty, panel } from "../parts/widgets.js";
 import { link } from "../route.js";
@@ -54,7 +54,8 @@ export function serviceView(data) {
  * @param {Snapshot} data
  */
 function heading(service, { status, stats }) {
-  const state = serviceStates(status, stats)(service.name);
+  const state = serviceStates(status)(service.name);
+  const evidence = status.services.find(({ name }) => name === service.name)?.evidence;
   const aliases = service.names.filter((name) => name !== service.name);
   const since = service.state === state ? [`${state} for ${duration(service.state_ms)}`] : [];
   const responses = service.figures.responses?.map(
@@ -73,6 +74,8 @@ function heading(service, { status, stats }) {
         describeService(service, stats),
         [...aliases, ...since].map((text) => ` · ${text}`),
       ),
+      evidence &&
+        h("p", { class: "evidence" }, describeEvidence(evidence), evidence.test && ` · test ${evidence.test}`),
       service.serves_files && files(service),
     ),
     responses && h("dl", { class: "responses" }, responses),
