@@ -9,6 +9,7 @@ pub mod many_services;
 pub mod primary;
 pub mod probes;
 pub mod server_failures;
+pub mod verdict;
 pub mod view;
 
 use crate::feature::Registration;
@@ -26,4 +27,5 @@ pub const ALL: &[Registration] = &[
     Registration::of::<fitness::Fitness>(),
     Registration::of::<many_services::ManyServices>(),
     Registration::of::<server_failures::ServerFailures>(),
+    Registration::of::<verdict::Verdict>(),
 ];

@@ -17,3 +17,4 @@ mod probes;
 mod races;
 mod rows;
 mod takeover;
+mod verdict;
