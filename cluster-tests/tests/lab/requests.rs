@@ -315,12 +315,13 @@ fn a_server_that_responds_with_errors_shows_on_the_standby_until_it_is_drained()
             let status = get("lb2", "/v1/status")?;
             let mut conditions = status["conditions"].as_array().into_iter().flatten();
             let what = conditions.find(|it| it["kind"] == "server-errors").map(|it| it["what"].to_string());
-            Ok::<_, anyhow::Error>(what.is_some_and(|what| {
-                what.contains("through lb1 get status 5xx or a truncated response from b (")
-            }))
+            Ok::<_, anyhow::Error>(
+                what.is_some_and(|what| what.contains("the only client fails at server b: status 5")),
+            )
         };
         let url = format!("http://{SERVICE}/[1-9]");
-        wait::until(LIMIT * 3, "the condition", || {
+        // The client takes a minute to become a regular.
+        wait::until(LIMIT * 6, "the condition", || {
             in_node(CLIENT, "curl").args(["-s", "-H", "X-Id: 1", "-H", "X-Fail: b", &url]).output()?;
             Ok(is_reported()?.then_some(()))
         })?;

@@ -20,7 +20,7 @@ const HANG: u16 = 0;
 const CLOSE: u16 = 1;
 const BY_REQUEST: &str = "http = { balance = 'request' }";
 
-/// A server whose status can be changed. `/crash` always gets 500.
+/// A server whose status can be changed.
 struct Server(Arc<AtomicU16>);
 
 impl Server {
@@ -36,7 +36,6 @@ impl Server {
                     (0, _) | (_, CLOSE) => {}
                     (_, HANG) => hanging.push(stream),
                     (_, status) => {
-                        let status = if head.starts_with(b"GET /crash") { 500 } else { status };
                         let response =
                             format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
                         let _ = stream.write_all(response.as_bytes());
@@ -54,13 +53,9 @@ impl Server {
 
 /// The status of one request; `None` if it gets none within `timeout`.
 fn request(port: u16, timeout: Duration) -> Option<u16> {
-    request_for("/", port, timeout)
-}
-
-fn request_for(path: &str, port: u16, timeout: Duration) -> Option<u16> {
     let (mut stream, mut head) = (TcpStream::connect(("127.0.0.1", port)).ok()?, [0; 12]);
     stream.set_read_timeout(Some(timeout)).ok()?;
-    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n").as_bytes()).ok()?;
+    stream.write_all(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").ok()?;
     stream.read_exact(&mut head).ok()?;
     std::str::from_utf8(&head[9..]).ok()?.parse().ok()
 }
@@ -175,10 +170,10 @@ fn a_cookie_client_stays_with_a_drained_server_until_that_only_fails() -> Result
 }
 
 #[test]
-fn a_service_whose_requests_all_fail_is_down_until_one_succeeds() -> Result<()> {
+fn a_service_whose_only_client_fails_raises_an_alert_with_the_cause() -> Result<()> {
     enter::lab(|| {
         let (errs, closes, hangs) =
-            (Server::start(9001, 500)?, Server::start(9002, CLOSE)?, Server::start(9003, HANG)?);
+            (Server::start(9001, 200)?, Server::start(9002, 200)?, Server::start(9003, 200)?);
         let failing = [
             ("abandoned", BY_REQUEST, (9003, ""), "clients give up"),
             ("by-connection", "http = {}", (9001, ""), "status 500"),
@@ -196,14 +191,19 @@ fn a_service_whose_requests_all_fail_is_down_until_one_succeeds() -> Result<()> 
             .iter()
             .zip(8001..)
             .map(|((name, keys, server, _), port)| service(name, port, keys, &[*server]));
-        let _scanned = Server::start(9004, 200)?;
-        let harmless = [
-            service("scanned", 8010, BY_REQUEST, &[(9004, "")]),
-            service("polled", 8011, BY_REQUEST, &[(9003, "")]),
-        ];
-        let solo = Solo::start(&services.chain(harmless).chain([pager()]).collect::<String>())?;
+        let polled = service("polled", 8011, "http = { balance = 'request', test = false }", &[(9003, "")]);
+        let solo = Solo::start(&services.chain([polled, pager()]).collect::<String>())?;
 
-        ensure!(request(8010, LIMIT) == Some(200));
+        // The client becomes a regular. Otherwise it would look like a scanner.
+        wait::holds_for(Duration::from_secs(63), "the client to be served", || {
+            let served = (8001..8006).filter(|port| request(*port, LIMIT) == Some(200)).count();
+            // On a busy machine, the short timeout may strike.
+            Ok(served >= 4)
+        })?;
+        errs.set(500);
+        closes.set(CLOSE);
+        hangs.set(HANG);
+
         let mut polls = Vec::new();
         let alerts = failing.map(|(name, ..)| format!("requests-fail service {name}"));
         wait::until(LIMIT, "the alerts", || {
@@ -212,7 +212,6 @@ fn a_service_whose_requests_all_fail_is_down_until_one_succeeds() -> Result<()> 
                     threads.spawn(move || request(port, Duration::from_millis(700)));
                 }
             });
-            ensure!(request_for("/crash", 8010, LIMIT) == Some(500));
             let mut poll = TcpStream::connect("127.0.0.1:8011")?;
             poll.write_all(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")?;
             polls.push(poll);
@@ -224,19 +223,21 @@ fn a_service_whose_requests_all_fail_is_down_until_one_succeeds() -> Result<()> 
         let conditions = status["conditions"].as_array().context("conditions")?;
         let outages: Vec<&Value> = conditions.iter().filter(|it| it["kind"] == "requests-fail").collect();
         ensure!(outages.len() == failing.len(), "{outages:?}");
-        for (outage, (_, _, (port, _), cause)) in outages.iter().zip(failing) {
+        for (outage, (.., cause)) in outages.iter().zip(failing) {
             let what = text(&outage["what"]);
             ensure!(
-                [cause, "through solo", &format!(":{port}")].iter().all(|part| what.contains(part)),
+                ["the only client fails", cause, "through solo"].iter().all(|part| what.contains(part)),
                 "{what}"
             );
         }
 
         [errs, closes, hangs].iter().for_each(|server| server.set(200));
-        ensure!((8001..8006).all(|port| request(port, LIMIT) == Some(200)));
-        wait::until(LIMIT, "only the service without a success to be down", || {
+        wait::until(LIMIT * 2, "only the service without a success to keep its alert", || {
+            ensure!((8001..8006).all(|port| request(port, LIMIT) == Some(200)));
             let status = solo.json(&["status"])?;
-            Ok((status["incidents"][0]["title"] == "all requests of tls fail").then_some(()))
+            let conditions = status["conditions"].as_array().context("conditions")?.iter();
+            let outages = conditions.filter(|it| it["kind"] == "requests-fail");
+            Ok(outages.map(|it| text(&it["subject"])).eq(["service tls"]).then_some(()))
         })
     })
 }

@@ -1,5 +1,6 @@
-//! The verdict, the ranking and `--auto` follow what clients get (docs/reference/outcomes.md).
+//! The verdict, the ranking, `drill` and `--auto` follow what clients get (docs/reference/verdict.md).
 
 mod moves;
 mod releases;
 mod removals;
+mod votes;

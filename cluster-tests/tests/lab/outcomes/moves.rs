@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread::spawn;
@@ -17,7 +16,7 @@ use cygnet_lab::{command, enter, inside, wait};
 
 use crate::probes::{status, wait_for};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(90);
 /// In place of a status: the program accepts connections, and never responds.
 const HANG: u16 = 0;
 
@@ -68,8 +67,8 @@ fn a_failure_of_both_nodes_is_down_on_both_and_that_of_one_moves_the_address() -
         let (lb1, lb2) = (all.node("lb1")?, all.node("lb2")?);
         wait::until(LIMIT, "a success", || Ok(is_served()?.then_some(())))?;
 
-        second.store(403, Ordering::Relaxed);
-        first.store(403, Ordering::Relaxed);
+        second.store(500, Ordering::Relaxed);
+        first.store(500, Ordering::Relaxed);
         wait::until(LIMIT, "both nodes to say DOWN", || {
             ensure!(!is_served()?);
             Ok((status(lb1)?.starts_with("DOWN") && status(lb2)?.starts_with("DOWN")).then_some(()))
@@ -91,13 +90,12 @@ fn a_failure_of_both_nodes_is_down_on_both_and_that_of_one_moves_the_address() -
 }
 
 #[test]
-fn a_node_knows_what_the_other_has_served_also_after_a_restart() -> Result<()> {
+fn a_node_knows_after_a_restart_that_a_test_has_passed() -> Result<()> {
     enter::lab(|| {
         let (mut all, [_first, second]) = start_with_app()?;
-        wait::until(LIMIT, "a success", || Ok(is_served()?.then_some(())))?;
-        let file = Path::new(enter::FILES).join("state-lb2/baselines.json");
-        wait::until(LIMIT, "lb2 to save the baseline", || {
-            Ok(std::fs::read_to_string(&file).ok().filter(|text| text.contains("\"app\"")))
+        wait::until(LIMIT, "lb2 to pass its test", || {
+            let test = all.node("lb2")?.json(&["status"])?["services"].to_string();
+            Ok(test.contains("GET / passed").then_some(()))
         })?;
         all.node_mut("lb2")?.stop()?;
         all.node_mut("lb1")?.stop()?;
@@ -105,9 +103,23 @@ fn a_node_knows_what_the_other_has_served_also_after_a_restart() -> Result<()> {
         all.restart("lb2")?;
         all.holder_is("lb2")?;
         wait::until(LIMIT, "lb2 to report the outage", || {
-            ensure!(!is_served()?);
-            Ok(status(all.node("lb2")?)?.contains("own request fails too").then_some(()))
+            Ok(status(all.node("lb2")?)?.contains("the test fails: GET /: status 404").then_some(()))
         })
+    })
+}
+
+#[test]
+fn a_drill_moves_nothing_to_a_standby_that_fails_the_test() -> Result<()> {
+    enter::lab(|| {
+        let (all, [_first, second]) = start_with_app()?;
+        let lb1 = all.node("lb1")?;
+        wait_for(lb1, &["OK "])?;
+        second.store(502, Ordering::Relaxed);
+        let drill = lb1.command(&["drill", "--yes"])?;
+        let why = String::from_utf8_lossy(&drill.stderr);
+        ensure!(!drill.status.success() && why.contains("lb2 cannot serve app"), "{drill:?}");
+        ensure!(is_served()? && all.pair.lab.holders(VIP)? == ["lb1"]);
+        Ok(())
     })
 }
 

@@ -11,7 +11,8 @@ use cygnet_lab::process::Process;
 use cygnet_lab::solo::Solo;
 use cygnet_lab::{command, wait};
 
-const LIMIT: Duration = Duration::from_secs(60);
+/// An alarm outlasts its failures by a minute.
+const LIMIT: Duration = Duration::from_secs(100);
 /// Longer than any outage takes to show.
 const CALM_FOR: Duration = Duration::from_secs(18);
 /// The ports of the static site, and of the one that a server serves from the same directory.
@@ -62,7 +63,7 @@ fn request_until(solo: &Solo, path: &str, texts: &[&str]) -> Result<()> {
 }
 
 #[test]
-fn a_broken_release_is_down_until_its_repair_even_if_the_clients_stay_away() -> Result<()> {
+fn a_broken_release_is_reported_until_its_repair_even_if_the_clients_stay_away() -> Result<()> {
     enter::lab(|| {
         let (_server, text) = sites()?;
         let solo = Solo::start_bound_by_modes(&text)?;
@@ -70,7 +71,7 @@ fn a_broken_release_is_down_until_its_repair_even_if_the_clients_stay_away() -> 
         request_until(&solo, "/", &["OK"])?;
 
         fs::rename(file(""), format!("{FILES}/away"))?;
-        request_until(&solo, "/app.1.js", &["DOWN", "service proxied: all requests", "status 404"])?;
+        request_until(&solo, "/app.1.js", &["DOWN", "service proxied: the test fails: GET /: status 404"])?;
         fs::rename(format!("{FILES}/away"), file(""))?;
         recovers()?;
 

@@ -19,6 +19,8 @@ use openssl::ssl::{SslAcceptor, SslConnector, SslFiletype, SslMethod, SslVerifyM
 
 /// The promise: clients that fail for this long are in the verdict.
 const REPORTED_WITHIN: Duration = Duration::from_secs(15);
+/// Makes the client a regular, whose refusals count.
+const SERVED_FOR: Duration = Duration::from_secs(63);
 /// Leaves the node time to reload its files.
 const OBSERVED_FOR: Duration = Duration::from_secs(35);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
@@ -220,11 +222,14 @@ fn client() -> Result<SslConnector> {
     Ok(tls.build())
 }
 
-/// The names of the services that are down, as one text.
-fn services_down(solo: &Solo) -> Result<String> {
+/// The names of the services that are down, and of those whose clients fail, each as one text.
+fn reported(solo: &Solo) -> Result<(String, String)> {
     let status = solo.json(&["status"])?;
     let incidents = status["incidents"].as_array().into_iter().flatten();
-    Ok(incidents.map(|incident| incident["services_down"].to_string()).collect())
+    let down = incidents.map(|incident| incident["services_down"].to_string()).collect();
+    let conditions = status["conditions"].as_array().into_iter().flatten();
+    let failing = conditions.filter(|it| it["kind"] == "requests-fail").map(|it| it["subject"].to_string());
+    Ok((down, failing.collect()))
 }
 
 fn clients_are_served_or_the_verdict_says_that_they_are_not(fault: Fault) -> Result<()> {
@@ -245,21 +250,30 @@ fn clients_are_served_or_the_verdict_says_that_they_are_not(fault: Fault) -> Res
         let served = wait::until(LIMIT, case.key, || Ok(case.request(&tls).ok()));
         served.with_context(|| format!("{:?}", case.request(&tls)))?;
     }
-    ensure!(!services_down(&solo)?.contains('p'));
+    wait::holds_for(SERVED_FOR, "no outage", || {
+        cases.iter().try_for_each(|case| case.request(&tls))?;
+        sleep(REQUEST_INTERVAL);
+        Ok(!reported(&solo)?.0.contains('p'))
+    })?;
 
     cases.iter().try_for_each(Case::inject)?;
     let (start, mut untrue) = (Instant::now(), BTreeSet::new());
     while start.elapsed() < OBSERVED_FOR {
-        let (round, down) = (Instant::now(), services_down(&solo)?);
+        let round = Instant::now();
+        let (down, failing) = reported(&solo)?;
         for case in &mut cases {
-            let is_down = down.contains(&format!("p{}", case.port));
+            let name = format!("p{}", case.port);
+            let is_down = down.contains(&name);
             match case.request(&tls) {
                 Ok(()) if is_down => drop(untrue.insert(format!("{}: served, but down", case.key))),
                 Ok(()) => case.failing_since = None,
                 Err(error) => {
                     let since = *case.failing_since.get_or_insert_with(Instant::now);
-                    if !is_down && round.saturating_duration_since(since) > REPORTED_WITHIN {
-                        untrue.insert(format!("{}: not down, but {error}", case.key));
+                    if !is_down
+                        && !failing.contains(&name)
+                        && round.saturating_duration_since(since) > REPORTED_WITHIN
+                    {
+                        untrue.insert(format!("{}: not reported, but {error}", case.key));
                     }
                 }
             }
