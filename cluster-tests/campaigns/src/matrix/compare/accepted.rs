@@ -1,8 +1,9 @@
-//! The cells in which Cygnet is known to be worse, and by how much it may be. Pure.
+//! The cells in which Cygnet is known to be worse, by how much it may be, and its known untrue statements. Pure.
 
 use std::fmt;
 use std::time::Duration;
 
+use super::claims::Untrue;
 use super::grade::{Grade, Run, Shortcoming, grade};
 use super::measures::Measures;
 
@@ -83,6 +84,40 @@ pub(super) const ACCEPTED: &[Accepted] = &[
                  standby has none.",
     },
 ];
+
+/// Services that may still be `up` at the end of an event, although a server is dead or their requests fail.
+pub(super) struct Unreported {
+    pub event: &'static str,
+    pub services: &'static [&'static str],
+    pub reason: &'static str,
+}
+
+pub(super) const UNREPORTED: &[Unreported] = &[Unreported {
+    event: "server-hangs",
+    services: &[
+        "tcp",
+        "sticky-tcp",
+        "tls",
+        "tls-passthrough",
+        "tls-passthrough-checked",
+        "site",
+        "cookie-site",
+        "h3-site",
+        "kernel-tcp",
+        "transparent",
+        "spread",
+        "watch",
+    ],
+    reason: "These have only a connect check, which a hanging server passes. The trial is too short for the \
+             verdict: its few clients are no regulars yet, and each failure takes 5 s. The kernel sees no responses at all.",
+}];
+
+/// Whether an untrue statement is not an accepted one.
+pub(super) fn is_new(event: &str, statement: &Untrue) -> bool {
+    let service = statement.service.as_deref().unwrap_or_default();
+    let is_listed = UNREPORTED.iter().any(|entry| entry.event == event && entry.services.contains(&service));
+    !(is_listed && statement.what.starts_with("shown as up"))
+}
 
 /// The highest accepted figure of Cygnet in one measure.
 #[derive(Clone, Copy)]
@@ -193,6 +228,25 @@ mod tests {
         assert!(fails("standby-reboots", "spread", Measures { reset: 4, ..failed(4) }));
         let refused = || Run { is_refused: true, ..run(failed(10)) };
         assert!(regression("server-hangs", "udp", &[refused(), refused()]).is_some());
+    }
+
+    #[test]
+    fn only_the_listed_statement_of_a_listed_cell_is_accepted() {
+        let statement =
+            |service: &str, what: &str| Untrue { service: Some(service.into()), what: what.into() };
+        let unreported = "shown as up, but requests keep failing";
+        for entry in UNREPORTED {
+            let names: Vec<_> = entry.services.iter().map(ToString::to_string).collect();
+            assert!(
+                Service::select(&names).unwrap().iter().all(Event::named(entry.event).unwrap().applies_to)
+            );
+            assert!(!is_new(entry.event, &statement(entry.services[0], unreported)));
+            assert!(is_new(
+                entry.event,
+                &statement(entry.services[0], "shown as down, but all requests succeed")
+            ));
+        }
+        assert!(is_new("upgrade", &statement("tcp", unreported)));
     }
 
     #[test]

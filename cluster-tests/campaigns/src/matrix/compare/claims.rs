@@ -1,6 +1,7 @@
 //! Compares Cygnet's own account of a trial with the clients' figures. Pure.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +10,23 @@ use super::services::{Protocol, Service};
 
 /// A service with so many failed requests at the end of a trial has a lasting fault.
 const LASTING_FAILURES: usize = 6;
+
+/// A statement of Cygnet that contradicts the clients or the servers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Untrue {
+    /// `None` if it is about the verdict.
+    pub service: Option<String>,
+    pub what: String,
+}
+
+impl fmt::Display for Untrue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.service {
+            Some(service) => write!(f, "{service}: {}", self.what),
+            None => f.write_str(&self.what),
+        }
+    }
+}
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Claims {
@@ -36,11 +54,14 @@ pub(super) enum Aftermath {
 
 impl Claims {
     /// Describes each claim that is untrue.
-    pub(super) fn untrue(&self, services: &[(Service, Measures)], aftermath: Aftermath) -> Vec<String> {
+    pub(super) fn untrue(&self, services: &[(Service, Measures)], aftermath: Aftermath) -> Vec<Untrue> {
         let mut untrue = Vec::new();
         let has_failures = services.iter().any(|(_, measures)| measures.failed > 0);
         if !has_failures && self.verdicts.iter().any(|verdict| verdict == "DOWN") {
-            untrue.push("the verdict was DOWN, but no request failed".to_owned());
+            untrue.push(Untrue {
+                service: None,
+                what: "the verdict was DOWN, but no request failed".to_owned(),
+            });
         }
         let all_work = services.iter().all(|(_, measures)| measures.failed_at_end == 0);
         if all_work
@@ -48,7 +69,10 @@ impl Claims {
             && let Some(last) = self.verdicts.last()
             && last != "OK"
         {
-            untrue.push(format!("the verdict stays {last}, but everything works"));
+            untrue.push(Untrue {
+                service: None,
+                what: format!("the verdict stays {last}, but everything works"),
+            });
         }
         for (service, measures) in services {
             let errors = [
@@ -56,7 +80,9 @@ impl Claims {
                 self.wrong_count(*service, measures),
                 self.wrong_promise(*service, measures),
             ];
-            untrue.extend(errors.into_iter().flatten().map(|error| format!("{}: {error}", service.name())));
+            untrue.extend(
+                errors.into_iter().flatten().map(|what| Untrue { service: Some(service.name()), what }),
+            );
         }
         untrue
     }

@@ -1,6 +1,6 @@
 //! The page of the manual. Pure.
 
-use super::accepted::ACCEPTED;
+use super::accepted::{ACCEPTED, UNREPORTED};
 use super::balancers::TRACK_TIMEOUT;
 use super::clients::{TCP_TIMEOUT, UDP_TIMEOUT};
 use super::events::EVENTS;
@@ -38,7 +38,7 @@ fn accepted_section() -> String {
     let mut text = "## Accepted worse cells
 
 These cells count as worse above, but do not fail `make compare`. Any other worse cell does.
-So does one of these if, in both runs, it exceeds its bound or is worse in another measure. Untrue statements and alerts are only counted.
+So does one of these if, in both runs, it exceeds its bound or is worse in another measure. Alerts are only counted.
 
 | event | services | at most | reason |
 |---|---|---|---|
@@ -49,6 +49,18 @@ So does one of these if, in both runs, it exceeds its bound or is worse in anoth
             let services = entry.services.join(", ");
             let bounds = entry.bounds_text();
             text += &format!("| {} | {services} | {bounds} | {} |\n", event.description, entry.reason);
+        }
+    }
+    text += "
+An untrue statement fails `make compare` if it occurs in both runs. Only these services may be shown as up despite a fault:
+
+| event | services | reason |
+|---|---|---|
+";
+    for event in EVENTS {
+        for entry in UNREPORTED.iter().filter(|entry| entry.event == event.name) {
+            text +=
+                &format!("| {} | {} | {} |\n", event.description, entry.services.join(", "), entry.reason);
         }
     }
     text

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use super::accepted::regression;
-use super::claims::Claims;
+use super::accepted::{is_new, regression};
+use super::claims::{Claims, Untrue};
 use super::events::Event;
 use super::grade::{Grade, Run, Shortcoming, grade};
 use super::measures::COLUMNS;
@@ -23,15 +23,18 @@ pub(super) struct Row {
     cells: Vec<(Service, Vec<Run>)>,
     /// Cygnet's account of the first run.
     pub claims: Claims,
-    pub untrue: Vec<String>,
+    pub untrue: Vec<Untrue>,
+    /// The statements that are not accepted, if the first run had one about the same service.
+    repeated_untrue: Vec<Untrue>,
 }
 
 impl Row {
-    /// Runs the event with all services, and again with those that were worse.
+    /// Runs the event with all services, and again with those that were worse or had a new untrue statement.
     pub(super) fn measure(event: &'static Event, services: &[Service], logs: &Path) -> Result<Self> {
         let services = &Vec::from_iter(services.iter().copied().filter(event.applies_to));
         let cells = services.iter().map(|service| (*service, Vec::new())).collect();
-        let mut row = Self { event, cells, claims: Claims::default(), untrue: Vec::new() };
+        let mut row =
+            Self { event, cells, claims: Claims::default(), untrue: Vec::new(), repeated_untrue: Vec::new() };
         // A trial without names of services would run them all.
         if services.is_empty() {
             return Ok(row);
@@ -40,8 +43,18 @@ impl Row {
         row.claims = first.claims;
         row.untrue = first.untrue;
         let worse = row.services(Grade::Worse);
-        if !worse.is_empty() {
-            row.run(&worse, &logs.join("repeat"))?;
+        let new = row.untrue.iter().filter(|statement| is_new(event.name, statement));
+        let subjects: Vec<Option<String>> = new.map(|statement| statement.service.clone()).collect();
+        // Any service may have caused an untrue verdict.
+        let is_suspect = |service: &Service| {
+            worse.iter().any(|it| it.name() == service.name())
+                || subjects.contains(&None)
+                || subjects.contains(&Some(service.name()))
+        };
+        let suspects: Vec<Service> = services.iter().copied().filter(is_suspect).collect();
+        if !suspects.is_empty() {
+            row.repeated_untrue = row.run(&suspects, &logs.join("repeat"))?.untrue;
+            row.repeated_untrue.retain(|it| is_new(event.name, it) && subjects.contains(&it.service));
         }
         Ok(row)
     }
@@ -62,13 +75,14 @@ impl Row {
         Ok(cygnet)
     }
 
-    /// A sentence for each cell that fails the comparison.
+    /// A sentence for each cell and each statement that fails the comparison.
     pub(super) fn regressions(&self) -> Vec<String> {
         self.cells
             .iter()
             .filter_map(|(service, runs)| {
                 regression(self.event.name, &service.name(), runs).or_else(|| self.loss(*service, runs))
             })
+            .chain(self.repeated_untrue.iter().map(|it| format!("untrue in {}: {it}", self.event.name)))
             .collect()
     }
 
@@ -117,8 +131,9 @@ impl fmt::Display for Row {
             }
         }
         writeln!(f, "verdicts: {}", self.claims.verdicts.join(", "))?;
+        let untrue = self.untrue.iter().map(Untrue::to_string).collect();
         for (label, lines) in
-            [("alert", &self.claims.alerts), ("REFUSED", &self.claims.refusals), ("UNTRUE", &self.untrue)]
+            [("alert", &self.claims.alerts), ("REFUSED", &self.claims.refusals), ("UNTRUE", &untrue)]
         {
             for line in lines {
                 writeln!(f, "{label}: {line}")?;

@@ -12,7 +12,7 @@ use cygnet_lab::peers::write_config;
 use cygnet_lab::repeat::ShortOfCpu;
 use serde::{Deserialize, Serialize};
 
-use super::claims::{Aftermath, Claims};
+use super::claims::{Aftermath, Claims, Untrue};
 use super::events::Event;
 use super::measures::{Course, History, Measures};
 use super::services::Service;
@@ -42,7 +42,7 @@ pub(super) struct Trial {
     /// The figures of each service, by its name.
     pub services: BTreeMap<String, Measures>,
     pub claims: Claims,
-    pub untrue: Vec<String>,
+    pub untrue: Vec<Untrue>,
 }
 
 #[derive(Serialize, Deserialize)]
