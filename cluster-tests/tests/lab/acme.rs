@@ -93,10 +93,7 @@ fn seconds_left(certificate: &X509) -> Result<i32> {
 fn two_sites_of_six_lines_get_their_certificates_and_renew_them_although_a_third_gets_none() -> Result<()> {
     enter::lab(|| {
         let (all, pebble) = start(Duration::from_secs(30), false)?;
-        // The server only echoes, so it would fail a test.
-        let site = |name: &str| {
-            format!("[[site]]\nnames = ['{name}']\nservers = ['{}']\nhttp.test = false\n", SERVERS[0].1)
-        };
+        let site = |name: &str| format!("[[site]]\nnames = ['{name}']\nservers = ['{}']\n", SERVERS[0].1);
         pebble.point("elsewhere.test", Some("192.0.2.10"))?;
         let sites = ["elsewhere.test", "www.test", "shop.test"].map(site).concat();
         let output = apply(&all, &(sites + &pebble.table()))?;

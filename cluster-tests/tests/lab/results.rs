@@ -223,7 +223,9 @@ fn a_service_whose_only_client_fails_raises_an_alert_with_the_cause() -> Result<
         let conditions = status["conditions"].as_array().context("conditions")?;
         let outages: Vec<&Value> = conditions.iter().filter(|it| it["kind"] == "requests-fail").collect();
         ensure!(outages.len() == failing.len(), "{outages:?}");
-        for (outage, (.., cause)) in outages.iter().zip(failing) {
+        for (name, .., cause) in failing {
+            let outage =
+                outages.iter().find(|it| it["subject"] == format!("service {name}")).context(name)?;
             let what = text(&outage["what"]);
             ensure!(
                 ["the only client fails", cause, "through solo"].iter().all(|part| what.contains(part)),

@@ -36,7 +36,7 @@ fn round(lines: &[Line]) -> Round {
 
 fn judge(case: Case, trace: &[Vec<Line>]) -> Changes {
     let mut judge = ServiceJudge::default();
-    let mut test = SiteTest::new(0);
+    let mut test = SiteTest::new(0, false);
     let mut changes = vec![(0, Verdict::Ok)];
     for (second, lines) in (0..).zip(trace) {
         let now = Time::ZERO + Duration::from_secs(second);
@@ -48,7 +48,7 @@ fn judge(case: Case, trace: &[Vec<Line>]) -> Changes {
         if case.profile.is_site() && test.due(now).is_some() {
             test.begin(now);
             let result =
-                if case.fails_test(second) { SiteTestResult::Failed } else { SiteTestResult::Passed };
+                if case.fails_test(second) { SiteTestResult::Doubtful } else { SiteTestResult::Passed };
             if test.record(result(String::new())) {
                 test.compare(Elsewhere::DoesNotPass);
             }

@@ -21,8 +21,8 @@ const LIMIT: Duration = Duration::from_secs(90);
 const HANG: u16 = 0;
 
 /// Starts a web server on a node's loopback interface, and returns its status.
-fn local_program(node: &str) -> Result<Arc<AtomicU16>> {
-    let listener = inside::call(node, || Ok(TcpListener::bind("127.0.0.1:7000")?))?;
+fn local_program(node: &str, port: u16) -> Result<Arc<AtomicU16>> {
+    let listener = inside::call(node, || Ok(TcpListener::bind(("127.0.0.1", port))?))?;
     let status = Arc::new(AtomicU16::new(200));
     let shared = Arc::clone(&status);
     spawn(move || {
@@ -44,19 +44,27 @@ fn local_program(node: &str) -> Result<Arc<AtomicU16>> {
 
 fn start(settings: &ClusterSettings) -> Result<(CygnetPair, [Arc<AtomicU16>; 2])> {
     let pair = Pair::build()?;
-    let programs = [local_program("lb1")?, local_program("lb2")?];
+    let programs = [local_program("lb1", 7000)?, local_program("lb2", 7000)?];
     Ok((CygnetPair::start_on(pair, &NodeSettings::pair(), settings)?, programs))
 }
 
+fn service(name: &str, port: u16, program_port: u16) -> String {
+    format!(
+        "[[service]]\nname = '{name}'\nlisten = ['{VIP}:{port}']\nhttp.balance = 'request'\nservers = ['127.0.0.1:{program_port}']\n"
+    )
+}
+
 fn start_with_app() -> Result<(CygnetPair, [Arc<AtomicU16>; 2])> {
-    let more = format!(
-        "[[service]]\nname = 'app'\nlisten = ['{VIP}:81']\nhttp.balance = 'request'\nservers = ['127.0.0.1:7000']\n"
-    );
+    let more = service("app", 81, 7000);
     start(&ClusterSettings { more, ..ClusterSettings::default() })
 }
 
 fn is_served() -> Result<bool> {
-    let url = format!("http://{VIP}:81/");
+    is_served_at(81)
+}
+
+fn is_served_at(port: u16) -> Result<bool> {
+    let url = format!("http://{VIP}:{port}/");
     Ok(in_node(CLIENT, "curl").args(["-sf", "-m", "2", "--noproxy", "*", &url]).status()?.success())
 }
 
@@ -109,17 +117,57 @@ fn a_node_knows_after_a_restart_that_a_test_has_passed() -> Result<()> {
 }
 
 #[test]
-fn a_drill_moves_nothing_to_a_standby_that_fails_the_test() -> Result<()> {
+fn a_planned_move_is_refused_if_only_the_standby_fails_the_test() -> Result<()> {
     enter::lab(|| {
         let (all, [_first, second]) = start_with_app()?;
         let lb1 = all.node("lb1")?;
-        wait_for(lb1, &["OK "])?;
-        second.store(502, Ordering::Relaxed);
-        let drill = lb1.command(&["drill", "--yes"])?;
-        let why = String::from_utf8_lossy(&drill.stderr);
-        ensure!(!drill.status.success() && why.contains("lb2 cannot serve app"), "{drill:?}");
+        for command in [&["drill", "--yes"][..], &["switchover", "--yes"], &["node", "drain", "--yes"]] {
+            second.store(200, Ordering::Relaxed);
+            for node in [lb1, all.node("lb2")?] {
+                wait::until(LIMIT, "the test to pass", || {
+                    let status = node.json(&["status"])?;
+                    let has_passed = status["services"].to_string().contains("GET / passed");
+                    Ok((has_passed && status["verdict"] == "OK").then_some(()))
+                })?;
+            }
+            second.store(502, Ordering::Relaxed);
+            let done = lb1.command(command)?;
+            let why = String::from_utf8_lossy(&done.stderr);
+            ensure!(!done.status.success() && why.contains("lb2 cannot serve app"), "{done:?}");
+        }
         ensure!(is_served()? && all.pair.lab.holders(VIP)? == ["lb1"]);
         Ok(())
+    })
+}
+
+#[test]
+fn a_site_that_fails_on_the_holder_moves_nothing_to_a_standby_that_has_lost_another() -> Result<()> {
+    enter::lab(|| {
+        let pair = Pair::build()?;
+        let wikis = [local_program("lb1", 7001)?, local_program("lb2", 7001)?];
+        let apps = [local_program("lb1", 7000)?, local_program("lb2", 7000)?];
+        let more = service("app", 81, 7000) + &service("wiki", 82, 7001);
+        let all = CygnetPair::start_on(
+            pair,
+            &NodeSettings::pair(),
+            &ClusterSettings { more, ..ClusterSettings::default() },
+        )?;
+        wait::until(LIMIT, "lb2 to pass its tests", || {
+            let services = all.node("lb2")?.json(&["status"])?["services"].to_string();
+            Ok((services.matches("GET / passed").count() == 2).then_some(()))
+        })?;
+        // A site is tested at most every 10 s.
+        wait::holds_for(Duration::from_secs(11), "clients to be served", is_served)?;
+
+        apps[1].store(500, Ordering::Relaxed);
+        wikis[0].store(500, Ordering::Relaxed);
+        wait::holds_for(Duration::from_secs(20), "the app to be served", || {
+            Ok(!is_served_at(82)? && is_served()?)
+        })?;
+        wait_for(
+            all.node("lb1")?,
+            &["service wiki: the test fails only on this node", "lb2 cannot serve app"],
+        )
     })
 }
 

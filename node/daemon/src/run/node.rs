@@ -192,6 +192,7 @@ impl Node {
             upgrade: upgrade.clone(),
             peers: peers.clone(),
             probes: probes.clone(),
+            verdicts: verdicts.clone(),
         });
         let stats = Arc::new(Statistics::new(stats::Sources {
             node: node.clone(),
@@ -253,13 +254,7 @@ impl Node {
                 verdicts: verdicts.clone(),
                 enforcer,
             }),
-            drills: Arc::new(Drills::new(
-                node.clone(),
-                switchover.clone(),
-                peers.clone(),
-                upgrade.clone(),
-                verdicts,
-            )),
+            drills: Arc::new(Drills::new(node.clone(), switchover.clone(), peers.clone(), upgrade.clone())),
             load: Arc::new(LoadHistory {
                 node: node.clone(),
                 traffic: traffic.clone(),

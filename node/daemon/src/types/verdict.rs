@@ -28,7 +28,7 @@ pub struct Evidence {
     /// Why the others fail, the commonest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<FailingClients>,
-    /// The last result of the site's test, for people.
+    /// The last result of the site's test on this node, for people.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub test: Option<String>,
 }
@@ -119,6 +119,8 @@ pub(crate) struct ServiceVotes {
     pub(crate) voters: Vec<Voter>,
     /// The time since the last client, with or without a vote.
     pub(crate) idle_ms: Option<u64>,
+    /// Each node shows its own.
+    #[serde(skip)]
     pub(crate) test: Option<String>,
     /// Whether an alarm has ended only because its clients have stayed away.
     pub(crate) has_expired: bool,

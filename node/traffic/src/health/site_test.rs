@@ -38,8 +38,9 @@ pub const TEST_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 19, 255, 254));
 #[serde(rename_all = "kebab-case")]
 pub enum SiteTestResult {
     Passed(String),
-    /// Status 4xx, or no response in time. For some sites that is normal.
+    /// An error of the page. For some sites that is normal, such as an API without a home page.
     Doubtful(String),
+    /// An error that does not depend on the page.
     Failed(String),
     /// The test says nothing about the site.
     Skipped(String),
@@ -51,6 +52,8 @@ pub struct TestRequest {
     /// `None` if the site has only patterns as names.
     host: Option<String>,
     path: String,
+    /// The operator has named the page, so it must work.
+    pub is_configured: bool,
 }
 
 impl TestRequest {
@@ -62,18 +65,29 @@ impl TestRequest {
             settings.http.as_ref().filter(|_| service.balances_requests() && !settings.refuses_tls())?;
         match &http.test {
             Some(SiteTest::Off) => None,
-            Some(SiteTest::Get { host, path }) => {
-                Some(Self { host: host.clone().or_else(|| host_of(settings)), path: path.clone() })
-            }
+            Some(SiteTest::Get { host, path }) => Some(Self {
+                host: host.clone().or_else(|| host_of(settings)),
+                path: path.clone(),
+                is_configured: true,
+            }),
             None if settings.listen.is_empty() => None,
-            None => Some(Self { host: host_of(settings), path: "/".to_owned() }),
+            None => Some(Self::home_page(settings)),
         }
     }
 
-    /// Differs for another host or path. State files have it.
+    fn home_page(settings: &Service) -> Self {
+        Self { host: host_of(settings), path: "/".to_owned(), is_configured: false }
+    }
+
+    /// Differs for another request. State files have it.
     #[must_use]
     pub fn id(&self) -> u64 {
-        hash_of_name(&format!("{}{}", self.host.as_deref().unwrap_or_default(), self.path))
+        hash_of_name(&format!(
+            "{}{} {}",
+            self.host.as_deref().unwrap_or_default(),
+            self.path,
+            self.is_configured
+        ))
     }
 
     /// The request for people. It has only the first segment of the path, because the rest may be a secret.
@@ -147,8 +161,8 @@ pub fn shuts_out(service: &Arc<ServicePlan>, client: IpAddr, is_https: bool) -> 
     if !service.balances_requests() {
         return false;
     }
-    let TestRequest { host, path } = TestRequest::of(service)
-        .unwrap_or_else(|| TestRequest { host: host_of(&service.settings), path: "/".to_owned() });
+    let TestRequest { host, path, .. } =
+        TestRequest::of(service).unwrap_or_else(|| TestRequest::home_page(&service.settings));
     let head = head_of(&host.unwrap_or_default(), &path);
     let Ok(parsed) = ParsedRequest::parse(head.as_bytes()) else { return false };
     let history = History::uncounted();
@@ -299,7 +313,7 @@ async fn forward(targets: Vec<Target>, of_status: fn(u16) -> SiteTestResult) -> 
         requests.spawn(async move {
             match timeout(TIMEOUT, http_status(&target)).await {
                 Ok(Some(Ok(status))) => of_status(status),
-                Ok(Some(Err(reason))) => SiteTestResult::Failed(reason),
+                Ok(Some(Err(reason))) => SiteTestResult::Doubtful(reason),
                 Ok(None) => SiteTestResult::Skipped("this node cannot send it".to_owned()),
                 Err(_) => SiteTestResult::Doubtful(format!("no response within {TIMEOUT:?}")),
             }
@@ -320,8 +334,7 @@ async fn forward(targets: Vec<Target>, of_status: fn(u16) -> SiteTestResult) -> 
 fn of_status(status: u16) -> SiteTestResult {
     let what = format!("status {status}");
     match Outcome::of_status(status) {
-        Outcome::Rejected => SiteTestResult::Doubtful(what),
-        Outcome::ServerError => SiteTestResult::Failed(what),
+        Outcome::Rejected | Outcome::ServerError => SiteTestResult::Doubtful(what),
         _ => SiteTestResult::Passed(what),
     }
 }
@@ -329,7 +342,7 @@ fn of_status(status: u16) -> SiteTestResult {
 /// The test has no credentials, so it ends at the login service.
 fn of_login_status(status: u16) -> SiteTestResult {
     let what = format!("status {status} from the login service");
-    if status < 500 { SiteTestResult::Passed(what) } else { SiteTestResult::Failed(what) }
+    if status < 500 { SiteTestResult::Passed(what) } else { SiteTestResult::Doubtful(what) }
 }
 
 /// `None` if there is no such file.

@@ -34,11 +34,9 @@ impl PeerVotes {
                 |voter: &Voter| Voter { age_ms: voter.age_ms.saturating_add(passed_ms), ..voter.clone() };
             all.voters.extend(votes.voters.iter().map(aged).filter(|it| it.age_ms <= milliseconds(MEMORY)));
             let idle_ms = votes.idle_ms.map(|idle_ms| idle_ms.saturating_add(passed_ms));
-            // The node that has the clients has the test that matters.
             if idle_ms.is_some_and(|theirs| all.idle_ms.is_none_or(|own| theirs < own)) {
                 all.idle_ms = idle_ms;
                 all.has_expired = votes.has_expired;
-                all.test = votes.test.clone().or(all.test);
             }
         }
         all.voters.sort_by_key(|voter| voter.age_ms);

@@ -33,16 +33,19 @@ pub(super) struct Record {
 
 impl Record {
     pub(super) fn new(service: &ServicePlan) -> Self {
-        Self { test: TestRequest::of(service).map(|request| SiteTest::new(request.id())), ..Self::default() }
+        Self {
+            test: TestRequest::of(service).map(|request| SiteTest::new(request.id(), request.is_configured)),
+            ..Self::default()
+        }
     }
 
     /// Follows a change of the service. The results of another request say nothing about the new one.
     pub(super) fn follow(&mut self, service: &ServicePlan, now: Time) {
-        let id = TestRequest::of(service).map(|request| request.id());
+        let new = Self::new(service).test;
         match &mut self.test {
-            Some(test) if Some(test.id()) == id => test.outdate(),
+            Some(test) if Some(test.id()) == new.as_ref().map(SiteTest::id) => test.outdate(),
             test => {
-                *test = id.map(SiteTest::new);
+                *test = new;
                 self.judge.record_test(now, false);
             }
         }
@@ -138,7 +141,7 @@ impl Record {
         let older = regulars.len().saturating_sub(SAVED_REGULARS_MAX);
         SavedService {
             regulars: regulars.skip(older).collect(),
-            passed_test: self.test.as_ref().filter(|test| test.has_passed()).map(SiteTest::id),
+            passed_test: self.test.as_ref().filter(|test| test.must_pass()).map(SiteTest::id),
         }
     }
 

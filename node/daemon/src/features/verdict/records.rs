@@ -11,6 +11,7 @@ use cygnet_traffic::plan::{Plan, ServicePlan, client_id};
 use super::evidence::PeerVotes;
 use super::record::Record;
 use super::saved::{Saved, SavedService};
+use super::site_test::SiteTest;
 use crate::types::verdict::ServiceVotes;
 
 /// Maximum number of sites that are tested after a start or a change. Any other one is tested when it has a client.
@@ -68,18 +69,25 @@ impl Records {
             sites.extend(TestRequest::of(service).map(|_| service));
         }
         for site in self.most_used(sites) {
-            self.of(site).test.iter_mut().for_each(super::site_test::SiteTest::want_now);
+            self.of(site).test.iter_mut().for_each(SiteTest::want_now);
         }
     }
 
     /// At most [`TESTED_SITES_MAX`] of these sites: first those that fail here, then those with the most regulars.
-    pub(super) fn most_used<'p>(&self, mut sites: Vec<&'p Arc<ServicePlan>>) -> Vec<&'p Arc<ServicePlan>> {
+    fn most_used<'p>(&self, mut sites: Vec<&'p Arc<ServicePlan>>) -> Vec<&'p Arc<ServicePlan>> {
         sites.sort_by_cached_key(|site| {
             let record = self.by_name.get(&*site.name);
             Reverse(record.map(|it| (it.fails_only_here(), it.judge.regulars.iter().len(), it.last_client)))
         });
         sites.truncate(TESTED_SITES_MAX);
         sites
+    }
+
+    /// The most used of the sites whose test must pass.
+    pub(super) fn expected_sites<'p>(&self, plan: &'p Plan) -> Vec<&'p Arc<ServicePlan>> {
+        let expected =
+            self.by_name.iter().filter(|(_, record)| record.test.as_ref().is_some_and(SiteTest::must_pass));
+        self.most_used(expected.filter_map(|(name, _)| plan.service(name)).collect())
     }
 
     /// The plan that the records are about.

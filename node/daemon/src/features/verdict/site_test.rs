@@ -18,9 +18,9 @@ use serde::{Deserialize, Serialize};
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The time between two tests while they fail.
 const FAILING_INTERVAL: Duration = Duration::from_secs(5);
-/// An address moves after this many tests in a row that fail here and pass on another node. After only one, the server
-/// may have recovered between the two nodes' requests.
-const COMPARISONS_MIN: u8 = 2;
+/// An address moves once each test for this long has failed here and passed on another node. Meanwhile the tests follow
+/// each other at once, so that a page that fails only now and then is unlikely to look like a fault of one node.
+const COMPARED_FOR: Duration = Duration::from_secs(4);
 
 /// Whether another node passes a test that has not passed here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,25 +31,35 @@ pub enum Elsewhere {
     Unknown,
 }
 
+/// What the other nodes have shown about the current failures.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Comparison {
+    #[default]
+    Missing,
+    Alike,
+    /// Another node has passed each test since the one that began at this time.
+    Suspected(Time),
+    OnlyHere,
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SiteTest {
     /// Identifies the request.
     id: u64,
-    /// On any node.
-    has_passed: bool,
+    /// It has passed on some node, or the operator has named its page.
+    must_pass: bool,
     result: Option<SiteTestResult>,
     began: Option<Time>,
     is_wanted: bool,
     #[serde(skip)]
     is_running: bool,
-    /// The tests in a row that have failed here and passed elsewhere; `None` until a failure was compared.
-    only_here: Option<u8>,
+    comparison: Comparison,
 }
 
 impl SiteTest {
     #[must_use]
-    pub fn new(id: u64) -> Self {
-        Self { id, ..Self::default() }
+    pub fn new(id: u64, must_pass: bool) -> Self {
+        Self { id, must_pass, ..Self::default() }
     }
 
     #[must_use]
@@ -63,27 +73,27 @@ impl SiteTest {
     }
 
     #[must_use]
-    pub fn has_passed(&self) -> bool {
-        self.has_passed
+    pub fn must_pass(&self) -> bool {
+        self.must_pass
     }
 
     /// An earlier process has seen the test pass.
     pub fn set_passed(&mut self) {
-        self.has_passed = true;
+        self.must_pass = true;
     }
 
     #[must_use]
     pub fn fails(&self) -> bool {
         match self.result {
             Some(SiteTestResult::Failed(_)) => true,
-            Some(SiteTestResult::Doubtful(_)) => self.has_passed,
+            Some(SiteTestResult::Doubtful(_)) => self.must_pass,
             Some(SiteTestResult::Passed(_) | SiteTestResult::Skipped(_)) | None => false,
         }
     }
 
     #[must_use]
     pub fn fails_only_here(&self) -> bool {
-        self.fails() && self.only_here.is_some_and(|count| count >= COMPARISONS_MIN)
+        self.fails() && self.comparison == Comparison::OnlyHere
     }
 
     /// Whether the last test leaves open if another node is better. `needs_peer`: a failure that no other node has
@@ -93,9 +103,10 @@ impl SiteTest {
         if self.result.is_none() {
             return self.is_wanted || self.is_running;
         }
-        match self.only_here {
-            None => self.is_running || (self.fails() && needs_peer),
-            Some(count) => (1..COMPARISONS_MIN).contains(&count),
+        match self.comparison {
+            Comparison::Missing => self.is_running || (self.fails() && needs_peer),
+            Comparison::Suspected(_) => true,
+            Comparison::Alike | Comparison::OnlyHere => false,
         }
     }
 
@@ -103,6 +114,11 @@ impl SiteTest {
     pub fn want_now(&mut self) {
         self.is_wanted = true;
         self.began = None;
+    }
+
+    /// This node may get the site's address, so the last result should be a recent one.
+    pub fn refresh(&mut self) {
+        self.is_wanted = true;
     }
 
     /// The site has changed, and is tested when it has a client.
@@ -119,7 +135,11 @@ impl SiteTest {
     /// If a test is due: when the last one began, by which the tests take turns.
     #[must_use]
     pub fn due(&self, now: Time) -> Option<Time> {
-        let interval = if self.fails() { FAILING_INTERVAL } else { INTERVAL };
+        let interval = match self.comparison {
+            Comparison::Suspected(_) => Duration::ZERO,
+            _ if self.fails() => FAILING_INTERVAL,
+            _ => INTERVAL,
+        };
         let has_rested = self.began.is_none_or(|began| now.since(began) >= interval);
         ((self.is_wanted || self.fails()) && has_rested && !self.is_running)
             .then(|| self.began.unwrap_or_default())
@@ -134,31 +154,34 @@ impl SiteTest {
 
     /// Takes this node's result. Returns whether the test goes on, until [`Self::compare`].
     pub fn record(&mut self, result: SiteTestResult) -> bool {
-        self.has_passed |= matches!(result, SiteTestResult::Passed(_));
+        self.must_pass |= matches!(result, SiteTestResult::Passed(_));
         self.is_running = matches!(result, SiteTestResult::Doubtful(_) | SiteTestResult::Failed(_));
         self.result = Some(result);
         if !self.is_running {
-            self.only_here = None;
+            self.comparison = Comparison::Missing;
         }
         self.is_running
     }
 
     pub fn compare(&mut self, elsewhere: Elsewhere) {
         self.is_running = false;
-        match elsewhere {
-            Elsewhere::Passes => {
-                self.has_passed = true;
-                self.only_here = Some(self.only_here.unwrap_or(0).saturating_add(1));
+        self.must_pass |= elsewhere == Elsewhere::Passes;
+        let began = self.began.unwrap_or_default();
+        self.comparison = match (elsewhere, self.comparison) {
+            (Elsewhere::DoesNotPass, _) => Comparison::Alike,
+            (Elsewhere::Passes, Comparison::Missing | Comparison::Alike) => Comparison::Suspected(began),
+            (Elsewhere::Passes, Comparison::Suspected(since)) if began.since(since) >= COMPARED_FOR => {
+                Comparison::OnlyHere
             }
-            Elsewhere::DoesNotPass => self.only_here = Some(0),
-            Elsewhere::Unknown => {}
-        }
+            (Elsewhere::Unknown, Comparison::Suspected(_)) => Comparison::Missing,
+            (Elsewhere::Passes | Elsewhere::Unknown, unchanged) => unchanged,
+        };
     }
 
-    /// Takes the result of a test that another node has requested. If it is news, this node runs its own.
-    pub fn record_for_peer(&mut self, result: &SiteTestResult) {
+    /// Takes the result of a test that another node or a planned move has requested. If it is news, a regular test follows.
+    pub fn record_for_comparison(&mut self, result: &SiteTestResult) {
         let passes = matches!(result, SiteTestResult::Passed(_));
-        self.has_passed |= passes;
+        self.must_pass |= passes;
         self.is_wanted |= passes != matches!(self.result, Some(SiteTestResult::Passed(_)));
     }
 }

@@ -15,7 +15,6 @@ use tokio::time::sleep;
 use super::records::TESTED_SITES_MAX;
 use super::site_test::{Elsewhere, SiteTest};
 use super::{Handles, Verdicts};
-use crate::shared::ability::vips_of;
 use crate::shared::peer::Peers;
 use crate::shared::peer::comparison::{TestKind, compare};
 use crate::types::facts::Presence;
@@ -106,7 +105,7 @@ async fn run_batch(verdicts: Arc<Verdicts>, peers: Arc<Peers>, tests: Vec<Test>)
         return tests.len();
     }
     let names = open.iter().map(|(site, _)| site.name.to_string()).collect();
-    let responses = compare(&peers, None, TestKind::Site, names, PEER_TIMEOUT).await;
+    let responses = compare(&peers, TestKind::Site, names, PEER_TIMEOUT).await;
     for test in open {
         let elsewhere =
             match responses.iter().map(|it| it.passed.iter().any(|name| **name == *test.0.name)).max() {
@@ -154,48 +153,49 @@ fn publish(verdicts: &Verdicts) {
 /// Tests these sites for another node, and returns those that pass.
 pub(crate) async fn passing(verdicts: &Verdicts, names: Vec<String>) -> Vec<String> {
     let plan = verdicts.plan();
+    // The response may bring this node an address, with all its other sites.
+    if verdicts.node.vip_views().iter().any(|view| view.role == Role::Standby) {
+        let mut records = verdicts.records();
+        for site in records
+            .expected_sites(&plan)
+            .into_iter()
+            .filter(|site| !names.iter().any(|it| **it == *site.name))
+        {
+            records.of(site).test.iter_mut().for_each(SiteTest::refresh);
+        }
+    }
+    run_for_comparison(verdicts, names).await
+}
+
+/// Returns the sites that pass.
+async fn run_for_comparison(verdicts: &Verdicts, names: Vec<String>) -> Vec<String> {
+    let plan = verdicts.plan();
     let passes = async |name: String| {
         let site = plan.service(&name)?;
         let test = (Arc::clone(site), TestRequest::of(site)?);
         let result = send(verdicts, &test).await;
-        update(verdicts, &test, |it| it.record_for_peer(&result));
+        update(verdicts, &test, |it| it.record_for_comparison(&result));
         matches!(result, SiteTestResult::Passed(_)).then_some(name)
     };
     join_all(names.into_iter().take(RUNNING_MAX).map(passes)).await.into_iter().flatten().collect()
 }
 
-/// The most used sites of these addresses whose test does not pass on `node`, although it should.
-pub(crate) async fn failing_on(
-    verdicts: &Verdicts,
-    peers: &Arc<Peers>,
-    node: &str,
-    vips: &[String],
-) -> Vec<String> {
+/// Tests the most used sites on all nodes. Returns each other node with each site that passes here, but not there.
+pub(crate) async fn failing_elsewhere(verdicts: &Verdicts, peers: &Arc<Peers>) -> Vec<(String, String)> {
     let plan = verdicts.plan();
-    let cluster = Arc::clone(&verdicts.node.running.borrow().cluster);
-    let referrers = cluster.referrers();
-    let moves = |site: &ServicePlan| {
-        vips_of(&cluster, &referrers, &site.settings).iter().any(|vip| vips.contains(vip))
-    };
-    let sites = plan.services.iter().filter(|site| TestRequest::of(site).is_some() && moves(site)).collect();
-    let sites = verdicts.records().most_used(sites);
-    let should_pass = async |site: &Arc<ServicePlan>| {
-        let test = (Arc::clone(site), TestRequest::of(site)?);
-        let counts = match send(verdicts, &test).await {
-            SiteTestResult::Passed(_) | SiteTestResult::Failed(_) => true,
-            SiteTestResult::Doubtful(_) => verdicts.records().get(&site.name)?.test.as_ref()?.has_passed(),
-            SiteTestResult::Skipped(_) => false,
-        };
-        counts.then(|| site.name.to_string())
-    };
-    let names = sites.iter().map(|site| site.name.to_string()).collect();
-    let (expected, responses) = tokio::join!(
-        join_all(sites.iter().copied().map(should_pass)),
-        compare(peers, Some(node), TestKind::Site, names, PEER_TIMEOUT)
+    let sites = verdicts.records().expected_sites(&plan);
+    let names: Vec<String> = sites.iter().map(|site| site.name.to_string()).collect();
+    if names.is_empty() {
+        return Vec::new();
+    }
+    let (passed, responses) = tokio::join!(
+        run_for_comparison(verdicts, names.clone()),
+        compare(peers, TestKind::Site, names, PEER_TIMEOUT)
     );
-    expected
-        .into_iter()
-        .flatten()
-        .filter(|site| responses.iter().any(|it| !it.passed.contains(site)))
-        .collect()
+    let mut failing = Vec::new();
+    for response in responses {
+        let sites = passed.iter().filter(|site| !response.passed.contains(site));
+        failing.extend(sites.map(|site| (response.node.clone(), site.clone())));
+    }
+    failing
 }

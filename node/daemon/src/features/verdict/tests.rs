@@ -179,7 +179,7 @@ fn try_test(test: &mut SiteTest, second: u64, result: &SiteTestResult, elsewhere
 #[test]
 fn a_site_is_tested_for_its_first_client_and_while_clients_or_tests_fail() {
     let (passed, failed) = (SiteTestResult::Passed(String::new()), SiteTestResult::Failed(String::new()));
-    let mut test = SiteTest::new(1);
+    let mut test = SiteTest::new(1, false);
     let mut count = |seconds: std::ops::Range<u64>, clients: Option<bool>, result| {
         let is_tested = |second: &u64| {
             clients.into_iter().for_each(|has_failure| test.on_clients(has_failure));
@@ -195,15 +195,19 @@ fn a_site_is_tested_for_its_first_client_and_while_clients_or_tests_fail() {
 }
 
 #[test]
-fn a_refusal_fails_the_test_only_once_it_has_passed_and_two_comparisons_move_an_address() {
+fn an_error_fails_the_test_only_once_it_has_passed_and_seconds_of_comparisons_move_an_address() {
     let refused = SiteTestResult::Doubtful("status 404".into());
-    let mut test = SiteTest::new(1);
+    let mut test = SiteTest::new(1, false);
     for (second, elsewhere, fails, moves) in [
         (0, Elsewhere::DoesNotPass, false, false),
         (10, Elsewhere::Passes, true, false),
-        (20, Elsewhere::DoesNotPass, true, false),
+        (11, Elsewhere::Passes, true, false),
+        (12, Elsewhere::DoesNotPass, true, false),
+        (20, Elsewhere::Passes, true, false),
+        (21, Elsewhere::Unknown, true, false),
         (30, Elsewhere::Passes, true, false),
-        (40, Elsewhere::Passes, true, true),
+        (33, Elsewhere::Passes, true, false),
+        (34, Elsewhere::Passes, true, true),
         (50, Elsewhere::Unknown, true, true),
         (60, Elsewhere::DoesNotPass, true, false),
     ] {
@@ -211,6 +215,14 @@ fn a_refusal_fails_the_test_only_once_it_has_passed_and_two_comparisons_move_an_
         assert!(try_test(&mut test, second, &refused, elsewhere));
         assert_eq!((test.fails(), test.fails_only_here()), (fails, moves), "at {second}");
     }
+}
+
+#[test]
+fn a_page_that_the_operator_has_named_must_pass_from_the_start() {
+    let mut test = SiteTest::new(1, true);
+    test.want_now();
+    assert!(try_test(&mut test, 0, &SiteTestResult::Doubtful("status 404".into()), Elsewhere::Unknown));
+    assert!(test.fails());
 }
 
 #[test]

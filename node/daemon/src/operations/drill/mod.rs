@@ -15,7 +15,6 @@ use std::time::Duration;
 use cygnet_config::model::{Endpoint, Transport, Trigger};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::Severity;
-use cygnet_ha::names::FirstNames;
 use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::Role;
 use futures_util::future::join_all;
@@ -26,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::probes::status::{does_worse, dropped_probes, is_proof_older, is_testing, unverified};
-use crate::features::verdict::{Verdicts, exchange, tester};
+use crate::features::verdict::exchange;
 use crate::operations::switchover::{Switchover, SwitchoverApi as _, assignment, checks};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
@@ -66,7 +65,6 @@ pub(crate) struct Drills {
     switchover: Arc<Switchover>,
     peers: Arc<Peers>,
     upgrade: Arc<UpgradeState>,
-    verdicts: Arc<Verdicts>,
     /// Locked during a drill, so that there is one at a time.
     in_progress: tokio::sync::Mutex<()>,
     /// The running probes, by the id of their drill. Dropping a sender ends its probe.
@@ -79,14 +77,12 @@ impl Drills {
         switchover: Arc<Switchover>,
         peers: Arc<Peers>,
         upgrade: Arc<UpgradeState>,
-        verdicts: Arc<Verdicts>,
     ) -> Self {
         Self {
             node,
             switchover,
             peers,
             upgrade,
-            verdicts,
             in_progress: tokio::sync::Mutex::default(),
             probes: Mutex::default(),
         }
@@ -141,14 +137,7 @@ async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
         report.moves = run.records_for(Leg::There, &run.vips, None);
         return Ok(report);
     }
-    let failing = tester::failing_on(&drills.verdicts, &drills.peers, &report.other, &run.vips).await;
-    if !failing.is_empty() {
-        let lost =
-            format!("{} cannot serve {}: the test does not pass there", report.other, FirstNames(&failing));
-        let remedy = format!("`cygnet status -o wide` on {} shows the result", report.other);
-        return Err(refused(format!("nothing has moved, because a failover would fail: {lost}"), &remedy));
-    }
-    let clients = drills.verdicts.recent_clients();
+    let clients = drills.switchover.verdicts.recent_clients();
     let (vips, began) = (run.vips.join(", "), Instant::now());
     let what = format!("a drill moves {vips} to {} and back", report.other);
     node.events.record(Severity::Info, "node", what, format!("by {}", order.author));

@@ -10,6 +10,7 @@ pub mod routes;
 use std::sync::Arc;
 
 use cygnet_ha::events::Severity;
+use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::driver::HandOver;
 use cygnet_ha::vip::ranking::HAND_OVER;
 
@@ -18,17 +19,19 @@ use crate::base::api::types::on_a_witness;
 use crate::features::forward::ForwardState;
 use crate::features::http3;
 use crate::features::probes::Probes;
+use crate::features::verdict::{Verdicts, tester};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::Peers;
 use crate::types::facts::{FactSource, Facts};
 use crate::types::findings::Subject;
+use crate::types::obstacle::Obstacle;
 use crate::types::report::NodeReport;
 use crate::types::switchover::{SwitchOver, SwitchedOver};
 
 /// The operations behind the routes that move addresses. The tests of the commands use a fake.
 pub trait SwitchoverApi: Send + Sync + 'static {
-    /// The status data for deciding on a move, collected once the other nodes have this node's latest connections.
+    /// The status data for deciding on a move, collected once the other nodes have tested the sites, and have this node's latest connections.
     fn facts_before_move(&self) -> impl Future<Output = Facts> + Send;
 
     /// Moves addresses to another node, and waits until that is done or has failed, including their hooks. The
@@ -61,12 +64,27 @@ pub(crate) struct Switchover {
     pub(crate) upgrade: Arc<UpgradeState>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) probes: Arc<Probes>,
+    pub(crate) verdicts: Arc<Verdicts>,
 }
 
 impl SwitchoverApi for Switchover {
     async fn facts_before_move(&self) -> Facts {
+        // A standby has no clients that would make it test its sites.
+        let failing = if self.node.vip_views().iter().any(VipView::gets_clients) {
+            tester::failing_elsewhere(&self.verdicts, &self.peers).await
+        } else {
+            Vec::new()
+        };
         self.forward.prepare_move().await;
-        self.status.facts()
+        let mut facts = self.status.facts();
+        for (node, site) in failing {
+            let member = facts.members.iter_mut().find(|member| member.name == node);
+            if let Some(report) = member.and_then(|member| member.report.as_mut()) {
+                let why = Obstacle::Other("the site's test does not pass there".to_owned());
+                report.unable.get_or_insert_default().services.entry(site).or_insert(why);
+            }
+        }
+        facts
     }
 
     async fn switch_over(&self, request: SwitchOver) -> ApiResult<SwitchedOver> {

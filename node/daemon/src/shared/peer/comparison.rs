@@ -26,16 +26,15 @@ pub(crate) struct Comparison {
     pub(crate) passed: Vec<String>,
 }
 
-/// Has all other nodes, or `only` one, run the tests of these names now. Nodes that do not respond are left out.
+/// Has all other nodes run the tests of these names now. Nodes that do not respond are left out.
 pub(crate) async fn compare(
     peers: &Arc<Peers>,
-    only: Option<&str>,
     kind: TestKind,
     names: Vec<String>,
     timeout: Duration,
 ) -> Vec<Comparison> {
     let request = PeerRequest::RunTests { kind, names: names.clone() };
-    let responses = peers.broadcast(only, request, timeout, Some).await;
+    let responses = peers.broadcast(None, request, timeout, Some).await;
     let comparisons = responses.into_iter().flatten().filter_map(|response| {
         let passed = match response.body {
             PeerResponse::TestsPassed(passed) => passed,

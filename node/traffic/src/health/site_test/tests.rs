@@ -3,7 +3,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use super::SiteTestResult::{Doubtful, Failed, Passed, Skipped};
+use super::SiteTestResult::{Doubtful, Passed, Skipped};
 use super::*;
 use crate::clients::ClientTable;
 use crate::plan::{Admin, Registry, SourceAddress};
@@ -71,7 +71,7 @@ fn people_see_only_the_first_segment_of_the_path() {
     for (path, label) in
         [("/", "GET /"), ("/up", "GET /up"), ("/up/s3cret", "GET /up/…"), ("/?key=1", "GET /?…")]
     {
-        assert_eq!(TestRequest { host: None, path: path.to_owned() }.label(), label);
+        assert_eq!(TestRequest { host: None, path: path.to_owned(), is_configured: true }.label(), label);
     }
 }
 
@@ -94,7 +94,7 @@ async fn the_best_server_decides() {
     for (statuses, expected) in [
         ([500, 401], Passed("status 401".into())),
         ([500, 404], Doubtful("status 404".into())),
-        ([502, 502], Failed("status 502".into())),
+        ([502, 502], Doubtful("status 502".into())),
     ] {
         let (first, second) = (server(statuses[0]).await.0, server(statuses[1]).await.0);
         assert_eq!(test(&format!("servers = ['{first}', '{second}']")).await, expected);

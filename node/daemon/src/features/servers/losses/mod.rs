@@ -136,7 +136,7 @@ fn can_confirm(view: &ClusterView) -> bool {
 /// Returns each service with whether a peer reaches it; nothing if no peer responds.
 async fn compare(peers: Arc<Peers>, services: Vec<String>) -> Vec<(String, bool)> {
     let responses =
-        comparison::compare(&peers, None, TestKind::Connect, services.clone(), connect_test::INTERVAL).await;
+        comparison::compare(&peers, TestKind::Connect, services.clone(), connect_test::INTERVAL).await;
     let result = |service: String| {
         let is_reached = responses.iter().map(|response| response.passed.contains(&service)).max()?;
         Some((service, is_reached))

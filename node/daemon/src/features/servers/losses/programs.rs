@@ -49,5 +49,5 @@ impl Programs {
 }
 
 async fn request(peers: Arc<Peers>, checks: Vec<String>) -> Vec<Comparison> {
-    compare(&peers, None, TestKind::Program, checks, WORSE_FOR).await
+    compare(&peers, TestKind::Program, checks, WORSE_FOR).await
 }

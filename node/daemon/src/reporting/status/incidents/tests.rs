@@ -244,7 +244,7 @@ fn services_whose_requests_all_fail_are_down_and_come_first() {
         titles(&found),
         [
             "services web-01, web-02 are not serving clients",
-            "service web-00 has failing requests",
+            "service web-00 has failing clients or a failing test",
             "server s11 of web-03 is down"
         ]
     );

@@ -58,7 +58,7 @@ fn predicate(kind: Kind) -> Predicate {
         Kind::LogUnwritable => Is("not writable"),
         Kind::RenewalFailed => Has("a failed certificate order"),
         Kind::ServerFailed => Has("failed servers"),
-        Kind::ServerErrors => Has("failing requests"),
+        Kind::ServerErrors => Has("failing clients or a failing test"),
         Kind::CannotServe => Is("not served by every node"),
         Kind::ClientsStalled => Has("clients that cannot connect"),
         Kind::CannotHold => Is("unable to hold its addresses"),
