@@ -147,7 +147,7 @@ fn a_site_that_fails_on_the_holder_moves_nothing_to_a_standby_that_has_lost_anot
         let wikis = [local_program("lb1", 7001)?, local_program("lb2", 7001)?];
         let apps = [local_program("lb1", 7000)?, local_program("lb2", 7000)?];
         let more = service("app", 81, 7000) + &service("wiki", 82, 7001);
-        let all = CygnetPair::start_on(
+        let mut all = CygnetPair::start_on(
             pair,
             &NodeSettings::pair(),
             &ClusterSettings { more, ..ClusterSettings::default() },
@@ -167,7 +167,29 @@ fn a_site_that_fails_on_the_holder_moves_nothing_to_a_standby_that_has_lost_anot
         wait_for(
             all.node("lb1")?,
             &["service wiki: the test fails only on this node", "lb2 cannot serve app"],
-        )
+        )?;
+
+        all.node_mut("lb2")?.stop()?;
+        all.restart("lb2")?;
+        wait::holds_for(Duration::from_secs(15), "the app to be served after the restart", is_served)
+    })
+}
+
+#[test]
+fn a_node_that_was_broken_during_its_drain_does_not_take_the_address_back() -> Result<()> {
+    enter::lab(|| {
+        let (all, [first, _second]) = start_with_app()?;
+        let lb1 = all.node("lb1")?;
+        wait::until(LIMIT, "lb1 to pass its test", || {
+            Ok(lb1.json(&["status"])?["services"].to_string().contains("GET / passed").then_some(()))
+        })?;
+        wait_for(lb1, &["OK "])?;
+        lb1.json(&["node", "drain", "--yes"])?;
+        first.store(500, Ordering::Relaxed);
+        lb1.json(&["node", "ready"])?;
+        wait::holds_for(Duration::from_secs(6), "clients to be served", is_served)?;
+        first.store(200, Ordering::Relaxed);
+        all.holder_is("lb1")
     })
 }
 

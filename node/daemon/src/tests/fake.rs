@@ -381,7 +381,7 @@ impl ServersApi for FakeNode {
 }
 
 impl SwitchoverApi for FakeNode {
-    async fn facts_before_move(&self) -> Facts {
+    async fn facts_before_move(&self, _: bool) -> Facts {
         self.facts()
     }
 

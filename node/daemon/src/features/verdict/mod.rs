@@ -48,6 +48,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use cygnet_config::model::DataPath;
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::time::{Time, milliseconds};
+use cygnet_traffic::health::site_test::TestRequest;
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -134,6 +135,11 @@ impl Verdicts {
     /// Whether the tests of a start have not ended yet. Until then, the node takes no address from another one.
     pub(crate) fn is_awaited(&self) -> bool {
         self.is_awaited.load(Ordering::SeqCst)
+    }
+
+    /// Whether this node has no result for a site yet. Until all are there, one that passes says nothing about the others.
+    pub(crate) fn awaits(&self, service: &str) -> bool {
+        self.is_awaited() && self.plan().service(service).is_some_and(|site| TestRequest::of(site).is_some())
     }
 
     /// Notifies of changes of [`Self::add_inabilities`].

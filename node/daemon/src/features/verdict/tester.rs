@@ -1,6 +1,6 @@
 //! Sends the tests of sites that are due, and has the other nodes repeat those that do not pass.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use cygnet_traffic::health::site_test::{self, SiteTestResult, TestRequest};
 use cygnet_traffic::plan::ServicePlan;
 use futures_util::future::join_all;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::records::TESTED_SITES_MAX;
 use super::site_test::{Elsewhere, SiteTest};
@@ -22,6 +22,8 @@ use crate::types::facts::Presence;
 /// Maximum number of tests in progress.
 const RUNNING_MAX: usize = TESTED_SITES_MAX;
 const PEER_TIMEOUT: Duration = site_test::TIMEOUT.saturating_add(Duration::from_secs(1));
+/// Long enough for two tests that hang.
+const RETEST_TIMEOUT: Duration = site_test::TIMEOUT.saturating_mul(3);
 /// How often a node that starts looks whether it can test.
 const START_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -180,7 +182,7 @@ async fn run_for_comparison(verdicts: &Verdicts, names: Vec<String>) -> Vec<Stri
     join_all(names.into_iter().take(RUNNING_MAX).map(passes)).await.into_iter().flatten().collect()
 }
 
-/// Tests the most used sites on all nodes. Returns each other node with each site that passes here, but not there.
+/// Has the other nodes test the most used sites. Returns each node with each site that passes here, but not there.
 pub(crate) async fn failing_elsewhere(verdicts: &Verdicts, peers: &Arc<Peers>) -> Vec<(String, String)> {
     let plan = verdicts.plan();
     let sites = verdicts.records().expected_sites(&plan);
@@ -188,14 +190,33 @@ pub(crate) async fn failing_elsewhere(verdicts: &Verdicts, peers: &Arc<Peers>) -
     if names.is_empty() {
         return Vec::new();
     }
-    let (passed, responses) = tokio::join!(
-        run_for_comparison(verdicts, names.clone()),
-        compare(peers, TestKind::Site, names, PEER_TIMEOUT)
-    );
     let mut failing = Vec::new();
-    for response in responses {
-        let sites = passed.iter().filter(|site| !response.passed.contains(site));
+    for response in compare(peers, TestKind::Site, names.clone(), PEER_TIMEOUT).await {
+        let sites = names.iter().filter(|site| !response.passed.contains(site));
         failing.extend(sites.map(|site| (response.node.clone(), site.clone())));
     }
+    // Only these are tested here, so that a site that hangs on this node does not delay its rescue.
+    let suspects: BTreeSet<String> = failing.iter().map(|(_, site)| site.clone()).collect();
+    let passed = run_for_comparison(verdicts, Vec::from_iter(suspects)).await;
+    failing.retain(|(_, site)| passed.contains(site));
     failing
+}
+
+/// Tests the most used sites, and waits until the ranking knows of those that fail only here.
+pub(crate) async fn retest(verdicts: &Verdicts) {
+    let plan = verdicts.plan();
+    let sites = verdicts.records().expected_sites(&plan);
+    for site in &sites {
+        if let Some(test) = &mut verdicts.records().of(site).test {
+            test.outdate();
+            test.want_now();
+        }
+    }
+    let is_open = |site: &&Arc<ServicePlan>| {
+        let records = verdicts.records();
+        records.get(&site.name).and_then(|it| it.test.as_ref()).is_some_and(|test| test.is_undecided(false))
+    };
+    let mut sampled = verdicts.sampled.subscribe();
+    let decided = async { while sites.iter().any(is_open) && sampled.changed().await.is_ok() {} };
+    let _ = timeout(RETEST_TIMEOUT, decided).await;
 }

@@ -18,6 +18,7 @@ use crate::base::api::types::{Admin, ApiError, ErrorCode};
 use crate::features::connections::OpenConnections;
 use crate::features::node_mode::file::{DrainFile, Drained};
 use crate::features::node_mode::watching;
+use crate::features::verdict::tester;
 use crate::operations::switchover::{Switchover, SwitchoverApi, checks};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
@@ -39,7 +40,7 @@ pub(crate) struct NodeDrain {
 /// # Errors
 /// An address would have no holder, or clients would suffer, and `force` is not set.
 pub async fn prepare(switchover: &impl SwitchoverApi, change: &SetNode) -> ApiResult<NodeSet> {
-    let facts = checks::narrow(switchover.facts_before_move().await, &[]);
+    let facts = checks::narrow(switchover.facts_before_move(change.force).await, &[]);
     let mut outcome = consequences::consequences(&facts, change)?;
     if let Some(request) = consequences::hand_over(&outcome, change) {
         let moved = switchover.switch_over(checks::with_target(&facts, request)).await?;
@@ -61,6 +62,10 @@ impl NodeDrain {
         outcome.changed |= watched != change.watch;
         if change.dry_run {
             return Ok(outcome);
+        }
+        // The node may take its addresses back at once, and the maintenance may have broken a site.
+        if outcome.changed && change.admin == Admin::Ready && !change.force {
+            tester::retest(&self.switchover.verdicts).await;
         }
         // The addresses must be taken back even if the client disconnects meanwhile.
         let task = tokio::spawn(async move {

@@ -32,7 +32,8 @@ use crate::types::switchover::{SwitchOver, SwitchedOver};
 /// The operations behind the routes that move addresses. The tests of the commands use a fake.
 pub trait SwitchoverApi: Send + Sync + 'static {
     /// The status data for deciding on a move, collected once the other nodes have tested the sites, and have this node's latest connections.
-    fn facts_before_move(&self) -> impl Future<Output = Facts> + Send;
+    /// With `force`, no test could stop the move, so none delays it.
+    fn facts_before_move(&self, force: bool) -> impl Future<Output = Facts> + Send;
 
     /// Moves addresses to another node, and waits until that is done or has failed, including their hooks. The
     /// caller has checked that the other node would not serve worse.
@@ -44,7 +45,7 @@ pub trait SwitchoverApi: Send + Sync + 'static {
 
 /// Moves addresses of this node, unless their new holder would serve worse.
 async fn check_and_move(api: &impl SwitchoverApi, request: SwitchOver) -> ApiResult<SwitchedOver> {
-    let facts = checks::narrow(api.facts_before_move().await, &request.vips);
+    let facts = checks::narrow(api.facts_before_move(request.force).await, &request.vips);
     checks::allow(&facts, &request)?;
     let is_dry_run = request.dry_run;
     let mut done = api.switch_over(checks::with_target(&facts, request)).await?;
@@ -68,9 +69,9 @@ pub(crate) struct Switchover {
 }
 
 impl SwitchoverApi for Switchover {
-    async fn facts_before_move(&self) -> Facts {
+    async fn facts_before_move(&self, force: bool) -> Facts {
         // A standby has no clients that would make it test its sites.
-        let failing = if self.node.vip_views().iter().any(VipView::gets_clients) {
+        let failing = if !force && self.node.vip_views().iter().any(VipView::gets_clients) {
             tester::failing_elsewhere(&self.verdicts, &self.peers).await
         } else {
             Vec::new()

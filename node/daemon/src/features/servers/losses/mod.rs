@@ -72,9 +72,11 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
             // Read before the losses, which then include every result that is no longer awaited.
             let awaited = if is_incomplete { servers.health.awaited() } else { BTreeSet::new() };
             let awaits_more = is_incomplete && awaits_files_or_probes(&servers, &running);
+            let is_awaited = |service: &str| awaited.contains(service) || servers.verdicts.awaits(service);
+            let unknown = lost_elsewhere(is_awaited, &servers.node.view());
             let mut all = lost_services(&servers, &running, &mut confirmations);
             is_incomplete &= !awaited.is_empty() || awaits_more || confirmations.is_pending();
-            all.extend(lost_elsewhere(awaited, &servers.node.view()));
+            all.extend(unknown);
             if all.is_empty() { LostServices::default() } else { scope.assign(&running.cluster, all) }
         });
         delay = (began.elapsed() * DELAY_FACTOR).clamp(BATCH_DELAY, connect_test::INTERVAL);
@@ -97,10 +99,10 @@ fn awaits_files_or_probes(servers: &Servers, running: &Running) -> bool {
 }
 
 /// A node without a result for a service must not seem better than one that cannot serve it.
-fn lost_elsewhere(mut awaited: BTreeSet<String>, view: &ClusterView) -> BTreeSet<String> {
-    let reports = || view.balancers().filter_map(Peer::report).flat_map(|report| &report.unable);
-    awaited.retain(|service| reports().any(|unable| unable.services.contains_key(service)));
-    awaited
+fn lost_elsewhere(is_awaited: impl Fn(&str) -> bool, view: &ClusterView) -> BTreeSet<String> {
+    let reports = view.balancers().filter_map(Peer::report).flat_map(|report| &report.unable);
+    let lost = reports.flat_map(|unable| unable.services.keys());
+    lost.filter(|service| is_awaited(service)).cloned().collect()
 }
 
 fn lost_services(
