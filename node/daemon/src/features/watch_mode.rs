@@ -40,7 +40,8 @@ pub(crate) async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<Stri
     let mut suspects = Vec::new();
     loop {
         sleep(INTERVAL).await;
-        let (cluster, view, views) = (node.running.borrow().cluster.clone(), node.view(), node.vip_views());
+        let cluster = node.running.borrow().cluster.clone();
+        let (view, views) = (node.view(), node.vip_views());
         let watches = cluster.vips.iter().any(|vip| vip.mode == Mode::Watch);
         let test = async |vip: &Vip| {
             let state = views.iter().find(|it| it.name == vip.name)?;

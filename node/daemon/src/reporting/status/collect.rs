@@ -107,6 +107,8 @@ impl FactSource for StatusCollector {
         let running = self.node.running.borrow().clone();
         let status = self.node.log.status();
         let members = self.members(&status);
+        // A borrow inside the literal would last to its end. A second one there deadlocks with a commit that waits.
+        let committed = self.node.replicated.borrow().version();
         Facts {
             node: self.node.config.name.clone(),
             cluster: self.node.config.cluster.clone(),
@@ -117,7 +119,7 @@ impl FactSource for StatusCollector {
             drained: running.drained,
             config: ConfigFacts {
                 running: running.version,
-                committed: self.node.replicated.borrow().version(),
+                committed,
                 problem: running.problem.clone(),
                 fetching: status.fetching,
                 confirmation: status.confirmation,
@@ -155,7 +157,8 @@ impl FactSource for StatusCollector {
     }
 
     fn report(&self) -> NodeReport {
-        let (running, view) = (Arc::clone(&self.node.running.borrow()), self.node.view());
+        let running = Arc::clone(&self.node.running.borrow());
+        let view = self.node.view();
         let roles = roles_of(&self.node.vip_views());
         let holds = roles.values().any(|role| *role == Role::Active);
         let Survey { connections, servers_usable, unable, traffic } = self.survey(&running, holds);
@@ -168,6 +171,9 @@ impl FactSource for StatusCollector {
         };
         let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
         let indexes = plan.iter().flat_map(|plan| plan.roots.index_digests()).take(INDEXES_REPORTED);
+        let http3 = self.http3.borrow().clone();
+        let conditions = self.conditions.borrow().clone();
+        let acme = *self.acme.report().borrow();
         NodeReport {
             ready: running.ready,
             ready_reason: running.ready_reason.clone(),
@@ -187,7 +193,7 @@ impl FactSource for StatusCollector {
             failing_hooks: self.hooks.failing(),
             unable,
             probes: self.servers.probes.report(),
-            http3: self.http3.borrow().clone(),
+            http3,
             addresses: running.address_check.own.clone(),
             certificates: running
                 .cluster
@@ -201,9 +207,9 @@ impl FactSource for StatusCollector {
             refused_certificates: self.expiry.flaws.report(running.version),
             traffic,
             former_services: self.forward.former_services(),
-            conditions: self.conditions.borrow().clone(),
+            conditions,
             moves: self.node.events.newest(MOVES_REPORTED, is_move),
-            acme: *self.acme.report().borrow(),
+            acme,
             ban_hits: self.traffic.as_ref().map_or(0, |it| it.workers.ban_hits()) + self.forward.ban_hits(),
             request_level: peer::message::LEVEL,
             phase: view.phase,
