@@ -146,11 +146,11 @@ fn a_command_from_another_program_gets_a_hint() {
 #[test]
 fn the_list_of_services_is_the_table_of_the_status() {
     let served = Served::start();
-    let list = run(&served, &["service", "list"]).out;
+    let list = run(&served, &["service", "list", "-o", "wide"]).out;
     assert!(
         list.starts_with("SERVICE")
             && list.contains("\nweb ")
-            && run(&served, &["status"]).out.contains(&list),
+            && run(&served, &["status", "-o", "wide"]).out.contains(&list),
         "{list}"
     );
     let json: serde_json::Value = serde_json::from_str(&run(&served, &["service", "--json"]).out).unwrap();
