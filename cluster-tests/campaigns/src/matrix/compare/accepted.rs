@@ -236,7 +236,9 @@ mod tests {
             |service: &str, what: &str| Untrue { service: Some(service.into()), what: what.into() };
         let unreported = "shown as up, but requests keep failing";
         for entry in UNREPORTED {
-            let names: Vec<_> = entry.services.iter().map(ToString::to_string).collect();
+            // That service exists only beside a peer with HTTP/3.
+            let names: Vec<_> =
+                entry.services.iter().filter(|name| **name != "h3-site").map(ToString::to_string).collect();
             assert!(
                 Service::select(&names).unwrap().iter().all(Event::named(entry.event).unwrap().applies_to)
             );
