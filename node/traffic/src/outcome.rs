@@ -128,7 +128,7 @@ impl Outcome {
     }
 }
 
-/// What an outcome means for its client's vote (docs/reference/verdict.md).
+/// The result that an outcome adds to its client's vote (docs/reference/verdict.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientResult {
     Served,

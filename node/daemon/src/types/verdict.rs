@@ -1,4 +1,4 @@
-//! What the verdict of a service rests on: the JSON of the status, and the votes that nodes exchange.
+//! The alarms and the evidence in the JSON of the status, and the votes that nodes exchange.
 
 use std::net::IpAddr;
 
@@ -112,7 +112,7 @@ pub(crate) struct VotesQuery {
     pub(crate) is_complete: bool,
 }
 
-/// What one node knows of the recent clients of a service.
+/// One node's votes for a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ServiceVotes {
     pub(crate) service: String,

@@ -38,7 +38,7 @@ fn accepted_section() -> String {
     let mut text = "## Accepted worse cells
 
 These cells count as worse above, but do not fail `make compare`. Any other worse cell does.
-So does one of these if, in both runs, it exceeds its bound or is worse in another measure. Alerts are only counted.
+An accepted cell fails it too if, in both runs, the cell exceeds its bound or is worse in another measure. Alerts are only counted.
 
 | event | services | at most | reason |
 |---|---|---|---|

@@ -81,7 +81,7 @@ pub(crate) struct Verdicts {
     is_awaited: AtomicBool,
 }
 
-/// What the drivers need.
+/// The features that the sampler and the tester read.
 #[derive(Clone)]
 pub(crate) struct Handles {
     pub(crate) verdicts: Arc<Verdicts>,
@@ -190,7 +190,7 @@ impl Verdicts {
             .collect()
     }
 
-    /// What the verdict of a service rests on.
+    /// Describes the recent clients and the last test of a service.
     pub(crate) fn evidence(&self, service: &ServicePlan) -> Evidence {
         // No response passes this node.
         if service.direct.is_some() || service.settings.direct_return {

@@ -1,7 +1,7 @@
 //! When a site is tested, and what its results mean. Pure.
 //!
 //! ```text
-//!        a start, a change, a failing client, or a client of an untested site
+//!        a start, a change, a failing client, a client of an untested site, or a comparison
 //! Idle -------------------------------------------------------------------------> Wanted --> Running
 //!  ^                                                                                ^          |
 //!  +------------------------- it does not fail -------------------------------------|----------+
@@ -31,7 +31,7 @@ pub enum Elsewhere {
     Unknown,
 }
 
-/// What the other nodes have shown about the current failures.
+/// Whether the other nodes pass the test while it fails on this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Comparison {
     #[default]
@@ -110,7 +110,7 @@ impl SiteTest {
         }
     }
 
-    /// The node has started, or the site has changed.
+    /// The node has started or is made ready, or the site has changed.
     pub fn want_now(&mut self) {
         self.is_wanted = true;
         self.began = None;
@@ -121,7 +121,7 @@ impl SiteTest {
         self.is_wanted = true;
     }
 
-    /// The site has changed, and is tested when it has a client.
+    /// Discards the last result unless it is a failure. The next client then causes a test.
     pub fn outdate(&mut self) {
         if !self.fails() {
             self.result = None;
