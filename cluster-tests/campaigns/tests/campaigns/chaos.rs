@@ -146,6 +146,12 @@ fn a_holder_whose_firewall_blocks_forwarding_hands_over() -> Result<()> {
 }
 
 #[test]
+fn an_upgrade_ends_no_session_to_a_server_that_only_the_holder_cannot_reach() -> Result<()> {
+    let round = |node| format!("1200ms hide-from-holder web1 for 4000ms\n3600ms upgrade {node}\njudge\n");
+    keeps_its_promises(&(round("standby") + &round("holder")).parse()?)
+}
+
+#[test]
 fn a_node_whose_firewall_blocks_forwarding_can_be_upgraded() -> Result<()> {
     keeps_its_promises(&"0s block-forwarding standby until judged\n3s upgrade standby\njudge".parse()?)
 }

@@ -54,6 +54,8 @@ pub(super) struct Contact {
     /// A peer runs another version of the configuration, and is expected to follow in a moment. Its reports may then
     /// say nothing about a server, which must not count as its failure.
     pub(super) is_changing: bool,
+    /// See [`awaits_checks`].
+    pub(super) awaits_checks: bool,
     pub(super) duty: Duty,
     /// The reports of the connected balancers, and whether each is overdue.
     reports: Vec<(Arc<NodeReport>, bool)>,
@@ -82,6 +84,7 @@ impl Contact {
             is_returning: now < wait_ends,
             is_alone: false,
             is_changing: false,
+            awaits_checks: true,
             duty: Duty { holds: was_holder, ..Duty::default() },
             reports: Vec::new(),
             first_link: link,
@@ -130,6 +133,7 @@ impl Contact {
         self.is_returning = now < self.wait_ends;
         self.is_alone = !view.peers.is_empty() && view.peers.iter().all(Peer::is_overdue);
         self.is_changing = view.balancers().any(|peer| differs(peer) && follows(peer));
+        self.awaits_checks = awaits_checks(view);
         let connected = view.balancers().filter(|peer| peer.presence == Presence::Connected);
         self.reports =
             connected.filter_map(|peer| Some((peer.last_report.clone()?, peer.is_overdue()))).collect();
@@ -167,5 +171,59 @@ impl Contact {
             report.config_version == self.duty.version && report.is_active() && !is_overdue
         })?;
         report.health.as_ref().filter(|_| !self.duty.holds && !self.duty.has_share)
+    }
+}
+
+/// Whether the checks of another node are unknown only because one of the two processes is being replaced, or starts.
+fn awaits_checks(view: &ClusterView) -> bool {
+    view.balancers().any(|peer| match peer.presence {
+        Presence::Awaited | Presence::Upgrading => true,
+        // This process has closed the links itself.
+        Presence::Restarting => view.phase == Phase::Upgrading,
+        Presence::Connected => peer.report().is_some_and(|report| report.phase == Phase::Starting),
+        Presence::Lost => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shared::view::{Observation, PeerObservation, ViewTracker};
+
+    /// Observes the other node once a second: its phase, or `None` while the link is down.
+    fn awaits_after(own: Phase, observations: &[Option<Phase>]) -> bool {
+        let mut tracker = ViewTracker::default();
+        let mut report = None;
+        let mut awaits = false;
+        for (second, phase) in (0..).zip(observations) {
+            report = phase.map(|phase| Arc::new(NodeReport { phase, ..NodeReport::default() })).or(report);
+            let peer = PeerObservation {
+                id: 2,
+                has_link: phase.is_some(),
+                report: report.clone(),
+                ..PeerObservation::default()
+            };
+            let observation = Observation { id: 1, phase: own, peers: vec![peer], ..Observation::default() };
+            awaits = awaits_checks(&tracker.update(Time::ZERO + Duration::from_secs(second), observation));
+        }
+        awaits
+    }
+
+    #[test]
+    fn the_checks_of_another_node_are_awaited_at_each_step_of_an_upgrade() {
+        use Phase::{Running, Starting, Upgrading};
+        assert!(awaits_after(Running, &[Some(Upgrading), None]), "it has closed its links");
+        assert!(awaits_after(Running, &[Some(Upgrading), None, Some(Starting)]), "its new process");
+        assert!(awaits_after(Upgrading, &[Some(Running), None]), "this node has closed its links");
+        assert!(awaits_after(Starting, &[None]), "the new process of this node");
+        assert!(!awaits_after(Running, &[Some(Upgrading), None, Some(Running)]));
+    }
+
+    #[test]
+    fn the_checks_of_a_failed_node_are_not_awaited() {
+        assert!(!awaits_after(Phase::Running, &[Some(Phase::Running), None]));
+        let mut failed_upgrade = vec![None; 12];
+        failed_upgrade[0] = Some(Phase::Upgrading);
+        assert!(!awaits_after(Phase::Running, &failed_upgrade));
     }
 }

@@ -443,6 +443,7 @@ impl Service {
         let claims = contact.all().filter_map(|report| report.primaries.get(&*plan.name));
         let peers = Peers {
             link: contact.link,
+            awaits_checks: contact.awaits_checks,
             is_returning: contact.is_returning,
             claims: claims.filter(|_| self.is_shared()).collect(),
             stands_by: !self.vips.is_empty() && !contact.duty.holds,

@@ -233,6 +233,8 @@ pub struct Now {
 #[derive(Clone, Debug)]
 pub struct Peers<'a> {
     pub link: Link,
+    /// An upgrade or a start hides the checks of another node for a moment. They may pass, so no failure is proven.
+    pub awaits_checks: bool,
     /// A split has just ended: this node may get another node's clients, and expects that node's report.
     pub is_returning: bool,
     /// The primaries that the other nodes have chosen for this service.
@@ -264,7 +266,7 @@ impl Member<'_> {
     }
 
     /// Whether the failure lies in the server, and not in one check or in this node's network.
-    fn has_provably_failed(&self, all: &[Self], link: Link) -> bool {
+    fn has_provably_failed(&self, all: &[Self], peers: &Peers<'_>) -> bool {
         let Some(verdict) = self.verdict.filter(|verdict| verdict.is_conclusively_down()) else {
             return false;
         };
@@ -274,9 +276,9 @@ impl Member<'_> {
             other.responds_since().is_some_and(|since| since <= row.before_last)
                 && other.row().last > row.first
         };
-        let was_connected = matches!(link, Link::Connected(since) if since <= row.before_last)
+        let was_connected = matches!(peers.link, Link::Connected(since) if since <= row.before_last)
             || all.iter().filter_map(|other| other.verdict).any(responded_meanwhile);
-        row.count >= FAILURES_FOR_PROOF && !self.passes_elsewhere && was_connected
+        row.count >= FAILURES_FOR_PROOF && !self.passes_elsewhere && !peers.awaits_checks && was_connected
     }
 }
 
@@ -374,7 +376,7 @@ impl Pool {
             !rules.tries_failed || group.falls_back || members.iter().zip(&decisions).any(is_open);
         for (member, decision) in members.iter().zip(&mut decisions) {
             let has_failed =
-                || has_alternative && !member.refuses && member.has_provably_failed(members, peers.link);
+                || has_alternative && !member.refuses && member.has_provably_failed(members, peers);
             let may_keep_readers = lacks_replica && member.writers != Writers::SecondPrimary;
             let has_other_role = member.reports_other_role() && !may_keep_readers;
             decision.ends_sessions =

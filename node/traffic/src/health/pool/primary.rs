@@ -400,7 +400,7 @@ impl<'a> Election<'a> {
             Some(row) if row.found.serves() || row.last < self.learnt => false,
             Some(row) if matches!(row.found, State::OtherRole | State::Starting) => true,
             _ if matches!(member.state(), State::OtherRole | State::Starting) => true,
-            _ => member.has_provably_failed(self.members, self.peers.link),
+            _ => member.has_provably_failed(self.members, self.peers),
         }
     }
 

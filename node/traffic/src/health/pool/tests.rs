@@ -26,6 +26,7 @@ struct Node {
     pool: Pool,
     servers: Vec<Server>,
     link: Link,
+    awaits_checks: bool,
     is_returning: bool,
     stands_by: bool,
     claims: Vec<Claim>,
@@ -61,6 +62,7 @@ impl Node {
             pool,
             servers,
             link: Link::Connected(Time::ZERO),
+            awaits_checks: false,
             is_returning: false,
             stands_by: false,
             claims,
@@ -110,6 +112,7 @@ impl Node {
         });
         let peers = Peers {
             link: self.link,
+            awaits_checks: self.awaits_checks,
             is_returning: self.is_returning,
             claims: self.claims.iter().collect(),
             stands_by: self.stands_by,
@@ -179,6 +182,16 @@ fn sessions_end_on_strong_evidence_only() {
     assert_eq!(node.decide().ending(), "a");
     node.servers[0].refuses = true;
     assert_eq!(node.decide().ending(), "", "it has only closed its listener");
+}
+
+#[test]
+fn no_session_ends_while_an_upgrade_hides_the_checks_of_the_other_node() {
+    let mut node = Node::new(CHECKED, 2);
+    node.link = Link::ClaimsOnly;
+    node.awaits_checks = true;
+    assert_eq!(node.check("UU DU DU DU DU").ending(), "");
+    node.awaits_checks = false;
+    assert_eq!(node.decide().ending(), "a");
 }
 
 #[test]
