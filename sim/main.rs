@@ -3,9 +3,11 @@
 //! ```text
 //! cygnet-sim [--seeds N] [--from SEED] [--jobs N] [--only FEATURE] [--mutation NAME]     many seeds; the first that fails is shown
 //! cygnet-sim --seed SEED [--only FEATURE] [--mutation NAME]                              one, with all that happens
+//! cygnet-sim --seeds N --digests FILE                                                    also writes each seed's digest
 //! ```
 
 use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -15,6 +17,7 @@ use cygnet_sim::{Campaign, Mutation, Options, Report, Run, Violation, budget, fe
 struct Arguments {
     seed: Option<u64>,
     campaign: Campaign,
+    digests: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -32,7 +35,7 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let result = match arguments.seed {
         Some(seed) => show(&run(seed, Options { trace: true, ..arguments.campaign.options })),
-        None => many(&arguments.campaign),
+        None => many(&arguments.campaign, arguments.digests.as_deref()),
     };
     result.unwrap_or_else(|error| {
         eprintln!("sim: {error}");
@@ -41,7 +44,7 @@ fn main() -> ExitCode {
 }
 
 fn read(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
-    let mut arguments = Arguments { seed: None, campaign: Campaign::default() };
+    let mut arguments = Arguments { seed: None, campaign: Campaign::default(), digests: None };
     while let Some(word) = words.next() {
         let value = words.next().ok_or_else(|| format!("{word} wants a value"))?;
         let number = || value.parse::<u64>().map_err(|error| format!("{word} {value}: {error}"));
@@ -49,6 +52,10 @@ fn read(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--seed" => arguments.seed = Some(number()?),
             "--seeds" => arguments.campaign.seeds = number()?,
             "--from" => arguments.campaign.from = number()?,
+            "--digests" => {
+                arguments.campaign.options.digest = true;
+                arguments.digests = Some(PathBuf::from(&value));
+            }
             "--jobs" => {
                 arguments.campaign.jobs = usize::try_from(number()?).map_err(|error| error.to_string())?;
             }
@@ -113,13 +120,17 @@ fn print_counts(out: &mut impl Write, report: &Report) -> io::Result<()> {
     Ok(())
 }
 
-fn many(campaign: &Campaign) -> io::Result<ExitCode> {
+fn many(campaign: &Campaign, digests: Option<&Path>) -> io::Result<ExitCode> {
     let started = Instant::now();
     // A campaign that is interrupted keeps its findings. A closed output fails the summary below.
     let report = campaign.run_with(&|seed: u64, violation: &Violation| {
         let _ = writeln!(io::stdout(), "  seed {seed}: {}", violation.0.lines().next().unwrap_or_default());
     });
     let took = started.elapsed();
+    if let Some(path) = digests {
+        let lines = report.digests.iter().map(|(seed, digest)| format!("{seed} {digest:016x}\n"));
+        std::fs::write(path, lines.collect::<String>())?;
+    }
     let mut out = io::stdout().lock();
     let rate = report.seeds as f64 / took.as_secs_f64().max(0.001);
     writeln!(

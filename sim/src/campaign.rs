@@ -51,6 +51,8 @@ pub struct Report {
     pub overlap: (Duration, u64),
     /// The longest time without a holder, and its seed.
     pub gap: (Duration, u64),
+    /// The digest of each seed, if the options request it.
+    pub digests: BTreeMap<u64, u64>,
     /// Seeds with a broken invariant, in ascending order.
     pub failed: Vec<(u64, Violation)>,
 }
@@ -96,6 +98,7 @@ impl Campaign {
                 *runs += 1;
                 *lowest = seed.min(*lowest);
             }
+            report.digests.extend(run.digest.map(|digest| (seed, digest)));
             report.events += run.events;
             report.answers += run.answers;
             report.converged = report.converged.max((run.converged, seed));

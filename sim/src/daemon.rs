@@ -13,6 +13,7 @@ use cygnet_ha::time::Time;
 use cygnet_ha::vip::VipView;
 
 use crate::clock::unix_ms;
+use crate::digest;
 use crate::feature::{AnyFeature, ProcessId};
 use crate::host::{Host, Output, Results, Ticket};
 use crate::ledger::{Checked, ensure};
@@ -310,6 +311,7 @@ impl World {
         };
         self.features.iter().for_each(|feature| feature.report(&host, &mut report));
         if let Some(daemon) = self.daemon_mut(id) {
+            digest::add_json(&report);
             daemon.published = Some(Published { report: Arc::new(report), made: local });
             daemon.next_report = local + REPORT_INTERVAL;
         }

@@ -33,6 +33,7 @@ pub mod clock;
 pub mod convergence;
 pub mod daemon;
 mod dialogue;
+pub mod digest;
 pub mod directory;
 pub mod disk;
 pub mod fault_log;
@@ -92,6 +93,8 @@ pub struct Options {
     pub only: Option<&'static str>,
     /// Keeps the text of the trace.
     pub trace: bool,
+    /// Computes the [`digest`].
+    pub digest: bool,
 }
 
 impl Options {
@@ -110,6 +113,8 @@ impl Options {
 pub struct Run {
     /// Two runs of a seed have the same.
     pub hash: u64,
+    /// See [`digest`]; `None` unless it was requested.
+    pub digest: Option<u64>,
     /// The number of simulated events.
     pub events: u64,
     /// Changes whose result was returned to an operator.
@@ -135,6 +140,14 @@ pub struct Run {
 /// Runs a seed.
 #[must_use]
 pub fn run(seed: u64, options: Options) -> Run {
+    if !options.digest {
+        return play(seed, options);
+    }
+    let (run, digest) = digest::record(|| play(seed, options));
+    Run { digest: Some(digest), ..run }
+}
+
+fn play(seed: u64, options: Options) -> Run {
     let mut world = World::new(Plan::draw(seed), options);
     let mut converged = Duration::ZERO;
     let spreads = options.mutation.is_none() && options.only.is_none() && seed.is_multiple_of(SPREAD_EVERY);
@@ -157,6 +170,7 @@ pub fn run(seed: u64, options: Options) -> Run {
     }
     Run {
         hash: world.trace.hash(),
+        digest: None,
         events: world.trace.events(),
         answers: world.ledgers.answers,
         converged,

@@ -11,6 +11,7 @@ use cygnet_ha::state::{FEATURE_LEVEL, MemberRecord};
 use cygnet_ha::time::{Time, milliseconds};
 
 use crate::clock::unix_ms;
+use crate::digest;
 use crate::disk::{Health, is_simulated_fault};
 use crate::faults::Ending;
 use crate::feature::ProcessId;
@@ -349,6 +350,7 @@ impl World {
             return self.disconnect(from, to);
         }
         self.trace.mix(to, &[from, bytes.len() as u64]);
+        digest::add(format_args!("frame {from} {to} {}", bytes.len()));
         let epoch = self.machine(to).epoch.number;
         match (Input::of(from, epoch, frame), &mut self.machine(to).daemon) {
             (Ok(input), _) => self.send_input(to, input),

@@ -19,6 +19,7 @@ use cygnet_netlink::guard::Seal;
 use cygnet_netlink::sockets::advert::group_of;
 use cygnet_netlink::wire::{Mac, Message, ip};
 
+use crate::digest;
 use crate::kernel::{self, Kernel, Lane};
 use crate::machine::Intent;
 use crate::mutation::Mutation;
@@ -215,7 +216,9 @@ impl Station {
 
     /// Feeds an input; its orders are executed in the next turn.
     pub fn input(&mut self, local: Time, input: Input) {
-        self.orders.extend(self.core.input(local, input));
+        let orders = self.core.input(local, input);
+        orders.iter().for_each(|order| digest::add_order(local, order));
+        self.orders.extend(orders);
     }
 
     /// Sets whether a fault keeps the node from serving.

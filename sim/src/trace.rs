@@ -6,6 +6,8 @@ use std::fmt::{Arguments, Write};
 
 use cygnet_ha::time::Time;
 
+use crate::digest;
+
 /// How often each named situation has occurred.
 pub type Counts = BTreeMap<&'static str, u64>;
 
@@ -30,6 +32,7 @@ impl Trace {
     /// Records an event; `node` 0 is no particular node.
     pub fn note(&self, now: Time, node: u64, what: Arguments<'_>) {
         self.mix(node, &[now.0]);
+        digest::add(format_args!("{} {node} {what}", now.0));
         self.events.update(|events| events + 1);
         if let Some(text) = &self.text {
             let (seconds, micros) = (now.0 / 1_000_000_000, now.0 / 1_000 % 1_000_000);

@@ -34,6 +34,7 @@ use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
 
+use crate::digest;
 use crate::ledger::{Violation, ensure};
 use crate::random::Random;
 use crate::station::own_address;
@@ -412,6 +413,7 @@ impl World {
             while let Some(input) = next.pop() {
                 let Some(station) = &mut self.node(node).station else { return };
                 for order in station.input(now, input) {
+                    digest::add_order(now, &order);
                     next.extend(self.execute(node, order));
                 }
             }

@@ -5,15 +5,15 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
-use cygnet_sim::{Campaign, Options, Violation, run, spread};
+use cygnet_sim::{Campaign, Mutation, Options, Violation, run, spread};
 
 /// The number of seeds in `make test` and CI, unless `CYGNET_SEEDS` sets another.
 const SEEDS: u64 = 30;
 
-const TRACED: Options = Options { mutation: None, only: None, trace: true };
+const TRACED: Options = Options { mutation: None, only: None, trace: true, digest: false };
 
 /// Without the features, which these runs do not need.
-const PLAIN: Options = Options { mutation: None, only: Some("view"), trace: false };
+const PLAIN: Options = Options { mutation: None, only: Some("view"), trace: false, digest: false };
 
 #[test]
 fn a_seed_gives_the_same_run_twice_byte_for_byte() {
@@ -23,6 +23,13 @@ fn a_seed_gives_the_same_run_twice_byte_for_byte() {
         assert_eq!(one, two, "seed {seed}");
     }
     assert_eq!(run(1, Options::default()).hash, run(1, TRACED).hash, "the text changes nothing");
+}
+
+#[test]
+fn a_digest_is_repeatable_and_shows_a_change_of_behaviour() {
+    let digest = |seed, mutation| run(seed, Options { digest: true, mutation, ..Options::default() }).digest;
+    assert_eq!(digest(10, None), digest(10, None));
+    assert_ne!(digest(10, Some(Mutation::KeepRank)), digest(10, Some(Mutation::TakeOverEarly)));
 }
 
 #[test]

@@ -52,7 +52,8 @@ impl Stage {
         (plan.preempt, plan.protocol, plan.priorities) = (kind.preempt, kind.protocol, vec![150, 100, 90]);
         plan.interval = Duration::from_millis(if kind.protocol == Protocol::Vrrp3 { 100 } else { 1000 });
         change(&mut plan);
-        let mut world = World::new(plan, Options { mutation, trace: true, only: Some("view") });
+        let mut world =
+            World::new(plan, Options { mutation, trace: true, only: Some("view"), digest: false });
         world.run_until(Time(20_000_000_000)).unwrap();
         let &[holder] = &world.holders()[..] else { panic!("{kind:?}: {:?}", world.holders()) };
         Self { kind, world, holder }
