@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use cygnet_ha::coverage;
+use cygnet_base::coverage;
 use cygnet_sim::{Campaign, Mutation, Options, Report, Run, Violation, budget, features, run, spread};
 
 struct Arguments {

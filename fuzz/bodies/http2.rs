@@ -1,7 +1,7 @@
 //! Any bytes through the translation between HTTP/2 and HTTP/1.1. No field may add a line to the text, and a request that
 //! the parser accepts must mean the same after another hop.
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_traffic::http::message::{BodyLength, ParsedRequest};
 use cygnet_traffic::http2::{BufferPool, ClientSession, Progress, Request, ServerSession, Wakeups};
 use percent_encoding::percent_decode;

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use cygnet_base::time::Time;
 use cygnet_ha::connections::Connections;
 use cygnet_ha::consensus::frame;
 use cygnet_ha::consensus::token::JoinToken;
-use cygnet_ha::time::Time;
 
 /// Any bytes as frames: the first is the kind, the rest the body. What is accepted must survive being written and read again.
 pub fn node_frame(bytes: &[u8]) {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
-use cygnet_ha::vip::Protocol;
-use cygnet_ha::vip::auth::{AuthMode, AuthSettings, Freshness};
+use cygnet_base::time::Time;
+use cygnet_base::vip::Protocol;
+use cygnet_base::vip::auth::{AuthMode, AuthSettings, Freshness};
 use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::watch::{
     CLAIMANTS_MAX, SENDERS_KEPT, SIGNED_SENDERS_MAX, UNKNOWN_SENDERS_MAX, WatchSettings, Watcher,

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_ha::connections::{Connections, Output, Step};
-use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::{Connection, Transport};
 
 const LIST: u32 = 100_000;

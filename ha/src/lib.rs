@@ -2,18 +2,13 @@
 //!
 //! [`vip`] holds the elections, the watcher and the holder of virtual addresses; `consensus` the Raft loop, its store
 //! and its transport; `state` the replicated data; `connections` the sync of the connections that the kernels
-//! forward; [`spread`] the addresses that several nodes serve at once. The cores are pure: inputs and [`time::Time`] go in, actions come out; the drivers beside them own the
+//! forward; [`spread`] the addresses that several nodes serve at once. The cores are pure: inputs and the time go in, actions come out; the drivers beside them own the
 //! sockets and the clock.
 
-pub mod clock;
 pub mod connections;
 pub mod consensus;
-pub mod coverage;
-pub mod events;
-pub mod names;
 pub mod spread;
 pub mod state;
-pub mod time;
 pub mod vip;
 
 /// The root of the repository, whichever of the two packages builds the unit tests.

@@ -4,7 +4,7 @@
 
 use std::fmt::Debug;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use crate::fault_log::Fault::{
     self, Absences, Authority, Crash, CrashAfterAnnouncement, Disk, NameChange, Network, Pause,

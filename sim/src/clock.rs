@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 const MILLION: i128 = 1_000_000;
 

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::shared::view::{ClusterView, Observation, ViewTracker};
 use cygnet_daemon::types::report::{NodeReport, Phase};
 use cygnet_ha::consensus::frame::Frame;
 use cygnet_ha::consensus::{Committed, ProposeError, Status};
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::VipView;
 
 use crate::clock::unix_ms;

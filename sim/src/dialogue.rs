@@ -1,9 +1,9 @@
 //! The two production machines of an upgrade, connected to each other. They decide whether it goes on, and when it is over.
 
+use cygnet_base::time::Time;
 use cygnet_daemon::shared::handover::message::{Go, LEVEL, Message, Program};
 use cygnet_daemon::shared::handover::predecessor_machine::{PredecessorMachine, Step as OldStep};
 use cygnet_daemon::shared::handover::successor_machine::{Step as NewStep, SuccessorMachine};
-use cygnet_ha::time::Time;
 
 use crate::ledger::{Checked, ensure};
 

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::fmt::{self, Arguments, Write};
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::station::{Change, Neighbour, Order, Rules};
 use cygnet_ha::vip::transfer::Wanted;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_ha::consensus::store::{Batch, Epoch, LogStore, Position, StoreError, Stored};
-use cygnet_ha::time::Time;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 
 use crate::mutation::Mutation;

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::shared::view::Presence;
-use cygnet_ha::time::Time;
 
 use crate::machine::Machine;
 use crate::operation::Goal;

@@ -4,8 +4,8 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::types::report::NodeReport;
-use cygnet_ha::time::Time;
 
 use crate::host::Host;
 use crate::ledger::Checked;

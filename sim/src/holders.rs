@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::holder::RETRY_MAX;
 
 use crate::ledger::{Violation, ensure};

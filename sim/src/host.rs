@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
 
+use cygnet_base::events::EventLog;
+use cygnet_base::time::Time;
 use cygnet_daemon::shared::view::ClusterView;
 use cygnet_ha::consensus::{Committed, ProposeError, Status};
-use cygnet_ha::events::EventLog;
 use cygnet_ha::state::{Kind, State};
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::station::Readiness;
 

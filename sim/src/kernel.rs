@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::holder::Presence;
 use cygnet_ha::vip::station::{Change, Input, Listed, Order, RouterId};
 use cygnet_ha::vip::transfer::{Hand, Wanted};

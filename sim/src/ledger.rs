@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cygnet_base::events::Severity;
 use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::consensus::core::{AppliedEntry, Core};
-use cygnet_ha::events::Severity;
 use cygnet_ha::state::chronicle::HISTORY_EVENTS_MAX;
 use cygnet_ha::state::{Kind, Outcome, State};
 

@@ -70,13 +70,12 @@ pub mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use cygnet_ha::coverage::{self, Marks};
+use cygnet_base::coverage::{self, Marks};
 
 pub use campaign::{Campaign, Report};
+use feature::Registration;
 pub use ledger::Violation;
 pub use mutation::Mutation;
-
-use feature::Registration;
 use plan::Plan;
 use trace::Counts;
 use world::World;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::types::report::Phase;
 use cygnet_ha::consensus::core::Begin;
 use cygnet_ha::consensus::limits::TICK;
 use cygnet_ha::state::{MemberRecord, Standing};
-use cygnet_ha::time::Time;
 
 use crate::daemon::Daemon;
 use crate::disk::is_simulated_fault;

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::levels::FEATURE_LEVEL;
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_ha::consensus::frame::{self, Frame, HEADER};
 use cygnet_ha::consensus::limits::{CONNECTIONS_WAITING, INBOX_INPUTS, PEER_STALE, PENDING_MAX, TICK};
 use cygnet_ha::consensus::node::{NodeContext, Outgoing, Peer};
 use cygnet_ha::consensus::{MemberStatus, Status, TicketStatus};
-use cygnet_ha::state::{FEATURE_LEVEL, MemberRecord};
-use cygnet_ha::time::{Time, milliseconds};
+use cygnet_ha::state::MemberRecord;
 
 use crate::clock::unix_ms;
 use crate::digest;

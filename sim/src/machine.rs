@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
+use cygnet_base::time::Time;
 use cygnet_ha::consensus::Core;
 use cygnet_ha::consensus::store::Epoch;
 use cygnet_ha::state::Members;
-use cygnet_ha::time::Time;
 
 use crate::clock::Clock;
 use crate::daemon::Daemon;

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_ha::consensus::frame::Frame;
 use cygnet_ha::consensus::limits::{OUTBOX_BYTES, OUTBOX_FRAMES, RECONNECT_FIRST, RECONNECT_MAX};
 use cygnet_ha::consensus::outbox::Outbox;
-use cygnet_ha::time::Time;
 
 use crate::random::Random;
 

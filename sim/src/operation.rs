@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
 use cygnet_daemon::types::report::Phase;
 use cygnet_ha::consensus::limits::{EVENTS_FLUSH_TIMEOUT, HAND_OVER_TIMEOUT};
-use cygnet_ha::events::Severity;
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::station::Input as VipInput;
 use cygnet_ha::vip::{Role, VipView};
 

@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::limits::LogLimits;
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Protocol, VipSettings};
 use cygnet_ha::consensus::core::{Begin, CoreSettings};
-use cygnet_ha::consensus::limits::LogLimits;
 use cygnet_ha::state::members::VOTERS_MAX;
-use cygnet_ha::time::Time;
-use cygnet_ha::vip::{Protocol, VipSettings};
 
 use crate::members;
 use crate::random::Random;

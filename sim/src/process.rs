@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use cygnet_base::events::EventLog;
+use cygnet_base::time::Time;
 use cygnet_ha::consensus::core::{AppliedEntry, Core, CoreSettings};
 use cygnet_ha::consensus::limits::INBOX_INPUTS;
 use cygnet_ha::consensus::node::{self, Node, NodeContext, NodeSettings, Outgoing};
 use cygnet_ha::consensus::store::Epoch;
 use cygnet_ha::consensus::{Committed, CoreView, TicketTimes};
-use cygnet_ha::events::EventLog;
 use cygnet_ha::state::chronicle::BATCH_EVENTS_MAX;
 use cygnet_ha::state::{Kind, MemberRecord, Members, State};
-use cygnet_ha::time::Time;
 
 use crate::clock::unix_ms;
 use crate::disk::Disk;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 /// Events of the same time keep their order. They stay in their slots, because they are large.
 pub struct Queue<E> {

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_daemon::types::report::NodeReport;
 use cygnet_ha::consensus::limits::{PING_EVERY, TICK};
-use cygnet_ha::time::{Time, milliseconds};
 
 use crate::world::{Event, World};
 

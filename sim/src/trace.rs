@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::{Arguments, Write};
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use crate::digest;
 

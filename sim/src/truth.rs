@@ -3,8 +3,8 @@
 use std::fmt::Arguments;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::types::report::Phase;
-use cygnet_ha::time::Time;
 
 use crate::daemon::Daemon;
 use crate::machine::Machine;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_ha::consensus::core::Core;
 use cygnet_ha::consensus::limits::TICK;
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_netlink::guard::Seal;
 use cygnet_netlink::wire::Mac;

@@ -7,7 +7,7 @@ mod script;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_traffic::http2::{Progress, ServerSession};
 use tokio::io::{AsyncReadExt, AsyncWrite, DuplexStream};
 

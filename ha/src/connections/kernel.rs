@@ -3,12 +3,12 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::conntrack::Connection;
 
 use super::endpoints::{Key, Route};
 use super::machine::{Connections, Node};
 use super::{CONNECTIONS_MAX, Step};
-use crate::time::Time;
 
 /// Delay before reinserting a connection that the kernel has dropped but another node still has.
 const REINSERT_DELAY: Duration = Duration::from_secs(1);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::conntrack::Connection;
 
 use super::endpoints::{Endpoints, Key, Route};
@@ -13,7 +14,6 @@ use super::kernel::Kernel;
 use super::outgoing::{Outgoing, View};
 use super::table::{Change, Table};
 use super::{CONNECTIONS_MAX, Figures, NodeFigures, Output};
-use crate::time::Time;
 
 /// Minimum interval between two sweeps for unused address indices.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);

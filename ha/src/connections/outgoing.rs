@@ -4,10 +4,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+
 use super::endpoints::{Endpoints, Key};
 use super::table::{BUCKETS, Buckets, Table};
 use super::wire::{Ack, Head, Writer};
-use crate::time::Time;
 
 /// Maximum frames in flight to a peer: 64 KiB, or 50 ms at 10 Mbit/s. Data in the socket buffers delays Raft's
 /// messages.

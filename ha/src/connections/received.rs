@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+
 use super::endpoints::{CLIENT, Endpoint, Key, Route};
 use super::machine::Connections;
 use super::table::{Change, Item};
 use super::wire::{Frame, Part, read};
-use crate::time::Time;
 
 /// Time that a new holder has to send the connections that it has taken over to all other nodes.
 const TAKEOVER_SYNC_TIMEOUT: Duration = Duration::from_secs(10);

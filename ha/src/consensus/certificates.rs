@@ -1,42 +1,15 @@
 //! Certificates with their private keys that the cluster stores, decrypted for the rest of the node.
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
+
+use cygnet_base::clock::unix_ms;
+use cygnet_base::secrets::PrivatePem;
 
 use super::encryption::SecretCipher;
 use super::handle::{Committed, Handle, ProposeError};
 use super::shared::Shared;
-use crate::clock::unix_ms;
 use crate::state::certificates::CERTIFICATE_BYTES_MAX;
 use crate::state::{Certificates, CommandError, Kind, PutCertificate, RemoveCertificate};
-
-/// A certificate with its chain and its private key, PEM. Never printed.
-#[derive(Clone, PartialEq, Eq)]
-pub struct PrivatePem(Arc<[u8]>);
-
-impl PrivatePem {
-    /// Wraps the text.
-    #[must_use]
-    pub fn new(pem: Vec<u8>) -> Self {
-        Self(pem.into())
-    }
-
-    /// The text, for the TLS library alone.
-    #[must_use]
-    pub fn as_bytes(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl fmt::Debug for PrivatePem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PrivatePem({} bytes)", self.0.len())
-    }
-}
-
-/// The stored certificates by name; `None` if this node cannot decrypt one.
-pub type CertificateSet = BTreeMap<String, Option<PrivatePem>>;
 
 impl Handle {
     /// The stored certificates, encrypted.
@@ -72,7 +45,7 @@ impl Handle {
 
     /// The cluster's authority; `None` if this node does not have its key.
     #[must_use]
-    pub fn authority(&self) -> Option<super::authority::Authority> {
+    pub fn authority(&self) -> Option<cygnet_base::authority::Authority> {
         self.shared.settings.security.as_ref()?.current().credentials.signer.clone()
     }
 

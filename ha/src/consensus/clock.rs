@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::time::Time;
+use cygnet_base::time::Time;
 
 /// A slowed clock takes this many real seconds for one of its own.
 #[cfg(test)]

@@ -15,6 +15,7 @@ mod recover;
 mod tests;
 mod types;
 
+use cygnet_base::coverage;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot};
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
 
@@ -23,6 +24,7 @@ use self::lineage::{Lineage, last_covered_index};
 pub use self::types::{
     AppliedEntry, Begin, CoreError, CoreSettings, Discarded, NotProposed, Output, RaftRole, ReadPoint,
 };
+
 use super::check::{Receiver, Rejected, check};
 use super::limits::{
     APPEND_BYTES, APPENDS_IN_FLIGHT, APPLY_BYTES, COMMIT_SAVE_TICKS, ELECTION_TICKS, HAND_OVER_TICKS,
@@ -31,7 +33,6 @@ use super::limits::{
 use super::logger::logger;
 use super::store::mirror::Mirror;
 use super::store::{Batch, Epoch, LogStore, Position, Stored};
-use crate::coverage;
 use crate::state::State;
 
 /// Marks an entry as soft in its context: its commit need not be durable at once.

@@ -13,11 +13,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 
+use cygnet_base::authority::{Authority, Who};
 use openssl::pkey::{PKey, Private};
 use openssl::x509::X509;
 use serde::{Deserialize, Serialize};
 
-use super::authority::{Authority, Who};
 use crate::state::MemberRecord;
 
 const IDENTITY: &str = "identity.json";
@@ -237,7 +237,7 @@ impl Credentials {
         create_directory(directory)
             .map_err(|error| CredentialsError::File { file: directory.to_owned(), error })?;
         let internal = |error: openssl::error::ErrorStack| content(directory.join(NODE_KEY), error);
-        let key = super::authority::new_key().map_err(internal)?;
+        let key = cygnet_base::authority::new_key().map_err(internal)?;
         write(directory, NODE_KEY, &key.private_key_to_pem_pkcs8().map_err(internal)?)?;
         Ok(key)
     }
@@ -245,8 +245,9 @@ impl Credentials {
 
 #[cfg(test)]
 mod tests {
+    use cygnet_base::authority::new_key;
+
     use super::*;
-    use crate::consensus::authority::new_key;
 
     #[test]
     fn credentials_round_trip_and_are_private() {

@@ -1,7 +1,9 @@
 //! Proposes drains in the form that all members understand.
 
+use cygnet_base::levels::DRAIN_ORDER_LEVEL;
+
 use super::handle::{Committed, Handle, ProposeError};
-use crate::state::{DRAIN_ORDER_LEVEL, Kind, SetDrain};
+use crate::state::{Kind, SetDrain};
 
 impl Handle {
     /// Commits a drain or its end. While a member is older, it goes without its stamp.

@@ -15,21 +15,21 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Instant;
 
+use cygnet_base::time::Time;
 use tokio::sync::oneshot;
 
 use self::secrets::Secrets;
+
 use super::core::{AppliedEntry, Core};
-use super::credentials;
 use super::handle::Applied;
 use super::keeper::remember_members;
 use super::node::{Effects, Node, NodeSettings, Notification, Outgoing, Response};
-use super::removal;
 use super::shared::{Input, Member, Order, Published, Reply, Shared};
 use super::status::CoreView;
 use super::store::redb::RedbStore;
+use super::{credentials, removal};
 use crate::state::chronicle::BATCH_EVENTS_MAX;
 use crate::state::{MemberRecord, Outcome, Standing, State};
-use crate::time::Time;
 
 /// Orders taken in one turn, so that a flood cannot keep the clock from ticking.
 const ORDERS_PER_TURN: usize = 256;

@@ -2,14 +2,13 @@
 //! (RFC 5869). A copy of the log alone, as on a witness, does not reveal them. Every node with traffic has the
 //! authority's key (see [`super::credentials`]).
 
+use cygnet_base::authority::Authority;
 use cygnet_netlink::tls::ssl::{TICKET_KEY_LEN, TicketKey};
 use openssl::error::ErrorStack;
 use openssl::md::Md;
 use openssl::pkey::Id;
 use openssl::pkey_ctx::PkeyCtx;
 use openssl::symm::{Cipher, decrypt_aead, encrypt_aead};
-
-use super::authority::Authority;
 
 /// Octets of a nonce of GCM (NIST SP 800-38D, 8.2): drawn at random, for some thousand keys a year.
 const NONCE: usize = 12;

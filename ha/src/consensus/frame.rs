@@ -6,16 +6,17 @@
 //! ```
 //! Each kind has its own size limit, which bounds the memory that a peer can take. Unknown kinds are skipped.
 
+use cygnet_base::limits::CLIENTS_MAX;
 use prost::Message as _;
 use raft::eraftpb::{Message, Snapshot};
 
 use super::store::Epoch;
+use crate::state::WireMember;
 use crate::state::acme::LARGE_ACME_BYTES_MAX;
 use crate::state::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
 use crate::state::chronicle::{HISTORY_EVENTS_MAX, TEXT_MAX};
 use crate::state::command::CONFIG_TEXT_MAX;
 use crate::state::configuration::LARGE_HISTORY_BYTES;
-use crate::state::{CLIENTS_MAX, WireMember};
 
 /// Raised when old and new nodes can no longer talk to each other at all.
 pub const PROTOCOL: u32 = 1;
@@ -70,7 +71,7 @@ pub struct Hello {
     /// The node ID of the intended receiver.
     #[prost(uint64, tag = "4")]
     pub to: u64,
-    /// [`crate::state::FEATURE_LEVEL`] of the sender.
+    /// [`cygnet_base::levels::FEATURE_LEVEL`] of the sender.
     #[prost(uint32, tag = "5")]
     pub level: u32,
     /// The last entry on the sender's disk.
@@ -102,7 +103,7 @@ pub struct JoinRequest {
     /// [`PROTOCOL`].
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
-    /// [`crate::state::FEATURE_LEVEL`] of the node.
+    /// [`cygnet_base::levels::FEATURE_LEVEL`] of the node.
     #[prost(uint32, tag = "2")]
     pub level: u32,
     /// Number of the token.

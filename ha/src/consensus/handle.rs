@@ -11,13 +11,16 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use cygnet_base::authority::fingerprint;
+use cygnet_base::events::Severity;
+use cygnet_base::secrets::{CertificateSet, TicketSet};
 use serde::{Deserialize, Serialize};
 use tokio::runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::authority::fingerprint;
-use super::certificates::CertificateSet;
+pub use error::{ProposeError, StartError};
+
 use super::core::{Core, CoreError, CoreSettings};
 use super::driver::{Driver, spawn};
 use super::frame::{CONNECTIONS_MAX, ELECTION_MESSAGE_MAX, Frame, REPORT_MAX};
@@ -32,12 +35,8 @@ use super::shared::{Input, Member, Order, Peer, Preflight, Settings, Shared};
 use super::status::{CoreView, MemberStatus, Status};
 use super::store::redb::RedbStore;
 use super::store::{Identity, StoreError};
-use super::tickets::TicketSet;
 use super::transport::{accept_all, listen};
-use crate::events::Severity;
 use crate::state::{ClientExpiry, ClientRecord, Configuration, Kind, MemberId, Servers, State, Token};
-
-pub use error::{ProposeError, StartError};
 
 /// Callbacks for committed changes. Called on the raft thread, in the order of the log; must not block.
 pub trait Applied: Send {

@@ -12,13 +12,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::authority::{Authority, CERTIFICATE_DAYS, Who, fingerprint, key_hash, verify_peer};
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::Severity;
+use cygnet_base::levels::FEATURE_LEVEL;
 use openssl::pkey::PKey;
 use openssl::x509::X509;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::authority::{Authority, CERTIFICATE_DAYS, Who, fingerprint, key_hash, verify_peer};
 use super::core::{Begin, Core, CoreSettings};
 use super::credentials::{Credentials, CredentialsError, IdentityFile, give_to_owner};
 use super::frame::{Frame, JoinRequest, JoinResponse, PROTOCOL, decode_header};
@@ -31,11 +34,7 @@ use super::store::Identity;
 use super::store::redb::{FILE_NAME, RedbStore};
 use super::token::JoinToken;
 use super::transport::read_frame;
-use crate::clock::unix_ms;
-use crate::events::Severity;
-use crate::state::{
-    AddMember, CreateToken, FEATURE_LEVEL, Kind, MemberRecord, Refusal, Standing, State, Token, WireMember,
-};
+use crate::state::{AddMember, CreateToken, Kind, MemberRecord, Refusal, Standing, State, Token, WireMember};
 
 const SUBJECT: &str = "cluster";
 

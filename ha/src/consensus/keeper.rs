@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cygnet_base::authority::{CERTIFICATE_DAYS, Who, is_due, key_hash, verify_peer};
+use cygnet_base::events::{Fault, Severity};
 use openssl::pkey::PKey;
 use openssl::x509::X509;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
-use super::authority::{CERTIFICATE_DAYS, Who, is_due, key_hash, verify_peer};
 use super::credentials::{Credentials, IdentityFile};
 use super::frame::Frame;
 use super::limits::{RENEW_EVERY, RENEW_RETRY};
 use super::outgoing::connect_forever;
 use super::shared::{Peer, Shared};
-use crate::events::{Fault, Severity};
 
 const NOT_RENEWED: Fault = Fault::alert(
     SUBJECT,

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use cygnet_base::authority::{Who, verify_peer};
 use openssl::error::ErrorStack;
 use openssl::ssl::{Ssl, SslContext, SslMethod, SslOptions, SslSessionCacheMode, SslVerifyMode, SslVersion};
 use openssl::x509::X509;
@@ -13,7 +14,6 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_openssl::SslStream;
 
-use super::authority::{Who, verify_peer};
 use super::credentials::Credentials;
 use super::limits::HANDSHAKE_TIMEOUT;
 
@@ -120,7 +120,7 @@ pub(super) async fn connect_pinned(fingerprint: [u8; 32], stream: TcpStream) -> 
     timeout(HANDSHAKE_TIMEOUT, Pin::new(&mut stream).connect()).await?.map_err(io::Error::other)?;
     let shown = stream.ssl().peer_cert_chain();
     let pinned = |certificate: &&openssl::x509::X509Ref| {
-        super::authority::fingerprint(certificate).is_ok_and(|found| found == fingerprint)
+        cygnet_base::authority::fingerprint(certificate).is_ok_and(|found| found == fingerprint)
     };
     let authority = shown.and_then(|chain| chain.iter().find(pinned)).map(ToOwned::to_owned);
     let Some(authority) = authority else {

@@ -24,7 +24,6 @@
 //!   names the version, so that a second proposal does nothing.
 
 mod acme;
-pub mod authority;
 mod certificates;
 mod check;
 mod clock;
@@ -60,13 +59,11 @@ pub mod token;
 mod transport;
 
 pub use self::core::{Begin, Core, CoreSettings, RaftRole};
-pub use certificates::{CertificateSet, PrivatePem};
 pub use countdown::Confirmation;
 pub use handle::{Applied, Committed, Handle, ProposeError, RecoveryOutlook, StartError};
-pub use limits::LogLimits;
 pub use link::Security;
-pub use rotation::{TICKET_KEY_LIFE, Times as TicketTimes};
+pub use rotation::Times as TicketTimes;
 pub use shared::{Member, Preflight, Settings};
 pub use soft::SoftFigures;
 pub use status::{Contradiction, CoreView, MemberStatus, OneWay, Status, Unusable};
-pub use tickets::{OwnKeys, TicketKeyAge, TicketSet, TicketStatus};
+pub use tickets::{OwnKeys, TicketKeyAge, TicketStatus};

@@ -4,18 +4,18 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
+use cygnet_base::authority::Who;
+use cygnet_base::events::Severity;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::authority::Who;
 use super::frame::{Frame, Hello, PROTOCOL, decode_header};
 use super::limits::{
     HANDSHAKE_TIMEOUT, PING_EVERY, READ_IDLE_TIMEOUT, RECONNECT_FIRST, RECONNECT_MAX, REPORT_EVERY,
@@ -24,7 +24,6 @@ use super::link::{Link, connect};
 use super::paths::{Backoff, HEAD_START, SILENT, source};
 use super::shared::{Dialed, Input, Peer, Shared};
 use super::transport::{FOLLOWS_RECOVERY, prepare, read_frame, record, reply};
-use crate::events::Severity;
 
 /// A connection over a preferred address must work for this long before it replaces the current one.
 const PROBATION: Duration = Duration::from_secs(2);

@@ -8,11 +8,11 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use cygnet_base::limits::MEMBER_ADDRESSES_MAX;
 use tokio::sync::Notify;
 
 use super::frame::Hello;
 use super::shared::Member;
-use crate::state::members::ADDRESSES_MAX;
 
 /// With several paths, a connection ends if data is unacknowledged for this long: five pings. TCP retransmits twice
 /// before.
@@ -120,7 +120,7 @@ pub(super) fn addresses_of(hello: &Hello) -> Vec<SocketAddr> {
     let one = std::slice::from_ref(&hello.address);
     let all = if hello.addresses.is_empty() { one } else { &hello.addresses };
     all.iter()
-        .take(ADDRESSES_MAX)
+        .take(MEMBER_ADDRESSES_MAX)
         .map(|address| address.parse().ok())
         .collect::<Option<_>>()
         .unwrap_or_default()

@@ -7,12 +7,13 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::Path;
 
+use cygnet_base::events::Fault;
+
 use super::credentials::{self, CredentialsError};
 use super::frame::Hello;
 use super::handle::Handle;
 use super::outgoing::{greet, hello};
 use super::shared::{Member, Peer, Shared};
-use crate::events::Fault;
 
 const MARKER_FILE: &str = "removed";
 

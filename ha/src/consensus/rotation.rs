@@ -10,11 +10,9 @@
 
 use std::time::Duration;
 
-use crate::state::{EncryptedKey, TicketKeyring};
+use cygnet_base::secrets::TICKET_KEY_LIFE;
 
-/// How long a key encrypts new tickets; it decrypts them for as long again. A session lasts 2 h in both TLS
-/// libraries, so rotation refuses none, and stolen keys expose at most twice this time.
-pub const TICKET_KEY_LIFE: Duration = Duration::from_secs(2 * 60 * 60);
+use crate::state::{EncryptedKey, TicketKeyring};
 
 /// A key is announced this long before its use, so a node that was cut off for less can decrypt every ticket.
 pub(crate) const ANNOUNCED_BEFORE: Duration = Duration::from_secs(10 * 60);

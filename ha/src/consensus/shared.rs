@@ -9,6 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::EventLog;
+use cygnet_base::levels::FEATURE_LEVEL;
+use cygnet_base::limits::LogLimits;
+use cygnet_base::time::{Time, milliseconds};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 
@@ -16,9 +21,7 @@ use super::clock::Clock;
 use super::core::{Begin, Core};
 use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
-use super::limits::{
-    INBOX_BYTES, LogLimits, PEER_STALE, PREFLIGHTS_MAX, REPLY_TIMEOUT, TICK, UNACKNOWLEDGED_TIMEOUT,
-};
+use super::limits::{INBOX_BYTES, PEER_STALE, PREFLIGHTS_MAX, REPLY_TIMEOUT, TICK, UNACKNOWLEDGED_TIMEOUT};
 use super::link::Security;
 use super::node::{self, NodeContext};
 use super::outbox::Outbox;
@@ -27,14 +30,11 @@ use super::soft::OfferedRecords;
 use super::status::{CoreView, OneWay};
 use super::store::Epoch;
 use super::store::redb::RedbStore;
-use crate::clock::unix_ms;
-use crate::events::EventLog;
 use crate::state::profiles::FORMER_MAX;
 use crate::state::{
-    AcmeRecords, Certificates, Chronicle, ClientRecord, Configuration, FEATURE_LEVEL, FileContents, Kind,
-    MemberRecord, Members, Profiles, Servers,
+    AcmeRecords, Certificates, Chronicle, ClientRecord, Configuration, FileContents, Kind, MemberRecord,
+    Members, Profiles, Servers,
 };
-use crate::time::{Time, milliseconds};
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

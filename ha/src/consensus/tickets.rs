@@ -3,23 +3,14 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
+use cygnet_base::clock::unix_ms;
 use cygnet_netlink::tls::ssl::TicketKey;
 use serde::{Deserialize, Serialize};
 
 use super::encryption::SecretCipher;
 use super::handle::{Handle, ProposeError};
 use super::shared::Shared;
-use crate::clock::unix_ms;
 use crate::state::{AnnounceTicketKey, Kind};
-
-/// The ticket keys that all nodes share.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TicketSet {
-    /// Encrypts and decrypts; `None`: each node uses its own key.
-    pub current: Option<TicketKey>,
-    /// The next and the previous key, which only decrypt.
-    pub others: Vec<TicketKey>,
-}
 
 /// A ticket key's number and age, without its secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

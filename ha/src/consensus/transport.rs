@@ -15,6 +15,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
+use cygnet_base::authority::Who;
+use cygnet_base::events::Severity;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -22,7 +24,6 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::authority::Who;
 use super::frame::{
     Frame, FrameError, HEADER, Hello, PROTOCOL, REPORT_MAX, decode, decode_first_header, decode_header,
 };
@@ -36,7 +37,6 @@ use super::link::{Bytes, Link, accept};
 use super::paths::addresses_of;
 use super::shared::{Input, Member, Peer, Report, Shared};
 use super::store::Epoch;
-use crate::events::Severity;
 use crate::state::members::MEMBERS_MAX;
 
 /// The reason of the one refusal that ends by itself. Released versions send the same text.

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::{Time, milliseconds};
+use cygnet_base::vip::{AtDeadline, DrainPolicy, LeftView};
 use cygnet_netlink::sockets::flows::Flow;
 
 use super::Action;
-use crate::events::Severity;
-use crate::time::{Time, milliseconds};
-use crate::vip::LeftView;
-use crate::vip::transfer::{AtDeadline, DrainPolicy};
 
 /// The time from the loss of the buckets until the last connection has ended.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::time::Time;
+use cygnet_base::time::Time;
 
 /// A node that is alone, and has had no packet for this long, may be cut off.
 const IDLE_TIME: Duration = Duration::from_secs(1);

@@ -14,6 +14,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::coverage;
+use cygnet_base::events::Severity;
+use cygnet_base::time::{Time, milliseconds};
+use cygnet_base::vip::spread::{SpreadHash, SpreadSettings};
+use cygnet_base::vip::{DrainPolicy, LeftView, Mode, PeerNode, VipSettings};
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::spread::TUNNEL;
 use cygnet_netlink::sockets::flows::Flow;
@@ -22,16 +27,7 @@ use super::drain::Drain;
 use super::isolation::Isolation;
 use super::report::{REASON_CHARS_MAX, Report};
 use super::roster::{AGREE_TIMEOUT, GONE_AFTER, Roster, SUSPECT_AFTER};
-use super::{
-    Heartbeat, Layout, Location, NodeShare, Owners, SpreadHash, SpreadRole, SpreadSettings, SpreadView, mix,
-};
-use crate::coverage;
-use crate::events::Severity;
-use crate::time::{Time, milliseconds};
-use crate::vip::peers::PeerNode;
-use crate::vip::ranking::LogState;
-use crate::vip::transfer::DrainPolicy;
-use crate::vip::{LeftView, Mode, VipSettings};
+use super::{Heartbeat, Layout, Location, LogState, NodeShare, Owners, SpreadRole, SpreadView, mix};
 
 /// The interval of a node's reports.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_millis(100);

@@ -31,65 +31,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use cygnet_base::vip::VipSettings;
 use cygnet_netlink::netfilter::conntrack::Transport;
-pub use cygnet_netlink::netfilter::spread::BUCKETS;
-use cygnet_netlink::wire::{Mac, PortRange};
-use serde::{Deserialize, Serialize};
+use cygnet_netlink::wire::Mac;
 
-use crate::vip::VipSettings;
-use crate::vip::peers::PeerNode;
+pub use cygnet_netlink::netfilter::spread::BUCKETS;
 pub(crate) use machine::{Action, Local, Machine, REPORT_INTERVAL, SUCCESSOR_HEAR_TIMEOUT};
 pub use view::{NodeShare, PacketCounts, SpreadRole, SpreadView};
-
-/// The weight of a node that sets none.
-pub const DEFAULT_WEIGHT: u16 = 100;
-
-/// Maximum number of virtual routers with `spread` or `routed`. Each has a part in every status message.
-pub const SPREAD_VIPS_MAX: usize = 64;
 
 /// The UDP port of the tunnel between nodes in different subnets.
 pub const TUNNEL_PORT: u16 = 7301;
 
-/// The part of a packet that selects its bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SpreadHash {
-    /// The client's address.
-    #[serde(rename = "source-hash")]
-    Source,
-    /// The client's address and port.
-    #[serde(rename = "source-port-hash")]
-    SourcePort,
-}
-
-impl SpreadHash {
-    /// The keyword in the configuration.
-    #[must_use]
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Source => "source-hash",
-            Self::SourcePort => "source-port-hash",
-        }
-    }
-}
-
-/// This node's settings for an address with `spread` or `routed`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SpreadSettings {
-    /// `None` for a routed address that only its holder serves.
-    pub hash: Option<SpreadHash>,
-    /// This node.
-    pub node: PeerNode,
-    /// This node's weight.
-    pub weight: u16,
-}
-
-/// The ports of the services on a virtual router's addresses.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ports {
-    /// The proxy's ports, which are spread.
-    pub proxied: BTreeSet<(Transport, SocketAddr)>,
-    /// The TCP ports that must reach the holder: those of kernel forwarding and of the status page.
-    pub of_holder: BTreeSet<PortRange>,
+/// This node's part in the replicated log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogState {
+    /// The version of the configuration that this node runs.
+    pub version: u64,
+    /// With a quorum, a higher version of a node without a link may be from a history that a recovery has discarded.
+    pub has_quorum: bool,
 }
 
 /// The addresses at which a node takes packets from the other nodes.

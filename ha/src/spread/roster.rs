@@ -12,12 +12,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_base::coverage;
+use cygnet_base::time::Time;
 use cygnet_netlink::wire::Mac;
 
 use super::Location;
 use super::report::Report;
-use crate::coverage;
-use crate::time::Time;
 
 /// A node that has been silent this long loses its buckets: five reports were missed.
 pub(super) const SUSPECT_AFTER: Duration = Duration::from_millis(500);

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::spread::{Ports, SpreadHash, SpreadSettings};
+use cygnet_base::vip::{PeerNode, Protocol};
 use cygnet_netlink::sockets::flows::Flow;
 
 use super::buckets::Table;
 use super::report::Report;
 use super::*;
-use crate::time::Time;
-use crate::vip::Protocol;
 
 fn shares(weights: &[u16]) -> Vec<usize> {
     let owners = (1..).zip(weights.iter().copied()).collect();

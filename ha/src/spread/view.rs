@@ -1,8 +1,7 @@
 //! The operator's view of a spread or routed address.
 
+use cygnet_base::vip::spread::SpreadHash;
 use serde::{Deserialize, Serialize};
-
-use super::SpreadHash;
 
 /// The nodes that serve an address, as one node sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -158,8 +158,10 @@ impl AcmeRecords {
 
 #[cfg(test)]
 mod tests {
+    use cygnet_base::levels::{ACME_LEVEL, LARGE_LEVEL};
+
     use super::*;
-    use crate::state::{ACME_LEVEL, Command, Kind, LARGE_LEVEL, Outcome, State};
+    use crate::state::{Command, Kind, Outcome, State};
 
     fn write(state: &mut State, name: &str, revision: u64, content: &[u8]) -> Result<(), Refusal> {
         let put = PutAcme { name: name.to_owned(), revision, content: content.to_vec() };

@@ -14,9 +14,6 @@ use super::Refusal;
 use super::command::{CommandError, NAME_MAX, within};
 use super::drain_order::STAMPS_MAX;
 
-/// The feature level that introduced [`SetBans`].
-pub const BANS_LEVEL: u32 = 18;
-
 /// Maximum number of bans in force, and of the networks in one entry.
 pub const BANS_MAX: usize = 65_536;
 
@@ -212,6 +209,8 @@ fn parse(networks: &[String]) -> impl Iterator<Item = IpNet> {
 mod tests {
     use std::net::Ipv4Addr;
     use std::ops::Range;
+
+    use cygnet_base::levels::BANS_LEVEL;
 
     use super::*;
     use crate::state::{Command, Kind, Outcome, State};

@@ -1,14 +1,15 @@
-//! The bounded history of all nodes' events. Each node proposes its own ([`crate::events`]) in batches, as soft
+//! The bounded history of all nodes' events. Each node proposes its own ([`cygnet_base::events`]) in batches, as soft
 //! state: a crash loses those not yet sent, and a crash of all nodes those not yet written.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use cygnet_base::events::{Census, Event, Severity};
+use cygnet_base::levels::HISTORY_LEVEL;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::command::{EventBatch, HISTORY_LEVEL};
-use crate::events::{Census, Event, Severity};
+use super::command::EventBatch;
 
 /// How many events the nodes remember together. At some 250 bytes each: 512 KiB of each snapshot; with the longest texts
 /// ([`TEXT_MAX`]) 4 MiB.
@@ -166,8 +167,8 @@ impl Chronicle {
             return;
         }
         let kinds = self.events.iter().map(|remembered| remembered.event.kind.as_str());
-        let victim = if level >= HISTORY_LEVEL { self.census.victim(kinds) } else { 0 };
-        if let Some(evicted) = self.events.remove(victim) {
+        let oldest = if level >= HISTORY_LEVEL { self.census.eviction(kinds) } else { 0 };
+        if let Some(evicted) = self.events.remove(oldest) {
             self.census.remove(&evicted.event.kind);
         }
     }

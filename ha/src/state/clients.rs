@@ -5,16 +5,13 @@ use std::hash::RandomState;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use cygnet_base::limits::CLIENTS_MAX;
 use lru::LruCache;
 use prost::Message;
 
 /// How many clients are remembered over all services in a new cluster. At some 130 bytes in memory and 16 to 30 in a snapshot:
 /// 32 MiB and 4 to 8 MiB.
 const CLIENTS_INITIAL_LIMIT: usize = 262_144;
-
-/// The limit that replaces the initial one once the table is half full and every node supports it. A full table takes
-/// 130 MiB in memory, and 16 to 30 MiB in a snapshot.
-pub const CLIENTS_MAX: usize = 1 << 20;
 
 /// The name table is cleaned when it has grown beyond this and beyond twice what the last cleaning left.
 const NAMES_CLEANUP_THRESHOLD: usize = 1024;

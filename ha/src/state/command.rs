@@ -8,66 +8,28 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
+use cygnet_base::levels::{
+    ACME_LEVEL, ADDRESSES_LEVEL, BANS_LEVEL, DRAIN_ORDER_LEVEL, FEATURE_LEVEL, FILES_LEVEL, LARGE_LEVEL,
+    MACHINES_LEVEL, NAMES_LEVEL,
+};
+use cygnet_base::limits::MEMBER_ADDRESSES_MAX;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use super::acme::PutAcme;
-use super::bans::{BANS_LEVEL, SetBans};
+use super::bans::SetBans;
 use super::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
 use super::chronicle::{BATCH_EVENTS_MAX, TEXT_MAX, WireEvent};
 use super::clients::{ClientExpiry, ClientRecord};
 use super::configuration::CONFIRM_WITHIN_MAX_MS;
-use super::drain_order::{DRAIN_ORDER_LEVEL, DrainChange, SetDrain};
-use super::files::{self, FILES_LEVEL, StoredFile};
+use super::drain_order::{DrainChange, SetDrain};
+use super::files::{self, StoredFile};
 use super::keys::ENCRYPTED_KEY_MAX;
 use super::machines::SetMachine;
-use super::members::{ADDRESSES_MAX, HASH_BYTES, MEMBERS_MAX, Token, WireMember};
+use super::members::{HASH_BYTES, MEMBERS_MAX, Token, WireMember};
 use super::names::{self, SetNames};
 use super::profiles::Profile;
 use super::servers::Admin;
-
-/// The newest kind of command, or of request between nodes, that this version supports. Announced to the peers on
-/// every connection.
-///
-/// 1: configuration, drained servers, sticky clients. 2: members and tokens in the log. 3: a configuration that returns
-/// unless it is confirmed. 4: keys of session tickets. 5: the event history. 6: reads that a quorum confirms.
-/// 7: certificates with their keys. 8: more sticky clients.
-/// 9: several addresses of a member, and other ones than it has joined with ([`ADDRESSES_LEVEL`]).
-/// 10: host names of servers, and their addresses ([`NAMES_LEVEL`]).
-/// 11: machines that are drained in all services ([`MACHINES_LEVEL`]).
-/// 12: fair eviction from the history of events ([`HISTORY_LEVEL`]); more than 128 addresses of a host name ([`LARGE_POOLS_LEVEL`]).
-/// 13: the records of ACME ([`ACME_LEVEL`]).
-/// 14: addresses with `spread` or `routed`.
-/// 15: cluster files that rely on new defaults, on local certificates, or on new keys for databases ([`DEFAULTS_LEVEL`]).
-/// 16: thousands of services, and their certificates ([`LARGE_LEVEL`]).
-/// 17: the keys and values of the cluster file that came with version 0.3.0.
-/// 18: those that came with version 0.4.0.
-/// 19: those that came with version 0.5.0.
-pub const FEATURE_LEVEL: u32 = 19;
-
-/// From this level on a cluster file may have more than 256 services, and the log takes a long text and more records of ACME.
-pub const LARGE_LEVEL: u32 = 16;
-
-/// From this level on a `[[vip]]` needs no `protocol` and no `mode`, and local names get local certificates.
-pub const DEFAULTS_LEVEL: u32 = 15;
-
-/// From this level on the log has the accounts, orders and certificates of ACME.
-pub const ACME_LEVEL: u32 = 13;
-
-/// Events in an entry of this level evict those of the most frequent kind from a full history, instead of the oldest.
-pub const HISTORY_LEVEL: u32 = 12;
-
-/// From this level on the log has a member's current addresses.
-pub const ADDRESSES_LEVEL: u32 = 9;
-
-/// From this level on a server may have a host name, and the log has its addresses.
-pub const NAMES_LEVEL: u32 = 10;
-
-/// From this level on a machine can be drained in all services at once.
-pub const MACHINES_LEVEL: u32 = 11;
-
-/// From this level on a host name may have more than [`names::ADDRESSES_PER_NAME_MAX`] addresses.
-pub const LARGE_POOLS_LEVEL: u32 = 12;
 
 /// The longest cluster configuration below [`LARGE_LEVEL`], bytes.
 pub const SMALL_CONFIG_TEXT_MAX: usize = 1024 * 1024;
@@ -615,7 +577,7 @@ fn check_member(member: &WireMember) -> Result<(), CommandError> {
 }
 
 fn check_addresses(addresses: &[String]) -> Result<(), CommandError> {
-    within("the list of addresses", addresses.len(), ADDRESSES_MAX)?;
+    within("the list of addresses", addresses.len(), MEMBER_ADDRESSES_MAX)?;
     let longest = addresses.iter().map(String::len).max().unwrap_or(0);
     within("the address of a member", longest, NAME_MAX)
 }

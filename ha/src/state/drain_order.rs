@@ -10,9 +10,6 @@ use prost::Message;
 use super::command::{CommandError, NAME_MAX, SetServer, within};
 use super::machines::SetMachine;
 
-/// The feature level that introduced [`SetDrain`].
-pub const DRAIN_ORDER_LEVEL: u32 = 18;
-
 /// The number of servers and machines whose last stamp is kept.
 pub const STAMPS_MAX: usize = 8192;
 
@@ -106,6 +103,8 @@ impl DrainStamps {
 
 #[cfg(test)]
 mod tests {
+    use cygnet_base::levels::DRAIN_ORDER_LEVEL;
+
     use super::*;
     use crate::state::{Admin, Command, DrainedMachine, Kind, State};
 

@@ -5,9 +5,6 @@ use std::collections::BTreeMap;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-/// From this level on a configuration may have files.
-pub const FILES_LEVEL: u32 = 18;
-
 /// The decrypted contents of files, by their digests.
 pub type FileContents = BTreeMap<String, Vec<u8>>;
 
@@ -51,6 +48,8 @@ pub(super) fn size(files: &[StoredFile]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use cygnet_base::levels::FILES_LEVEL;
+
     use super::*;
     use crate::state::command::CONFIG_TEXT_MAX;
     use crate::state::{Command, Kind, PutConfig, ReturnConfig, State};

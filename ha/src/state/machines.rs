@@ -134,8 +134,10 @@ impl Machines {
 
 #[cfg(test)]
 mod tests {
+    use cygnet_base::levels::MACHINES_LEVEL;
+
     use super::*;
-    use crate::state::{Command, Kind, MACHINES_LEVEL, Outcome, Refusal, State};
+    use crate::state::{Command, Kind, Outcome, Refusal, State};
 
     fn wish(comment: &str) -> DrainedMachine {
         let (name, author) = ("db3".to_owned(), "anna".to_owned());

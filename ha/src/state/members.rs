@@ -21,9 +21,6 @@ pub const VOTERS_MAX: usize = 7;
 /// Most tokens that are remembered, used ones included. The oldest used or expired one goes first.
 pub const TOKENS_MAX: usize = 32;
 
-/// Most addresses of one member: one for each link between the nodes.
-pub const ADDRESSES_MAX: usize = 4;
-
 /// Length of a hash (SHA-256), bytes.
 pub const HASH_BYTES: usize = 32;
 
@@ -373,8 +370,10 @@ impl Members {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use cygnet_base::levels::ADDRESSES_LEVEL;
+
     use super::*;
-    use crate::state::{ADDRESSES_LEVEL, Command, Kind, State};
+    use crate::state::{Command, Kind, State};
 
     pub(in crate::state) fn record(id: u64) -> MemberRecord {
         MemberRecord {

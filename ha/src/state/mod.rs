@@ -25,26 +25,30 @@ mod tests;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use cygnet_base::levels::{
+    ACME_LEVEL, ADDRESSES_LEVEL, BANS_LEVEL, DRAIN_ORDER_LEVEL, FEATURE_LEVEL, FILES_LEVEL, HISTORY_LEVEL,
+    LARGE_LEVEL, LARGE_POOLS_LEVEL, MACHINES_LEVEL, NAMES_LEVEL,
+};
+use cygnet_base::limits::CLIENTS_MAX;
 use serde::{Deserialize, Serialize};
 
 pub use acme::{AcmeRecord, AcmeRecords, PutAcme};
-pub use bans::{BANS_LEVEL, BANS_MAX, Ban, BanWrite, Bans, SetBans};
+pub use bans::{BANS_MAX, Ban, BanWrite, Bans, SetBans};
 pub use certificates::{Certificates, EncryptedCertificate};
 pub use chronicle::{Chronicle, Remembered, WireEvent};
-pub use clients::{CLIENTS_MAX, ClientExpiry, ClientRecord, Clients};
+pub use clients::{ClientExpiry, ClientRecord, Clients};
 pub use command::{
-    ACME_LEVEL, ADDRESSES_LEVEL, AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientLimit,
-    Command, CommandError, ConfirmConfig, CreateToken, DEFAULTS_LEVEL, EventBatch, FEATURE_LEVEL,
-    HISTORY_LEVEL, Kind, LARGE_LEVEL, LARGE_POOLS_LEVEL, MACHINES_LEVEL, MemberAddresses, MemberId,
-    NAMES_LEVEL, Origin, PutCertificate, PutConfig, RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
+    AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientLimit, Command, CommandError,
+    ConfirmConfig, CreateToken, EventBatch, Kind, MemberAddresses, MemberId, Origin, PutCertificate,
+    PutConfig, RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
 };
 pub use configuration::{Configuration, Unconfirmed, Version};
-pub use drain_order::{DRAIN_ORDER_LEVEL, DrainChange, DrainStamps, SetDrain};
-pub use files::{FILES_LEVEL, FileContents, Lineage, StoredFile};
+pub use drain_order::{DrainChange, DrainStamps, SetDrain};
+pub use files::{FileContents, Lineage, StoredFile};
 pub use keys::{EncryptedKey, TicketKeyring};
 pub use machines::{DrainedMachine, Machines, SetMachine};
 pub use members::{MemberRecord, Members, Standing, Token, WireMember};
-pub use names::{Names, ResolvedAddress, ResolvedAddresses, SetNames, Slot};
+pub use names::{Names, SetNames};
 pub use profiles::{Profile, Profiles};
 pub use servers::{Admin, Servers};
 pub use snapshot::SnapshotError;

@@ -12,9 +12,6 @@ use prost::Message;
 use super::command::{CommandError, NAME_MAX, within};
 use super::members::{MEMBERS_MAX, MemberRecord, WireMember};
 
-/// From this level on a node proposes its own profile.
-pub const PROFILES_LEVEL: u32 = 18;
-
 /// Most host addresses in a profile.
 pub const HOST_ADDRESSES_MAX: usize = 32;
 
@@ -152,9 +149,11 @@ impl Profiles {
 
 #[cfg(test)]
 mod tests {
+    use cygnet_base::levels::ADDRESSES_LEVEL;
+
     use super::*;
     use crate::state::members::tests::record;
-    use crate::state::{ADDRESSES_LEVEL, Command, Kind, MemberAddresses, MemberId, State};
+    use crate::state::{Command, Kind, MemberAddresses, MemberId, State};
 
     fn describe(id: u64, host: &str) -> Kind {
         let profile = Some(Profile { level: 17, host_addresses: vec![host.to_owned()] });

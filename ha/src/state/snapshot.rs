@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use cygnet_base::levels::{DRAIN_ORDER_LEVEL, LARGE_LEVEL};
 use prost::Message;
 
 use super::acme::{AcmeRecords, WireAcme};
@@ -15,14 +16,14 @@ use super::bans::{Bans, WireBans};
 use super::certificates::{Certificates, WireCertificates};
 use super::chronicle::{Chronicle, WireHistory};
 use super::command::{Dictionary, Origin, WireClientRecord};
-use super::drain_order::{DRAIN_ORDER_LEVEL, DrainStamps};
+use super::drain_order::DrainStamps;
 use super::files::StoredFile;
 use super::keys::{EncryptedKey, TicketKeyring};
 use super::machines::SetMachine;
 use super::members::{Members, Token, WireMember};
 use super::names::{NameResolution, Names};
 use super::profiles::{Profiles, WireProfiles};
-use super::{Admin, Clients, LARGE_LEVEL, RESULTS_KEPT, Refusal, State, Unconfirmed, Version};
+use super::{Admin, Clients, RESULTS_KEPT, Refusal, State, Unconfirmed, Version};
 
 const MAGIC: &[u8; 4] = b"CYGS";
 /// The format that every version reads.

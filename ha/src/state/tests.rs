@@ -2,6 +2,8 @@ mod forms;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use cygnet_base::limits::CLIENTS_MAX;
+use cygnet_base::resolved::{ResolvedAddress, ResolvedAddresses};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;

@@ -44,6 +44,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use cygnet_base::events::{EventLog, Severity};
+use cygnet_base::vip::{Mode, PRIORITY_OWNER, Protocol, VipSettings};
 use cygnet_netlink::guard::Guard;
 use cygnet_netlink::network::kernel::mtu as kernel_mtu;
 use cygnet_netlink::process::scheduling::{self, Urgency};
@@ -53,24 +55,19 @@ use cygnet_netlink::wire::vrrp::{Version, addresses_within};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use super::station::{HandOver, HandOverReply, Kept, Leftover, Moved, SavedMove};
+use cluster::MESSAGE_QUEUE_MAX;
 pub use cluster::{Cluster, SendMessage};
 pub use connections::{Connections, UnlistedConnections};
 pub use new_addresses::find_conflicts;
 
-use cluster::MESSAGE_QUEUE_MAX;
-
-use super::ranking::{Backlogs, LogState, LostServices};
-use super::speaker::vrrp::PRIORITY_OWNER;
+use super::ranking::{Backlogs, LostServices};
 use super::station::Readiness;
-use super::{Assignment, Delivery, Mode, Protocol, VipSettings, VipView};
-use crate::events::{EventLog, Severity};
+use super::{Assignment, Delivery, VipView};
+use crate::spread::LogState;
 
 /// Maximum virtual routers on one node; further ones are refused with an event. VRRP has 255 identifiers on an
 /// interface; the driver looks through a list of this length for each advert.
 pub const VIPS_MAX: usize = 256;
-
-/// Addresses of one virtual router (RFC 9568 section 5.2.5), if the interface takes packets that are long enough.
-pub const ADDRESSES_MAX: usize = 255;
 
 /// This many addresses fit into an advert on every link (IPv6: 20 x 16 bytes).
 const ADDRESSES_ALWAYS_FIT: usize = 20;
@@ -225,7 +222,7 @@ impl VipHandle {
     }
 
     /// Replaces the set of virtual addresses. Elections with unchanged settings continue, and so do those whose
-    /// settings can change at run time ([`super::holder::Holder::can_retune`]).
+    /// settings can change at run time ([`VipSettings::can_change_to`]).
     pub fn configure(&self, vips: Vec<VipSettings>) {
         // Updated at once, so that the next choice of a source address need not wait for the thread.
         self.known.rcu(|known| {

@@ -28,9 +28,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+
 use super::Role;
 use super::holder::Holder;
-use crate::time::Time;
 
 /// How long the members of a group may have different roles, beside [`SPLIT_TIMEOUT_INTERVALS`].
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -40,24 +40,24 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Mode, VipSettings, shown};
 use cygnet_netlink::wire::Message;
 
+use adding::Pending;
 pub use adding::READD_SPACING;
+use election::protocol_settings;
 pub use handover::LINGER_MAX;
+use handover::Linger;
+use retry::Retry;
 pub use retry::{RETRY_FIRST, RETRY_MAX};
+use slot::AddressSlot;
 pub use stray::Stray;
 pub use types::{Action, Ground, Link, Presence};
 
-use adding::Pending;
-use election::protocol_settings;
-use handover::Linger;
-use retry::Retry;
-use slot::AddressSlot;
-
 use super::speaker::{self, Reason, Speaker};
-use super::{Blocker, Mode, Role, VipSettings, shown};
-use crate::events::Severity;
-use crate::time::Time;
+use super::{Blocker, Role};
 
 /// The address is announced when it is taken or was claimed by another, and again after these pauses: a single frame may be
 /// lost, and a switch may still be learning.

@@ -12,13 +12,13 @@ pub mod vrrp;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_netlink::wire::Message;
 
 pub use cluster::Preemption;
 pub use reason::{Rank, Reason};
 
 use super::Role;
-use crate::time::Time;
 
 /// A timer that is less late than this was delayed by the scheduler, not by a freeze. That happens on a busy machine
 /// without real-time scheduling, and may exceed the time that a Backup waits (36 ms at an interval of 10 ms).

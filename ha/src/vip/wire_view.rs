@@ -1,10 +1,10 @@
 //! The watcher's observations of a virtual address, beyond its holder: plain data for status, CLI and tests.
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::{Time, milliseconds};
 use serde::{Deserialize, Serialize};
 
 use super::watch::{RouterView, Tallies};
-use crate::events::Severity;
-use crate::time::{Time, milliseconds};
 
 /// The watcher's view of one virtual address. Times are ages or lengths, so that the view means the same wherever it
 /// is read.

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::events::EventLog;
 use cygnet_config::model::{Acl, AclMatch, Endpoint, Server, Service, Transport};
-use cygnet_ha::events::EventLog;
 use cygnet_traffic::access::Permits;
 use cygnet_traffic::access::acl::AccessList;
 use cygnet_traffic::access::geo::Countries;

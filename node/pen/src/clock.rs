@@ -1,7 +1,8 @@
 //! The time of day for messages and statistics. Durations use the workers' own clock.
 
-pub(super) use cygnet_ha::clock::unix_s as unix;
 use cygnet_netlink::process::daemon::wall_time;
+
+pub(super) use cygnet_base::clock::unix_s as unix;
 
 /// `YYYY-MM-DD HH:MM:SS` in local time.
 pub(super) fn local_time(unix: i64) -> String {

@@ -4,14 +4,13 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_traffic::plan::{ServerPlan, ServicePlan};
 use cygnet_traffic::proxy::{ConnectionInfo, Stage, Workers};
 
 use super::accounts::Account;
-use super::clock;
 use super::observe::TrafficObserver;
-use super::{ClientStats, ConnectionStats, ServerId, ServerStats, Statistics};
+use super::{ClientStats, ConnectionStats, ServerId, ServerStats, Statistics, clock};
 
 /// The statistics at the start, when commands of the command line and of the file run.
 #[derive(Debug)]

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use cygnet_ha::consensus::authority::new_key;
+use cygnet_base::authority::new_key;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::access::{ACCESS_DAYS_MAX, AccessGranted, NewAccess};
 use openssl::base64::encode_block;
 use openssl::error::ErrorStack;
 use openssl::pkcs12::Pkcs12;
@@ -15,8 +17,6 @@ use serde::Serialize;
 use super::exit::{Exit, Outcome};
 use super::output::write_private;
 use super::{Session, password};
-use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::types::access::{ACCESS_DAYS_MAX, AccessGranted, NewAccess};
 
 /// `cygnet access`.
 #[derive(Debug, Args)]

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use cygnet_base::time::milliseconds;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::types::bans::{AddBans, BanListing, BanView, BansChanged, RemoveBans, parse_network};
 use cygnet_daemon::types::connections::{Gap, SilentNode};
-use cygnet_ha::time::milliseconds;
 
 use super::Session;
 use super::client::with_query;

@@ -7,13 +7,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use cygnet_ha::names::listed;
-use cygnet_ha::state::certificates::CERTIFICATE_BYTES_MAX;
-use cygnet_traffic::tls::{Stage, pem};
-
-use super::Session;
-use super::exit::{Exit, Outcome, Stop};
-use super::output::{Cell, Colour, Table};
+use cygnet_base::names::listed;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::types::acme::{AcmeCertificate, RenewCertificate, Renewing};
@@ -21,6 +15,12 @@ use cygnet_daemon::types::certificates::{
     CertificateContent, LocalCertificate, PemText, PutCertificate, RemoveCertificate, StoredCertificate,
     StoredCertificates,
 };
+use cygnet_ha::state::certificates::CERTIFICATE_BYTES_MAX;
+use cygnet_traffic::tls::{Stage, pem};
+
+use super::Session;
+use super::exit::{Exit, Outcome, Stop};
+use super::output::{Cell, Colour, Table};
 
 /// Maximum length of a file, bytes. It is larger than that of a certificate, because a file may have long
 /// comments, which are dropped.

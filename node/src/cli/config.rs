@@ -16,9 +16,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
+use cygnet_base::names::FirstNames;
 use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::{FileKind, Problem, TEXT_BYTES_MAX};
-use cygnet_ha::names::FirstNames;
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::operations::configuration::preflight::unusable_files;
+use cygnet_daemon::operations::configuration::source::{Source, resolve_paths, skipped_files};
+use cygnet_daemon::types::configuration::{
+    ConfigDiff, ConfigEntry, ConfigHistory, ConfigText, ConfigVersion, Confirmation,
+};
 use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::plan::{certificate_warnings, guard_warnings, warnings};
 use serde::Serialize;
@@ -28,13 +35,6 @@ use super::cluster::without_address;
 use super::exit::{Exit, Outcome, Stop};
 use super::output::{Cell, ColumnSpec, Format, Table, moment, or_dash, printable};
 use super::{Session, from_pen, reload};
-use cygnet_daemon::base::age::age;
-use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::operations::configuration::preflight::unusable_files;
-use cygnet_daemon::operations::configuration::source::{Source, resolve_paths, skipped_files};
-use cygnet_daemon::types::configuration::{
-    ConfigDiff, ConfigEntry, ConfigHistory, ConfigText, ConfigVersion, Confirmation,
-};
 
 /// The remedy for files that the user may not read or write.
 pub(super) const AS_ROOT: &str = "run it as root, with `sudo`";

@@ -1,16 +1,15 @@
 //! `cygnet connections remaining`, and its former name `cygnet drain status`.
 
 use clap::{Args, Subcommand};
-use cygnet_ha::vip::LeftView;
-use cygnet_ha::vip::transfer::AtDeadline;
+use cygnet_base::vip::{AtDeadline, LeftView};
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::drain::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
 
 use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, ColumnSpec, Table, or_dash};
-use cygnet_daemon::base::age::age;
-use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::types::drain::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
 
 /// Default number of connections on a terminal: one screen.
 const DEFAULT_LISTED: usize = 20;

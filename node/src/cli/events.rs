@@ -5,7 +5,8 @@ use std::time::Duration;
 use std::{io, thread};
 
 use clap::Args;
-use cygnet_ha::events::Event;
+use cygnet_base::events::Event;
+use cygnet_daemon::types::events::{ClusterEvent, ClusterEvents, EVENTS_PAGE_MAX, Events};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -14,7 +15,6 @@ use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{moment, printable};
 use super::when::{When, now};
-use cygnet_daemon::types::events::{ClusterEvent, ClusterEvents, EVENTS_PAGE_MAX, Events};
 
 /// Polling interval of `--follow`.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);

@@ -7,10 +7,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use clap::ValueEnum;
-use cygnet_ha::events::Severity;
-use serde::Serialize;
-
+use cygnet_base::events::Severity;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode, Reply};
+use serde::Serialize;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

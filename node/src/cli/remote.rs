@@ -5,7 +5,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
-use cygnet_ha::consensus::authority::verify_peer;
+use cygnet_base::authority::verify_peer;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Private};
@@ -14,8 +15,6 @@ use openssl::x509::X509;
 use openssl::x509::store::X509StoreBuilder;
 use tokio::net::TcpStream;
 use tokio_openssl::SslStream;
-
-use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 /// Maximum length of an identity file, bytes. Two certificates and a P-256 key take some 2 KiB.
 const IDENTITY_BYTES_MAX: usize = 64 * 1024;

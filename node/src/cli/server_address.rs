@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_base::names::FirstNames;
 use cygnet_config::shortened;
 use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
 use cygnet_daemon::types::counts::CountsQuery;
 use cygnet_daemon::types::servers::{ServerList, ServerView, SetServer};
-use cygnet_ha::names::FirstNames;
 use serde::Serialize;
 
 use super::client::{Client, with_query};

@@ -4,14 +4,14 @@ use std::path::{PathBuf, absolute};
 use std::time::Duration;
 
 use clap::Args;
-use cygnet_ha::time::milliseconds;
+use cygnet_base::time::milliseconds;
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::upgrade::{Upgrade, Upgraded};
 use serde::de::IgnoredAny;
 
 use super::Session;
 use super::exit::{Exit, Outcome};
-use cygnet_daemon::base::age::age;
-use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::types::upgrade::{Upgrade, Upgraded};
 
 /// `cygnet upgrade`.
 #[derive(Debug, Default, Args)]

@@ -3,8 +3,9 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The current time, ms since 1970.
-pub(super) use cygnet_ha::clock::unix_ms as now;
-use cygnet_ha::time::milliseconds;
+use cygnet_base::time::milliseconds;
+
+pub(super) use cygnet_base::clock::unix_ms as now;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 

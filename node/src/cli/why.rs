@@ -3,18 +3,18 @@
 use std::io;
 
 use clap::Args;
+use cygnet_base::vip::shown;
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::reporting::why::Why;
+use cygnet_daemon::reporting::why::moves::{ReportedEvent, Story};
+use cygnet_daemon::reporting::why::primaries::{Period, ServiceHistory};
 use cygnet_ha::spread::SpreadView;
 use cygnet_ha::vip::ranking::{Comparison, RankedPeer, RankingView};
-use cygnet_ha::vip::shown;
 
 use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, ColumnSpec, Screen, Table, moment, or_dash};
-use cygnet_daemon::base::age::age;
-use cygnet_daemon::reporting::why::Why;
-use cygnet_daemon::reporting::why::moves::{ReportedEvent, Story};
-use cygnet_daemon::reporting::why::primaries::{Period, ServiceHistory};
 
 /// `cygnet why`.
 #[derive(Debug, Args)]

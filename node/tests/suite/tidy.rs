@@ -9,6 +9,8 @@ const SAFETY_COMMENT_REACH: usize = 6;
 
 /// Modules that use neither a clock nor sockets, so that they can be replayed and simulated.
 const PURE: &[&str] = &[
+    "ha/base/src/time.rs",
+    "ha/base/src/vip/",
     "ha/src/connections/",
     "ha/src/consensus/core",
     "ha/src/consensus/countdown.rs",
@@ -16,7 +18,6 @@ const PURE: &[&str] = &[
     "ha/src/consensus/rotation",
     "ha/src/spread/",
     "ha/src/state/",
-    "ha/src/time.rs",
     "ha/src/vip/driver/seen.rs",
     "ha/src/vip/driver/spreading/rules.rs",
     "ha/src/vip/ranking/",
@@ -265,7 +266,7 @@ fn pure_cores_see_neither_clock_nor_socket() {
     let banned = [
         "Instant::now",
         "SystemTime::now",
-        "ha::clock",
+        "base::clock",
         "TcpStream",
         "UdpSocket",
         "std::fs",
@@ -284,9 +285,7 @@ fn pure_cores_see_neither_clock_nor_socket() {
             if line.starts_with("mod tests") || line.contains("#[cfg(test)]") {
                 break;
             }
-            // The simulator has a module of that name too.
-            let uses_clock = path.starts_with("ha/") && code(line).contains("crate::clock");
-            if uses_clock || banned.iter().any(|word| code(line).contains(word)) {
+            if banned.iter().any(|word| code(line).contains(word)) {
                 broken.push(format!("{path}:{}: {}", at + 1, line.trim()));
             }
         }

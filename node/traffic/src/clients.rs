@@ -34,7 +34,7 @@ pub use rates::{Rates, Usage};
 /// one client, in one table of two hundred. 9 MiB when all buckets are in use.
 const INITIAL_CAPACITY: usize = 1 << 18;
 /// Maximum number of clients in a grown table: as many as the nodes replicate.
-pub const CLIENTS_MAX: usize = cygnet_ha::state::CLIENTS_MAX;
+pub const CLIENTS_MAX: usize = cygnet_base::limits::CLIENTS_MAX;
 /// The capacity of the second array. [`CLIENTS_MAX`] clients fill half of it: of a million, one or two are evicted by
 /// chance. 70 MiB when all buckets are in use.
 const GROWN_CAPACITY: usize = 2 * CLIENTS_MAX;

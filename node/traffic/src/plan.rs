@@ -44,20 +44,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Http, PortRange, Server, Service, Transport};
-use cygnet_ha::time::Time;
 use ipnet::IpNet;
-
-use crate::access::Permits;
-use crate::availability::{self, Change, Evidence, Trial};
-use crate::challenges::HttpChallenges;
-use crate::clients::NameId;
-use crate::http::HttpPlan;
-use crate::http::message::cookie;
-use crate::http::rules::{Page, Rules};
-use crate::observer::Observer;
-use crate::outcome::ClientResult;
-use crate::tls::{ClientContext, ClientPolicy, ServerContext};
 
 pub use crate::http::rules::LocalResponse;
 pub use certificate_warnings::{certificate_warnings, served_names};
@@ -85,6 +74,17 @@ pub use state::{
 };
 pub use tls_stamps::TlsStamps;
 pub use warnings::warnings;
+
+use crate::access::Permits;
+use crate::availability::{self, Change, Evidence, Trial};
+use crate::challenges::HttpChallenges;
+use crate::clients::NameId;
+use crate::http::HttpPlan;
+use crate::http::message::cookie;
+use crate::http::rules::{Page, Rules};
+use crate::observer::Observer;
+use crate::outcome::ClientResult;
+use crate::tls::{ClientContext, ClientPolicy, ServerContext};
 
 /// Into how many parts the `sticky` time is divided: a client that connects again and again has its entry
 /// renewed (and replicated) once in `sticky / 16`, not once a connection.

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::types::report::Phase;
 use cygnet_ha::connections::{Connections, Output, Step};
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_netlink::netfilter::conntrack::{Connection, Transport};
 

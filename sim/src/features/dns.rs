@@ -11,25 +11,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::resolved::ResolvedAddresses;
+use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::parse_cluster;
 use cygnet_daemon::features::dns::core::{Action, Agreed, Inputs, POLL_INTERVAL, Tracker};
 use cygnet_daemon::features::dns::pending::{FILE, RECENT};
 use cygnet_daemon::features::dns::{Failure, Found, OwnAddresses};
 use cygnet_daemon::types::report::{NodeReport, Phase};
-use cygnet_ha::state::{Kind, ResolvedAddresses};
-use cygnet_ha::time::Time;
+use cygnet_ha::state::Kind;
 use cygnet_traffic::health::Health;
 
 use crate::budget::OLDER_ADDRESSES;
-use crate::disk;
-use crate::fault_log;
 use crate::feature::{Feature, ProcessId, Processes};
 use crate::host::{Host, Ticket};
 use crate::ledger::{Checked, ensure};
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::world::World;
+use crate::{disk, fault_log};
 
 const NAME: &str = "db.example.org";
 const SETTINGS: &str = "[[service]]\nname = 'named'\nlisten = ['192.0.2.100:5432']\nserver = [{ name = 'db', address = 'db.example.org:5432' }]";

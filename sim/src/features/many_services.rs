@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
+use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::parse_cluster;
 use cygnet_config::size::SMALL_SERVICES_MAX;
@@ -15,7 +16,6 @@ use cygnet_daemon::features::health::core::{Core, OBSERVE_INTERVAL};
 use cygnet_daemon::features::health::peers::Duty;
 use cygnet_daemon::features::health::saved::{Claims, HandOver, Saved};
 use cygnet_daemon::types::health::HealthReport;
-use cygnet_ha::time::Time;
 use cygnet_traffic::availability::{Evidence, Failure};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::health::Now;

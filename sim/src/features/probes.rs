@@ -11,12 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::features::probes::SavedFailure;
 use cygnet_daemon::features::probes::core::Core;
 use cygnet_daemon::features::probes::target::{Outcome, Target, Test};
 use cygnet_daemon::types::probes::{Port, ServedClients, Stage};
 use cygnet_daemon::types::report::{NodeReport, Phase};
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_netlink::netfilter::probes::Sign;
 

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_config::parse_cluster;
 use cygnet_daemon::features::health::ForwardedFlows;
@@ -16,7 +17,6 @@ use cygnet_daemon::features::health::peers::Duty;
 use cygnet_daemon::features::health::port_test::schedule::PortResult;
 use cygnet_daemon::features::health::saved::{Claims, HandOver, Saved};
 use cygnet_daemon::types::health::HealthReport;
-use cygnet_ha::time::Time;
 use cygnet_traffic::availability::{Evidence, Failure, State};
 use cygnet_traffic::balance::{Choice, FlowFacts, on_trial, serving};
 use cygnet_traffic::clients::ClientTable;

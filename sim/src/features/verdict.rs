@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::features::verdict::judge::{CLIENTS, MINUTE, WORSEN_AFTER};
 use cygnet_daemon::features::verdict::service::{Duty, Round, ServiceJudge};
 use cygnet_daemon::types::verdict::Level;
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_traffic::outcome::{ClientResult, FailureCause};
 use cygnet_traffic::plan::Sample;

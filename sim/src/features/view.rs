@@ -8,10 +8,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::shared::view::{CONNECT_TIME, Peer, Presence, RESTART_TIME, UPGRADE_TIME};
 use cygnet_daemon::types::report::{NodeReport, Phase};
 use cygnet_ha::consensus::limits::{PEER_STALE, RECONNECT_MAX, UNACKNOWLEDGED_TIMEOUT};
-use cygnet_ha::time::Time;
 
 use crate::feature::{Feature, Processes};
 use crate::host::Host;

@@ -19,27 +19,29 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::spread::{Ports, SpreadHash, SpreadSettings};
+use cygnet_base::vip::{PeerNode, Protocol, VipSettings};
 use cygnet_daemon::features::cluster::fitness::backlogs;
 use cygnet_daemon::shared::view::{ClusterView, Observation, PeerObservation, ViewTracker};
-use cygnet_ha::spread::{Heartbeat, Layout, Location, Ports, SpreadHash, SpreadSettings};
-use cygnet_ha::time::Time;
+use cygnet_ha::spread::{Heartbeat, Layout, Location};
+use cygnet_ha::vip::Role;
 use cygnet_ha::vip::holder::{self, Link, Presence};
-use cygnet_ha::vip::peers::PeerNode;
 use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::ranking::Backlogs;
 use cygnet_ha::vip::station::{Ground, Input, Listed, Order, Readiness, Router, Station};
-use cygnet_ha::vip::{Protocol, Role, VipSettings};
 use cygnet_netlink::guard::Seal;
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
 
+use network::{Connection, Kernel};
+pub use outage::Outage;
+
 use crate::digest;
 use crate::ledger::{Violation, ensure};
 use crate::random::Random;
 use crate::station::own_address;
-use network::{Connection, Kernel};
-pub use outage::Outage;
 
 /// Selects these runs on the command line.
 pub const NAME: &str = "spread";

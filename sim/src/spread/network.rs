@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_ha::spread::{BUCKETS, Layout, buckets};
-use cygnet_ha::time::Time;
 
 use super::{Flaw, LAST_OPERATION, Outage, World};
 use crate::ledger::{Violation, ensure};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cygnet_ha::spread::SpreadHash;
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
+use cygnet_base::vip::spread::SpreadHash;
 use cygnet_ha::vip::station::{HandOver, Input, Router};
 
 use super::{Event, LAST_OPERATION, Outage, VIP, World};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use cygnet_ha::vip::ranking::{LogState, LostServices};
+use cygnet_ha::spread::LogState;
+use cygnet_ha::vip::ranking::LostServices;
 use cygnet_ha::vip::station::Input;
 
 use super::{Event, World};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cygnet_ha::coverage;
-use cygnet_ha::events::Severity;
+use cygnet_base::coverage;
+use cygnet_base::events::Severity;
 use cygnet_ha::vip::Role;
 use cygnet_sim::disk::Health;
 use cygnet_sim::features::alerts::{self, Alerts, HOST_NAME, Reach};

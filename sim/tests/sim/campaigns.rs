@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
 use cygnet_sim::{Campaign, Mutation, Options, Violation, run, spread};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::vip::Protocol;
+use cygnet_base::vip::Protocol;
 use cygnet_sim::Options;
 use cygnet_sim::disk::Health;
 use cygnet_sim::features::fitness::{Fitness, Flaw, YIELDS_WITHIN};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::state::FEATURE_LEVEL;
+use cygnet_base::levels::FEATURE_LEVEL;
 use cygnet_sim::plan::{Class, Plan};
 use cygnet_sim::world::World;
 use cygnet_sim::{Options, run};

@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use cygnet_base::coverage;
 use cygnet_daemon::shared::view::{Peer, Presence};
-use cygnet_ha::coverage;
 use cygnet_sim::Options;
 use cygnet_sim::disk::Health;
 use cygnet_sim::operation::{Failure, Upgrade};

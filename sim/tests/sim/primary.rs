@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use cygnet_base::coverage;
 use cygnet_daemon::features::health::saved::FILE;
 use cygnet_daemon::shared::view::Presence;
-use cygnet_ha::coverage;
 use cygnet_sim::features::primary::databases::{Change, Db, State};
 use cygnet_sim::features::primary::{self, Primary};
 use cygnet_sim::ledger::ensure;

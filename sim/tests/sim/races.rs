@@ -1,7 +1,7 @@
 //! Seeds that play a rare race. A change of a core can change what a seed plays, so each must reach its coverage mark.
 
-use cygnet_ha::coverage;
-use cygnet_ha::time::Time;
+use cygnet_base::coverage;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::transfer::{TransferMessage, TransferTarget};
 use cygnet_sim::{Options, Violation, run, spread};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
-use cygnet_ha::vip::Protocol;
+use cygnet_base::time::Time;
+use cygnet_base::vip::Protocol;
 use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
 use cygnet_sim::{Mutation, Options, Violation};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::vip::Protocol;
+use cygnet_base::vip::Protocol;
 use cygnet_netlink::wire::Mac;
 use cygnet_sim::Options;
 use cygnet_sim::operation::Upgrade;

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::features::verdict::service::{Duty, Round, ServiceJudge};
 use cygnet_daemon::features::verdict::site_test::{Elsewhere, SiteTest};
 use cygnet_daemon::types::findings::Verdict;
 use cygnet_daemon::types::verdict::Level;
-use cygnet_ha::time::Time;
 use cygnet_traffic::health::site_test::SiteTestResult;
 use cygnet_traffic::plan::Sample;
 

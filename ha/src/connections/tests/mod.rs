@@ -6,10 +6,11 @@ mod world;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+
 use world::{World, connection};
 
 use super::{CONNECTIONS_MAX, Connections, Output};
-use crate::time::Time;
 
 const SOON: Duration = Duration::from_millis(20);
 /// The time for a session to begin, and for the bulk of a list.
@@ -179,25 +180,25 @@ fn frames_in_flight_to_a_silent_peer_are_bounded() {
 #[test]
 fn garbled_frames_do_no_harm() {
     let mut world = pair(14, 2);
-    let mut victim = Connections::new(3);
-    victim.listed(world.now, &[]);
+    let mut oldest = Connections::new(3);
+    oldest.listed(world.now, &[]);
     for number in 0..1000 {
         let now = world.now;
         let machine = &mut world.nodes.get_mut(&1).unwrap().machine;
         (0..20).for_each(|more| _ = machine.begun(now, &connection(number * 20 + more, number as u8)));
-        victim.connected(now, &if number % 50 == 0 { BTreeSet::new() } else { BTreeSet::from([1]) });
+        oldest.connected(now, &if number % 50 == 0 { BTreeSet::new() } else { BTreeSet::from([1]) });
         for (_, mut frame) in machine.poll(now).frames {
             for _ in 0..world.dice.roll(4) {
                 let at = world.dice.roll(frame.len() as u64) as usize;
                 frame[at] = world.dice.roll(256) as u8;
             }
             frame.truncate(frame.len() - world.dice.roll(3) as usize);
-            victim.received(now, 1, &frame);
-            victim.poll(now);
+            oldest.received(now, 1, &frame);
+            oldest.poll(now);
         }
         world.run(Duration::from_millis(5));
     }
-    let told = victim.figures(world.now).told as usize;
+    let told = oldest.figures(world.now).told as usize;
     assert!((1..=CONNECTIONS_MAX).contains(&told), "{told} were understood");
 }
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::conntrack::{Connection, Transport};
 
 use crate::connections::{Connections, Figures, Output, Step};
-use crate::time::Time;
 
 /// Frames on the way, with the time of their arrival.
 type Link = VecDeque<(Time, Vec<u8>)>;

@@ -1,5 +1,6 @@
 //! Membership in the core: whose messages are accepted, who should lead, and the entries that change the members.
 
+use cygnet_base::coverage;
 use prost::Message as _;
 use raft::eraftpb::{
     ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType,
@@ -8,7 +9,6 @@ use raft::{INVALID_ID, ProgressState, StateRole};
 
 use super::{AppliedEntry, Core, CoreError, NotProposed, Output, Rejected, WITNESS_PRIORITY};
 use crate::consensus::store::{Batch, LogStore};
-use crate::coverage;
 use crate::state::{Command, Kind, Outcome};
 
 /// A change of members: Raft's configuration change and the matching command for the state, in one entry.

@@ -164,10 +164,10 @@ fn a_node_whose_disk_was_replaced_catches_up() {
             group.tick();
         }
         group.run_until(SETTLED, |group| group.all_at_version(60)).unwrap();
-        let victim = if leader == 3 { 2 } else { 3 };
-        group.stop(victim);
-        group.disk(victim).wipe();
-        group.start(victim);
+        let oldest = if leader == 3 { 2 } else { 3 };
+        group.stop(oldest);
+        group.disk(oldest).wipe();
+        group.start(oldest);
         group.run_until(SETTLED, |group| group.all_at_version(60)).expect("caught up");
     }
 }

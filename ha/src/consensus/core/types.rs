@@ -1,9 +1,9 @@
 //! The inputs and outputs of the core.
 
+use cygnet_base::limits::LogLimits;
 use raft::eraftpb::Message;
 
 use super::lineage::TERM_STEPS;
-use crate::consensus::limits::LogLimits;
 use crate::consensus::store::StoreError;
 use crate::state::{ApplyError, Origin, Outcome, PutConfig, SnapshotError, State};
 

@@ -2,13 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use cygnet_base::events::{Fault, Severity};
+use cygnet_base::secrets::{CertificateSet, PrivatePem, TicketSet};
 use cygnet_netlink::tls::ssl::TicketKey;
 
-use crate::consensus::certificates::{CertificateSet, PrivatePem};
 use crate::consensus::encryption::SecretCipher;
 use crate::consensus::shared::Shared;
-use crate::consensus::tickets::TicketSet;
-use crate::events::{Fault, Severity};
 use crate::state::{EncryptedKey, State};
 
 const SUBJECT: &str = "cluster";

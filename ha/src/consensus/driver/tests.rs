@@ -23,16 +23,16 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use cygnet_base::events::EventLog;
+use cygnet_base::levels::FEATURE_LEVEL;
+use cygnet_base::limits::LogLimits;
+use cygnet_base::secrets::{CertificateSet, TicketSet};
 use tempfile::TempDir;
 
 use crate::consensus::store::redb::FILE_NAME;
-use crate::consensus::{
-    Applied, Begin, CertificateSet, Handle, LogLimits, Member, ProposeError, Settings, StartError, Status,
-    TicketSet,
-};
-use crate::events::EventLog;
+use crate::consensus::{Applied, Begin, Handle, Member, ProposeError, Settings, StartError, Status};
 use crate::state::command::CONFIG_TEXT_MAX;
-use crate::state::{Admin, ClientRecord, FEATURE_LEVEL, Kind, PutConfig, Refusal, SetServer, State};
+use crate::state::{Admin, ClientRecord, Kind, PutConfig, Refusal, SetServer, State};
 
 /// Whatever is awaited must come within this.
 const TIMEOUT: Duration = Duration::from_secs(60);

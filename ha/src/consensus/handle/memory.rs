@@ -10,7 +10,7 @@ use crate::state::{Chronicle, Remembered};
 impl Handle {
     /// This node's own events, from which the shared history is fed.
     #[cfg(test)]
-    pub(crate) fn events(&self) -> &crate::events::EventLog {
+    pub(crate) fn events(&self) -> &cygnet_base::events::EventLog {
         &self.shared.settings.events
     }
 

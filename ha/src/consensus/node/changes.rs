@@ -1,11 +1,12 @@
 //! Operators' pending changes, and their timeouts.
 
+use cygnet_base::time::Time;
+
 use super::{LogStore, Node, Response};
 use crate::consensus::core::Core;
 use crate::consensus::handle::{Committed, ProposeError};
 use crate::consensus::limits::{NO_QUORUM_WAIT, PENDING_MAX, PROPOSE_TIMEOUT, RESEND_AFTER, TICK};
 use crate::state::Kind;
-use crate::time::Time;
 
 /// One change. It may be sent more than once; the log applies it once.
 pub(super) struct Change<R> {

@@ -1,10 +1,12 @@
 //! Proposes this node's events for the shared history.
 
+use cygnet_base::events::Event;
+use cygnet_base::levels::HISTORY_LEVEL;
+use cygnet_base::time::Time;
+
 use super::{LogStore, Node};
 use crate::consensus::limits::{EVENTS_BURST, EVENTS_EVERY, RESEND_AFTER, TICK, TIME_PER_EVENT};
-use crate::events::Event;
-use crate::state::{EventBatch, HISTORY_LEVEL, Kind, WireEvent};
-use crate::time::Time;
+use crate::state::{EventBatch, Kind, WireEvent};
 
 /// The progress of replicating this node's events.
 pub(super) struct EventReplicator {

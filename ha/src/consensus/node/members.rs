@@ -2,17 +2,18 @@
 
 use std::net::SocketAddr;
 
+use cygnet_base::events::Severity;
+use cygnet_base::limits::CLIENTS_MAX;
+use cygnet_base::time::Time;
+
 use super::{LogStore, Node};
 use crate::consensus::core::{Core, CoreError};
 use crate::consensus::frame::Frame;
 use crate::consensus::limits::MAINTENANCE_INTERVAL;
-use crate::events::Severity;
 use crate::state::members::VOTERS_MAX;
 use crate::state::{
-    AdoptMembers, CLIENTS_MAX, ClientLimit, Kind, MemberAddresses, MemberId, MemberRecord, Members, Standing,
-    WireMember,
+    AdoptMembers, ClientLimit, Kind, MemberAddresses, MemberId, MemberRecord, Members, Standing, WireMember,
 };
-use crate::time::Time;
 
 impl<S: LogStore, R> Node<S, R> {
     /// Runs the periodic work: rolls back an unconfirmed configuration, moves the member list from the files into the

@@ -25,6 +25,8 @@ mod types;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
 use raft::eraftpb::{Message, MessageType};
 
 use self::changes::Change;
@@ -36,6 +38,7 @@ use self::tickets::Tickets;
 pub use self::types::{
     DiscardedConfig, Effects, Input, NodeContext, NodeSettings, Notification, Outgoing, Peer, Response,
 };
+
 use super::core::{Core, CoreError, NotProposed, Output};
 use super::countdown::Countdown;
 use super::frame::Frame;
@@ -44,10 +47,8 @@ use super::limits::{AWAKE_FOR, ELECTION_TIME_MAX, MAINTENANCE_INTERVAL, TICK};
 use super::reads::Reads;
 use super::status::{CoreView, HANDOVER_REASON};
 use super::store::LogStore;
-use crate::events::Severity;
 use crate::state::snapshot::is_too_new;
 use crate::state::{Command, Kind, Members, Origin, Outcome, State, Version};
-use crate::time::Time;
 
 /// Maximum ticks made up for after a pause (a stopped process, a suspended machine). More would look to Raft like a
 /// dead leader.

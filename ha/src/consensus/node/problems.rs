@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+
 use super::{LogStore, Node};
 use crate::consensus::core::{Contradiction, Core};
 use crate::consensus::status;
-use crate::events::Severity;
-use crate::time::Time;
 
 /// Consecutive dropped messages of one node before they are reported.
 const DROPS_TO_REPORT: u64 = 10;

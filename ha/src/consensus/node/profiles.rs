@@ -3,9 +3,11 @@
 //! Each node proposes its own, because the leader may be too old to know profiles. For the same reason it also proposes
 //! those of its older peers.
 
+use cygnet_base::levels::{ADDRESSES_LEVEL, PROFILES_LEVEL};
+
 use super::{LogStore, Node};
-use crate::state::profiles::{HOST_ADDRESSES_MAX, PROFILES_LEVEL};
-use crate::state::{ADDRESSES_LEVEL, Kind, MemberAddresses, Profile, State};
+use crate::state::profiles::HOST_ADDRESSES_MAX;
+use crate::state::{Kind, MemberAddresses, Profile, State};
 
 impl<S: LogStore, R> Node<S, R> {
     pub(super) fn propose_profiles(&mut self) {

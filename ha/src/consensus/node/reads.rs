@@ -1,10 +1,11 @@
 //! Operators' pending linearizable reads: see [`crate::consensus::reads`].
 
+use cygnet_base::time::Time;
+
 use super::changes::RequestDeadline;
 use super::{LogStore, Node};
 use crate::consensus::handle::{Committed, ProposeError};
 use crate::consensus::limits::READS_MAX;
-use crate::time::Time;
 
 /// A pending read. Its reply is the index that this node has applied.
 pub(super) struct Reader<R> {

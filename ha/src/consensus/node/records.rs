@@ -1,11 +1,12 @@
 //! Proposes queued sticky clients to the log.
 
+use cygnet_base::time::Time;
+
 use super::{LogStore, Node};
 use crate::consensus::core::Core;
 use crate::consensus::limits::{RESEND_AFTER, SOFT_EVERY, TICK};
 use crate::consensus::soft::{SoftFigures, SoftQueue};
 use crate::state::{ClientBatch, ClientExpiry, ClientRecord, Kind};
-use crate::time::Time;
 
 /// The queued client records, and the one batch in flight.
 pub(super) struct PendingClients {

@@ -1,12 +1,13 @@
 //! Epoch changes: this node starts one as the only voter, or follows the survivor that did.
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+
 use super::{DiscardedConfig, LogStore, Node, Notification, SUBJECT};
 use crate::consensus::core::{Core, CoreError, Discarded};
 use crate::consensus::handle::{Committed, ProposeError};
 use crate::consensus::store::Epoch;
-use crate::events::Severity;
 use crate::state::Version;
-use crate::time::Time;
 
 impl<S: LogStore, R> Node<S, R> {
     /// Makes this node the only voter.

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+
 use super::{LogStore, Node, Notification, SUBJECT};
 use crate::consensus::core::Core;
 use crate::consensus::limits::{LEADERLESS_REPORT_DELAY, SLOW_REPORT_INTERVAL, SLOW_TURN};
 use crate::consensus::rotation::SETTLED;
 use crate::consensus::status::{CoreView, Unusable};
-use crate::events::Severity;
 use crate::state::{Outcome, State};
-use crate::time::Time;
 
 impl<S: LogStore, R> Node<S, R> {
     pub(super) fn emit_event(&mut self, severity: Severity, what: impl Into<String>, why: impl Into<String>) {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::Event;
+use cygnet_base::levels::FEATURE_LEVEL;
 use raft::eraftpb::{ConfState, Message, MessageType, Snapshot};
 
 use super::*;
@@ -9,8 +11,7 @@ use crate::consensus::core::{Begin, CoreSettings, ReadPoint};
 use crate::consensus::limits::EVENTS_EVERY;
 use crate::consensus::store::Epoch;
 use crate::consensus::store::tests::memory::MemoryStore;
-use crate::events::Event;
-use crate::state::{EventBatch, FEATURE_LEVEL, MemberRecord, PutConfig, Standing, WireEvent};
+use crate::state::{EventBatch, MemberRecord, PutConfig, Standing, WireEvent};
 
 const START: Time = Time(1_000_000_000);
 

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::secrets::TICKET_KEY_LIFE;
+use cygnet_base::time::Time;
+
 use super::{LogStore, Node};
 use crate::consensus::core::Core;
 use crate::consensus::limits::MAINTENANCE_INTERVAL;
-use crate::consensus::rotation::{Rotation, Step, TICKET_KEY_LIFE, Times};
-use crate::events::Severity;
+use crate::consensus::rotation::{Rotation, Step, Times};
 use crate::state::{AnnounceTicketKey, Kind, UseTicketKey};
-use crate::time::Time;
 
 /// The state of the rotation on this node.
 pub(super) struct Tickets {

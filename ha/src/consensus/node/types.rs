@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_base::events::{Event, Severity};
 use raft::eraftpb::Message;
 
 use crate::consensus::core::AppliedEntry;
@@ -14,7 +15,6 @@ use crate::consensus::handle::{Committed, ProposeError};
 use crate::consensus::rotation::{FOLLOWER_DELAY, Times};
 use crate::consensus::soft::SOFT_MAX;
 use crate::consensus::store::Epoch;
-use crate::events::{Event, Severity};
 use crate::state::command::BATCH_RECORDS_MAX;
 use crate::state::{ClientExpiry, ClientRecord, Kind, MemberRecord, Members, Profiles};
 
@@ -32,7 +32,7 @@ pub struct NodeSettings {
     /// The sequence number before that of the first change. It must be random for each process: a number that the log
     /// has seen would return the old result.
     pub first_sequence: u64,
-    /// Identifies this process's events: see [`crate::events::EventLog::life`].
+    /// Identifies this process's events: see [`cygnet_base::events::EventLog::life`].
     pub life: u64,
     /// Maximum queued client records.
     pub records_max: usize,

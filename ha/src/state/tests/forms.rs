@@ -1,6 +1,8 @@
 //! Pins the stored formats and their meaning: see `ha/fixtures/released/README.md`. A change here breaks deployed
 //! nodes.
 
+use cygnet_base::limits::{CLIENTS_MAX, HOST_MAX, MEMBER_ADDRESSES_MAX};
+
 use super::*;
 use crate::state::acme::{ACME_BYTES_MAX, ACME_RECORD_BYTES_MAX, ACME_RECORDS_MAX};
 use crate::state::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
@@ -9,10 +11,8 @@ use crate::state::command::NAME_MAX;
 use crate::state::configuration::CONFIRM_WITHIN_MAX_MS;
 use crate::state::keys::ENCRYPTED_KEY_MAX;
 use crate::state::machines::MACHINES_DRAINED_MAX;
-use crate::state::members::{ADDRESSES_MAX, HASH_BYTES, MEMBERS_MAX, TOKENS_MAX, VOTERS_MAX};
-use crate::state::names::{
-    ADDRESSES_PER_NAME_MAX, BATCH_NAMES_MAX, HOST_MAX, LARGE_POOL_MAX, NAMES_KEPT, NAMES_MAX,
-};
+use crate::state::members::{HASH_BYTES, MEMBERS_MAX, TOKENS_MAX, VOTERS_MAX};
+use crate::state::names::{ADDRESSES_PER_NAME_MAX, BATCH_NAMES_MAX, LARGE_POOL_MAX, NAMES_KEPT, NAMES_MAX};
 use crate::state::servers::DRAINED_MAX;
 
 const ENTRIES: &str = include_str!("../../../fixtures/released/3b59fad/entries.txt");
@@ -270,7 +270,7 @@ fn limits_that_affect_replicated_state_are_stable() {
         ("MEMBERS_MAX", MEMBERS_MAX, 16),
         ("VOTERS_MAX", VOTERS_MAX, 7),
         ("TOKENS_MAX", TOKENS_MAX, 32),
-        ("ADDRESSES_MAX", ADDRESSES_MAX, 4),
+        ("MEMBER_ADDRESSES_MAX", MEMBER_ADDRESSES_MAX, 4),
         ("HASH_BYTES", HASH_BYTES, 32),
         ("ENCRYPTED_KEY_MAX", ENCRYPTED_KEY_MAX, 256),
         ("CERTIFICATES_MAX", CERTIFICATES_MAX, 256),

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cygnet_base::events::{Fault, Severity};
 use cygnet_netlink::network::routes;
 use cygnet_netlink::network::virtual_mac::{self, Made};
 use cygnet_netlink::process::privilege::Privilege;
@@ -17,7 +18,6 @@ use tokio::time::timeout;
 
 use super::kernel;
 use super::run::Driver;
-use crate::events::{Fault, Severity};
 use crate::vip::holder::RETRY_MAX;
 use crate::vip::station::{Input, RouterId};
 

@@ -2,13 +2,13 @@
 
 use std::io;
 
+use cygnet_base::clock::utc;
+use cygnet_base::events::Severity;
 use cygnet_netlink::wire::Message;
 
 use super::port::{Advert, Destinations, Frame, Port};
 use super::run::Driver;
 use super::survey::open;
-use crate::clock::utc;
-use crate::events::Severity;
 use crate::vip::station::{Input, Router, RouterId};
 use crate::vip::watch::WatchEvent;
 

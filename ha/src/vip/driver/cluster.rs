@@ -5,6 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::clock::utc;
+use cygnet_base::events::Fault;
+use cygnet_base::vip::PeerNode;
 use cygnet_netlink::guard::{DeathNotice, NOTICE_LEN, Seal, seal_of};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
@@ -13,10 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::run::Driver;
-use crate::clock::utc;
-use crate::events::Fault;
 use crate::vip::auth::Clock;
-use crate::vip::peers::PeerNode;
 use crate::vip::peers::message::{PeerMessage, PeerStatus};
 use crate::vip::station::Input;
 

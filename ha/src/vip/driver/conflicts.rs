@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use cygnet_base::vip::{Mode, VipSettings};
 use cygnet_netlink::network::kernel::{Link, Snapshot};
 use cygnet_netlink::wire::Mac;
 use cygnet_netlink::wire::probe::ClaimKind;
@@ -13,7 +14,6 @@ use super::route_plan::own_addresses_in;
 use super::run::Driver;
 use crate::vip::station::{Input, Router, RouterId};
 use crate::vip::watch::claim;
-use crate::vip::{Mode, VipSettings};
 
 /// Whether the node has an address of its own on the link whose network includes `address`.
 pub(super) fn has_own_network(address: IpAddr, link: &Link, snapshot: &Snapshot) -> bool {

@@ -5,12 +5,11 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_base::events::{EventLog, Fault, Severity};
+use cygnet_base::time::Time;
 use cygnet_netlink::guard::{CededGuard, DeathNotice, Guard, Resignation};
 use cygnet_netlink::network::kernel::{LOOPBACK, Lifetimes};
 use cygnet_netlink::process::scheduling::Urgency;
-
-use crate::events::{EventLog, Fault, Severity};
-use crate::time::Time;
 
 const NO_GUARD: Fault = Fault::alert(
     "guard",

@@ -8,10 +8,11 @@
 use std::io;
 use std::net::IpAddr;
 
+use cygnet_base::events::Severity;
+use cygnet_base::vip::{Mode, VipSettings};
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_netlink::network::virtual_mac::{self, Before, Made, VirtualMac};
 use cygnet_netlink::process::privilege::Privilege;
-use cygnet_netlink::wire::Mac;
 use futures_util::FutureExt;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
@@ -19,10 +20,9 @@ use tokio::time::timeout;
 use super::addresses::{Done, KERNEL_TIMEOUT, RunningJob};
 use super::kernel_state::{self, Seen};
 use super::run::Driver;
-use crate::events::Severity;
+use crate::vip::Role;
 use crate::vip::holder::Presence;
 use crate::vip::station::{Router, RouterId};
-use crate::vip::{Mode, Role, VipSettings};
 
 /// The link of one virtual router.
 #[derive(Debug, Default)]
@@ -37,18 +37,6 @@ pub(super) struct Home {
 pub(super) struct Removal {
     names: Vec<String>,
     task: JoinHandle<io::Result<usize>>,
-}
-
-impl VipSettings {
-    /// The MAC of the virtual router, if it has one of its own.
-    pub(crate) fn mac(&self) -> Option<Mac> {
-        self.virtual_mac.then(|| virtual_mac::mac_of(self.id, self.is_ipv4()))
-    }
-
-    /// The virtual MAC of one address. It serves one family on one link; other addresses have the MAC of their interface.
-    pub(crate) fn mac_of(&self, address: IpAddr) -> Option<Mac> {
-        self.mac().filter(|_| self.shares_advert_link(address))
-    }
 }
 
 impl Driver {

@@ -5,6 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::vip::VipSettings;
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_netlink::sockets::announce::Announcer;
 use cygnet_netlink::sockets::capture::{Capture, FRAME_MAX};
@@ -14,8 +15,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::conflicts::{own_macs, probed};
 use super::kernel_state::{self, Seen, Sources};
+use crate::vip::Conflict;
 use crate::vip::watch::claim;
-use crate::vip::{Conflict, VipSettings};
 
 /// How long a machine may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
+use cygnet_base::vip::VipSettings;
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_netlink::sockets::announce::Announcer;
 use cygnet_netlink::sockets::capture::Capture;
@@ -13,7 +14,6 @@ use tokio::sync::mpsc;
 
 use super::kernel_state::{self, Seen, Sources};
 use super::port::{Frame, Listener};
-use crate::vip::VipSettings;
 use crate::vip::holder::Link;
 
 #[derive(Default)]

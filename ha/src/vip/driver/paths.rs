@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use cygnet_base::vip::VipSettings;
 use cygnet_netlink::netfilter::steer::Neighbour;
 use cygnet_netlink::netfilter::tunnel::{Member, Tunnel};
 use cygnet_netlink::network::kernel::Snapshot;
@@ -9,7 +10,6 @@ use cygnet_netlink::network::kernel::Snapshot;
 use super::Cluster;
 use super::route_plan::own_addresses_in;
 use crate::spread::TUNNEL_PORT;
-use crate::vip::VipSettings;
 use crate::vip::peers::transfer_message::Hop;
 use crate::vip::station;
 

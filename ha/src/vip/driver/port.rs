@@ -6,6 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::{VipSettings, families};
 use cygnet_netlink::process::privilege::Privilege;
 use cygnet_netlink::sockets::advert::{AdvertSocket, group_of};
 use cygnet_netlink::sockets::announce::Announcer;
@@ -17,10 +19,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::kernel_state::{Own, Seen};
-use crate::time::Time;
 use crate::vip::holder::{Ground, Link};
 use crate::vip::watch::{WatchSettings, Watcher};
-use crate::vip::{VipSettings, families};
 
 /// Sockets that could not be opened, or failed, are opened again after this time.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);

@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::vip::{VipSettings, VirtualRoute};
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_netlink::network::routes::Route;
 
 use super::kernel_state::{self, Seen, Sources};
 use super::route_plan::plan;
-use crate::vip::{VipSettings, VirtualRoute};
 
 /// The routes of the holder, as they are shown and as the kernel gets them.
 #[must_use]

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_base::vip::{Mode, VipSettings};
 use cygnet_netlink::network::kernel::{Link, Snapshot};
 use cygnet_netlink::network::rehearsal::{self, Fault};
 use cygnet_netlink::network::routes;
@@ -18,8 +19,8 @@ use super::conflicts::{has_own_network, uses_neighbour_discovery};
 use super::kernel_state::presence;
 use super::route_plan::{Planned, plan};
 use super::run::Driver;
+use crate::vip::Blocker;
 use crate::vip::station::{Input, RouterId};
-use crate::vip::{Blocker, Mode, VipSettings};
 
 /// The pause after a rehearsal, in multiples of its duration, and its limits. This bounds the cost on a host with a
 /// large routing table, or one whose network changes constantly.

@@ -11,13 +11,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_netlink::guard::Resignation;
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::trailer::Stamp;
 
 use super::port::{Advert, Destinations, EncodedAdvert};
 use super::run::Driver;
-use crate::time::Time;
 use crate::vip::station::RouterId;
 
 /// Minimum interval between two resignations that differ only in their stamp, so that the guard's pipe is not

@@ -7,12 +7,12 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::vip::{VipSettings, VirtualRoute};
 use cygnet_netlink::network::kernel::{Address, Snapshot};
 use cygnet_netlink::network::routes::{MAIN_TABLE, Route, kept};
 use ipnet::IpNet;
 
 use super::kernel_state::is_link_local;
-use crate::vip::{VipSettings, VirtualRoute};
 
 /// The metric of the route to an address's network: so high that any other route to that network wins.
 const NETWORK_METRIC: u32 = 112_199;
@@ -116,10 +116,10 @@ fn in_kernel(route: &VirtualRoute, interface: Option<u32>) -> Route {
 
 #[cfg(test)]
 mod tests {
+    use cygnet_base::vip::Protocol;
     use cygnet_netlink::network::kernel::Link;
 
     use super::*;
-    use crate::vip::Protocol;
 
     /// `eth0` (2) with 192.0.2.1/24, and `eth1` (3) without an address.
     fn node() -> Snapshot {

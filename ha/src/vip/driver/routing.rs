@@ -14,6 +14,9 @@ use std::future::pending;
 use std::io;
 use std::net::IpAddr;
 
+use cygnet_base::events::{Fault, Severity};
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Mode, RouteView};
 use cygnet_netlink::network::routes::{self, Route, diversion, kept};
 use cygnet_netlink::process::privilege::Privilege;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -22,10 +25,8 @@ use tokio::time::timeout;
 use super::addresses::KERNEL_TIMEOUT;
 use super::route_plan::{Planned, confine, plan};
 use super::run::Driver;
-use crate::events::{Fault, Severity};
-use crate::time::Time;
+use crate::vip::Role;
 use crate::vip::station::{Router, RouterId};
-use crate::vip::{Mode, Role, RouteView};
 
 const NOT_COMPARED: Fault = Fault::warning(
     "vip",

@@ -8,6 +8,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_base::clock::utc;
+use cygnet_base::events::EventLog;
+use cygnet_base::time::Time;
+use cygnet_base::vip::VipSettings;
 use cygnet_netlink::network::kernel::{Kernel, Snapshot};
 use cygnet_netlink::network::virtual_mac::Before;
 use cygnet_netlink::process::scheduling::Urgency;
@@ -29,12 +33,9 @@ use super::seen::SeenAddresses;
 use super::spreading::{Heartbeats, Spreading};
 use super::steering::Steering;
 use super::{DriverSettings, End, Outputs, Request, kernel};
-use crate::clock::utc;
-use crate::events::EventLog;
-use crate::time::Time;
+use crate::vip::VipView;
 use crate::vip::auth::Stamps;
 use crate::vip::station::{HandOverReply, Input, Order, RouterId, SavedMove, Sent, Station, WireState};
-use crate::vip::{VipSettings, VipView};
 
 /// Frames that wait for the loop, of all interfaces together: at most 2 MB.
 const FRAMES_WAITING: usize = 1024;

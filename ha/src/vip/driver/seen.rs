@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::time::Time;
+use cygnet_base::time::Time;
 
 /// How long an address that is not on this host is remembered after its last advert: daemons may be stopped for a
 /// night's work.

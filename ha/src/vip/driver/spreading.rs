@@ -13,6 +13,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::milliseconds;
 use cygnet_netlink::netfilter::spread::{Applied, BUCKETS, ROUTED_LINK, Spreader, ensure_routed_link};
 use cygnet_netlink::netfilter::tunnel::{Member, SPREAD, Tunnel, TunnelProbe};
 use cygnet_netlink::network::kernel::{Kernel, LOOPBACK, Snapshot};
@@ -21,14 +23,13 @@ use cygnet_netlink::sockets::flows::Flow;
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 
-use super::run::Driver;
-use crate::events::Severity;
-use crate::spread::{Layout, PacketCounts, SUCCESSOR_HEAR_TIMEOUT, SpreadRole, SpreadView};
-use crate::time::milliseconds;
-use crate::vip::station::{Input, Listed};
 pub(super) use heartbeats::Heartbeats;
 use rules::Tables;
 pub(super) use rules::locate;
+
+use super::run::Driver;
+use crate::spread::{Layout, PacketCounts, SUCCESSOR_HEAR_TIMEOUT, SpreadRole, SpreadView};
+use crate::vip::station::{Input, Listed};
 
 /// How long the rules of a process that has handed over wait for those of its successor.
 const SUCCESSOR_TIMEOUT: Duration = SUCCESSOR_HEAR_TIMEOUT.saturating_mul(2);

@@ -12,27 +12,27 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::events::{Fault, Severity};
+use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::spread::ROUTED_LINK;
 use cygnet_netlink::netfilter::steer::{Neighbour, Steer};
 use cygnet_netlink::netfilter::tunnel::{MOVES, Member, Tunnel, TunnelProbe};
 use cygnet_netlink::network::kernel::{LOOPBACK, Snapshot};
-use cygnet_netlink::sockets::flows;
-use cygnet_netlink::sockets::flows::Flow;
+use cygnet_netlink::sockets::flows::{self, Flow};
 use cygnet_netlink::wire::Mac;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::timeout;
+
+use worker::RuleWorker;
 
 use super::Connections;
 use super::addresses::KERNEL_TIMEOUT;
 use super::paths::{self, Path, arp_source, next_hop};
 use super::routing::KeptRoutes;
 use super::run::Driver;
-use crate::events::{Fault, Severity};
-use crate::time::Time;
 use crate::vip::station::{self, Change, Input, Listed, Router, RouterId, Rules as Desired};
 use crate::vip::transfer::Wanted;
-use worker::RuleWorker;
 
 const NOT_RESTORED: Fault = Fault::warning(
     "vip",

@@ -5,6 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use cygnet_base::events::{EventLog, Fault, Severity};
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Mode, PRIORITY_OWNER, VipSettings};
 use cygnet_netlink::network::kernel::Snapshot;
 use tokio::sync::mpsc;
 
@@ -13,14 +16,10 @@ use super::port::{Destinations, Frame, Port};
 use super::run::Driver;
 use super::spreading::locate;
 use super::{VIPS_MAX, conflicts, kernel_state, supported};
-use crate::events::{EventLog, Fault, Severity};
-use crate::time::Time;
 use crate::vip::holder::Stray;
 use crate::vip::peers::transfer_message::Hop;
-use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 use crate::vip::station::{Ground, Input, Router, RouterId};
 use crate::vip::watch::WatchSettings;
-use crate::vip::{Mode, VipSettings};
 
 const LEFT_OUT: Fault = Fault::alert("vip", "is left out: this node cannot handle it", "correct its [[vip]]");
 const NO_SNAPSHOT: Fault = Fault::alert(

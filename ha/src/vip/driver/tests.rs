@@ -1,10 +1,10 @@
 //! Tests of the check for unsupported settings. The driver at work is tested in `tests/suite/vip.rs`, in network
 //! namespaces.
 
+use cygnet_base::vip::auth::{AuthMode, AuthSettings, Freshness};
 use cygnet_netlink::wire::trailer::Key;
 
 use super::*;
-use crate::vip::auth::{AuthMode, AuthSettings, Freshness};
 
 fn settings() -> VipSettings {
     VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, vec![IpAddr::from([192, 0, 2, 100])])

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use cygnet_base::vip::{Protocol, VipSettings};
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 use proptest::prelude::*;
@@ -9,7 +10,6 @@ use proptest::prelude::*;
 use super::*;
 use crate::vip::holder::{Action, Ground, Link, Presence, RETRY_MAX};
 use crate::vip::speaker::Reason;
-use crate::vip::{Protocol, VipSettings};
 
 const OWN: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 5));
 const PEER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 6));

@@ -4,15 +4,16 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Mode, shown};
 use cygnet_netlink::wire::Message;
 
 use super::retry::Retry;
 use super::slot::AddressSlot;
 use super::{Action, Holder, event};
-use crate::events::Severity;
-use crate::time::Time;
+use crate::vip::Role;
 use crate::vip::speaker::Reason;
-use crate::vip::{Mode, Role, shown};
 
 /// Minimum interval for restoring an address, in case another daemon keeps removing it.
 pub const READD_SPACING: Duration = Duration::from_secs(1);

@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use cygnet_base::vip::{Protocol, VipSettings};
 use cygnet_netlink::wire::vrrp::{Auth, Version, padded};
 
 use crate::vip::speaker::{ProtocolSettings, carp, vrrp};
-use crate::vip::{Protocol, VipSettings};
 
 /// Translates the settings for the protocol. The source address is set later. `salt`: the initial counter of CARP.
 pub(super) fn protocol_settings(settings: &VipSettings, salt: u64) -> ProtocolSettings {

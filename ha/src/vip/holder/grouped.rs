@@ -1,8 +1,9 @@
 //! A holder as a member of a sync group ([`crate::vip::group`]): it needs consent to take over, claims nothing before
 //! all have their addresses, and gives way with the others.
 
+use cygnet_base::time::Time;
+
 use super::{Action, Holder};
-use crate::time::Time;
 use crate::vip::Role;
 use crate::vip::speaker::Reason;
 

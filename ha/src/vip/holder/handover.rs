@@ -8,14 +8,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Mode, PRIORITY_OWNER};
 use cygnet_netlink::wire::Message;
 
 use super::slot::AddressSlot;
 use super::{Action, Holder};
-use crate::time::Time;
-use crate::vip::speaker::vrrp::PRIORITY_OWNER;
+use crate::vip::Role;
 use crate::vip::speaker::{Preemption, Reason};
-use crate::vip::{Mode, Role};
 
 /// How long the old holder silently keeps the address after the new one has announced it, so that requests in flight
 /// can finish. Shorter than the pause before the second announcement ([`super::ANNOUNCE_AGAIN`]), which corrects

@@ -1,9 +1,11 @@
 //! Switches a running holder between taking part in the election and only watching it.
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::Mode;
+
 use super::election::protocol_settings;
 use super::{Action, Holder};
-use crate::time::Time;
-use crate::vip::{Mode, speaker};
+use crate::vip::speaker;
 
 /// The reason for leaving the election.
 const WATCHES: &str = "this node only watches from now on";

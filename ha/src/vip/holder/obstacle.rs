@@ -1,7 +1,8 @@
 //! The reasons that keep a router out of the election.
 
+use cygnet_base::vip::Mode;
+
 use super::{Holder, Link};
-use crate::vip::Mode;
 
 const STARTING: &str = "starting";
 

@@ -5,11 +5,13 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::events::Severity;
+use cygnet_base::vip::Mode;
+
 use super::adding::Pending;
 use super::{Action, Holder, event};
-use crate::events::Severity;
 use crate::vip::speaker::Reason;
-use crate::vip::{Blocker, Mode, Role};
+use crate::vip::{Blocker, Role};
 
 impl Holder {
     /// Handles the result of a rehearsal. A holder tries again to add the addresses that it lacks, unless the rehearsal

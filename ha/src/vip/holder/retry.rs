@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::time::Time;
+use cygnet_base::time::Time;
 
 /// The first delay before a failed change is tried again. It doubles after each failure.
 pub const RETRY_FIRST: Duration = Duration::from_millis(100);

@@ -5,12 +5,12 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::events::Severity;
+use cygnet_base::vip::{Mode, PRIORITY_OWNER};
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Holder, event};
-use crate::events::Severity;
-use crate::vip::speaker::vrrp::PRIORITY_OWNER;
-use crate::vip::{Mode, Role};
+use crate::vip::Role;
 
 /// A virtual address where the kernel has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

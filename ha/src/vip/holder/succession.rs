@@ -6,10 +6,12 @@
 //! ```
 //! For a moment both processes send the same adverts from the same address, so other routers see one router.
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::Mode;
+
 use super::Holder;
-use crate::time::Time;
+use crate::vip::Role;
 use crate::vip::speaker::Action;
-use crate::vip::{Mode, Role};
 
 impl Holder {
     /// Leaves addresses that this holder has not added to the other process of an upgrade, until [`Holder::settle_down`].

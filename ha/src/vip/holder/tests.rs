@@ -4,9 +4,10 @@ mod properties;
 
 use std::net::Ipv4Addr;
 
-use super::*;
-use crate::vip::Protocol;
+use cygnet_base::vip::Protocol;
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
+
+use super::*;
 
 const OWN: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 5));
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 100));
@@ -141,7 +142,7 @@ fn a_shorter_announce_interval_applies_at_once() {
 fn unadvertised_addresses_come_and_go_while_the_others_stay() {
     let (mut holder, now) = active();
     let more = VipSettings { unadvertised: vec![OTHER], ..settings(Mode::Hold) };
-    assert!(holder.can_retune(&more));
+    assert!(holder.settings().can_change_to(&more));
     assert_eq!(holder.retune(now, &more)[1..], [Action::AddAddress(OTHER)]);
     assert_eq!(holder.added(now, OTHER, Ok(true)), [Action::Announce]);
     let Some(Message::Vrrp(advert)) = holder.resignation() else { panic!("no resignation") };
@@ -158,7 +159,7 @@ fn unadvertised_addresses_come_and_go_while_the_others_stay() {
 fn an_added_address_is_advertised_once_the_kernel_has_it() {
     let (mut holder, now) = active();
     let more = VipSettings { addresses: vec![OTHER, VIP], ..settings(Mode::Hold) };
-    assert!(holder.can_retune(&more));
+    assert!(holder.settings().can_change_to(&more));
     assert_eq!(holder.retune(now, &more)[1..], [Action::AddAddress(OTHER)]);
     let actions = holder.added(now, OTHER, Ok(true));
     let [Action::Announce, Action::SendAdvert(Message::Vrrp(advert))] = &actions[..] else {
@@ -665,7 +666,7 @@ fn retune_keeps_the_role_and_accepts_only_runtime_settings() {
         min_ttl: 64,
         ..settings(Mode::Hold)
     };
-    assert!(holder.can_retune(&new));
+    assert!(holder.settings().can_change_to(&new));
     let actions = holder.retune(now, &new);
     let [Action::Event { severity: Severity::Info, what, .. }, Action::SendAdvert(_)] = &actions[..] else {
         panic!("{actions:?}");
@@ -680,15 +681,18 @@ fn retune_keeps_the_role_and_accepts_only_runtime_settings() {
         VipSettings { protocol: Protocol::Vrrp2, ..new.clone() },
         VipSettings { addresses: vec![OTHER], ..new.clone() },
     ] {
-        assert!(!holder.can_retune(&other), "{other:?}");
+        assert!(!holder.settings().can_change_to(&other), "{other:?}");
     }
     let carp =
         VipSettings { password: Some("secret".into()), protocol: Protocol::Carp, ..settings(Mode::Hold) };
     let holder = Holder::new(Time::ZERO, carp.clone(), 7);
-    assert!(holder.can_retune(&VipSettings {
+    assert!(holder.settings().can_change_to(&VipSettings {
         password: Some("other".into()),
         preempt: false,
         ..carp.clone()
     }));
-    assert!(!holder.can_retune(&VipSettings { interval: Duration::from_secs(2), ..carp }), "it is a rank");
+    assert!(
+        !holder.settings().can_change_to(&VipSettings { interval: Duration::from_secs(2), ..carp }),
+        "it is a rank"
+    );
 }

@@ -2,9 +2,8 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::events::Severity;
 use cygnet_netlink::wire::Message;
-
-use crate::events::Severity;
 
 /// An action for the driver. Actions must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]

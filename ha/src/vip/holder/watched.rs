@@ -2,10 +2,12 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_base::vip::shown;
+
 use super::{Action, Holder, event};
-use crate::events::Severity;
-use crate::time::Time;
-use crate::vip::{Role, shown};
+use crate::vip::Role;
 
 impl Holder {
     /// Watch mode: the role is what the kernel shows.

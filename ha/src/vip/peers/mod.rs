@@ -13,16 +13,18 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::PeerNode;
 use cygnet_netlink::guard::Seal;
 use cygnet_netlink::wire::{Mac, Message};
 
-use crate::time::Time;
+use message::PeerStatus;
+
 use crate::vip::Role;
 use crate::vip::holder::Holder;
 use crate::vip::ranking::{Comparison, Contact, RANK_LOW, Ranking};
 use crate::vip::speaker::Reason;
 use crate::vip::speaker::carp::priority_of;
-use message::PeerStatus;
 
 /// Maximum interval between two status messages.
 pub const STATUS_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,15 +42,6 @@ const MISSED_AFTER: Duration = Duration::from_millis(700);
 /// A standby takes nothing from a living node before it has stood by for this long: by then it knows what it can
 /// serve.
 pub const SETTLED_AFTER: Duration = Duration::from_secs(5);
-
-/// Another node of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PeerNode {
-    /// The node ID.
-    pub id: u64,
-    /// The node's name.
-    pub name: String,
-}
 
 /// A peer's last status, and when it arrived.
 #[derive(Clone, Debug)]

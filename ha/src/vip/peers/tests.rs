@@ -1,12 +1,12 @@
 //! Tests of the peers' liveness, and of the choice of a successor.
 
+use cygnet_base::vip::{Protocol, VipSettings};
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 
 use super::message::RouterStatus;
 use super::*;
 use crate::vip::holder::{Ground, Link};
 use crate::vip::ranking::{Faults, Standing, rank};
-use crate::vip::{Protocol, VipSettings};
 
 fn ms(count: u64) -> Time {
     Time(count * 1_000_000)

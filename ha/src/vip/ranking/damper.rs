@@ -13,8 +13,9 @@
 
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+
 use super::Ranking;
-use crate::time::Time;
 
 /// A holder must be worse for this long before it yields, unless [`Damper::is_confirmed`].
 pub const WORSE_FOR: Duration = Duration::from_secs(3);

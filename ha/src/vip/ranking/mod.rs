@@ -127,15 +127,6 @@ pub struct Backlogs {
     pub is_last_resort: bool,
 }
 
-/// This node's part in the replicated log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogState {
-    /// The version of the configuration that this node runs.
-    pub version: u64,
-    /// With a quorum, a higher version of a node without a link may be from a history that a recovery has discarded.
-    pub has_quorum: bool,
-}
-
 /// The services that this node cannot serve, although another node may.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LostServices {

@@ -1,7 +1,7 @@
+use cygnet_base::time::Time;
 use proptest::prelude::*;
 
 use super::*;
-use crate::time::Time;
 
 fn ms(count: u64) -> Time {
     Time(count * 1_000_000)

@@ -58,14 +58,13 @@ use std::cmp::Ordering;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::ADVSKEW_MAX;
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::carp::{AUTHLEN, Advertisement};
 
 use super::{Action, Backup, Rank, Reason, Rules, Speaker, State};
-use crate::time::Time;
 
-/// The largest advskew that is not a bow-out.
-pub const ADVSKEW_MAX: u8 = 254;
 /// advbase and advskew of a bow-out (OpenBSD; every implementation takes it for the end).
 const BOW_OUT: u8 = 255;
 /// A Backup waits for this many of its own advbase, and a foreign interval must stay below that.

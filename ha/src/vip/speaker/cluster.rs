@@ -11,8 +11,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+
 use super::{Action, Backup, Predecessor, Reason, Speaker, State};
-use crate::time::Time;
 use crate::vip::Role;
 
 /// The holders that the state of this node allows it to preempt.

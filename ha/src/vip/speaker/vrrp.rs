@@ -44,15 +44,13 @@ mod retune;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::PRIORITY_OWNER;
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 
 use super::{Action, Backup, Reason, Rules, Speaker, State};
-use crate::time::Time;
 use crate::vip::Role;
-
-/// Priority of the address owner (RFC 9568 section 6.1); it preempts always.
-pub const PRIORITY_OWNER: u8 = 255;
 
 /// Priority in the advert of an Active router that resigns.
 pub const PRIORITY_RESIGNS: u8 = 0;

@@ -3,16 +3,17 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Mode, shown};
 use cygnet_netlink::wire::{Mac, Message};
 
 use super::router::resigns;
 use super::types::RouterId;
 use super::{Node, Router, Station};
-use crate::events::Severity;
-use crate::time::Time;
+use crate::vip::Role;
 use crate::vip::holder::{Action, Holder};
 use crate::vip::watch::{WatchEvent, is_virtual};
-use crate::vip::{Mode, Role, shown};
 
 /// Within this time a claim of the same rival is reported once.
 const RIVAL_REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -232,7 +233,7 @@ impl Router {
     /// until its next advert.
     pub(super) fn would_misdirect_switches(&self, now: Time) -> bool {
         let settings = self.settings();
-        settings.protocol == crate::vip::Protocol::Carp
+        settings.protocol == cygnet_base::vip::Protocol::Carp
             && settings.virtual_mac
             && self.holder.role() != Role::Active
             && self.claims.heard.is_some_and(|(heard, _)| now.since(heard) <= settings.interval)

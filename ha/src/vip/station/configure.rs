@@ -2,17 +2,16 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::{PRIORITY_OWNER, PeerNode, VipSettings};
+
 use super::preferred::GRACE;
 use super::transfer::upgrade::Upgrade;
 use super::types::{Order, Readiness};
 use super::{Router, Station};
-use crate::time::Time;
-use crate::vip::VipSettings;
 use crate::vip::holder::Holder;
-use crate::vip::peers::PeerNode;
 use crate::vip::ranking::LostServices;
 use crate::vip::speaker::Preemption;
-use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 
 /// The reason for ending the election of a removed address.
 const NOT_CONFIGURED: &str = "it is not configured any more";
@@ -23,7 +22,9 @@ impl Station {
     pub(super) fn configure(&mut self, now: Time, wanted: &[VipSettings]) {
         let node = &mut self.node;
         for router in self.routers.iter_mut().filter(|router| !router.leaving) {
-            if let Some(settings) = wanted.iter().find(|wanted| router.holder.can_retune(wanted)) {
+            if let Some(settings) =
+                wanted.iter().find(|wanted| router.holder.settings().can_change_to(wanted))
+            {
                 if std::mem::replace(&mut router.base_priority, settings.priority) != settings.priority {
                     router.holder.allow_preemption();
                 }
@@ -56,7 +57,7 @@ impl Station {
             router.end_transfer(now, why, node);
         }
         for settings in wanted {
-            if self.staying().any(|router| router.holder.can_retune(settings)) {
+            if self.staying().any(|router| router.holder.settings().can_change_to(settings)) {
                 continue;
             }
             // A router that failed to remove an address must not take it from its successor, which sees the mark and

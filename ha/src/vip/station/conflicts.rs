@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::Mode;
 use cygnet_netlink::network::virtual_mac::mac_of;
 use cygnet_netlink::wire::Mac;
 
 use super::types::Order;
 use super::{Node, Router, Station};
-use crate::time::Time;
-use crate::vip::{Conflict, Mode, Role, TakeoverView};
+use crate::vip::{Conflict, Role, TakeoverView};
 
 /// The interval between two probes for an address, and the interval while a machine responds for it.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);

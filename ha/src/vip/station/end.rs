@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+
 use super::handover::{HAND_OVER_TIMEOUT, HandOver};
 use super::types::Order;
 use super::{Router, Station};
-use crate::time::Time;
 use crate::vip::holder::LINGER_MAX;
 use crate::vip::speaker::Preemption;
 use crate::vip::transfer::PREPARE_MAX;

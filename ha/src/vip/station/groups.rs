@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+
 use super::{Router, Station};
-use crate::events::Severity;
-use crate::time::Time;
 use crate::vip::Role;
 use crate::vip::group::{Group, Step};
 use crate::vip::holder::Holder;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::{Time, milliseconds};
 use serde::{Deserialize, Serialize};
 
 use super::types::{Listed, Order};
 use super::{Node, Router, Station};
-use crate::events::Severity;
-use crate::time::{Time, milliseconds};
 use crate::vip::Role;
 use crate::vip::peers::message::PeerMessage;
 use crate::vip::transfer::PREPARE_MAX;

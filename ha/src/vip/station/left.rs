@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::{Time, milliseconds};
+use cygnet_base::vip::{AtDeadline, LeftView};
 use cygnet_netlink::sockets::flows::Flow;
 
 use super::unplanned::move_cause;
 use super::{Node, Router, Station};
-use crate::events::Severity;
-use crate::time::{Time, milliseconds};
-use crate::vip::transfer::{AtDeadline, DrainEvent, Left, TransferTarget};
-use crate::vip::{LeftView, MovedView, SendsOnView};
+use crate::vip::transfer::{DrainEvent, Left, TransferTarget};
+use crate::vip::{MovedView, SendsOnView};
 
 /// The connections of one virtual address that go on here although it has moved.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -36,28 +36,27 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_base::coverage;
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
 use cygnet_netlink::wire::Mac;
-
-pub use handover::{HandOver, HandOverReply, Kept, Moved};
-pub use left::Leftover;
-pub use router::Router;
-pub use transfer::upgrade::SavedMove;
-pub use types::{Change, Ground, Input, Listed, Neighbour, Order, Readiness, RouterId, Rules};
-pub use views::{Sent, WireState};
 
 use end::Ending;
 use handover::HandOvers;
+pub use handover::{HandOver, HandOverReply, Kept, Moved};
+pub use left::Leftover;
 use ranker::Ranker;
+pub use router::Router;
 use spread::Spreads;
 use status::StatusSender;
+pub use transfer::upgrade::SavedMove;
 use transfer::upgrade::Upgrade;
+pub use types::{Change, Ground, Input, Listed, Neighbour, Order, Readiness, RouterId, Rules};
+pub use views::{Sent, WireState};
 
 use super::group::Group;
 use super::peers::Peers;
 use super::peers::message::PeerMessage;
-use crate::coverage;
-use crate::events::Severity;
-use crate::time::Time;
 
 /// Maximum time between two updates, because the peers' status messages expire without any input.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);

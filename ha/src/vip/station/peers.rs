@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
 use cygnet_netlink::guard::Seal;
 
 use super::{Node, Station, ranker};
-use crate::events::Severity;
 use crate::spread::TUNNEL_PORT;
-use crate::time::Time;
 use crate::vip::Role;
 use crate::vip::peers::STATUS_RETRY;
 use crate::vip::peers::message::PeerMessage;

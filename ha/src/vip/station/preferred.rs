@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Mode, PRIORITY_OWNER};
+
 use super::handover::{HAND_OVER_TIMEOUT, HandOver};
 use super::{Router, Station};
-use crate::events::Severity;
-use crate::time::Time;
+use crate::vip::Role;
 use crate::vip::ranking::HAND_OVER;
-use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 use crate::vip::transfer::PREPARE_MAX;
-use crate::vip::{Mode, Role};
 
 /// The nodes of a cluster meet again within this time when one has started, or the network is back: a connection that failed is
 /// tried again after a second at the most.

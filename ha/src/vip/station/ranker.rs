@@ -2,19 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cygnet_base::coverage;
+use cygnet_base::events::Severity;
+use cygnet_base::names::FirstNames;
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Mode, PRIORITY_OWNER, Protocol};
+
 use super::handover::HandOver;
 use super::{Node, Router};
-use crate::coverage;
-use crate::events::Severity;
-use crate::names::FirstNames;
-use crate::time::Time;
 use crate::vip::peers::message::{LOST_MAX, PeerStatus, RouterStatus};
 use crate::vip::ranking::{
     Cause, Comparison, Damper, Faults, HAND_OVER, LostServices, RankedPeer, Ranking, RankingView, Standing,
     rank,
 };
-use crate::vip::speaker::vrrp::PRIORITY_OWNER;
-use crate::vip::{Blocker, Mode, Protocol, Role, Shortfall};
+use crate::vip::{Blocker, Role, Shortfall};
 
 /// The inputs of the ranking that no other part of the station needs.
 #[derive(Default)]

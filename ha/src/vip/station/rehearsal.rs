@@ -3,10 +3,11 @@
 //! A node that cannot set everything up is the last resort. It preempts no holder, and it yields to a peer that serves
 //! as much and lacks less. It still takes an address that has no holder.
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+
 use super::types::RouterId;
 use super::{Node, Router, Station};
-use crate::events::Severity;
-use crate::time::Time;
 use crate::vip::Blocker;
 
 impl Station {

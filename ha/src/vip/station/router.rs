@@ -7,6 +7,11 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Mode, VipSettings};
+use cygnet_netlink::wire::Message;
+
 use super::Node;
 use super::claims::Claims;
 use super::conflicts::Conflicts;
@@ -16,14 +21,11 @@ use super::transfer::Transfers;
 use super::types::{Ground, Input, Order, RouterId};
 use super::unreached::Reception;
 use super::unsent::SendFailures;
-use crate::events::Severity;
-use crate::time::Time;
 use crate::vip::holder::{Action, Holder, Link};
 use crate::vip::peers::message::{PeerMessage, RouterStatus};
 use crate::vip::speaker::vrrp::PRIORITY_RESIGNS;
 use crate::vip::transfer::CONTEST_MAX;
-use crate::vip::{Assignment, Mode, Role, VipSettings};
-use cygnet_netlink::wire::Message;
+use crate::vip::{Assignment, Role};
 
 /// After this time an address is announced or removed without the rules of a move, because the kernel may take seconds
 /// to apply them.

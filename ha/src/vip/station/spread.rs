@@ -8,14 +8,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::{Mode, VipSettings};
+
 use super::types::{Listed, Order};
 use super::{Leftover, Node, Router, Station};
 use crate::spread::report::Report;
 use crate::spread::{Action, Layout, Local, Machine, SpreadView};
-use crate::time::Time;
+use crate::vip::Role;
 use crate::vip::holder::Link;
 use crate::vip::ranking::Cause;
-use crate::vip::{Mode, Role, VipSettings};
 
 /// The interval at which an unchanged layout is ordered again, which restores what another program has removed, and
 /// retries a failed change.

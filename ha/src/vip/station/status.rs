@@ -1,15 +1,17 @@
 //! Sends this node's status to its peers, on every change and periodically.
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::Mode;
+
 use super::ranker::worst_blocker;
 use super::spread::Spreads;
 use super::transfer::upgrade::Upgrade;
 use super::{Node, Router};
 use crate::spread::REPORT_INTERVAL;
-use crate::time::Time;
 use crate::vip::peers::STATUS_INTERVAL;
 use crate::vip::peers::message::{Keeps, LOST_MAX, MACS_MAX, PeerMessage, PeerStatus};
 use crate::vip::ranking::LostServices;
-use crate::vip::{Mode, Role, Shortfall};
+use crate::vip::{Role, Shortfall};
 
 #[derive(Default)]
 pub(super) struct StatusSender {

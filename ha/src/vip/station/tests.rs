@@ -7,12 +7,13 @@ mod upgrade;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::vip::{PeerNode, Protocol, VipSettings};
+
 use super::router::resigns;
 use super::*;
+use crate::vip::Role;
 use crate::vip::holder::{self, Link};
-use crate::vip::peers::PeerNode;
 use crate::vip::peers::message::{PeerMessage, PeerStatus, RouterStatus};
-use crate::vip::{Protocol, Role, VipSettings};
 
 const VIPS: [IpAddr; 2] = [
     IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 100)),

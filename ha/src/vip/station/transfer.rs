@@ -7,6 +7,8 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::DrainPolicy;
 use cygnet_netlink::netfilter::steer::FLOWS_MAX;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
@@ -14,13 +16,12 @@ use cygnet_netlink::wire::Mac;
 use super::types::{Change, Listed, Neighbour, Order, Rules};
 use super::unplanned::Resets;
 use super::{Node, Router};
-use crate::time::Time;
 use crate::vip::peers::STATUS_MAX_AGE;
 use crate::vip::peers::message::{PeerMessage, PeerStatus, Transfer};
 use crate::vip::peers::transfer_message::Hop;
 use crate::vip::transfer::{
-    DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, SourceAction, TargetAction, TransferMessage,
-    TransferSource, TransferTarget, Wanted,
+    FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, SourceAction, TargetAction, TransferMessage, TransferSource,
+    TransferTarget, Wanted,
 };
 use crate::vip::{Role, Shortfall};
 

@@ -6,23 +6,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::vip::{PeerNode, VipSettings};
 use cygnet_netlink::guard::Seal;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::{Mac, Message};
 
 use super::handover::{HandOver, HandOverReply};
 use super::transfer::upgrade::SavedMove;
-use crate::events::Severity;
 use crate::spread::report::Report;
-use crate::spread::{Heartbeat, Layout, Location};
+use crate::spread::{Heartbeat, Layout, Location, LogState};
 use crate::vip::holder::{self, Presence, Stray};
-use crate::vip::peers::PeerNode;
 use crate::vip::peers::message::PeerMessage;
 use crate::vip::peers::transfer_message::Hop;
-use crate::vip::ranking::{Backlogs, LogState, LostServices};
+use crate::vip::ranking::{Backlogs, LostServices};
 use crate::vip::transfer::Wanted;
 use crate::vip::watch::WatchEvent;
-use crate::vip::{Assignment, Blocker, VipSettings};
+use crate::vip::{Assignment, Blocker};
 
 /// Identifies a virtual router within this process. A later router of the same name gets a new ID.
 pub type RouterId = u64;

@@ -5,12 +5,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_base::vip::Mode;
+
 use super::transfer::{AGAIN, Part};
 use super::{Node, Router};
-use crate::events::Severity;
-use crate::time::Time;
+use crate::vip::Role;
 use crate::vip::transfer::{CONTEST_MAX, TransferTarget, WITHHOLD_MAX, withholds};
-use crate::vip::{Mode, Role};
 
 /// The suppression of resets for the addresses of one virtual router.
 #[derive(Default)]

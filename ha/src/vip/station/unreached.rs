@@ -9,14 +9,16 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_base::vip::Mode;
+
 use super::types::Order;
 use super::{Node, Router, Station};
-use crate::events::Severity;
-use crate::time::Time;
 use crate::vip::holder::Action;
 use crate::vip::peers::OtherHolder;
 use crate::vip::speaker::Reason;
-use crate::vip::{Mode, PeerTerms, Role};
+use crate::vip::{PeerTerms, Role};
 
 /// A node counts as unreachable if it gets no packet for this long after another node took the address as well.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);

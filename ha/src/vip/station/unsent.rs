@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+
 use super::Station;
 use super::types::{Order, RouterId};
-use crate::events::Severity;
-use crate::time::Time;
 use crate::vip::Role;
 
 /// After this many failures in a row the router gives way to a peer, which has missed as many adverts and is about to

@@ -2,13 +2,15 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use cygnet_base::time::{Time, milliseconds};
+use cygnet_base::vip::{Mode, Protocol, VipSettings};
+
 use super::{Router, Station};
-use crate::time::{Time, milliseconds};
 use crate::vip::holder::Holder;
 use crate::vip::ranking::RankingView;
 use crate::vip::speaker::carp::advskew_of;
 use crate::vip::watch::Watcher;
-use crate::vip::{Mode, MovedView, PeerTerms, Protocol, Role, TakeoverView, VipSettings, VipView, WireView};
+use crate::vip::{MovedView, PeerTerms, Role, TakeoverView, VipView, WireView};
 
 /// The state of a virtual router according to the received adverts.
 #[derive(Clone, Debug, Default)]

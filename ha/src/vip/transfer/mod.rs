@@ -41,7 +41,6 @@ pub use target::{TargetAction, TransferTarget};
 use std::time::Duration;
 
 use cygnet_netlink::sockets::flows::Flow;
-use serde::{Deserialize, Serialize};
 
 /// New connections go to the new holder for this long before the second list is made. Handshakes in progress are
 /// complete by then.
@@ -107,29 +106,6 @@ pub enum TransferMessage {
     Confirm(u64),
     /// The new holder refuses, for this reason.
     Refuse(String),
-}
-
-/// The action for connections that remain on the old holder at their deadline.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum AtDeadline {
-    /// Close them with a reset.
-    #[default]
-    Close,
-    /// Keep them, and report that once.
-    Keep,
-}
-
-/// How long connections may go on through the old holder.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DrainPolicy {
-    /// After the move; `None`: for ever.
-    pub deadline: Option<Duration>,
-    /// The action at the deadline.
-    pub at_deadline: AtDeadline,
-    /// The address stays on the loopback interface only for TCP connections, and not for late UDP responses. While it is
-    /// there, local programs take it as their source address, and lose their connections when it goes.
-    pub for_connections_only: bool,
 }
 
 /// The treatment of new connections at the old holder.

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::{AtDeadline, DrainPolicy};
 use cygnet_netlink::sockets::flows::Flow;
 
 use super::saved::{Outcome, SavedSource};
 use super::{
-    AtDeadline, DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, POLL_INTERVAL, PREPARE_MAX,
-    PREPARE_RETRY, SETTLE, STRAGGLERS, TAKE_MAX, TransferMessage, Wanted,
+    FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, POLL_INTERVAL, PREPARE_MAX, PREPARE_RETRY, SETTLE,
+    STRAGGLERS, TAKE_MAX, TransferMessage, Wanted,
 };
-use crate::time::Time;
 
 /// An action for the old holder's driver.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::time::Time;
+
 use super::saved::SavedTarget;
 use super::{POLL_INTERVAL, TAKE_MAX, TransferMessage, Wanted};
-use crate::time::Time;
 
 /// One before new connections go to the new holder, and one after.
 const LISTS: usize = 2;

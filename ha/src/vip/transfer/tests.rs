@@ -6,10 +6,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::{AtDeadline, DrainPolicy};
 use proptest::prelude::*;
 
 use super::*;
-use crate::time::Time;
 
 fn flow(port: u16) -> Flow {
     let at = |last, port| SocketAddr::from(([192, 0, 2, last], port));

@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::families;
+
 use super::event::WatchEvent;
 use super::router::Router;
 use super::{WatchSettings, Watcher};
-use crate::time::Time;
-use crate::vip::families;
 
 /// The IPv6 state of the routers with both families. An unchanged router keeps its state.
 pub(super) fn ipv6_routers(

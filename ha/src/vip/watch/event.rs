@@ -4,12 +4,12 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::vip::{Protocol, shown};
 use cygnet_netlink::wire::Mac;
 
 use super::Reason;
 use super::reason::describe_offset;
-use crate::events::Severity;
-use crate::vip::{Protocol, shown};
 
 /// Why the address passed directly from one holder to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::time::Time;
+use cygnet_base::time::Time;
 
 /// Minimum interval before the same anomaly of the same source is reported again. It doubles after each report.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(30);

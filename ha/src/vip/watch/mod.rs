@@ -27,29 +27,30 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::auth::AuthSettings;
+use cygnet_base::vip::{Protocol, VipSettings, families};
 use cygnet_netlink::wire::filter::is_neighbour_packet;
 use cygnet_netlink::wire::{Error, HOP_LIMIT, Mac, Message, carp, ip, parse_advertisement};
 
 pub use event::{Anomaly, Change, WatchEvent};
+use limit::{Bucket, Limiter};
 pub use limit::{REPORT_INTERVAL, REPORT_INTERVAL_MAX};
+use list::Difference;
 pub(crate) use neighbour::claim;
 pub use neighbour::{CLAIMANTS_MAX, Claimant, is_virtual};
+use proof::Clocks;
 pub use proof::SIGNED_SENDERS_MAX;
 pub use reason::{Counters, Reason};
 pub use rhythm::Rhythm;
+use router::Router;
 pub use router::{FLAPPING_CHANGES, FLAPPING_WINDOW, Holder, RouterView, SENDERS_KEPT};
+use segment::Segment;
 pub use segment::{UNKNOWN_ADDRESSES_MAX, UNKNOWN_SENDERS_MAX, UnknownSender};
 pub use sender::COUNTERS_KEPT;
 pub use tally::{Tallies, Tally};
 
-use crate::time::Time;
-use crate::vip::auth::{AuthSettings, Clock};
-use crate::vip::{Protocol, VipSettings, families};
-use limit::{Bucket, Limiter};
-use list::Difference;
-use proof::Clocks;
-use router::Router;
-use segment::Segment;
+use crate::vip::auth::Clock;
 
 /// Nodes whose clocks are known, at most: a cluster has fewer, each with a source for either family.
 pub const CLOCKS_KEPT: usize = 64;

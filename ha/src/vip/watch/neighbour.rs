@@ -12,9 +12,8 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::time::Time;
 use cygnet_netlink::wire::{Error, Mac, arp, ip, ndp};
-
-use crate::time::Time;
 
 /// Maximum MACs remembered for one virtual router; the least recently seen is evicted.
 pub const CLAIMANTS_MAX: usize = 8;

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::vip::auth::{AuthSettings, Freshness};
 use cygnet_netlink::wire::trailer::{LENGTH, Stamp, Trailer};
 
 use super::{Anomaly, Reason};
-use crate::vip::auth::{AuthSettings, Freshness};
 
 /// Maximum senders whose stamps are remembered for one virtual router. Only senders with a valid key count; the least
 /// recently seen is evicted.

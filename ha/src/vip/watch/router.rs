@@ -14,6 +14,9 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::Protocol;
+use cygnet_base::vip::auth::AuthMode;
 use cygnet_netlink::wire::vrrp::{self, Auth};
 use cygnet_netlink::wire::{Mac, Message, ip};
 
@@ -24,9 +27,6 @@ use super::rhythm::Rhythm;
 use super::sender::{Claim, Sender};
 use super::tally::Tallies;
 use super::{Counters, Reason, WatchSettings, list};
-use crate::time::Time;
-use crate::vip::Protocol;
-use crate::vip::auth::AuthMode;
 
 /// Maximum senders remembered for one virtual router. The least recently seen is evicted, but never the holder.
 pub const SENDERS_KEPT: usize = 16;

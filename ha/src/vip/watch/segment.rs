@@ -2,11 +2,10 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::Protocol;
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::vrrp::Version;
-
-use crate::time::Time;
-use crate::vip::Protocol;
 
 /// Maximum remembered senders of unknown virtual routers; the least recently seen is evicted.
 pub const UNKNOWN_SENDERS_MAX: usize = 128;

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_netlink::wire::vrrp::{ChecksumForm, Version};
 use cygnet_netlink::wire::{Mac, Message};
 
 use super::{Reason, is_virtual};
-use crate::time::Time;
 
 /// How many different CARP counters of a sender are remembered, 8 bytes each. ucarp counts one up a second, so
 /// this is about a minute; an older packet is still refused when it comes from another MAC.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use cygnet_base::time::Time;
+
 use super::WatchEvent;
-use crate::time::Time;
 
 /// The count and the last occurrence of one kind of event.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -255,7 +255,7 @@ fn our_own_address_as_source_changes_nothing_and_is_an_alert() {
     watcher.receive(0, A, &vrrp3(150));
     let heard = watcher.receive(10, OWN, &vrrp3(255));
     assert_eq!(heard.discarded, Some(Reason::OwnSource));
-    assert_eq!(heard.events[0].severity(), crate::events::Severity::Alert);
+    assert_eq!(heard.events[0].severity(), cygnet_base::events::Severity::Alert);
     assert_eq!(watcher.holder(), Some(ip(A)));
 }
 

@@ -5,9 +5,9 @@ use std::io::{BufRead, Write};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_base::events::{EventLog, Severity};
+use cygnet_base::vip::{Mode, Protocol, VipSettings};
 use cygnet_ha::vip::driver::{Connections, DriverSettings, VipHandle};
-use cygnet_ha::vip::{Mode, Protocol, VipSettings};
 use cygnet_netlink::guard::Guard;
 
 use super::lab::{VIP, VIP_LINK_LOCAL, VIP_SIX, VIP_TWO};

@@ -7,9 +7,8 @@ mod tests;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::names::FirstNames;
-use cygnet_ha::vip::transfer::AtDeadline;
-use cygnet_ha::vip::{Mode, VipSettings, shown};
+use cygnet_base::names::FirstNames;
+use cygnet_base::vip::{AtDeadline, Mode, VipSettings, shown};
 use cygnet_netlink::network::routes::MAIN_TABLE;
 use ipnet::IpNet;
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use cygnet_ha::names::FirstNames;
+use cygnet_base::names::FirstNames;
 
 use crate::model::{Authority, ClusterConfig, Endpoint, Server, Service, Vip};
 

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cygnet_ha::vip::auth::{AuthMode, Freshness};
+use cygnet_base::vip::auth::{AuthMode, Freshness};
 
 use crate::keys::{
     ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, PAGE, POLICY, ROUTE, RULE, SERVER,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use cygnet_ha::state::{ResolvedAddress, ResolvedAddresses};
+use cygnet_base::resolved::{ResolvedAddress, ResolvedAddresses};
 
 use crate::model::{Algorithm, ClusterConfig, Endpoint, HostName, Server, Service};
 use crate::parse::cluster::{SERVERS_MAX, WEIGHT_MAX};

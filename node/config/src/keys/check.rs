@@ -3,7 +3,7 @@
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
-use cygnet_ha::state::DEFAULTS_LEVEL;
+use cygnet_base::levels::DEFAULTS_LEVEL;
 use toml::Value;
 use toml::de::DeValue;
 

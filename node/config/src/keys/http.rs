@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::state::DEFAULTS_LEVEL;
+use cygnet_base::levels::DEFAULTS_LEVEL;
 use toml::Value;
 use toml::de::DeValue;
 
@@ -17,9 +17,11 @@ use crate::model::{
 use crate::parse::tls::LIST_BYTES_MAX;
 use crate::text::problem::Fault;
 use crate::text::section::{shortened, wrong_type};
-use crate::values::http_values::{self as http, LOGGED_HEADERS_MAX, list};
-use crate::values::{boolean, duration, duration_or_never, integer, request_rate, text_of};
-use crate::values::{host_values, template};
+use crate::values::http_values::{LOGGED_HEADERS_MAX, list};
+use crate::values::{
+    boolean, duration, duration_or_never, host_values, http_values as http, integer, request_rate, template,
+    text_of,
+};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3600);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::thread;
 
-use cygnet_ha::consensus::LogLimits;
-use cygnet_ha::spread::DEFAULT_WEIGHT;
+use cygnet_base::limits::LogLimits;
+use cygnet_base::vip::spread::DEFAULT_WEIGHT;
 use toml::de::DeValue;
 
 use super::show::Show;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::state::DEFAULTS_LEVEL;
+use cygnet_base::levels::DEFAULTS_LEVEL;
 use toml::Value;
 use toml::de::DeValue;
 

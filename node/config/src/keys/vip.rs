@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cygnet_ha::spread::SpreadHash;
-use cygnet_ha::state::DEFAULTS_LEVEL;
-use cygnet_ha::vip::auth::AuthMode;
-use cygnet_ha::vip::transfer::{AtDeadline, DrainPolicy};
-use cygnet_ha::vip::{DEFAULT_ANNOUNCE_INTERVAL, DEFAULT_INTERVAL, MIN_TTL, Mode, Protocol, VirtualRoute};
+use cygnet_base::levels::DEFAULTS_LEVEL;
+use cygnet_base::vip::auth::AuthMode;
+use cygnet_base::vip::spread::SpreadHash;
+use cygnet_base::vip::{
+    AtDeadline, DEFAULT_ANNOUNCE_INTERVAL, DEFAULT_INTERVAL, DrainPolicy, MIN_TTL, Mode, Protocol,
+    VirtualRoute,
+};
 use cygnet_netlink::wire::vrrp::ChecksumForm;
 use toml::Value;
 use toml::de::DeValue;

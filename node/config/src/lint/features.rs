@@ -2,8 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use cygnet_ha::events::ConditionKind;
-use cygnet_ha::vip::families;
+use cygnet_base::events::ConditionKind;
+use cygnet_base::vip::families;
 use toml::de::{DeTable, DeValue};
 
 use crate::keys::{Words, acme_certificate};

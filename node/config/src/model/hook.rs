@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::events::{ConditionKind, Event, Severity};
+use cygnet_base::events::{ConditionKind, Event, Severity};
 
 use super::{SecretSource, TlsConnect, Vip};
 

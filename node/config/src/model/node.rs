@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use cygnet_ha::consensus::LogLimits;
+use cygnet_base::limits::LogLimits;
 use ipnet::IpNet;
 
 /// The node file: one TOML file for each node, never replicated.

@@ -5,10 +5,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cygnet_ha::spread::SpreadHash;
-use cygnet_ha::vip::auth::{AuthMode, Freshness};
-use cygnet_ha::vip::transfer::DrainPolicy;
-use cygnet_ha::vip::{Mode, Protocol, VirtualRoute};
+use cygnet_base::vip::auth::{AuthMode, Freshness};
+use cygnet_base::vip::spread::SpreadHash;
+use cygnet_base::vip::{DrainPolicy, Mode, Protocol, VirtualRoute};
 use cygnet_netlink::wire::trailer::Key;
 use cygnet_netlink::wire::vrrp::ChecksumForm;
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cygnet_ha::vip::auth::{AuthMode, AuthSettings, Freshness, KEYS_MAX, WINDOW_S};
+use cygnet_base::vip::auth::{AuthMode, AuthSettings, Freshness, KEYS_MAX, WINDOW_S};
 use cygnet_netlink::wire::trailer::{KEY_BYTES_MAX, KEY_BYTES_MIN, Key, KeyError};
 use toml::de::DeValue;
 

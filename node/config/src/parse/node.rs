@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use cygnet_ha::consensus::LogLimits;
-use cygnet_ha::state::members::ADDRESSES_MAX;
+use cygnet_base::limits::{LogLimits, MEMBER_ADDRESSES_MAX};
 use ipnet::IpNet;
 use toml::Spanned;
 use toml::de::DeValue;
@@ -282,8 +281,8 @@ fn addresses(value: &DeValue<'_>) -> Result<(SocketAddr, Vec<SocketAddr>), Fault
         }
         all.push(address);
     }
-    if all.len() > ADDRESSES_MAX {
-        let what = format!("{} entries, and {ADDRESSES_MAX} is the limit", all.len());
+    if all.len() > MEMBER_ADDRESSES_MAX {
+        let what = format!("{} entries, and {MEMBER_ADDRESSES_MAX} is the limit", all.len());
         return Err(Fault::new(what, "write one address for each link between the nodes"));
     }
     let (first, more) = all.split_first().ok_or_else(|| {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-pub use cygnet_ha::vip::DEFAULT_INTERVAL;
-pub use cygnet_ha::vip::driver::ADDRESSES_MAX;
-use cygnet_ha::vip::{Mode, Protocol, families};
+use cygnet_base::vip::{Mode, Protocol, families};
 use ipnet::IpNet;
+
+pub use cygnet_base::vip::{ADDRESSES_MAX, DEFAULT_INTERVAL};
 
 use super::auth::auth;
 use super::defaults::Defaults;

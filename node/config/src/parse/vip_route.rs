@@ -1,6 +1,6 @@
 //! Parses and validates the `routes` of a `[[vip]]`.
 
-use cygnet_ha::vip::VirtualRoute;
+use cygnet_base::vip::VirtualRoute;
 use ipnet::IpNet;
 
 use crate::keys::{self, VIP_ROUTE};

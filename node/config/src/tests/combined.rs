@@ -1,4 +1,4 @@
-use cygnet_ha::vip::Mode;
+use cygnet_base::vip::Mode;
 
 use super::*;
 use crate::change::diff::diff;

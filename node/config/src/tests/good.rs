@@ -1,8 +1,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cygnet_ha::consensus::LogLimits;
-use cygnet_ha::vip::{Mode, Protocol};
+use cygnet_base::limits::LogLimits;
+use cygnet_base::vip::{Mode, Protocol};
 
 use super::*;
 use crate::model::{

@@ -1,4 +1,4 @@
-use cygnet_ha::events::{CLEARED, CLIENT_REFUSED, ConditionKind, Event, Severity};
+use cygnet_base::events::{CLEARED, CLIENT_REFUSED, ConditionKind, Event, Severity};
 
 use super::*;
 use crate::change::diff::diff;

@@ -1,4 +1,4 @@
-use cygnet_ha::vip::auth::WINDOW_S;
+use cygnet_base::vip::auth::WINDOW_S;
 use cygnet_netlink::wire::trailer::{KEY_BYTES_MAX, KEY_BYTES_MIN};
 use humantime::format_duration;
 
@@ -232,7 +232,7 @@ fn the_manual_states_the_limits_of_the_code() {
         ("`vip.NAME.track_interfaces`", format!("at most {} interface", node::TRACKED_MAX)),
         ("`vip.peers`", format!("1 to {} addresses", vip::PEERS_MAX)),
         ("`vip.password`", format!("at most {PASSWORD_BYTES_MAX} bytes")),
-        ("`[[vip.auth.keys]]`", format!("1 to {} keys", cygnet_ha::vip::auth::KEYS_MAX)),
+        ("`[[vip.auth.keys]]`", format!("1 to {} keys", cygnet_base::vip::auth::KEYS_MAX)),
         ("`vip.auth.keys.key`", format!("{KEY_BYTES_MIN} to {KEY_BYTES_MAX} bytes")),
         ("`vip.auth.time_window`", format!("{} to {}", seconds(WINDOW_S.start()), seconds(WINDOW_S.end()))),
         ("`[[service]]`", format!("at most {SERVICES_MAX} ")),

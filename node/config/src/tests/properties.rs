@@ -2,10 +2,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cygnet_ha::vip::VirtualRoute;
-use cygnet_ha::vip::auth::{AuthMode, Freshness};
-use cygnet_ha::vip::transfer::{AtDeadline, DrainPolicy};
-use cygnet_ha::vip::{Mode, Protocol};
+use cygnet_base::vip::auth::{AuthMode, Freshness};
+use cygnet_base::vip::{AtDeadline, DrainPolicy, Mode, Protocol, VirtualRoute};
 use cygnet_netlink::wire::trailer::Key;
 use cygnet_netlink::wire::vrrp::ChecksumForm;
 use proptest::prelude::*;
@@ -74,7 +72,7 @@ prop_compose! {
             min_ttl: if more == 2 { 254 } else { 1 },
             sync_group: None,
             virtual_mac: hold && centis % 2 == 0,
-            spread: (hold && centis % 4 == 1).then_some(cygnet_ha::spread::SpreadHash::SourcePort),
+            spread: (hold && centis % 4 == 1).then_some(cygnet_base::vip::spread::SpreadHash::SourcePort),
             routed: hold && centis % 6 == 1,
             probes: centis % 5 != 0,
             check,

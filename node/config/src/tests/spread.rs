@@ -1,4 +1,4 @@
-use cygnet_ha::spread::SpreadHash;
+use cygnet_base::vip::spread::SpreadHash;
 
 use super::*;
 

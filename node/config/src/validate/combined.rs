@@ -3,10 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use cygnet_ha::vip::speaker::carp::ADVSKEW_MAX;
-use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
-use cygnet_ha::vip::transfer::DrainPolicy;
-use cygnet_ha::vip::{Protocol, VipSettings, shown};
+use cygnet_base::vip::{ADVSKEW_MAX, DrainPolicy, PRIORITY_OWNER, Protocol, VipSettings, shown};
 use ipnet::IpNet;
 
 use super::forward::is_released_early;

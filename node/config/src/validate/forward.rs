@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use cygnet_ha::vip::Mode;
+use cygnet_base::vip::Mode;
 
 use crate::edit::print::to_toml;
 use crate::model::{

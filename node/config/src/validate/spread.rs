@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use cygnet_ha::spread::{Ports, SPREAD_VIPS_MAX, SpreadHash, SpreadSettings};
-use cygnet_ha::vip::Mode;
-use cygnet_ha::vip::peers::PeerNode;
+use cygnet_base::vip::spread::{Ports, SPREAD_VIPS_MAX, SpreadHash, SpreadSettings};
+use cygnet_base::vip::{Mode, PeerNode};
 use cygnet_netlink::netfilter::conntrack;
 
 use crate::CLUSTER_FILE;

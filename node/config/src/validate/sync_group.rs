@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_ha::vip::Mode;
-use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
+use cygnet_base::vip::{Mode, PRIORITY_OWNER};
 
 use super::combined::{NODE_FILE, is_witness, priority};
 use crate::model::{ClusterConfig, NodeConfig, Vip};

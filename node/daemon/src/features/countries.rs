@@ -1,6 +1,6 @@
 //! The country database of the access lists: reloads its file, and reports problems with it.
 
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_base::events::{EventLog, Severity};
 use cygnet_traffic::access::geo::Countries;
 
 /// Reads the country database if its file has changed, and reports the result.

@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use cygnet_base::events::{Fault, Severity};
 use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, DataPath};
-use cygnet_ha::events::{Fault, Severity};
 use cygnet_netlink::netfilter::forward::RulesetChanges;
 use cygnet_netlink::netfilter::transparent::ResponseRules;
 use cygnet_netlink::network::kernel::{Changes, Kernel};

@@ -7,9 +7,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_base::events::Fault;
+use cygnet_base::vip::Mode;
 use cygnet_config::model::{ClusterConfig, Vip};
-use cygnet_ha::events::Fault;
-use cygnet_ha::vip::{Mode, Role, VipView};
+use cygnet_ha::vip::{Role, VipView};
 use cygnet_netlink::sockets::stream::Origin;
 use cygnet_traffic::health::probe::syn_probe;
 use futures_util::future::join_all;

@@ -20,14 +20,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
+use cygnet_base::events::{EventLog, Severity};
 use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::{FileKind, certain_kind, parse_node, text_of};
-use cygnet_ha::events::{EventLog, Severity};
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::timeout;
+
+pub use args::{RunArgs, Stage};
+use layout::Layout;
+use node::Node;
+use standalone::{Directory, Relay};
 
 use crate::base::api;
 use crate::base::exit::Exit;
@@ -43,11 +48,6 @@ use crate::shared::lifecycle::End;
 use crate::shared::network::NetworkState;
 use crate::shared::running::Running;
 use crate::types::report::Phase;
-use layout::Layout;
-use node::Node;
-use standalone::{Directory, Relay};
-
-pub use args::{RunArgs, Stage};
 
 /// Threads for everything that is not traffic: API, health checks, watching the kernel. They are
 /// idle most of the time.

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
+use cygnet_base::events::EventLog;
+use cygnet_base::levels::FEATURE_LEVEL;
 use cygnet_config::model::{Member, NodeConfig, Source};
 use cygnet_config::virtual_source;
 use cygnet_ha::consensus;
-use cygnet_ha::events::EventLog;
-use cygnet_ha::state::{Bans, FEATURE_LEVEL};
+use cygnet_ha::state::Bans;
 use cygnet_ha::vip::driver::{Connections, DriverSettings, SendMessage, VipHandle};
 use cygnet_netlink::guard::Guard;
 use cygnet_traffic::clients::ClientTable;

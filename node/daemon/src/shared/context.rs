@@ -8,11 +8,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use cygnet_base::events::EventLog;
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::NodeConfig;
 use cygnet_ha::consensus;
-use cygnet_ha::events::EventLog;
 use cygnet_ha::spread::SpreadRole;
-use cygnet_ha::time::{Time, milliseconds};
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::clients::ClientTable;

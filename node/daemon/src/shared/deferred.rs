@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::{Fault, Severity};
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::{Fault, Severity};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::task::block_in_place;

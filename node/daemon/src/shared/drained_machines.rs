@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 
+use cygnet_base::clock::unix_ms;
 use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, Server, Service};
-use cygnet_ha::clock::unix_ms;
 use cygnet_ha::state::{DrainedMachine, Machines};
 
 use crate::shared::running::Running;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_ha::consensus;
-use cygnet_ha::time::Time;
 
 use crate::shared::view::{ClusterView, Observation, ViewTracker};
 use crate::types::report::{NodeReport, Phase};

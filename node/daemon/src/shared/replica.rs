@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Weak};
 
-use cygnet_ha::consensus::{Applied, CertificateSet, TicketSet};
+use cygnet_base::secrets::{CertificateSet, TicketSet};
+use cygnet_ha::consensus::Applied;
 use cygnet_ha::state::{
     Admin, Bans, ClientExpiry, ClientRecord, Configuration, DrainChange, DrainStamps, Machines, Names,
     Servers, State,

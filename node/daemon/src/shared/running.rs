@@ -6,19 +6,19 @@ mod listen_problem;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::VipSettings;
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig, Service};
 use cygnet_config::size::Size;
 use cygnet_config::{PROBLEMS_MAX, Problem, vip_settings};
-use cygnet_ha::time::Time;
-use cygnet_ha::vip::VipSettings;
 use cygnet_traffic::plan::{Fault, ListenAt, Plan, SourceAddress};
+
+pub(crate) use listen_problem::ListenProblem;
 
 use crate::base::secrets::keys;
 use crate::shared::network::address_check::AddressCheck;
 use crate::shared::parsed;
 use crate::shared::replica::Replicated;
-
-pub(crate) use listen_problem::ListenProblem;
 
 /// A worker whose loop has not run for this many checks, a second each, hangs. It normally runs ten times a
 /// second, and even a busy machine does not delay it for three seconds.

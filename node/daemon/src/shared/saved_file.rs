@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cygnet_ha::coverage;
-use cygnet_ha::time::Time;
+use cygnet_base::coverage;
+use cygnet_base::time::Time;
 
 /// The delay before a failed write is repeated.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -16,6 +16,8 @@ use std::thread::JoinHandle;
 use axum::Router;
 use axum::extract::State;
 use axum::routing::{MethodRouter, get, post};
+use cygnet_base::authority::Authority;
+use cygnet_base::events::{Event, EventLog, Severity};
 use cygnet_config::model::NodeConfig;
 use cygnet_config::parse_node;
 use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
@@ -38,9 +40,8 @@ use cygnet_daemon::types::certificates::{
 };
 use cygnet_daemon::types::clients::{CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery};
 use cygnet_daemon::types::cluster::{MemberChange, MemberChanged, NewToken, TokenCreated};
-use cygnet_daemon::types::configuration::ConfigText;
 use cygnet_daemon::types::configuration::{
-    Applied, ApplyConfig, ConfigEntry, ConfigVersion, Confirmation, PeerCheck, Trial,
+    Applied, ApplyConfig, ConfigEntry, ConfigText, ConfigVersion, Confirmation, PeerCheck, Trial,
 };
 use cygnet_daemon::types::connections::{
     Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Selection, SilentNode,
@@ -56,8 +57,6 @@ use cygnet_daemon::types::responses::RecentResponses;
 use cygnet_daemon::types::servers::{ServerView, SetServer};
 use cygnet_daemon::types::switchover::{SwitchOver, SwitchedOver};
 use cygnet_daemon::types::upgrade::{Program, Upgrade, Upgraded};
-use cygnet_ha::consensus::authority::Authority;
-use cygnet_ha::events::{Event, EventLog, Severity};
 use cygnet_ha::vip::Role;
 use cygnet_ha::vip::driver::{Kept, Moved};
 use cygnet_traffic::proxy::OpenConnection;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::vip::spread::SpreadHash;
+use cygnet_base::vip::{Mode, Protocol};
 use cygnet_daemon::base::api::types::Admin;
 use cygnet_daemon::types::drill::{DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
 use cygnet_daemon::types::facts::{ConfigFacts, Facts, MemberFacts, QuorumFacts, ServiceFacts, SoftFacts};
@@ -10,8 +12,8 @@ use cygnet_daemon::types::report::NodeReport;
 use cygnet_daemon::types::responses::ResponseCount;
 use cygnet_daemon::types::servers::ServerView;
 use cygnet_daemon::types::verdict::Evidence;
-use cygnet_ha::spread::{NodeShare, SpreadHash, SpreadRole, SpreadView};
-use cygnet_ha::vip::{Mode, MovedView, Protocol, Role, VipView, WireView};
+use cygnet_ha::spread::{NodeShare, SpreadRole, SpreadView};
+use cygnet_ha::vip::{MovedView, Role, VipView, WireView};
 use cygnet_traffic::plan::Distribution;
 use cygnet_traffic::proxy::{OpenConnection, ServiceTimings};
 

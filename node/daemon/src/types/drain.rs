@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
+use cygnet_base::vip::LeftView;
 use cygnet_ha::spread::{SpreadRole, SpreadView};
 use cygnet_ha::vip::driver::{Kept, Moved};
-use cygnet_ha::vip::{LeftView, Role, VipView};
+use cygnet_ha::vip::{Role, VipView};
 use serde::{Deserialize, Serialize};
 
 use crate::base::api::types::Admin;

@@ -1,6 +1,6 @@
 //! The JSON types of the routes about events.
 
-use cygnet_ha::events::Event;
+use cygnet_base::events::Event;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of events in a response.

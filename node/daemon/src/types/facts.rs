@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use cygnet_base::events::{Event, OpenFault};
+use cygnet_base::names::FirstNames;
 use cygnet_ha::consensus::{Confirmation, Contradiction, TicketStatus, Unusable};
-use cygnet_ha::events::{Event, OpenFault};
-use cygnet_ha::names::FirstNames;
 use cygnet_ha::vip::{Role, Shortfall, VipView};
 use cygnet_traffic::tls::Stage;
 use serde::{Deserialize, Serialize};

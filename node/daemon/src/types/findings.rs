@@ -3,11 +3,12 @@
 //! To add a condition, give it a [`ConditionKind`], put its cause into the `Facts`, and add it to the
 //! `Findings`.
 
-use cygnet_config::model::Page;
-use cygnet_ha::events::ConditionKind;
-use cygnet_ha::names::FirstNames;
-use serde::{Deserialize, Serialize};
 use std::fmt;
+
+use cygnet_base::events::ConditionKind;
+use cygnet_base::names::FirstNames;
+use cygnet_config::model::Page;
+use serde::{Deserialize, Serialize};
 
 /// A problem that exists now. Its kind and subject identify it over time, and between the nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_ha::events::Event;
+use cygnet_base::events::Event;
 use serde::{Deserialize, Serialize};
 
 /// The progress of a node's hooks, as part of its report.

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cygnet_ha::events::Event;
-use cygnet_ha::vip::{Role, RouteView, TakeoverView, VipView};
+use cygnet_base::events::Event;
+use cygnet_base::vip::RouteView;
+use cygnet_ha::vip::{Role, TakeoverView, VipView};
 use serde::{Deserialize, Serialize};
 
 use crate::types::acme::AcmeReport;

@@ -5,13 +5,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use cygnet_ha::names::FirstNames;
-use cygnet_ha::time::milliseconds;
-
-use super::super::Session;
-use super::super::exit::{Exit, Outcome, Stop};
-use super::super::output::printable;
-use super::{describe_pending_confirmation, lint_notes, print_difference, shared_files, stale, supervision};
+use cygnet_base::names::FirstNames;
+use cygnet_base::time::milliseconds;
 use cygnet_config::model::ClusterConfig;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
@@ -23,6 +18,11 @@ use cygnet_daemon::types::configuration::{
     Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion,
     ConfirmConfig, NodeApplied, RollBack, RolledBack, SUPERVISION_MARGIN,
 };
+
+use super::super::Session;
+use super::super::exit::{Exit, Outcome, Stop};
+use super::super::output::printable;
+use super::{describe_pending_confirmation, lint_notes, print_difference, shared_files, stale, supervision};
 
 /// Default of `--wait`. A node applies a version within milliseconds, and a starting node within
 /// some seconds.

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use cygnet_base::names::FirstNames;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::types::configuration::{ConfigText, ConfigVersion};
-use cygnet_ha::names::FirstNames;
 use cygnet_traffic::plan::{ExplainedPolicy, Explanation, Query, explain};
 
 use crate::cli::Session;

@@ -1,11 +1,11 @@
 //! Detects files that lack the changes of another user or machine, and would undo them.
 
+use cygnet_base::names::FirstNames;
 use cygnet_config::diff::{Change, ChangeKind, diff};
 use cygnet_config::parse_cluster;
-use cygnet_ha::names::FirstNames;
+use cygnet_daemon::types::configuration::{ConfigDiff, ConfigVersion};
 
 use crate::cli::Session;
-use cygnet_daemon::types::configuration::{ConfigDiff, ConfigVersion};
 
 /// A warning if `difference` undoes a part of what others have applied since the caller's last version.
 pub(super) fn warning(file: &str, difference: &ConfigDiff, session: &Session<'_>) -> Option<String> {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cygnet_base::names::FirstNames;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::configuration::{Supervise, Supervision, SupervisionState};
-use cygnet_ha::names::FirstNames;
 
 use super::super::Session;
 use super::super::exit::Stop;

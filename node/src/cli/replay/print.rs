@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_base::vip::shown;
 use cygnet_config::model::Vip;
 use cygnet_config::protocol_word;
-use cygnet_ha::events::Severity;
-use cygnet_ha::time::Time;
-use cygnet_ha::vip::shown;
 use cygnet_ha::vip::watch::{Counters, RouterView};
 use serde::Serialize;
 

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::events::Severity;
-use cygnet_ha::time::Time;
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::watch::{Anomaly, Reason, WatchEvent, WatchSettings, Watcher};
 use cygnet_netlink::wire::filter::{FrameKind, classify};
 use cygnet_netlink::wire::pcap;

@@ -1,9 +1,9 @@
 //! Commands that change something are recorded, whatever their outcome.
 
-use cygnet_ha::events::{Event, Severity};
+use cygnet_base::events::{Event, Severity};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 use super::{Served, run};
-use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 /// The recorded events of these commands.
 fn written(commands: &[&[&str]]) -> Vec<Event> {

@@ -1,8 +1,8 @@
-use cygnet_ha::events::{Event, Severity};
-
-use super::{Served, run};
+use cygnet_base::events::{Event, Severity};
 use cygnet_daemon::base::exit::Exit;
 use cygnet_daemon::types::hooks::{HookEvent, HookView};
+
+use super::{Served, run};
 
 #[test]
 fn hook_list_shows_pending_events_and_the_reason() {

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use cygnet_ha::events::{Event, Severity};
-use cygnet_ha::vip::transfer::AtDeadline;
-use cygnet_ha::vip::{AnomalyView, ClaimantView, LeftView, Role, SendsOnView};
-use serde_json::Value;
-
-use super::{Ran, Served, Terminal, run, run_on};
+use cygnet_base::events::{Event, Severity};
+use cygnet_base::vip::{AtDeadline, LeftView};
 use cygnet_daemon::base::exit::Exit;
 use cygnet_daemon::types::drain::{Drain, LeftConnection};
 use cygnet_daemon::types::drill::DrillVerdict;
 use cygnet_daemon::types::report::{NodeReport, Unable};
+use cygnet_ha::vip::{AnomalyView, ClaimantView, Role, SendsOnView};
+use serde_json::Value;
+
+use super::{Ran, Served, Terminal, run, run_on};
 
 fn anomaly(name: &str, count: u64) -> AnomalyView {
     let what = format!("the last {name}");

@@ -5,16 +5,16 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
+use cygnet_base::authority::{Authority, Who, new_key};
+use cygnet_daemon::base::api::roles::{Principal as Whom, Roles};
+use cygnet_daemon::base::api::serve_remote;
 use cygnet_daemon::types::configuration::PeerCheck;
-use cygnet_ha::consensus::authority::{Authority, Who, new_key};
 use cygnet_ha::consensus::credentials::Credentials;
 use openssl::pkey::PKey;
 use openssl::ssl::{SslConnector, SslMethod, SslVerifyMode};
 
 use super::fake::router;
 use super::{Exit, Ran, Served, run};
-use cygnet_daemon::base::api::roles::{Principal as Whom, Roles};
-use cygnet_daemon::base::api::serve_remote;
 
 /// The credentials of a node that accepts clients of this authority.
 fn credentials(authority: &Authority) -> Credentials {

@@ -1,16 +1,16 @@
 use std::time::{Duration, Instant};
 
-use cygnet_ha::consensus::{OwnKeys, TicketKeyAge, TicketStatus};
-use cygnet_ha::events::Event;
-use serde_json::Value;
-
-use super::{Closed, Served, Terminal, run, run_into, run_on};
+use cygnet_base::events::Event;
 use cygnet_daemon::base::api::types::Admin;
 use cygnet_daemon::base::exit::Exit;
 use cygnet_daemon::types::events::ClusterEvent;
 use cygnet_daemon::types::facts::{ServiceFacts, Trouble};
 use cygnet_daemon::types::health::{CheckState, CheckView, Elsewhere};
 use cygnet_daemon::types::servers::{ServerView, Silence};
+use cygnet_ha::consensus::{OwnKeys, TicketKeyAge, TicketStatus};
+use serde_json::Value;
+
+use super::{Closed, Served, Terminal, run, run_into, run_on};
 
 /// Removes the common indentation of a text.
 fn trimmed(text: &str) -> String {

@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use cygnet_base::events::{Event, Severity};
+use cygnet_base::names::FirstNames;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::Admin;
 use cygnet_daemon::reporting::status::{Incident, Status};
@@ -13,8 +15,6 @@ use cygnet_daemon::types::findings::{Reason, Verdict};
 use cygnet_daemon::types::responses::ResponseCount;
 use cygnet_daemon::types::servers::ServerView;
 use cygnet_daemon::types::stats::{Figures, Graph, Selection};
-use cygnet_ha::events::{Event, Severity};
-use cygnet_ha::names::FirstNames;
 
 use super::pane::{Kind, Pane};
 use super::source::Overview;

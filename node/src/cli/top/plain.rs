@@ -3,10 +3,10 @@
 use std::io;
 use std::time::Instant;
 
+use cygnet_base::events::Event;
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::connections::{By, Connections};
 use cygnet_daemon::types::responses::ResponseCount;
-use cygnet_ha::events::Event;
 
 use super::{TopArgs, source};
 use crate::cli::connections::{empty_message, fetch, silent, table};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::Event;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::connections::{By, Connections};
@@ -10,7 +11,6 @@ use cygnet_daemon::types::events::Events;
 use cygnet_daemon::types::responses::{RecentResponses, ResponseCount};
 use cygnet_daemon::types::servers::{ServerList, ServerView};
 use cygnet_daemon::types::stats::{Selection, Stats};
-use cygnet_ha::events::Event;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use cygnet_base::events::{Event, Severity};
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::connections::{By, Connections, Row, Sort};
 use cygnet_daemon::types::facts::{Facts, ServiceFacts};
 use cygnet_daemon::types::servers::{ServerView, Silence};
 use cygnet_daemon::types::stats::{Figures, Graph, ServerStats, ServiceStats, Stats};
-use cygnet_ha::events::{Event, Severity};
 use proptest::prelude::*;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;

@@ -1,10 +1,10 @@
 //! Draws the state of `cygnet top`. Pure.
 
+use cygnet_base::time::milliseconds;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::facts::MemberFacts;
 use cygnet_daemon::types::findings::Verdict;
-use cygnet_ha::time::milliseconds;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout as Areas, Margin, Rect};
 use ratatui::style::{Color, Style};

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use clap::Args;
-use cygnet_ha::events::{Event, Severity};
+use cygnet_base::events::{Event, Severity};
+use cygnet_daemon::reporting::status::Vips;
+use cygnet_daemon::types::events::{EVENTS_PAGE_MAX, Events};
 use cygnet_ha::vip::{Role, VipView};
 use serde::Serialize;
 
@@ -14,8 +16,6 @@ use crate::cli::client::with_query;
 use crate::cli::exit::{Exit, Outcome, Stop};
 use crate::cli::output::{Colour, Screen, moment, printable};
 use crate::cli::when::now;
-use cygnet_daemon::reporting::status::Vips;
-use cygnet_daemon::types::events::{EVENTS_PAGE_MAX, Events};
 
 /// Polling interval. The node updates its views as often.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

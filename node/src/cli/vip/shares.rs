@@ -2,7 +2,8 @@
 
 use std::io;
 
-use cygnet_ha::spread::{NodeShare, SpreadHash, SpreadRole, SpreadView};
+use cygnet_base::vip::spread::SpreadHash;
+use cygnet_ha::spread::{NodeShare, SpreadRole, SpreadView};
 use cygnet_ha::vip::VipView;
 
 use crate::cli::output::{Cell, Colour, ColumnSpec, Screen, Table, or_dash};

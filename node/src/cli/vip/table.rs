@@ -2,13 +2,14 @@
 
 use std::io;
 
+use cygnet_base::events::Severity;
+use cygnet_base::vip::{Mode, RouteView, shown};
 use cygnet_config::protocol_word;
-use cygnet_ha::events::Severity;
-use cygnet_ha::vip::{AnomalyView, Mode, Role, RouteView, VipView, shown};
+use cygnet_daemon::base::age::age;
+use cygnet_ha::vip::{AnomalyView, Role, VipView};
 
 use crate::cli::drain::deadline;
 use crate::cli::output::{Cell, Colour, ColumnSpec, Screen, Table, all_or_dash, or_dash, rivals};
-use cygnet_daemon::base::age::age;
 
 pub(in crate::cli) fn table(vips: &[VipView]) -> Table {
     // While there are no rivals, only `-o wide` shows the column.

@@ -1,6 +1,6 @@
 //! The reference of the keys and of the conditions. Those of the commands and the metrics are tested beside their source.
 
-use cygnet_ha::events::{ConditionKind, Severity};
+use cygnet_base::events::{ConditionKind, Severity};
 
 use super::generated::assert_current;
 use crate::tidy::root;

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 /// [`Time::ZERO`] as a stamp. The computed start of a blacklisting may lie before time zero.
 const STAMP_ZERO: u64 = 1 << 62;

@@ -4,8 +4,8 @@
 //! All nodes compute the same table from the same servers. When a server leaves, only its own buckets are
 //! reassigned, so few clients change their server.
 
+use cygnet_base::time::Time;
 use cygnet_config::model::Algorithm;
-use cygnet_ha::time::Time;
 
 use super::binding::Binding;
 use crate::hash::{hash_of_bucket, score};

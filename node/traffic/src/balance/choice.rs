@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::Algorithm;
-use cygnet_ha::time::Time;
 
 use super::attempt::{Client, NoServer, Pick, Tried};
 use super::binding::Binding;

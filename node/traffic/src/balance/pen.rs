@@ -8,8 +8,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{Endpoint, PenRules};
-use cygnet_ha::time::Time;
 
 use super::attempt::{Client, Pick};
 use crate::access::is_unix;

@@ -1,7 +1,7 @@
 //! Selects a server for one attempt by Cygnet's own rules, and reserves a connection.
 
+use cygnet_base::time::Time;
 use cygnet_config::model::Algorithm;
-use cygnet_ha::time::Time;
 
 use super::attempt::{Client, NoServer, Pick, Tried};
 use super::binding::Binding;

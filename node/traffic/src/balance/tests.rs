@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{DataPath, Transport};
 use cygnet_config::parse_cluster;
-use cygnet_ha::time::Time;
 
 use super::*;
 use crate::availability::Evidence::{self, Failed, Inherited, MayBeBack, Works};

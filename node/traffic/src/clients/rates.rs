@@ -11,9 +11,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::ClientRate;
 use cygnet_config::size::SMALL_SERVICES_MAX;
-use cygnet_ha::time::Time;
 
 use super::bucket::{Bucket, Entry, PackedKey, Written};
 use super::{Buckets, allocate_buckets};

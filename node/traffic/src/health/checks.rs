@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{Check, Endpoint, Role};
-use cygnet_ha::time::Time;
 
-use super::verdict::{Flip, Outcome, State, Verdict};
 pub use inherited::Inherited;
 use inherited::fingerprint;
 pub use standby::ActiveReport;
+
+use super::verdict::{Flip, Outcome, State, Verdict};
 
 /// Maximum number of checks in progress. Each has a socket, and lasts as long as its timeout if the server is silent:
 /// at 1 s, that allows 256 silent servers a second. Further checks wait, the longest overdue first.

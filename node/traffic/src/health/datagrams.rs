@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use crate::availability::{Failure, RESPONSE_TIMEOUT};
 

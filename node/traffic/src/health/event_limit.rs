@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 /// How many changes get an event of their own within [`WINDOW`]; of further ones only the number is reported.
 pub const EVENTS_AT_ONCE: u32 = 32;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use cygnet_ha::consensus::PrivatePem;
+use cygnet_base::secrets::PrivatePem;
 use openssl::base64::encode_block;
 
 /// Maximum length of a password in bytes, enough for a web server's token.

@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::host_patterns::HostPattern;
 use cygnet_config::model::{Check, CheckKind, Endpoint, HostName, HttpCheck, Service, SiteTest};
-use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::section::field;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use h2::Reason;
 
 /// A client may cause this many resets at once, and then one in each [`RESET_INTERVAL`]. A stream that is reset no longer

@@ -7,7 +7,7 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use quinn_proto::{Connection, ConnectionError, Dir, Event, ReadError, StreamEvent, StreamId};
 
 use super::control::{self, CRITICAL_STREAM_CLOSED, UniReader};

@@ -4,15 +4,14 @@ use std::collections::VecDeque;
 use std::mem;
 
 use bytes::{Buf, Bytes};
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use quinn_proto::{Connection, ReadError, StreamId};
 
-use super::STREAM_WINDOW;
 use super::error::{self, Error};
 use super::frame::{self, DATA, HEADERS};
 use super::output::{FrameMemory, Queue};
-use super::qpack;
 use super::request::{Head, RequestReader};
+use super::{STREAM_WINDOW, qpack};
 use crate::http::message::fields;
 use crate::http::stream::{Body, Reset};
 use crate::http2::head::split_response;

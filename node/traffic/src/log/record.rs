@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use crate::ending::{By, End, Phase};
 use crate::http::LOGGED_VALUE_MAX;

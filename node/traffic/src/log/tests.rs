@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::events::EventLog;
+use cygnet_base::time::Time;
 use cygnet_config::model::{Http, LogFormat, LogTo};
-use cygnet_ha::events::EventLog;
-use cygnet_ha::time::Time;
 
 use super::date::Dates;
 use super::format::{Line, Load, missing};

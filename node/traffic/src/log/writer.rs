@@ -1,17 +1,17 @@
 //! The log's thread: takes records from all workers, and writes lines.
 
 use std::io::{self, Write};
+use std::process;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::thread::Thread;
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
-use std::{process, thread};
 
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::{EventLog, Fault, Severity};
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::{LogFormat, LogTo};
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::{EventLog, Fault, Severity};
-use cygnet_ha::time::{Time, milliseconds};
 use cygnet_netlink::process::daemon::load_time_zone;
 
 use super::date::Dates;

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use cygnet_base::clock::unix_s;
+use cygnet_base::names::FirstNames;
 use cygnet_config::host_patterns::{HostMap, HostPattern};
 use cygnet_config::model::{Certificate, ClusterConfig, Server, Service, TlsListen};
 use cygnet_config::{CLUSTER_FILE, Problem};
-use cygnet_ha::clock::unix_s;
-use cygnet_ha::names::FirstNames;
 
 use crate::tls::{ContextError, FlawKind, KeptCertificates, ServerContext, TicketKeys};
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{Service, TlsListen};
-use cygnet_ha::time::Time;
 
 use super::ServicePlan;
 use super::admission::{Coverage, coverage_of, leads_elsewhere};

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use cygnet_base::time::Time;
 use cygnet_config::diff::{describe_policy, describe_rule};
 use cygnet_config::model::{ClusterConfig, Endpoint, PortRange};
 use cygnet_config::{all_servers, shortened};
-use cygnet_ha::time::Time;
 use http::Uri;
 use serde::Serialize;
 

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cygnet_base::clock::unix_s;
 use cygnet_config::model::{
     Acl, Check, CheckKind, ClusterConfig, HttpCheck, Server, Service, TlsConnect, TlsListen,
 };
 use cygnet_config::{CLUSTER_FILE, NODE_FILE, PROBLEMS_MAX, Problem};
-use cygnet_ha::clock::unix_s;
 use openssl::error::ErrorStack;
 
 use super::certificate_warnings::served_names;

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{ClientRate, Conditions};
-use cygnet_ha::time::Time;
 use openssl::sha::sha256;
 
 use crate::clients::{Rates, Usage};

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::Service;
-use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::LastTime;

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize,
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::Service;
-use cygnet_ha::time::Time;
 use tokio::sync::Notify;
 
 use super::shards::Shards;

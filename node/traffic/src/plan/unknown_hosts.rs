@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::EventLimiter;
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
+use cygnet_base::clock::unix_s;
 use cygnet_config::model::TlsConnect;
-use cygnet_ha::clock::unix_s;
 use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslMethod, SslVerifyMode, SslVersion};
 use openssl::x509::X509PurposeId;
 

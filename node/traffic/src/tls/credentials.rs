@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use cygnet_ha::consensus::PrivatePem;
+use cygnet_base::secrets::PrivatePem;
 use openssl::asn1::Asn1Time;
 use openssl::ec::Asn1Flag;
 use openssl::error::ErrorStack;

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cygnet_base::clock::unix_s;
 use cygnet_config::model::{ACME_CERTIFICATE, Certificate, KeyType, TlsListen};
-use cygnet_ha::clock::unix_s;
 use cygnet_netlink::tls::ssl::TicketKeys;
 use openssl::pkey::Id;
 use openssl::ssl::Ssl;

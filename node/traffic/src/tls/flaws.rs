@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use cygnet_ha::names::FirstNames;
+use cygnet_base::names::FirstNames;
 use openssl::error::ErrorStack;
 use openssl::x509::{X509PurposeId, X509Ref};
 use serde::{Deserialize, Serialize};

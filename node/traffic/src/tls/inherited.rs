@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use cygnet_base::secrets::PrivatePem;
 use cygnet_config::model::TlsListen;
-use cygnet_ha::consensus::PrivatePem;
 use serde::{Deserialize, Serialize};
 
 use super::authorities::Authorities;

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use cygnet_base::secrets::PrivatePem;
 use cygnet_config::model::KeyType;
-use cygnet_ha::consensus::PrivatePem;
 
 /// A certificate is about to expire if it does so before the services have been refreshed twice, seconds.
 pub(super) const EXPIRY_MARGIN_S: i64 = 10;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use cygnet_base::secrets::{CertificateSet, PrivatePem};
 use cygnet_config::model::{Certificate, TlsListen};
-use cygnet_ha::consensus::{CertificateSet, PrivatePem};
 use cygnet_netlink::tls::ssl::TicketKeys;
 use tokio::sync::watch;
 

@@ -6,8 +6,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use cygnet_ha::consensus::PrivatePem;
-use cygnet_ha::consensus::authority::Authority;
+use cygnet_base::authority::Authority;
+use cygnet_base::secrets::PrivatePem;
 use openssl::base64::encode_block;
 use openssl::error::ErrorStack;
 use openssl::sha::Sha256;
@@ -135,8 +135,8 @@ fn issue(authority: &Authority, names: &[String]) -> Result<(PrivatePem, Lifetim
 
 #[cfg(test)]
 mod tests {
-    use cygnet_ha::clock::unix_s;
-    use cygnet_ha::consensus::authority::{user, verify_peer};
+    use cygnet_base::authority::{user, verify_peer};
+    use cygnet_base::clock::unix_s;
     use openssl::x509::X509;
 
     use super::*;

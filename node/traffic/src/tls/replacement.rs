@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use cygnet_ha::clock::unix_s;
+use cygnet_base::clock::unix_s;
 use openssl::error::ErrorStack;
 use openssl::stack::Stack;
 use openssl::x509::store::X509StoreRef;

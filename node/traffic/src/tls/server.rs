@@ -9,14 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
+use cygnet_base::clock::unix_s;
 use cygnet_config::host_patterns::HostMap;
 use cygnet_config::model::{Certificate, TlsListen};
-use cygnet_ha::clock::unix_s;
 use cygnet_netlink::tls::ssl::TicketKeys;
 use openssl::ssl::Ssl;
 
 use super::acme::ACME_TLS;
-use super::authorities;
 use super::client_hello::Fields;
 use super::credentials::{Credentials, valid_now};
 use super::entry::{Entry, Sources};
@@ -27,11 +26,11 @@ use super::inherited::InheritedCertificates;
 use super::issued::{Assignment, CertificateIndex, IssuedCertificate};
 use super::kept::{Kept, KeptCertificates};
 use super::names::{Names, scan};
-use super::ocsp;
 use super::peer::Verification;
 use super::rules::Carrier;
 use super::session::server_ssl;
 use super::stamp::{Reported, Stamp};
+use super::{authorities, ocsp};
 use crate::file_digests::FileDigests;
 
 /// Certificates, keys and settings of a service. Cheap to clone: all clones share one state.

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cygnet_ha::consensus::{TICKET_KEY_LIFE, TicketSet};
+use cygnet_base::secrets::{TICKET_KEY_LIFE, TicketSet};
 use cygnet_netlink::tls::ssl::{TicketKey, TicketKeys};
 
 use super::error::ContextError;

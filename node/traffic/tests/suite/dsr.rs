@@ -7,12 +7,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{Acl, AclEntry, AclMatch, ClusterConfig, Endpoint, Server, Service, Transport};
-use cygnet_ha::time::Time;
 use cygnet_traffic::access::acl::AccessList;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::{Admin, Registry, ServicePlan, SourceAddress};
 use cygnet_traffic::proxy::dsr;
+
 use stage::{ANSWER, CLIENTS, PIT, PORT, Peer, SERVICE, answers, in_namespace, run, until};
 
 /// Two servers behind the service.

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::KeyType;
 use cygnet_daemon::features::acme::record::{Account, Chain, Challenge, ChallengeKind};
 use cygnet_daemon::features::acme::step::{
     Cause, OrderStatus, Outcome, Rejection, Scope, Step, StepError, Task,
 };
-use cygnet_ha::time::Time;
 
 /// The name that fails every validation.
 pub const MISTYPED: &str = "typo.example.org";

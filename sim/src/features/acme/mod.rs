@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::parse_cluster;
 use cygnet_daemon::features::acme::core::{Action, Renewer};
@@ -19,8 +20,10 @@ use cygnet_daemon::types::acme::AcmeCertificate;
 use cygnet_daemon::types::report::{NodeReport, Phase};
 use cygnet_ha::state::acme::ACME_RECORD_BYTES_MAX;
 use cygnet_ha::state::{AcmeRecords, Kind, PutAcme};
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
+
+use authority::Authority;
+use promises::Promises;
 
 use crate::clock::unix_ms;
 use crate::feature::{Feature, Processes};
@@ -29,8 +32,6 @@ use crate::ledger::Checked;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::world::World;
-use authority::Authority;
-use promises::Promises;
 
 /// The names of the usual certificate.
 pub const NAMES: &str = "a.example.org,b.example.org";

@@ -10,11 +10,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::coverage;
+use cygnet_base::time::Time;
 use cygnet_daemon::features::acme::record::Chain;
 use cygnet_daemon::features::acme::step::{Step, Task};
-use cygnet_ha::coverage;
 use cygnet_ha::state::State;
-use cygnet_ha::time::Time;
 
 use super::Process;
 use super::authority::Authority;

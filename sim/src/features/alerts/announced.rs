@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::reporting::alerts::core::Announcement;
 use cygnet_daemon::shared::view::{Peer, Presence};
-use cygnet_ha::time::Time;
 
 use super::history::History;
 use super::surroundings::{CHECK_TIME, SERVICE, Surroundings};

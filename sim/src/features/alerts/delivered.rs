@@ -10,9 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_base::events::{Event, Severity};
+use cygnet_base::time::Time;
 use cygnet_daemon::features::hooks::core::{Id, Run, role_of};
-use cygnet_ha::events::{Event, Severity};
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 
 use super::history::History;

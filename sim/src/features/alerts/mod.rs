@@ -13,17 +13,23 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::parse_cluster;
-use cygnet_daemon::features::hooks::core::{self as hooks, Action, Run, subject_of_hook};
+use cygnet_daemon::features::hooks::core as hooks;
+use cygnet_daemon::features::hooks::core::{Action, Run, subject_of_hook};
 use cygnet_daemon::reporting::alerts::{BUSY_INTERVAL, IDLE_INTERVAL, core as alerts};
 use cygnet_daemon::shared::lifecycle;
 use cygnet_daemon::shared::view::{CONNECT_TIME, ClusterView, Presence};
 use cygnet_daemon::types::report::{ConditionsReport, NodeReport, Phase};
-use cygnet_ha::events::Severity;
 use cygnet_ha::state::Chronicle;
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
+
+use announced::Announced;
+use delivered::Delivered;
+use history::History;
+pub use surroundings::{HOST_NAME, Reach, Surroundings};
 
 use crate::daemon::REPORT_INTERVAL;
 use crate::fault_log::Fault;
@@ -35,10 +41,6 @@ use crate::operation::Stage;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::world::World;
-use announced::Announced;
-use delivered::Delivered;
-use history::History;
-pub use surroundings::{HOST_NAME, Reach, Surroundings};
 
 const CONFIG: &str = "
     vip = [{ name = 'www', address = '192.0.2.100', id = 51, peers = ['192.0.2.1', '192.0.2.2'] }]

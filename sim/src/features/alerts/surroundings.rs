@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::features::hooks::core::Run;
 use cygnet_daemon::types::findings::{Condition, Reason, Verdict};
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 
 use super::{CHAT, NOTIFY};

@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::parse_cluster;
 use cygnet_daemon::features::health::core::{Core, OBSERVE_INTERVAL};
@@ -17,13 +18,13 @@ use cygnet_daemon::features::health::peers::Duty;
 use cygnet_daemon::features::health::saved::{Claims, FILE, HandOver, Saved};
 use cygnet_daemon::shared::view::Presence;
 use cygnet_daemon::types::report::{NodeReport, Phase, Unfit};
-use cygnet_ha::time::Time;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::health::{Now, Outcome, Terms, Ticket};
 use cygnet_traffic::plan::{Admin, Admission, Registry, SourceAddress};
 
 use self::databases::{Databases, Db, State};
 use self::promises::{Promises, Watch};
+
 use crate::feature::{Feature, Processes};
 use crate::host::Host;
 use crate::ledger::{Checked, ensure};

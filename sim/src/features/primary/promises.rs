@@ -14,10 +14,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_daemon::features::health::saved::{Claims, Saved};
 use cygnet_daemon::shared::view::{CONNECT_TIME, Peer, Presence};
 use cygnet_daemon::types::report::Phase;
-use cygnet_ha::time::Time;
 use cygnet_traffic::health::RETURN_TIME;
 use cygnet_traffic::plan::Admission;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use cygnet_base::secrets::PrivatePem;
 use cygnet_config::model::KeyType;
 use cygnet_daemon::features::acme::publish::issued_certificates;
-use cygnet_ha::consensus::PrivatePem;
 use cygnet_sim::features::acme::{NAMES, ONE_AUTHORITY, WITH_DNS};
 use cygnet_sim::random::Random;
 use cygnet_traffic::tls::CertificateIndex;

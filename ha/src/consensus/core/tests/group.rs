@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cygnet_base::limits::LogLimits;
 use raft::eraftpb::{Message, MessageType};
 
 use super::super::*;
-use crate::consensus::limits::LogLimits;
 use crate::consensus::store::tests::memory::{Fault, MemoryStore};
-use crate::state::State;
-use crate::state::{Command, Kind, Origin, PutConfig};
+use crate::state::{Command, Kind, Origin, PutConfig, State};
 
 /// Per cent of the messages, and per mille of the ticks for crashes.
 #[derive(Clone, Copy, Default)]

@@ -3,12 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use cygnet_base::levels::MACHINES_LEVEL;
+
 use super::*;
 use crate::consensus::credentials::{Credentials, IdentityFile};
 use crate::consensus::encryption::SecretCipher;
 use crate::consensus::store::redb::{FILE_NAME, RedbStore};
 use crate::consensus::store::{Identity, Stored};
-use crate::state::{Admin, MACHINES_LEVEL, State};
+use crate::state::{Admin, State};
 
 const RELEASES: [&str; 6] = ["3b59fad", "c129c41", "9434252", "754d506", "816c27a", "251f8fd"];
 

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
+use cygnet_base::levels::ADDRESSES_LEVEL;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::silent::start;
 use super::*;
 use crate::consensus::frame::{Frame, HEADER, decode, decode_header};
-use crate::state::ADDRESSES_LEVEL;
 
 /// The next frame that the node under test sends; `None` at the end of the connection.
 async fn next(stream: &mut TcpStream) -> Option<Frame> {

@@ -1,11 +1,12 @@
 //! Certificates with their keys that the nodes of a cluster keep together.
 
+use cygnet_base::secrets::{CertificateSet, PrivatePem};
+
 use super::members::{Node, pair, witness};
 use super::silent::{alone, start};
 use super::{Seen, config, wait};
-use crate::consensus::certificates::PrivatePem;
+use crate::consensus::ProposeError;
 use crate::consensus::store::redb::FILE_NAME;
-use crate::consensus::{CertificateSet, ProposeError};
 use crate::state::certificates::CERTIFICATE_BYTES_MAX;
 use crate::state::{PutConfig, Refusal};
 

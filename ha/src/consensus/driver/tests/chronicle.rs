@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use cygnet_base::events::{EventLog, Severity};
+
 use super::{Cluster, Handle, Seen, Settings, settings, wait};
 use crate::consensus::limits::EVENTS_BURST;
-use crate::events::{EventLog, Severity};
 use crate::state::chronicle::BATCH_EVENTS_MAX;
 
 const SUBJECT: &str = "test";

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::conntrack::{Connection, Transport};
 use tokio::sync::mpsc::Receiver;
 
 use super::*;
 use crate::connections::{Connections, NodeFigures};
-use crate::time::Time;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_about_connections_reach_nodes_with_traffic_in_order() {

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
+use cygnet_base::events::Severity;
+
 use super::silent::{members, start};
 use super::{Seen, config, settings, wait};
 use crate::consensus::limits::SLOW_TURN;
 use crate::consensus::store::StoreError;
 use crate::consensus::{Applied, Handle, ProposeError, StartError};
-use crate::events::Severity;
 use crate::state::{ClientRecord, State};
 
 /// Set in the second run, inside of the namespace: the folder that was prepared.

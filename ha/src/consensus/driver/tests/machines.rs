@@ -1,7 +1,8 @@
 //! A drained machine in a pair of which one node is too old for that.
 
+use cygnet_base::levels::MACHINES_LEVEL;
+
 use super::*;
-use crate::state::command::MACHINES_LEVEL;
 use crate::state::{DrainedMachine, SetMachine};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

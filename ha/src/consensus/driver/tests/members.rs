@@ -5,19 +5,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::authority::{Authority, Who};
+use cygnet_base::events::EventLog;
+use cygnet_base::levels::FEATURE_LEVEL;
 use openssl::pkey::PKey;
 use tempfile::TempDir;
 
 use super::{Seen, config, own_address, settings, wait};
-use crate::consensus::authority::{Authority, Who};
 use crate::consensus::credentials::{Credentials, IdentityFile};
 use crate::consensus::join::{Newcomer, init, join};
 use crate::consensus::status::CoreView;
 use crate::consensus::store::redb::FILE_NAME;
 use crate::consensus::token::JoinToken;
 use crate::consensus::{Begin, Handle, Member, ProposeError, Security, Settings};
-use crate::events::EventLog;
-use crate::state::{FEATURE_LEVEL, Members};
+use crate::state::Members;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -261,7 +262,7 @@ async fn a_certificate_that_is_due_is_renewed_at_the_start() {
     one.start();
     wait("the renewal", || one.said("the certificate of this node was renewed")).await;
     let renewed = Credentials::load(one.dir.path()).unwrap();
-    assert!(!crate::consensus::authority::is_due(&renewed.certificate));
+    assert!(!cygnet_base::authority::is_due(&renewed.certificate));
     wait("a quorum", || one.handle().status().quorum && two.handle().status().quorum).await;
     one.stop().await;
     two.stop().await;
@@ -343,7 +344,7 @@ async fn original_of_a_restored_node_leaves_once_its_copy_has_been_recovered() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn profile_of_an_older_leader_is_proposed_by_its_peer() {
-    let older = crate::state::profiles::PROFILES_LEVEL - 1;
+    let older = cygnet_base::levels::PROFILES_LEVEL - 1;
     let (mut one, mut two) = pair_at(older).await;
     two.handle().raise_level();
     two.handle().set_host_addresses([(1, Vec::new())].into());

@@ -2,8 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use cygnet_base::levels::NAMES_LEVEL;
+use cygnet_base::resolved::{ResolvedAddress, ResolvedAddresses};
+
 use super::*;
-use crate::state::{NAMES_LEVEL, ResolvedAddress, ResolvedAddresses, SetNames};
+use crate::state::SetNames;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn configuration_with_host_names_needs_its_feature_level_on_all_nodes() {

@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use cygnet_base::events::{Event, Severity};
+
 use super::*;
-use crate::events::{Event, Severity};
 
 impl Cluster {
     fn log(&self, id: u64) -> std::path::PathBuf {

@@ -1,12 +1,14 @@
 //! Keys of session tickets that the nodes of a cluster share.
 
+use cygnet_base::levels::FEATURE_LEVEL;
+use cygnet_base::secrets::TicketSet;
+
 use super::members::{Node, pair, pair_at};
 use super::silent::{alone, start};
 use super::{Seen, wait};
 use crate::consensus::ProposeError;
 use crate::consensus::store::redb::FILE_NAME;
-use crate::consensus::tickets::{OwnKeys, TicketSet};
-use crate::state::FEATURE_LEVEL;
+use crate::consensus::tickets::OwnKeys;
 
 fn number(node: &Node) -> u64 {
     let status = node.handle().status().tickets;

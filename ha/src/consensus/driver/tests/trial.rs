@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+
 use super::{Cluster, Seen, config, settings, wait};
 use crate::consensus::{Confirmation, Handle, ProposeError, Settings};
-use crate::events::Severity;
 use crate::state::{PutConfig, Refusal, ReturnConfig};
 
 /// Long enough for a node to be stopped meanwhile.

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use cygnet_base::events::EventLog;
+use cygnet_base::vip::{Protocol, VipSettings};
 use cygnet_netlink::process::scheduling::Urgency;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
-use crate::events::EventLog;
 use crate::vip::driver::steering::Steering;
 use crate::vip::driver::{Connections, DriverSettings, VipHandle};
-use crate::vip::{Protocol, VipSettings};
 
 const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 100));
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use cygnet_base::vip::VipSettings;
 use cygnet_netlink::netfilter::spread::{BucketMap, Spread, TUNNEL};
 use cygnet_netlink::netfilter::tunnel::{Member, SPREAD, Tunnel};
 use cygnet_netlink::network::kernel::Snapshot;
@@ -11,7 +12,6 @@ use ipnet::IpNet;
 
 use crate::spread::buckets::{NextNodes, Table};
 use crate::spread::{Layout, Location, Owners, TUNNEL_PORT};
-use crate::vip::VipSettings;
 use crate::vip::driver::kernel_state::is_link_local;
 use crate::vip::driver::paths::arp_source;
 

@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::vip::Protocol;
+
 use super::*;
-use crate::vip::Protocol;
 
 fn settings(name: &str, address: [u8; 4], id: u8) -> VipSettings {
     VipSettings::new(name, "eth0", Protocol::Vrrp3, id, vec![IpAddr::from(address)])

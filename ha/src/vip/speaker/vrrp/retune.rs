@@ -10,10 +10,10 @@
 
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_netlink::wire::vrrp::Version;
 
 use super::Settings;
-use crate::time::Time;
 use crate::vip::speaker::{Rules, Speaker, State};
 
 /// A longer interval is advertised at once, and then this many times at the old interval, so that a Backup learns it

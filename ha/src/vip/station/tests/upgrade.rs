@@ -1,9 +1,10 @@
 //! Transfers that outlast an upgrade.
 
+use cygnet_base::vip::DrainPolicy;
 use cygnet_netlink::sockets::flows::Flow;
 
 use super::*;
-use crate::vip::transfer::{DrainPolicy, Hand, SourceAction, TransferSource, Wanted};
+use crate::vip::transfer::{Hand, SourceAction, TransferSource, Wanted};
 
 /// A source a minute after its move, in the form that later versions must read.
 const SOURCE: &str = r#"{"outcome": {"moved": {"age": {"secs": 60, "nanos": 0}}}, "is_external": false,

@@ -6,11 +6,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_netlink::wire::Mac;
 use serde::{Deserialize, Serialize};
 
 use super::Part;
-use crate::time::Time;
 use crate::vip::Role;
 use crate::vip::peers::transfer_message::Hop;
 use crate::vip::station::{Node, Router, Station};

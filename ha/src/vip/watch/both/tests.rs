@@ -1,10 +1,10 @@
 use std::time::Duration;
 
+use cygnet_base::vip::{Protocol, VipSettings};
 use cygnet_netlink::wire::{Mac, carp, ip};
 
 use super::*;
 use crate::vip::watch::{Observation, Reason};
-use crate::vip::{Protocol, VipSettings};
 
 /// The virtual MAC, from which all BSD hosts send.
 const MAC: Mac = Mac([0, 0, 0x5e, 0, 1, 51]);

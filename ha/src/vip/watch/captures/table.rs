@@ -11,9 +11,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::vip::Protocol::{self, Carp, Vrrp2, Vrrp3};
+
 use super::super::WatchSettings;
 use super::Outcome;
-use crate::vip::Protocol::{self, Carp, Vrrp2, Vrrp3};
 
 pub(super) struct Watched {
     protocol: Protocol,

@@ -1,15 +1,15 @@
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_base::vip::auth::AuthMode;
+use cygnet_base::vip::{Protocol, VipSettings};
 use cygnet_netlink::wire::trailer::{Key, Stamp};
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 use cygnet_netlink::wire::{Mac, ip};
 
 use super::*;
-use crate::events::Severity;
-use crate::time::Time;
-use crate::vip::auth::AuthMode;
 use crate::vip::watch::{Observation, WatchEvent, WatchSettings, Watcher};
-use crate::vip::{Protocol, VipSettings};
 
 const A: [u8; 4] = [192, 0, 2, 1];
 const B: [u8; 4] = [192, 0, 2, 2];

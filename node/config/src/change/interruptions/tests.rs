@@ -1,6 +1,3 @@
-use cygnet_ha::time::Time;
-use cygnet_ha::vip::holder::Holder;
-
 use super::*;
 use crate::keys::VIP;
 use crate::{parse_cluster, parse_node, vip_settings};
@@ -87,7 +84,7 @@ fn each_key_of_a_vip_keeps_its_connections_or_warns() {
             let before = cluster(&format!("{common}\n{before}"));
             let after = cluster(&format!("{common}\n{after}"));
             assert_ne!((key.show)(&before.vips[0]), (key.show)(&after.vips[0]), "{row:?}");
-            let continues = Holder::new(Time::ZERO, settings(&before), 0).can_retune(&settings(&after));
+            let continues = settings(&before).can_change_to(&settings(&after));
             assert_eq!(continues, *expected != Some(RESTARTS), "{row:?}");
             let text = warnings(&node(), &before, &after, None).concat();
             assert!(expected.map_or(text.is_empty(), |part| text.contains(part)), "{row:?}: {text}");

@@ -1,7 +1,7 @@
 //! Resolves the roles in the node's file to users and groups of this machine.
 
+use cygnet_base::events::{EventLog, Fault};
 use cygnet_config::model::{ApiRoles, Grantee};
-use cygnet_ha::events::{EventLog, Fault};
 use cygnet_netlink::process::account;
 
 use super::roles::{Principal, Roles};

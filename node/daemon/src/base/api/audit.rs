@@ -5,7 +5,7 @@ use axum::extract::connect_info::ConnectInfo;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_base::events::{EventLog, Severity};
 use serde::Serialize;
 
 use super::handler::{ApiResult, Body, body, error_response, respond, short_line};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cygnet_ha::events::{EventLog, Fault};
+use cygnet_base::events::{EventLog, Fault};
 use cygnet_netlink::sockets::occupant;
 use tokio::net::TcpListener;
 use tokio::time::sleep;

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::serve::{IncomingStream, Listener};
-use cygnet_ha::consensus::authority::user;
+use cygnet_base::authority::user;
+use cygnet_base::events::{EventLog, Severity};
 use cygnet_ha::consensus::credentials::Credentials;
-use cygnet_ha::events::{EventLog, Severity};
 use cygnet_netlink::tls::ssl::set_num_tickets;
 use openssl::error::ErrorStack;
 use openssl::ssl::{Ssl, SslContext, SslMethod, SslOptions, SslSessionCacheMode, SslVerifyMode, SslVersion};

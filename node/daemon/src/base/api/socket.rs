@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use axum::Router;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::serve::Listener;
+use cygnet_base::events::EventLog;
 use cygnet_config::SOCKET_PATH_BYTES_MAX;
-use cygnet_ha::events::EventLog;
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{UnixListener, UnixStream};
 

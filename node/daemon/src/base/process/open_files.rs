@@ -2,7 +2,7 @@
 
 use std::io;
 
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_base::events::{EventLog, Severity};
 use cygnet_netlink::process::limits::{self, OpenFiles};
 use cygnet_traffic::proxy::connections_that_fit;
 

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use cygnet_base::events::{EventLog, Fault};
+use cygnet_base::secrets::CertificateSet;
 use cygnet_config::model::{Check, ClusterConfig, SecretSource};
 use cygnet_config::{CLUSTER_FILE, Problem};
-use cygnet_ha::consensus::CertificateSet;
-use cygnet_ha::events::{EventLog, Fault};
 use cygnet_traffic::health::{PASSWORD_BYTES_MAX, Password};
 use cygnet_traffic::tls::KeptCertificates;
 
@@ -174,7 +174,7 @@ mod tests {
         let password = Password::of_file(b"s3cret").unwrap();
         let kept = CertificateSet::from([
             ("db".to_owned(), Some(password.to_kept())),
-            ("web".to_owned(), Some(cygnet_ha::consensus::PrivatePem::new(b"-----BEGIN".to_vec()))),
+            ("web".to_owned(), Some(cygnet_base::secrets::PrivatePem::new(b"-----BEGIN".to_vec()))),
             ("closed".to_owned(), None),
         ]);
         let find = |name: &str| read(&SecretSource::Cluster(name.to_owned()), &kept);

@@ -5,10 +5,10 @@ pub(crate) mod routes;
 use std::sync::Arc;
 
 use axum::Router;
+use cygnet_base::authority::{Authority, fingerprint};
+use cygnet_base::events::{Fault, Severity};
 use cygnet_config::model::{ApiRoles, Grantee, NodeConfig};
 use cygnet_ha::consensus::Security;
-use cygnet_ha::consensus::authority::{Authority, fingerprint};
-use cygnet_ha::events::{Fault, Severity};
 use data_encoding::HEXLOWER;
 use openssl::error::ErrorStack;
 use openssl::pkey::PKey;

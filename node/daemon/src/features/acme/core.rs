@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::names::FirstNames;
+use cygnet_base::time::Time;
 use cygnet_config::model::{Authority, ClusterConfig, LETS_ENCRYPT};
 use cygnet_config::shortened;
-use cygnet_ha::events::Severity;
-use cygnet_ha::names::FirstNames;
 use cygnet_ha::state::{AcmeRecords, PutAcme};
-use cygnet_ha::time::Time;
 
 use super::duty::Inputs;
 use super::job::{Context, Effect, Job};

@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use cygnet_ha::clock::unix_s;
-use cygnet_ha::events::Severity;
+use cygnet_base::clock::unix_s;
+use cygnet_base::events::Severity;
 use cygnet_ha::state::AcmeRecords;
 use cygnet_traffic::tls::KeptCertificates;
 use futures_util::FutureExt;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use cygnet_base::events::EventLog;
+use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
-use cygnet_ha::events::EventLog;
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::{Role, VipView};
 
 use super::wanted::Wanted;

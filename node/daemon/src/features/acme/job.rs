@@ -15,8 +15,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::Authority;
-use cygnet_ha::time::Time;
 
 use super::ledger::Ledger;
 use super::record::{Account, Chain, Challenge, ChallengeKind, Issued, Order, Refusal, Renewal, Tried};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cygnet_base::events::Severity;
+use cygnet_base::secrets::PrivatePem;
 use cygnet_config::model::Authority;
-use cygnet_ha::consensus::PrivatePem;
-use cygnet_ha::events::Severity;
 use cygnet_traffic::tls::{IssuedCertificate, KeptCertificates};
 
 use super::client::open;

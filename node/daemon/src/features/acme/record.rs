@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use cygnet_base::coverage;
 use cygnet_config::model::{Authority, KeyType};
-use cygnet_ha::coverage;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 

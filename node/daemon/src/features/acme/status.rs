@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::names::FirstNames;
 use cygnet_config::model::Page;
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::names::FirstNames;
 use cygnet_traffic::tls::FlawKind;
 
 use crate::base::age::age;

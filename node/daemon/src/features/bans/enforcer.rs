@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::Fault;
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::Fault;
 use cygnet_traffic::access::bans::{BanList, NetworkSet};
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;

@@ -8,10 +8,10 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{get, post};
+use cygnet_base::clock::unix_ms;
+use cygnet_base::time::milliseconds;
 use cygnet_config::shortened;
-use cygnet_ha::clock::unix_ms;
 use cygnet_ha::state::{BANS_MAX, Ban, BanWrite};
-use cygnet_ha::time::milliseconds;
 use cygnet_traffic::access::bans::NetworkSet;
 use ipnet::IpNet;
 

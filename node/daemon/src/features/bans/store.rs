@@ -3,11 +3,12 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use cygnet_ha::clock::unix_ms;
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::{Fault, Severity};
+use cygnet_base::levels::BANS_LEVEL;
 use cygnet_ha::consensus::ProposeError;
-use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::state::bans::BAN_WRITES_MAX;
-use cygnet_ha::state::{BANS_LEVEL, BANS_MAX, Ban, BanWrite, Bans, SetBans};
+use cygnet_ha::state::{BANS_MAX, Ban, BanWrite, Bans, SetBans};
 use ipnet::IpNet;
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::task::block_in_place;

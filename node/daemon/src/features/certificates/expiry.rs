@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cygnet_base::clock::unix_s;
+use cygnet_base::events::{EventLog, Severity};
 use cygnet_config::model::CLUSTER_CERTIFICATE;
-use cygnet_ha::clock::unix_s;
-use cygnet_ha::events::{EventLog, Severity};
 use cygnet_traffic::tls::{Lifetime, Stage};
 
 use super::flaws::FlawMonitor;

@@ -117,7 +117,7 @@ pub(super) fn accepts(refused: &Unable, service: &str) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use cygnet_ha::time::Time;
+    use cygnet_base::time::Time;
 
     use super::*;
     use crate::shared::view::{Observation, PeerObservation, ViewTracker};

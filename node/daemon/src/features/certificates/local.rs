@@ -1,6 +1,6 @@
 //! Keeps this node's local certificates across restarts and upgrades.
 
-use cygnet_ha::clock::unix_s;
+use cygnet_base::clock::unix_s;
 use cygnet_ha::consensus::credentials::make_authority_readable;
 use cygnet_traffic::tls::LocalIssuer;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use cygnet_base::clock::unix_s;
 use cygnet_config::model::{Page, TlsListen};
 use cygnet_config::{CLUSTER_FILE, Problem};
-use cygnet_ha::clock::unix_s;
 use cygnet_traffic::access::passwords::Passwords;
 use cygnet_traffic::tls::{
     CertificateIndex, FlawKind, KeptCertificates, ServerContext, Stage, TICKET_ROTATION, Tickets,

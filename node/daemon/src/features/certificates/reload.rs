@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_base::events::{EventLog, Severity};
 use cygnet_traffic::plan::{Fault, Refreshed, TlsStamps};
 use cygnet_traffic::tls::{KeptCertificates, TICKET_ROTATION};
 use tokio::time::{Instant, sleep};

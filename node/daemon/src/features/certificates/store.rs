@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use cygnet_base::clock::unix_s;
+use cygnet_base::names::listed;
+use cygnet_base::secrets::PrivatePem;
 use cygnet_config::model::CLUSTER_CERTIFICATE;
-use cygnet_ha::clock::unix_s;
+use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::consensus::credentials::AUTHORITY_CERTIFICATE;
-use cygnet_ha::consensus::{PrivatePem, ProposeError};
-use cygnet_ha::names::listed;
 use cygnet_ha::state::{EncryptedCertificate, Refusal};
 use cygnet_traffic::health::Password;
 use cygnet_traffic::plan::served_names;

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::clock::unix_ms;
 use cygnet_config::model::ClusterConfig;
-use cygnet_ha::clock::unix_ms;
 use cygnet_ha::state::ClientExpiry;
 use tokio::time::sleep;
 
@@ -59,8 +59,8 @@ fn expiry(view: &ClusterView, cluster: &ClusterConfig, unix_ms: u64) -> Option<C
 
 #[cfg(test)]
 mod tests {
+    use cygnet_base::time::Time;
     use cygnet_config::parse_cluster;
-    use cygnet_ha::time::Time;
 
     use super::*;
     use crate::shared::view::{Observation, PeerObservation, ViewTracker};

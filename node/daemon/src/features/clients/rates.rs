@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cygnet_ha::time::{Time, milliseconds};
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_traffic::clients::Usage;
 use cygnet_traffic::plan::{Plan, ServerPlan};
 use tokio::time::sleep;

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
-use cygnet_ha::clock::unix_ms;
+use cygnet_base::clock::unix_ms;
 use cygnet_traffic::clients::{ClientEntry, ClientTable};
 
 use crate::base::api::types::on_a_witness;

@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::vip::Mode;
 use cygnet_ha::consensus::Member;
-use cygnet_ha::vip::{Mode, VipView};
+use cygnet_ha::vip::VipView;
 use tokio::time::sleep;
 
 use crate::shared::context::NodeContext;

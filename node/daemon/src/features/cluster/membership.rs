@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_base::events::{EventLog, Severity};
+use cygnet_base::vip::PeerNode;
 use cygnet_ha::consensus::{Handle, Status};
-use cygnet_ha::events::{EventLog, Severity};
 use cygnet_ha::vip::driver::Cluster;
-use cygnet_ha::vip::peers::PeerNode;
 use tokio::time::{Instant, sleep};
 
 use crate::base::api::types::{ApiError, ErrorCode};

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use cygnet_base::events::ConditionKind as Kind;
 use cygnet_ha::consensus::{OneWay, TicketStatus};
-use cygnet_ha::events::ConditionKind as Kind;
 
 use crate::base::age::age;
 use crate::types::facts::{Facts, MemberFacts, Presence};

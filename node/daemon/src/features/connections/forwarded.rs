@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::clock::unix_ms;
 use cygnet_config::all_servers;
 use cygnet_config::model::Service;
-use cygnet_ha::clock::unix_ms;
 use cygnet_netlink::netfilter::conntrack::{Connection, Counted, Table};
 use cygnet_netlink::netfilter::forward::reset;
 use cygnet_traffic::ending::By;

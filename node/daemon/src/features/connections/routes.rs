@@ -9,8 +9,8 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
+use cygnet_base::time::milliseconds;
 use cygnet_config::shortened;
-use cygnet_ha::time::milliseconds;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
 use ipnet::IpNet;
 

@@ -9,8 +9,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use cygnet_base::resolved::ResolvedAddresses;
 use cygnet_config::model::Dns;
-use cygnet_ha::state::ResolvedAddresses;
 use cygnet_ha::state::names::NAMES_MAX;
 use cygnet_traffic::health::probe::{HostLookup, Lookup};
 use tokio::sync::watch;

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::events::{EventLog, Severity};
+use cygnet_base::names::FirstNames;
+use cygnet_base::resolved::ResolvedAddresses;
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::{ClusterConfig, Dns};
-use cygnet_ha::events::{EventLog, Severity};
-use cygnet_ha::names::FirstNames;
 use cygnet_ha::state::names::{BATCH_NAMES_MAX, LARGE_POOL_MAX};
-use cygnet_ha::state::{Machines, Names, ResolvedAddresses, Servers, SetNames};
-use cygnet_ha::time::{Time, milliseconds};
+use cygnet_ha::state::{Machines, Names, Servers, SetNames};
 use cygnet_traffic::health::Health;
 
 use super::denials::Denials;

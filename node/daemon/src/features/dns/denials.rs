@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{ClusterConfig, Endpoint};
-use cygnet_ha::time::Time;
 
 /// A name is confirmed once the node that looks it up has reported no failure for this long: two of its lookups.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(10);

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::levels::LARGE_POOLS_LEVEL;
+use cygnet_base::resolved::ResolvedAddresses;
 use cygnet_config::model::{ClusterConfig, Endpoint, Service};
-use cygnet_ha::state::{LARGE_POOLS_LEVEL, ResolvedAddresses};
 use cygnet_netlink::network::kernel::{Kernel, Snapshot};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::state::ResolvedAddresses;
-use cygnet_ha::time::Time;
+use cygnet_base::resolved::ResolvedAddresses;
+use cygnet_base::time::Time;
 
 /// The time between two moves once all addresses were tried: each move is an entry in the log.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -53,7 +53,7 @@ impl Failover {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_ha::state::ResolvedAddress;
+    use cygnet_base::resolved::ResolvedAddress;
 
     use super::*;
 

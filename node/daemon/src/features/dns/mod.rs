@@ -25,23 +25,24 @@ mod validate;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cygnet_base::resolved::ResolvedAddresses;
 use cygnet_config::model::ClusterConfig;
-use cygnet_ha::state::{Names, ResolvedAddresses};
+use cygnet_ha::state::Names;
 use tokio::sync::watch;
 
 use self::core::Tracker;
-use crate::shared::context::NodeContext;
-use crate::shared::lifecycle::{End, Lifecycle};
-use crate::types::facts::NameFacts;
+pub(crate) use cache::Cache;
 use denials::{Addresses, Denials};
+pub(crate) use driver::watch;
 use other_family::Replacements;
 use pending::Saved;
-
-pub(crate) use cache::Cache;
-pub(crate) use driver::watch;
 pub(crate) use preflight::{commit_resolved, objection};
 pub use resolver::{Failure, Found};
 pub use validate::OwnAddresses;
+
+use crate::shared::context::NodeContext;
+use crate::shared::lifecycle::{End, Lifecycle};
+use crate::types::facts::NameFacts;
 
 /// The other features' handle to the host names.
 pub(crate) struct HostNames {

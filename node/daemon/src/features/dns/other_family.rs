@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_base::events::Severity;
+use cygnet_base::resolved::ResolvedAddresses;
 use cygnet_config::all_servers;
 use cygnet_config::model::{
     AddressFamily, ClusterConfig, DataPath, Dns, HostName, Resolve, Role, Server, Service, Transport,
 };
-use cygnet_ha::events::Severity;
-use cygnet_ha::state::ResolvedAddresses;
 use cygnet_netlink::sockets::stream::Origin;
 use cygnet_traffic::health::Health;
 use cygnet_traffic::health::probe::syn_probe;

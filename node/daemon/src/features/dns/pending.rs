@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cygnet_ha::state::{Names, ResolvedAddresses};
+use cygnet_base::resolved::ResolvedAddresses;
+use cygnet_ha::state::Names;
 use serde::{Deserialize, Serialize};
 
 /// The file's name in the state directory.

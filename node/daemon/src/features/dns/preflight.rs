@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::levels::NAMES_LEVEL;
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::{CLUSTER_FILE, Problem, host_names, locate_all, mistyped_addresses};
-use cygnet_ha::state::command::NAMES_LEVEL;
 use futures_util::future::join_all;
 
 use super::core::batches;

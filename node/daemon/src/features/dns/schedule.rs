@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_base::resolved::ResolvedAddresses;
+use cygnet_base::time::Time;
 use cygnet_config::model::Dns;
-use cygnet_ha::state::ResolvedAddresses;
-use cygnet_ha::time::Time;
 
 /// A failure is reported after this many in a row, because one lost datagram is normal.
 const FAILURES_BEFORE_WARNING: u32 = 2;

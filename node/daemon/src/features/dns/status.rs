@@ -1,7 +1,7 @@
 //! The status lines of host names. Pure.
 
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::names::FirstNames;
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::names::FirstNames;
 
 use crate::base::age::age;
 use crate::types::facts::NameFacts;

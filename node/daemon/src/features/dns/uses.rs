@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use cygnet_base::resolved::{ResolvedAddress, ResolvedAddresses, Slot};
 use cygnet_config::model::{ClusterConfig, DataPath, Server, Service};
 use cygnet_config::{KERNEL_SERVERS_MAX, all_servers, expands_to_many, numbered_name};
+use cygnet_ha::state::Admin;
 use cygnet_ha::state::names::{ADDRESSES_PER_NAME_MAX, LARGE_POOL_MAX};
-use cygnet_ha::state::{Admin, ResolvedAddress, ResolvedAddresses, Slot};
 
 use super::Found;
 use super::core::Agreed;

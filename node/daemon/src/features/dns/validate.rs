@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use cygnet_base::resolved::ResolvedAddress;
 use cygnet_config::model::PortRange;
-use cygnet_ha::state::ResolvedAddress;
 
 /// This node's own addresses, to which no host name may lead.
 #[derive(Clone, Debug, Default)]

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
 use cygnet_config::model::{Algorithm, DsrBinding};
-use cygnet_ha::events::Severity;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::access::bans::BanList;

@@ -1,6 +1,6 @@
 //! The event history, for `cygnet events` and `cygnet why`.
 //!
-//! A node records an event in its own ring first (`cygnet_ha::events`). The thread of the replicated log then proposes
+//! A node records an event in its own ring first (`cygnet_base::events`). The thread of the replicated log then proposes
 //! it, at a limited rate, and all nodes keep the newest events of the cluster.
 
 mod repeats;
@@ -8,13 +8,14 @@ pub(crate) mod routes;
 
 use std::sync::Arc;
 
+use cygnet_base::events::Event;
 use cygnet_ha::consensus::Status;
-use cygnet_ha::events::Event;
 use cygnet_ha::state::Remembered;
+
+use repeats::Seen;
 
 use crate::shared::context::NodeContext;
 use crate::types::events::{ClusterEvent, ClusterEvents, Events, EventsQuery};
-use repeats::Seen;
 
 /// The newest events that match `wanted`, at most `count` from each node, oldest first, with the names of
 /// their nodes.

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use cygnet_ha::events::{CLIENT_REFUSED, Event};
+use cygnet_base::events::{CLIENT_REFUSED, Event};
 
 /// The events that were seen so far.
 #[derive(Default)]
@@ -29,7 +29,7 @@ fn without_count(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_ha::events::{EventLog, Severity};
+    use cygnet_base::events::{EventLog, Severity};
 
     use super::*;
 

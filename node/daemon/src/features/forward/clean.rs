@@ -4,7 +4,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use cygnet_ha::vip::Mode;
+use cygnet_base::vip::Mode;
 use cygnet_netlink::netfilter::forward::{self, Removed};
 
 use super::{ForwardState, journal};

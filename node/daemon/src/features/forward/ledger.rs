@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
+use cygnet_base::time::Time;
 use cygnet_ha::connections::CONNECTIONS_MAX;
-use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::{Connection, Counted, Transport};
 use cygnet_traffic::ending::{By, End, Phase};
 

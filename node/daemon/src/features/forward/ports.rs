@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::conntrack::{Connection, Entry, Event, Transport};
 
 use crate::types::forward::ScarcePorts;

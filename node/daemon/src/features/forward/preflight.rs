@@ -5,9 +5,9 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_base::vip::{Mode, VipSettings};
 use cygnet_config::model::{ClusterConfig, DataPath, Server, Service};
 use cygnet_config::{CLUSTER_FILE, Problem};
-use cygnet_ha::vip::{Mode, VipSettings};
 use cygnet_netlink::netfilter::forward::{Firewall, Forward, Settings, is_local, try_direct_return};
 use cygnet_netlink::network::source::resolve_route;
 use socket2::{Domain, Socket, Type};

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use cygnet_base::events::Severity;
 use cygnet_config::model::PortRange;
-use cygnet_ha::events::Severity;
 use cygnet_netlink::netfilter::conntrack::{Connection, Table, Transport};
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::Plan;

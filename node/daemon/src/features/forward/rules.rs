@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{
     Acl, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, PortRange, Role, Transport, Vip,
 };
-use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::{self, Connection};
 use cygnet_netlink::netfilter::forward::{
     Access, BUCKETS, Buckets, Network, Proxied, Rate, Rejected, ServerTrial, Service,

@@ -8,14 +8,15 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_base::events::Severity;
 use cygnet_config::model::{DataPath, Endpoint, Transport};
-use cygnet_ha::events::Severity;
 use cygnet_ha::vip::VipView;
 use cygnet_netlink::netfilter::conntrack::{Connection, Table};
 use cygnet_netlink::netfilter::forward::{self, Change, Counters, Forward, RulesetChanges, Settings};
 use cygnet_netlink::netfilter::spread::TUNNEL;
 use cygnet_netlink::network::kernel::Kernel;
 use cygnet_netlink::network::source::resolve_route;
+use cygnet_traffic::outcome::{ClientResult, FailureCause, Outcome};
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use tokio::sync::watch;
 use tokio::task::block_in_place;
@@ -25,13 +26,11 @@ use super::bans::KernelBans;
 use super::failures::udp::UdpFailures;
 use super::refusals::Refusals;
 use super::rules::{self, Serving};
-use super::samples;
 use super::state::{Listen, Routing, Shared};
 use super::unreplied::Unreplied;
-use super::{Handles, SUBJECT, held, journal};
+use super::{Handles, SUBJECT, held, journal, samples};
 use crate::shared::context::NodeContext;
 use crate::shared::running::Running;
-use cygnet_traffic::outcome::{ClientResult, FailureCause, Outcome};
 
 /// The interval for changes without a notification: of the servers that get clients, and of sysctls.
 const POLL: Duration = Duration::from_millis(200);

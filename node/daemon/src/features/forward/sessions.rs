@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use cygnet_ha::events::{Fault, Severity};
+use cygnet_base::events::{Fault, Severity};
 use cygnet_netlink::netfilter::conntrack::{Connection, Table, Transport};
 use cygnet_netlink::netfilter::forward::{Rejected, Rejector, reset};
 use cygnet_traffic::ending::By;

@@ -1,6 +1,6 @@
 //! The status of kernel forwarding, above all whether its connections would outlive this node.
 
-use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_base::events::ConditionKind as Kind;
 
 use crate::base::age::age;
 use crate::types::facts::MemberFacts;

@@ -8,9 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_base::events::Fault;
+use cygnet_base::time::Time;
 use cygnet_ha::connections::{Connections, Output, Step};
-use cygnet_ha::events::Fault;
-use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::{
     Connection, Entry, Event, Events, Table, Timeouts, Transport, Usage,
 };

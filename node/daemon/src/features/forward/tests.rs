@@ -4,10 +4,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::parse_cluster;
 use cygnet_ha::connections::{Figures, NodeFigures};
-use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::{self, Connection};
 use cygnet_netlink::netfilter::forward::{Access, BUCKETS, Network, Proxied, Rate};
 use cygnet_traffic::clients::ClientTable;

@@ -8,9 +8,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::{ClusterConfig, Endpoint, Role, Vip};
 use cygnet_config::size::Size;
-use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::availability::{self, Evidence};
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::health::{

@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use cygnet_ha::events::Severity;
-use cygnet_ha::time::Time;
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_traffic::health::probe::{HostLookup, Target, probe};
 use cygnet_traffic::health::{EventLimit, Outcome, Ticket};

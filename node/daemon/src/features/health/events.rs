@@ -1,7 +1,7 @@
 //! The events about single servers. Alerts about whole services come from conditions.
 
-use cygnet_ha::events::{EventLog, Severity};
-use cygnet_ha::time::Time;
+use cygnet_base::events::{EventLog, Severity};
+use cygnet_base::time::Time;
 use cygnet_traffic::health::{EventLimit, Flip, Health, State};
 
 use super::core::Core;

@@ -4,10 +4,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use cygnet_base::events::{EventLog, Severity};
+use cygnet_base::names::FirstNames;
+use cygnet_base::time::Time;
 use cygnet_config::model::{Primaries, Role, Service};
-use cygnet_ha::events::{EventLog, Severity};
-use cygnet_ha::names::FirstNames;
-use cygnet_ha::time::Time;
 use cygnet_traffic::health::{CheckStats, EventLimit, State};
 
 use super::core::Core;

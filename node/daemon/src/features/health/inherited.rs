@@ -2,8 +2,8 @@
 //!
 //! A standby has no traffic, so after a move it would send clients to a failed server, and end its alert.
 
+use cygnet_base::time::Time;
 use cygnet_config::model::Transport;
-use cygnet_ha::time::Time;
 use cygnet_traffic::availability::{Evidence, Failure, Rules, State, Trial};
 use cygnet_traffic::plan::{ServerPlan, ServicePlan, Streak};
 

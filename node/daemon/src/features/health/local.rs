@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_base::events::Severity;
 use cygnet_config::model::{ClusterConfig, LocalCheck, TlsConnect, Vip};
 use cygnet_config::{CLUSTER_FILE, Problem};
-use cygnet_ha::events::Severity;
 use cygnet_traffic::health::Outcome;
 use cygnet_traffic::health::probe::{Target, probe};
 use cygnet_traffic::plan::{Ready, SourceAddress, tls_of_check};

@@ -32,22 +32,22 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use cygnet_base::clock::{unix_ms, utc};
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
-use cygnet_ha::clock::{unix_ms, utc};
-use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::health::{Cause, Decision, Health, LastCheck, Now, State};
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use tokio::sync::{Notify, watch};
 
 use self::core::Core;
+pub(crate) use driver::watch;
+use saved::Saved;
+pub use server::ForwardedFlows;
+use service::Service;
+
 use crate::shared::context::PeerReport;
 use crate::types::health::{CheckState, CheckView, Elsewhere, HealthReport};
 use crate::types::servers::Silence;
-use saved::Saved;
-use service::Service;
-
-pub(crate) use driver::watch;
-pub use server::ForwardedFlows;
 
 /// The names of a service and of one of its servers.
 pub type Key = (Arc<str>, Arc<str>);

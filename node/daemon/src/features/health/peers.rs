@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::coverage;
-use cygnet_ha::time::Time;
+use cygnet_base::coverage;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::health::{Link, RETURN_TIME};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{Service, Transport};
-use cygnet_ha::time::Time;
 use cygnet_traffic::availability;
 use cygnet_traffic::health::datagrams::{Sample, Traffic};
 use cygnet_traffic::health::{Decision, State, Verdict};

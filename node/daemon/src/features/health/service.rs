@@ -5,8 +5,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{DataPath, Endpoint, Role, Transport};
-use cygnet_ha::time::Time;
 use cygnet_traffic::availability::{self, Change, Evidence, Failure};
 use cygnet_traffic::balance::Binding;
 use cygnet_traffic::health::datagrams::{self, Finding};

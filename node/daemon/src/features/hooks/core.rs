@@ -25,22 +25,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::coverage;
+use cygnet_base::events::{EVENTS_KEPT, Event, EventLog, Severity};
+use cygnet_base::time::Time;
 use cygnet_config::model::{ClusterConfig, HOOK, Hook};
-use cygnet_ha::coverage;
-use cygnet_ha::events::{EVENTS_KEPT, Event, EventLog, Severity};
 use cygnet_ha::state::{Chronicle, Remembered};
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::{Role, VipView};
 use serde::{Deserialize, Serialize};
 
-use crate::shared::lifecycle::End;
-use crate::shared::view::ClusterView;
-use crate::types::hooks::HooksReport;
 use followers::{Followers, StoredFollowers};
 pub use queue::Id;
 use queue::{Queue, StoredQueue, Waiting};
 pub use retry::Failure;
 use turns::{Runner, Turns};
+
+use crate::shared::lifecycle::End;
+use crate::shared::view::ClusterView;
+use crate::types::hooks::HooksReport;
 
 /// Time limit for the pending hooks of a node that stops. The second half belongs to the last roles of local hooks.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);

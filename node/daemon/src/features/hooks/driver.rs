@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::Severity;
-use cygnet_ha::time::Time;
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::driver::HandOver;
 use cygnet_ha::vip::ranking::HAND_OVER;
 use tokio::sync::{oneshot, watch};

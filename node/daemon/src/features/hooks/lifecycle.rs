@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use cygnet_ha::events::Severity;
+use cygnet_base::events::Severity;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 

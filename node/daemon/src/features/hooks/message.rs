@@ -4,8 +4,8 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::events::{Event, Severity};
 use cygnet_config::model::ClusterConfig;
-use cygnet_ha::events::{Event, Severity};
 use cygnet_ha::state::WireEvent;
 use serde::Serialize;
 

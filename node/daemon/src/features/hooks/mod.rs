@@ -26,25 +26,25 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::{Event, Severity};
+use cygnet_base::time::milliseconds;
 use cygnet_config::model::{ClusterConfig, Hook, HookKind};
 use cygnet_config::{CLUSTER_FILE, Problem};
-use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::Status;
-use cygnet_ha::events::{Event, Severity};
-use cygnet_ha::time::milliseconds;
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::sync::watch;
 
 use self::core::{Core, Failure, HookState, short_reason, subject_of_hook};
+use message::{Message, Origin};
+pub use supervise::{SuperviseArgs, supervise};
+
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::base::secrets::passwords;
 use crate::features::events;
 use crate::shared::context::NodeContext;
 use crate::types::hooks::{FailingHook, HookEvent, HookList, HookTested, HookView, HooksReport, TestHook};
-use message::{Message, Origin};
-
-pub use supervise::{SuperviseArgs, supervise};
 
 /// The time limit for a test run, which must be below that of an API request.
 const TEST_TIME_MAX: Duration = Duration::from_secs(40);

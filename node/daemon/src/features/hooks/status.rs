@@ -1,7 +1,7 @@
 //! The status lines of hooks. Pure.
 
+use cygnet_base::events::ConditionKind as Kind;
 use cygnet_config::model::HOOK;
-use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::vip::Role;
 
 use crate::base::age::age;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::{Event, Severity};
 use cygnet_config::model::Hook;
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::{Event, Severity};
 use futures_util::{StreamExt, stream};
 
 use super::core::{short_reason, subject_of};

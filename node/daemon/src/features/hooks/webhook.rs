@@ -53,8 +53,8 @@ mod tests {
     use std::pin::Pin;
     use std::time::Duration;
 
+    use cygnet_base::events::{Event, Severity};
     use cygnet_config::model::{ClusterConfig, TlsConnect, Trigger};
-    use cygnet_ha::events::{Event, Severity};
     use openssl::asn1::Asn1Time;
     use openssl::hash::MessageDigest;
     use openssl::nid::Nid;

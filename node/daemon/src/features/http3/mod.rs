@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::driver::VipHandle;
 use tokio::sync::watch;
 use tokio::task::block_in_place;

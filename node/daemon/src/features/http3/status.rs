@@ -1,6 +1,6 @@
 //! The notes about HTTP/3. None changes the verdict or moves an address, because browsers fall back to TCP. Pure.
 
-use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_base::events::ConditionKind as Kind;
 use cygnet_traffic::http3::steering::RELAY_PORT;
 
 use crate::features::probes;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_base::events::ConditionKind as Kind;
 
 use crate::types::facts::Facts;
 use crate::types::findings::{Findings, degraded, note};

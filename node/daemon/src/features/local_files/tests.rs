@@ -1,7 +1,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_traffic::file_digests::FileDigests;
 
 use super::comparison::Comparison;

@@ -6,7 +6,7 @@ pub(crate) mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::events::Severity;
+use cygnet_base::events::Severity;
 use cygnet_traffic::plan::Admin as PlanAdmin;
 use tokio::task::JoinSet;
 

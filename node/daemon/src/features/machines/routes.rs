@@ -8,8 +8,8 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::post;
+use cygnet_base::names::FirstNames;
 use cygnet_config::shortened;
-use cygnet_ha::names::FirstNames;
 
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Command, command};

@@ -1,6 +1,6 @@
 //! The status lines of drained machines. Pure.
 
-use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_base::events::ConditionKind as Kind;
 
 use crate::types::findings::{Findings, note};
 use crate::types::machines::MachineFacts;

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::events::Fault;
 use cygnet_config::Problem;
 use cygnet_config::model::{ClusterConfig, NodeConfig};
-use cygnet_ha::events::Fault;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::plan::check_files;
 use cygnet_traffic::tls::KeptCertificates;

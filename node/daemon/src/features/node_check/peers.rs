@@ -4,9 +4,10 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::events::Fault;
+use cygnet_base::vip::Mode;
 use cygnet_config::model::Vip;
-use cygnet_ha::events::Fault;
-use cygnet_ha::vip::{Mode, Role};
+use cygnet_ha::vip::Role;
 
 use crate::types::report::NodeReport;
 

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::milliseconds;
-use cygnet_ha::vip::{Mode, Role, VipSettings, VipView};
+use cygnet_base::time::milliseconds;
+use cygnet_base::vip::{Mode, VipSettings};
+use cygnet_ha::vip::{Role, VipView};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use cygnet_ha::time::milliseconds;
+use cygnet_base::time::milliseconds;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_traffic::access::bans::BanList;
 use cygnet_traffic::http3::steering::Routes;
@@ -25,6 +25,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use admissions::Sent;
+use names::{Sessions, by_current_names, former_filters, rename};
+use query::{Count, Filter, Link, Request, Response};
+
 use crate::shared::context::Traffic;
 use crate::shared::handover::channel::{Channel, send_now};
 use crate::shared::handover::message::{Message, Name, Program};
@@ -32,9 +36,6 @@ use crate::shared::handover::successor_machine::{Step, SuccessorMachine};
 use crate::types::counts::Upstream;
 use crate::types::tally::Tally;
 use crate::types::upgrade::OldProcessView;
-use admissions::Sent;
-use names::{Sessions, by_current_names, former_filters, rename};
-use query::{Count, Filter, Link, Request, Response};
 
 /// Maximum number of old processes of a node. Each keeps its memory and its threads.
 pub(crate) const OLD_PROCESSES_MAX: usize = 32;

@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::milliseconds;
+use cygnet_base::time::milliseconds;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_traffic::access::bans::{BanList, NetworkSet};
 use cygnet_traffic::http3::steering::Routes;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::time::{Time, milliseconds};
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_ha::vip::Role;
 use cygnet_netlink::netfilter::probes::Sign;
 

@@ -5,13 +5,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::{EventLog, Severity};
+use cygnet_base::vip::Mode;
 use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, DataPath};
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_ha::vip::Delivery;
 use cygnet_ha::vip::driver::HandOver;
 use cygnet_ha::vip::ranking::{Comparison, HAND_OVER};
-use cygnet_ha::vip::{Delivery, Mode};
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::forward::RulesetChanges;
 use cygnet_netlink::netfilter::probes::{

@@ -37,8 +37,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{ClusterConfig, DataPath};
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::VipView;
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::probes::{IDS, Kind, Packet, Sender};
@@ -48,17 +48,18 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
 
 use self::core::Core;
+use move_paths::MovePaths;
+pub use path::{Closed, SavedFailure};
+use quic_ports::QuicPorts;
+pub(crate) use survey::ports_of;
+use survey::{PORTS_MAX, Way, listens_on};
+
 use crate::shared::ability::{Inabilities, Inability};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::{End, Lifecycle};
 use crate::shared::peer::Peers;
 use crate::types::obstacle::Obstacle;
 use crate::types::probes::{Port, ProbePacket, ProbeReport, ProbeRequest, Purpose, ServedClients, Stage};
-use move_paths::MovePaths;
-pub use path::{Closed, SavedFailure};
-use quic_ports::QuicPorts;
-pub(crate) use survey::ports_of;
-use survey::{PORTS_MAX, Way, listens_on};
 
 /// After this time, a planned move relies on the last periodic test of its path, and waits no longer for the tunnel.
 const MOVE_TEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::core::sends_probes;
 use super::target::{Access, Outcome, Probe, Round, Target, Test};

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::time::milliseconds;
 use cygnet_ha::spread::TUNNEL_PORT;
-use cygnet_ha::time::milliseconds;
 use cygnet_netlink::netfilter::spread::TUNNEL;
 
 use crate::base::age::age;

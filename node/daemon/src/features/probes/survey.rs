@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use cygnet_base::vip::Mode;
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service, Transport, Vip};
-use cygnet_ha::vip::{Mode, Role, VipView};
+use cygnet_ha::vip::{Role, VipView};
 use cygnet_netlink::netfilter::probes::{Ruleset, Selection};
 use cygnet_netlink::netfilter::spread::TUNNEL;
 use cygnet_netlink::netfilter::tunnel::SPREAD;

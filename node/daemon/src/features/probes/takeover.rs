@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::ranking::WORSE_FOR;
 
 /// A later stall is taken for a new fault, which the other node may share.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_netlink::netfilter::probes::{Selection, Sign};
 

@@ -9,15 +9,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cygnet_ha::time::milliseconds;
+use cygnet_base::time::milliseconds;
 use cygnet_traffic::plan::ServicePlan;
 use tokio::time::{MissedTickBehavior, interval};
+
+use window::{PERIOD, STEP, Window};
 
 use crate::shared::context::Traffic;
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::responses::{RecentResponses, ResponseCount, sum};
-use window::{PERIOD, STEP, Window};
 
 /// The time limit for another node's counts.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,6 +1,6 @@
 //! The note about requests for unknown hosts.
 
-use cygnet_ha::names::FirstNames;
+use cygnet_base::names::FirstNames;
 
 use crate::types::facts::TrafficFaults;
 use crate::types::findings::{Findings, note};

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
+use cygnet_base::events::{Fault, Severity};
+use cygnet_base::levels::MACHINES_LEVEL;
 use cygnet_ha::consensus::ProposeError;
-use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::state::SetDrain;
-use cygnet_ha::state::command::MACHINES_LEVEL;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
 

@@ -13,15 +13,18 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use cygnet_base::clock::{unix_ms, unix_s};
+use cygnet_base::events::Severity;
+use cygnet_base::time::milliseconds;
 use cygnet_config::all_servers;
 use cygnet_config::model::Server;
-use cygnet_ha::clock::{unix_ms, unix_s};
-use cygnet_ha::events::Severity;
 use cygnet_ha::state::{self, DrainedMachine};
-use cygnet_ha::time::milliseconds;
 use cygnet_traffic::health::{Cause, Decision};
 use cygnet_traffic::plan::ServicePlan;
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
+
+use drains::Drains;
+use routes::ServersApi;
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{Admin, on_a_witness};
@@ -41,8 +44,6 @@ use crate::shared::drained_machines;
 use crate::shared::running::Running;
 use crate::types::machines::{MachineFacts, SetMachine};
 use crate::types::servers::{DrainSetting, ServerView, SetServer};
-use drains::Drains;
-use routes::ServersApi;
 
 /// The sources of information about servers.
 pub(crate) struct Servers {

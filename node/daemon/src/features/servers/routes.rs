@@ -7,8 +7,8 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
+use cygnet_base::names::listed;
 use cygnet_config::shortened;
-use cygnet_ha::names::listed;
 use serde::Deserialize;
 
 use crate::base::api::types::{Admin, ApiError, ErrorCode};

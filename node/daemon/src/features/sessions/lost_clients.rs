@@ -7,8 +7,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
-use cygnet_ha::vip::{Mode, PeerTerms, Role, VipView};
+use cygnet_base::time::Time;
+use cygnet_base::vip::Mode;
+use cygnet_ha::vip::{PeerTerms, Role, VipView};
 use cygnet_netlink::network::kernel::Kernel;
 use cygnet_traffic::proxy::Sweep;
 use tokio::time::sleep;

@@ -1,6 +1,6 @@
 //! The conditions of spread and routed addresses. Pure.
 
-use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_base::events::ConditionKind as Kind;
 use cygnet_ha::spread::{NodeShare, TUNNEL_PORT};
 use cygnet_ha::vip::VipView;
 

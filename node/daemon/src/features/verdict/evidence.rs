@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
-use cygnet_ha::time::{Time, milliseconds};
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_traffic::plan::client_id;
 
 use super::judge::{CLIENTS, MEMORY, is_quarter};

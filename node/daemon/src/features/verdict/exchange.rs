@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::{Time, milliseconds};
+use cygnet_base::time::{Time, milliseconds};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 

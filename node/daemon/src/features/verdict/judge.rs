@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_traffic::outcome::{ClientResult, FailureCause, FailureKind};
 use cygnet_traffic::plan::{SAMPLES_MAX, Sample, client_id};
 use serde::{Deserialize, Serialize};

@@ -45,9 +45,9 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cygnet_base::clock::unix_ms;
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::DataPath;
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::health::site_test::TestRequest;
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use serde::{Deserialize, Serialize};
@@ -56,6 +56,7 @@ use tokio::sync::watch;
 use self::judge::is_quarter;
 use self::record::Record;
 use self::records::Records;
+
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::health::Monitor;
 use crate::shared::ability::{Inabilities, Inability};

@@ -1,7 +1,7 @@
 //! All that this node knows about the clients and the test of one service.
 
+use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::DataPath;
-use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::health::site_test::{SiteTestResult, TestRequest};
 use cygnet_traffic::outcome::FailureCause;
 use cygnet_traffic::plan::{ServicePlan, client_id};

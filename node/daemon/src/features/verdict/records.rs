@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_traffic::health::site_test::TestRequest;
 use cygnet_traffic::plan::{Plan, ServicePlan, client_id};
 

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::judge::{MEMORY, MINUTE};
 

@@ -1,6 +1,6 @@
 //! Derives the fields of `faults` that version 0.4.0 has released from the alarms. Pure.
 
-use cygnet_ha::time::milliseconds;
+use cygnet_base::time::milliseconds;
 use cygnet_traffic::plan::{Admin, Admission, ServicePlan};
 
 use super::judge::MINUTE;

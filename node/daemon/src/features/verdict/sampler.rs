@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::clock::unix_s;
-use cygnet_ha::events::Severity;
-use cygnet_ha::time::Time;
+use cygnet_base::clock::unix_s;
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_traffic::outcome::{ClientResult, FailureCause, Outcome};
 use cygnet_traffic::plan::{Plan, Sample, ServerPlan, ServicePlan, client_id};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_traffic::outcome::ClientResult;
 use cygnet_traffic::plan::{Sample, client_id};
 use serde::{Deserialize, Serialize};

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_traffic::health::site_test::SiteTestResult;
 use serde::{Deserialize, Serialize};
 

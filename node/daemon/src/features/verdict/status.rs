@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::names::FirstNames;
-use cygnet_ha::time::milliseconds;
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::names::FirstNames;
+use cygnet_base::time::milliseconds;
 
 use super::judge::MINUTE;
 use crate::base::age::age;

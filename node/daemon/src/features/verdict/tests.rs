@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_traffic::health::site_test::SiteTestResult;
 use cygnet_traffic::outcome::{ClientResult, FailureCause, Outcome};
 use cygnet_traffic::plan::Sample;

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::Severity;
 use cygnet_config::directory;
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::Severity;
 use cygnet_ha::state::Configuration;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};

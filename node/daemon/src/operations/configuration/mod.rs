@@ -30,12 +30,17 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use cygnet_base::clock::unix_ms;
 use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::removal::Issuers;
 use cygnet_config::{all_servers, host_names};
-use cygnet_ha::clock::unix_ms;
 use cygnet_ha::state::{Admin, FileContents, PutConfig, ReturnConfig};
 use cygnet_traffic::tls::KeptCertificates;
+
+use preflight::{Change, check_change};
+use routes::{ConfigApi, nodes};
+use shared_files::warnings::no_longer_shared;
+use shared_files::{contents, fallback, lineage};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
@@ -53,10 +58,6 @@ use crate::types::attachments::Attachments;
 use crate::types::configuration::{Applied, ApplyConfig, ConfigText, ConfigVersion, PeerCheck, Trial};
 use crate::types::connections::SilentNode;
 use crate::types::facts::{FactSource, Facts};
-use preflight::{Change, check_change};
-use routes::{ConfigApi, nodes};
-use shared_files::warnings::no_longer_shared;
-use shared_files::{contents, fallback, lineage};
 
 #[derive(Clone)]
 pub(crate) struct ConfigManager {

@@ -2,12 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use cygnet_base::vip::{Mode, PRIORITY_OWNER, VipSettings, VirtualRoute, shown};
 use cygnet_config::model::{
     ClusterConfig, DataPath, Direct, DsrBinding, Endpoint, NodeConfig, Service, Transport, Vip,
 };
 use cygnet_config::{CLUSTER_FILE, NODE_FILE, Problem, vip_settings};
-use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
-use cygnet_ha::vip::{Mode, VipSettings, VirtualRoute, shown};
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_netlink::network::source::resolve_route;
 use cygnet_netlink::sockets::occupant;

@@ -2,6 +2,7 @@
 //!
 //! Only the first configuration that needs a feature level is refused, so that a member that is down cannot block later changes.
 
+use cygnet_base::levels::{DEFAULTS_LEVEL, FEATURE_LEVEL, FILES_LEVEL, LARGE_LEVEL};
 use cygnet_config::{
     RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, SITES_LEVEL, needs_acl_all, needs_captures_or_variables,
     needs_default_listen, needs_encoded_variables, needs_header_edits, needs_host_patterns,
@@ -9,7 +10,6 @@ use cygnet_config::{
     needs_maintenance_rule, needs_newer_triggers, needs_one_of_many, needs_port_ranges, needs_sites,
     needs_tls_true, needs_url_or_inline_acl, needs_vip_defaults, newest_key,
 };
-use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL, FILES_LEVEL, LARGE_LEVEL};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};

@@ -11,11 +11,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::secrets::CertificateSet;
 use cygnet_config::model::{Certificate, ClusterConfig, NodeConfig, Service};
 use cygnet_config::shared_files::with_copies;
 use cygnet_config::size::SMALL_SERVICES_MAX;
 use cygnet_config::{CLUSTER_FILE, Problem, directory, locate_all};
-use cygnet_ha::consensus::CertificateSet;
 use cygnet_ha::state::FileContents;
 use cygnet_netlink::network::kernel::{Kernel, Snapshot};
 use cygnet_traffic::log;

@@ -8,12 +8,12 @@ use axum::extract::State;
 use axum::extract::connect_info::ConnectInfo;
 use axum::response::Response;
 use axum::routing::{get, post};
+use cygnet_base::names::FirstNames;
 use cygnet_config::diff::{ChangeSize, changed_files, diff};
 use cygnet_config::losses::{is_second_file, losses};
 use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::removal::{Issuers, REMOVED_PERCENT_MAX, excessive, resets, side_effects};
 use cygnet_config::shortened;
-use cygnet_ha::names::FirstNames;
 use cygnet_ha::state::configuration::CONFIRM_WITHIN_MAX_MS;
 use serde::Deserialize;
 

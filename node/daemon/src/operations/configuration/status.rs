@@ -1,7 +1,7 @@
 //! The status lines of the configuration. Pure.
 
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::names::listed;
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::names::listed;
 
 use crate::base::age::age;
 use crate::types::configuration::FileFacts;

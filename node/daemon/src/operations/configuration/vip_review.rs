@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::names::FirstNames;
+use cygnet_base::vip::{Mode, VipSettings};
 use cygnet_config::model::{ClusterConfig, Endpoint, Vip};
 use cygnet_config::{all_servers, vip_settings};
-use cygnet_ha::names::FirstNames;
 use cygnet_ha::vip::driver::preview;
-use cygnet_ha::vip::{Mode, VipSettings};
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_netlink::network::routes::diversion::{self, Diversion};
 

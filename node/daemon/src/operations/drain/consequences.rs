@@ -1,6 +1,7 @@
 //! The consequences of draining this node. Pure.
 
-use cygnet_ha::vip::{Mode, Role, Shortfall, VipView};
+use cygnet_base::vip::Mode;
+use cygnet_ha::vip::{Role, Shortfall, VipView};
 
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
 use crate::features::probes::status::blocked_walk;

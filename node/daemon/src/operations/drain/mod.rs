@@ -10,7 +10,7 @@ pub(crate) mod routes;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::events::Severity;
+use cygnet_base::events::Severity;
 use tokio::time::{Instant, timeout};
 
 use crate::base::api::ApiResult;

@@ -12,15 +12,17 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::Severity;
+use cygnet_base::time::milliseconds;
 use cygnet_config::model::{Endpoint, Transport, Trigger};
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::Severity;
-use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::Role;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
+
+use verdict::{evaluate, summarize};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
@@ -34,7 +36,6 @@ use crate::shared::peer::{self, Peers};
 use crate::types::drill::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
 use crate::types::facts::{Facts, MemberFacts};
 use crate::types::switchover::{SwitchOver, SwitchedOver};
-use verdict::{evaluate, summarize};
 
 /// How long the probes run before a move and after it: long enough to expose neighbours with a stale ARP entry.
 const PROBE_BEFORE: Duration = Duration::from_millis(300);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cygnet_ha::vip::VipSettings;
+use cygnet_base::vip::VipSettings;
 use cygnet_ha::vip::driver::Cluster;
 use cygnet_ha::vip::ranking::Backlogs;
 

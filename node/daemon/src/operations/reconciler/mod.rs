@@ -14,9 +14,14 @@ mod versions;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::events::{Fault, Severity};
+use cygnet_base::events::{Fault, Severity};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
+
+use elections::Elections;
+use planner::{Planner, spread_changes};
+use survey::Survey;
+use versions::Versions;
 
 use crate::base::costly::{Throttle, aside};
 use crate::features::dns::HostNames;
@@ -28,10 +33,6 @@ use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::network::NetworkState;
 use crate::shared::replica::Replicated;
 use crate::shared::running::{Running, Watchdog};
-use elections::Elections;
-use planner::{Planner, spread_changes};
-use survey::Survey;
-use versions::Versions;
 
 const LOG_ENDED: Fault = Fault::alert(
     "cluster",

@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use cygnet_base::events::Severity;
 use cygnet_config::divide_limits;
 use cygnet_config::model::{Acl, ClusterConfig};
-use cygnet_ha::events::Severity;
 use cygnet_ha::vip::VipView;
 use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::plan::{Admin, ListenAt, Registry};

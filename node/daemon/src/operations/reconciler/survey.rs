@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use cygnet_base::events::Severity;
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Source};
-use cygnet_ha::events::Severity;
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_traffic::plan::SourceAddress;
 

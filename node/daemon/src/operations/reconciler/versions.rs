@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use cygnet_base::events::{Fault, Severity};
+use cygnet_base::vip::VipSettings;
 use cygnet_config::model::Service;
 use cygnet_config::shared_files::with_copies;
 use cygnet_config::{host_names, ineffective_settings, unused_sections};
-use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::state::Version;
-use cygnet_ha::vip::VipSettings;
 use cygnet_traffic::plan::guard_warnings;
 
 use super::last_run;

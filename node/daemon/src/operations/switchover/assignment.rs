@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::time::milliseconds;
 use cygnet_config::model::Hook;
-use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::driver::{HandOver, HandOverReply, Kept, VipHandle};
 use cygnet_ha::vip::transfer::STRAGGLERS;
 use cygnet_ha::vip::{Delivery, Role, VipView};

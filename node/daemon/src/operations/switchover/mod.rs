@@ -9,7 +9,7 @@ pub mod routes;
 
 use std::sync::Arc;
 
-use cygnet_ha::events::Severity;
+use cygnet_base::events::Severity;
 use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::driver::HandOver;
 use cygnet_ha::vip::ranking::HAND_OVER;

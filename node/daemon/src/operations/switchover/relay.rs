@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use cygnet_base::clock::unix_ms;
+use cygnet_base::time::milliseconds;
 use cygnet_config::shortened;
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::time::milliseconds;
 
 use super::{Switchover, SwitchoverApi, assignment, check_and_move};
 use crate::base::api::ApiResult;

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Seek};
 use std::os::fd::{AsFd, OwnedFd};
 
-use cygnet_ha::events::Severity;
+use cygnet_base::events::Severity;
 use cygnet_ha::vip::driver::{SavedMove, VipHandle};
 use rustix::fs::{MemfdFlags, memfd_create};
 

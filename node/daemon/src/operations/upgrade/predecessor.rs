@@ -6,12 +6,13 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_ha::events::Severity;
-use cygnet_ha::names::FirstNames;
-use cygnet_ha::time::{Time, milliseconds};
+use cygnet_base::events::Severity;
+use cygnet_base::names::FirstNames;
+use cygnet_base::time::{Time, milliseconds};
+use cygnet_base::vip::Mode;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::transfer::STRAGGLERS;
-use cygnet_ha::vip::{Mode, Role, VipView};
+use cygnet_ha::vip::{Role, VipView};
 use cygnet_netlink::process::succession::OtherProcess;
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;

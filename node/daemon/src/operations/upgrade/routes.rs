@@ -3,8 +3,8 @@
 use axum::Router;
 use axum::extract::connect_info::ConnectInfo;
 use axum::routing::post;
+use cygnet_base::events::EventLog;
 use cygnet_config::shortened;
-use cygnet_ha::events::EventLog;
 
 use crate::base::api::audit::record_start;
 use crate::base::api::handler::detached;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::events::Severity;
+use cygnet_base::events::Severity;
 use cygnet_ha::vip::{Role, VipView};
 use tokio::time::sleep;
 

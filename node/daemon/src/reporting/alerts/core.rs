@@ -5,16 +5,17 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::coverage;
+use cygnet_base::events::{CLEARED, ConditionKind, Event, EventLog, Severity};
+use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
-use cygnet_ha::coverage;
-use cygnet_ha::events::{CLEARED, ConditionKind, Event, EventLog, Severity};
 use cygnet_ha::state::Chronicle;
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::{Role, VipView};
 use serde::{Deserialize, Serialize};
 
-use super::marks::{self, Key, Standing};
 pub use super::tracker::{Announcement, Description};
+
+use super::marks::{self, Key, Standing};
 use super::tracker::{Announcer, Record, Sighting, Tracker, View};
 use crate::shared::view::{ClusterView, Peer, Presence, RESTART_TIME, UPGRADE_TIME};
 use crate::types::findings::{self, Condition, Subject};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use cygnet_ha::coverage;
+use cygnet_base::coverage;
 use serde::{Deserialize, Serialize};
 
 use super::marks::{Mark, PeerMark, Standing};

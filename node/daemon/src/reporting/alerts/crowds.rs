@@ -4,8 +4,8 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap};
 
+use cygnet_base::events::ConditionKind as Kind;
 use cygnet_config::size::SMALL_SERVICES_MAX;
-use cygnet_ha::events::ConditionKind as Kind;
 
 use super::marks::{self, Key};
 use crate::types::facts::ServiceFacts;

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cygnet_ha::coverage;
-use cygnet_ha::events::{ConditionKind, Severity};
-use cygnet_ha::time::Time;
+use cygnet_base::coverage;
+use cygnet_base::events::{ConditionKind, Severity};
+use cygnet_base::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::counter::Counter;

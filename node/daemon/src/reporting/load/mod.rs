@@ -5,8 +5,10 @@ pub(crate) mod routes;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cygnet_ha::clock::unix_ms;
+use cygnet_base::clock::unix_ms;
 use tokio::time::{MissedTickBehavior, interval};
+
+use recorder::{Recorder, STEP, Sample};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
@@ -14,7 +16,6 @@ use crate::base::costly::aside;
 use crate::features::servers::Servers;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::types::load::Load;
-use recorder::{Recorder, STEP, Sample};
 
 pub(crate) struct LoadHistory {
     pub(crate) node: Arc<NodeContext>,

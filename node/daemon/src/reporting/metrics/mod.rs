@@ -19,12 +19,14 @@ use axum::middleware::from_fn;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::serve::Listener;
-use cygnet_ha::events::Fault;
+use cygnet_base::events::Fault;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::registry::Registry;
 use serde::Deserialize;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+
+use snapshot::Snapshot;
 
 use crate::base::api::handler::respond_with;
 use crate::base::api::listen::listen;
@@ -38,7 +40,6 @@ use crate::reporting::status::Status;
 use crate::reporting::status::collect::StatusCollector;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::types::facts::FactSource as _;
-use snapshot::Snapshot;
 
 const ENDED: Fault =
     Fault::warning("node", "the metrics are not served any more", "restart the node when convenient");

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use cygnet_ha::events::{ConditionKind, Severity};
+use cygnet_base::events::{ConditionKind, Severity};
 use cygnet_ha::spread::{BUCKETS, SpreadView};
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::plan::{BOUNDS, Distribution};

@@ -2,8 +2,8 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 
+use cygnet_base::events::Severity;
 use cygnet_ha::connections::{Figures, NodeFigures};
-use cygnet_ha::events::Severity;
 use cygnet_ha::vip::AnomalyView;
 use cygnet_traffic::tls::Stage;
 use tokio::net::TcpListener;

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 /// A client may try this many wrong credentials within [`PERIOD`].
 pub(super) const FAILURES_MAX: usize = 10;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
 use cygnet_config::model::{ClusterConfig, Page};
-use cygnet_ha::events::Severity;
 use cygnet_ha::vip::Role;
 use cygnet_netlink::sockets::occupant;
 use cygnet_netlink::sockets::stream::{self, Listening};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cygnet_ha::events::Event;
+use cygnet_base::events::Event;
 use cygnet_ha::state::Configuration;
 use cygnet_ha::vip::Role;
 

@@ -28,11 +28,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::clock::unix_ms;
+use cygnet_base::clock::unix_ms;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
+
+use catalog::Catalog;
+use file::StatsFile;
+use history::{History, STEP_MS};
+use nodes::Nodes;
+use states::States;
+use totals::Totals;
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
@@ -53,12 +60,6 @@ use crate::types::stats::{
     StatsQuery,
 };
 use crate::types::tally::{Reading, SERVERS_MAX, Subject};
-use catalog::Catalog;
-use file::StatsFile;
-use history::{History, STEP_MS};
-use nodes::Nodes;
-use states::States;
-use totals::Totals;
 
 /// Requests within this time share one reading of the nodes.
 const READING_AGE_MAX: Duration = Duration::from_secs(1);

@@ -2,11 +2,11 @@
 //!
 //! Tokens hide in header values, response bodies and the queries of URLs, so those are left out, as are file names.
 
+use cygnet_base::names::FirstNames;
 use cygnet_config::model::{
     BasicAuth, Clients, Conditions, HeaderCondition, HeaderEdit, HeaderTest, Listed, Policy, Route, Rule,
     RuleAuth, Selector, Service,
 };
-use cygnet_ha::names::FirstNames;
 
 use crate::types::stats::RuleSummary;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_base::time::milliseconds;
 use cygnet_config::model::{CLUSTER_CERTIFICATE, DataPath, Page, Service, Transport};
-use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::health::{Health, LastCheck};
 use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, LOCAL_RENEWAL_MARGIN, Stage};

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::time::Time;
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::time::Time;
 
 use crate::types::facts::Facts;
 use crate::types::findings::{Condition, Verdict};

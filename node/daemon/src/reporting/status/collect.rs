@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::{Event, OpenFault};
+use cygnet_base::names::FirstNames;
+use cygnet_base::time::milliseconds;
 use cygnet_config::model::{ClusterConfig, Service};
-use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::{self, MemberStatus};
-use cygnet_ha::events::Event;
-use cygnet_ha::events::OpenFault;
-use cygnet_ha::names::FirstNames;
-use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::clients::{CLIENTS_MAX, ClientTable};
 use cygnet_traffic::plan::{LastTime, ServiceState};

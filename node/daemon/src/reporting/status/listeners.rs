@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::names::FirstNames;
 use cygnet_config::model::PortRange;
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::names::FirstNames;
 use cygnet_ha::vip::Role;
 
 use crate::types::facts::{Facts, MemberFacts, Presence, ServiceFacts};

@@ -1,7 +1,7 @@
 //! Conditions that only the node on which they occur can observe. It reports them, so that the verdict is the same
 //! on all nodes.
 
-use cygnet_ha::events::{ConditionKind as Kind, OpenFault};
+use cygnet_base::events::{ConditionKind as Kind, OpenFault};
 
 use super::services::{describe_lost_server, lost_servers};
 use crate::features::servers::status::EJECTED;

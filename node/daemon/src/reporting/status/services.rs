@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::names::FirstNames;
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::names::FirstNames;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, Stage};
 

@@ -1,7 +1,8 @@
 //! The effect of failed rehearsals and of address conflicts on the verdict, whichever node has found them.
 
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::vip::{Blocker, Conflict, Role, TakeoverView, shown};
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::vip::shown;
+use cygnet_ha::vip::{Blocker, Conflict, Role, TakeoverView};
 
 use crate::types::facts::Facts;
 use crate::types::findings::{self, Findings, degraded, down};

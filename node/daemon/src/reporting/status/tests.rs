@@ -1,5 +1,6 @@
+use cygnet_base::vip::Mode;
 use cygnet_ha::consensus::{Contradiction, TicketKeyAge, TicketStatus};
-use cygnet_ha::vip::{Mode, Role};
+use cygnet_ha::vip::Role;
 use cygnet_traffic::tls::Stage;
 
 use super::Status;

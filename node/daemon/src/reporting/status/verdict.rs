@@ -1,6 +1,6 @@
 //! Derives the conditions from the status data, feature by feature. Pure.
 
-use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_base::events::ConditionKind as Kind;
 
 use super::{local, services, vips};
 use crate::features::{

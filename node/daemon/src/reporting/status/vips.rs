@@ -3,9 +3,10 @@
 
 use std::net::IpAddr;
 
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::names::FirstNames;
-use cygnet_ha::vip::{Mode, Role, RouteView, VipView, shown};
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::names::FirstNames;
+use cygnet_base::vip::{Mode, RouteView, shown};
+use cygnet_ha::vip::{Role, VipView};
 
 use crate::base::age::age;
 use crate::shared::network::address_check::interface_remedy;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 /// A service must be down for this long, because a changed virtual address needs an election.
 const DOWN_FOR: Duration = Duration::from_secs(5);

@@ -13,14 +13,15 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
-use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::{ConditionKind, Severity};
-use cygnet_ha::names::FirstNames;
+use cygnet_base::clock::unix_ms;
+use cygnet_base::events::{ConditionKind, Severity};
+use cygnet_base::names::FirstNames;
 use cygnet_ha::state::ReturnConfig;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::core::{Core, Decision, successors};
+
 use super::stats::Statistics;
 use super::status::Status;
 use super::status::collect::StatusCollector;

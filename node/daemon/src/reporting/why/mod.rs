@@ -7,8 +7,8 @@ pub(crate) mod routes;
 
 use std::collections::BTreeMap;
 
+use cygnet_base::events::Event;
 use cygnet_config::shortened;
-use cygnet_ha::events::Event;
 use cygnet_ha::vip::ranking::RankingView;
 use serde::{Deserialize, Serialize};
 

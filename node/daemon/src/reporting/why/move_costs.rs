@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cygnet_ha::events::Severity;
+use cygnet_base::events::Severity;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::{Role, VipView};
 use tokio::sync::watch;

@@ -8,7 +8,7 @@
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-use cygnet_ha::events::{Event, Severity};
+use cygnet_base::events::{Event, Severity};
 use cygnet_ha::spread::SpreadView;
 use cygnet_ha::vip::Role;
 use cygnet_ha::vip::ranking::HAND_OVER;

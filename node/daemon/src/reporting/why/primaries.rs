@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_ha::events::Event;
+use cygnet_base::events::Event;
 use serde::{Deserialize, Serialize};
 
 use crate::features::health::history::SERVING;
@@ -67,7 +67,7 @@ pub(crate) fn histories(
 
 #[cfg(test)]
 mod tests {
-    use cygnet_ha::events::Severity;
+    use cygnet_base::events::Severity;
 
     use super::*;
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use cygnet_base::events::Severity;
 use cygnet_config::model::{ClusterConfig, Service, Transport};
 use cygnet_config::{CLUSTER_FILE, DEFAULT_API, locate_all};
-use cygnet_ha::events::Severity;
 use cygnet_netlink::process::journal::{self, Priority};
 use cygnet_traffic::proxy::InheritedSockets;
 use tokio::signal::unix::Signal;

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::message::{LEVEL, Message, Program};
 

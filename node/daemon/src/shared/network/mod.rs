@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::Context;
-use cygnet_ha::events::{EventLog, Fault, Severity};
+use cygnet_base::events::{EventLog, Fault, Severity};
 use cygnet_netlink::network::kernel::{Changes, Kernel, Snapshot};
 use tokio::time::{Instant, sleep_until, timeout};
 

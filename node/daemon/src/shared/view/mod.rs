@@ -14,11 +14,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::coverage;
+use cygnet_base::time::Time;
 use cygnet_ha::consensus::Status;
-use cygnet_ha::coverage;
-use cygnet_ha::time::Time;
 
 pub use crate::types::facts::Presence;
+
 use crate::types::report::{NodeReport, Phase, Unfit};
 
 /// A node whose newest report is this old counts as silent. Nodes send two a second.

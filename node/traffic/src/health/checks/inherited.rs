@@ -2,8 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use cygnet_base::coverage;
 use cygnet_config::model::{Endpoint, Role};
-use cygnet_ha::coverage;
 
 use super::{Key, State, key_of};
 use crate::hash::hash_of_name;

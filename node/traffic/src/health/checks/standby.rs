@@ -3,7 +3,7 @@
 //! never adopts a verdict without a check: its own route to a server may be the only one that works, or the
 //! only one that is broken.
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::{Checks, FIRST_CHECK_SPREAD, Flip, Key, State, Target};
 

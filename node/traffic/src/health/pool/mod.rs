@@ -24,19 +24,20 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{Algorithm, DataPath, Primaries, Role, Service, Transport, WhenNone};
-use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
-use super::verdict::{State, Verdict};
-use crate::balance::DECISION_TIMEOUT;
-use crate::plan::{self, Admission, Streak};
 use ejection::Ejection;
 use fallback::Fallback;
 pub use fallback::Writers;
 pub use primary::Claim;
 use primary::Primary;
 pub use terms::Terms;
+
+use super::verdict::{State, Verdict};
+use crate::balance::DECISION_TIMEOUT;
+use crate::plan::{self, Admission, Streak};
 
 /// The fewest failed checks in a row that prove a failure, even where `fall` is 1.
 const FAILURES_FOR_PROOF: u32 = 2;

@@ -6,7 +6,7 @@
 
 use std::cmp::Reverse;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::terms::Terms;

@@ -3,7 +3,7 @@ mod ejected;
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use proptest::prelude::*;
 
 use super::*;

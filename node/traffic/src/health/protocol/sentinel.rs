@@ -7,7 +7,7 @@
 //! The first command has the epoch, which ranks Sentinels that disagree. Its address is outdated until a failover has ended,
 //! while the second command has the successor from its promotion on.
 
-use cygnet_ha::state::names::HOST_MAX;
+use cygnet_base::limits::HOST_MAX;
 
 use super::redis::{encode_command, parse_values};
 use super::{RESPONSE_MAX, quoted};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::ClientRate;
-use cygnet_ha::time::Time;
 
 use super::content::{Content, SharedContent};
 use super::request::Request;

@@ -39,33 +39,33 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::all_servers;
 use cygnet_config::model::{ClientRate, Compress, Http, HttpFile, Lookup, Rule, Selector, Service, Template};
-use cygnet_ha::time::Time;
+
+pub use action::{Action, FileRequest, Forward, Matched};
+pub use authentication::{AuthResponse, Subrequest};
+use conditions::{Matcher, Subject};
+use content::page_in;
+pub use content::{Content, Page, SharedContent};
+pub use edits::{Edits, ExpandedEdits, ResponseEdits};
+use edits::{PolicyLayers, Reserved};
+use guards::RateLimit;
+use handling::{Body, Handling, Step};
+pub use history::History;
+pub use login::Login;
+use path::Reading;
+use policies::Policies;
+pub use policy_set::PolicySet;
+use proxies::TrustedProxies;
+pub use request::{Origin, Request, Url, host_in};
+use response::Responder;
+pub use response::{Denial, LocalResponse};
+use variables::Variables;
 
 use crate::access::{Permits, may_pass};
 use crate::clients::Rates;
 use crate::http::message::CheckedHeaders;
-use conditions::{Matcher, Subject};
-use content::page_in;
-use edits::{PolicyLayers, Reserved};
-use guards::RateLimit;
-use handling::{Body, Handling, Step};
-use path::Reading;
-use policies::Policies;
-use proxies::TrustedProxies;
-use response::Responder;
-use variables::Variables;
-
-pub use action::{Action, FileRequest, Forward, Matched};
-pub use authentication::{AuthResponse, Subrequest};
-pub use content::{Content, Page, SharedContent};
-pub use edits::{Edits, ExpandedEdits, ResponseEdits};
-pub use history::History;
-pub use login::Login;
-pub use policy_set::PolicySet;
-pub use request::{Origin, Request, Url, host_in};
-pub use response::{Denial, LocalResponse};
 
 /// How long a request waits before it checks again whether its password has been hashed.
 const PASSWORD_POLL: Duration = Duration::from_millis(10);

@@ -18,7 +18,7 @@ mod reader;
 mod stream;
 mod streams;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use h2::Reason;
 
 pub use self::buffer::BufferPool;
@@ -26,6 +26,7 @@ use self::connection::{Connection, Phase};
 pub use self::incoming::Request;
 use self::reader::Reader;
 pub use self::stream::ServerStream;
+
 use super::{Error, OUTPUT_MAX, Progress};
 use crate::http2::head::Malformed;
 

@@ -3,7 +3,7 @@
 
 use std::mem;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use h2::Reason;
 
 use super::connection::Connection;

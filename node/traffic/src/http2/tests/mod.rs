@@ -10,10 +10,11 @@ mod streams;
 mod windows;
 pub(crate) mod wire;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use self::served::{Receives, Served, Serving};
 use self::wire::Frame;
+
 use super::*;
 
 const CLIENT: u64 = 2;

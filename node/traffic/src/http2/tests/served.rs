@@ -3,7 +3,7 @@
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use crate::http::Fault;
 use crate::http2::{Body, BufferPool, Error, Progress, STREAMS_MAX, ServerSession, ServerStream, Stream};

@@ -1,6 +1,6 @@
 //! The states of a client's streams and of its connection.
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::wire::*;
 use super::{Body, Error, OK, PREFACE, Progress, Reset, Scripted, Serving, read_body};

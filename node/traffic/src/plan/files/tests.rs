@@ -2,8 +2,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use cygnet_base::secrets::PrivatePem;
 use cygnet_config::model::{Acl, AclEntry, AclMatch, Certificate, Http, KeyType, SendExpect};
-use cygnet_ha::consensus::PrivatePem;
 use openssl::asn1::Asn1Time;
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;

@@ -17,9 +17,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use cygnet_base::events::{EventLog, Fault};
+use cygnet_base::time::Time;
 use cygnet_config::model::{Endpoint, LogTo, Transport};
-use cygnet_ha::events::{EventLog, Fault};
-use cygnet_ha::time::Time;
 use cygnet_netlink::process::limits;
 use cygnet_netlink::sockets::stream::{self, Listening};
 use cygnet_netlink::tls::ssl::reusing_memory;
@@ -28,6 +28,7 @@ use self::inherited::InheritedSockets;
 use self::quic::{QuicControl, QuicPorts};
 use self::stats::{ServiceTimings, Stats};
 use self::thread::{REPLY_TIMEOUT, Thread};
+
 use crate::access::bans::BanList;
 use crate::clients::ClientTable;
 use crate::log::{Log, Queue, WriterContext};

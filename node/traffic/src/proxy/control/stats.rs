@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{DataPath, Transport};
-use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::availability::Failure;

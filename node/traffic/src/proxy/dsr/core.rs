@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::Transport;
-use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::frames::Verdict;
 use cygnet_netlink::wire::arp::{self, Operation};
 use cygnet_netlink::wire::tcp::flag::{ACK, FIN, RST, SYN};

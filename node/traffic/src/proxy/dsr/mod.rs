@@ -23,11 +23,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use cygnet_base::time::Time;
 use cygnet_config::model::Transport;
-use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::frames::{Frames, Wanted};
 
 use self::core::{Core, Served, Target};
+
 use crate::access::Permits;
 use crate::access::bans::BanList;
 use crate::plan::{Admin, ServicePlan};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cygnet_ha::events::{Fault, Severity};
-use cygnet_ha::time::Time;
+use cygnet_base::events::{Fault, Severity};
+use cygnet_base::time::Time;
 use cygnet_netlink::sockets::udp::Listener;
 
 use crate::access::bans::BanList;

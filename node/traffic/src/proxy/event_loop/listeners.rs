@@ -6,9 +6,9 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::events::{CLIENT_REFUSED, Fault, Severity};
+use cygnet_base::time::Time;
 use cygnet_config::model::Endpoint;
-use cygnet_ha::events::{CLIENT_REFUSED, Fault, Severity};
-use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::stream;
 use rustix::io::Errno;
 use rustix::net::{SocketFlags, acceptfrom_with, sockopt};

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
 
-use cygnet_ha::events::Fault;
+use cygnet_base::events::Fault;
 use cygnet_netlink::sockets::flows::Flow;
 
 use super::connections::Connections;

@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use cygnet_ha::time::{Time, milliseconds};
+use cygnet_base::time::{Time, milliseconds};
 
 use super::memory::usable_memory;
 use crate::proxy::io::slots::Key;

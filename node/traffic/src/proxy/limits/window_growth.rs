@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 /// The fewest bytes that are judged, so that short bodies change no window.
 const SAMPLE_MIN: usize = 256 * 1024;

@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use self::idle::{GROUPS_MAX, Group, Idle, Reuse, Scope};
 use self::sessions::Sessions;
+
 use crate::http2::Wakeups;
 use crate::plan::{Plan, ServerState, ServicePlan};
 use crate::proxy::io::buffers::{Buffers, Read};

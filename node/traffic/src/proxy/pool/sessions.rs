@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use rustix::net::sockopt::set_tcp_user_timeout;
 
 use super::idle::{GROUPS_MAX, Group, Idle, Reuse};

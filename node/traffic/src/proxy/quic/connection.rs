@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use quinn_proto::{ConnectionError, ConnectionEvent, VarInt};
 
 use super::client::Client;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_netlink::sockets::udp::{Inbox, Train};
 
 use super::neighbours::{self, MESSAGE_MAX, Neighbours};

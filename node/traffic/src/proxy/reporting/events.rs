@@ -5,8 +5,8 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use cygnet_ha::events::{CLIENT_REFUSED, Severity};
-use cygnet_ha::time::Time;
+use cygnet_base::events::{CLIENT_REFUSED, Severity};
+use cygnet_base::time::Time;
 
 use crate::balance::NoServer;
 use crate::plan::{ServerPlan, ServicePlan, SourceAddress};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::outcomes;
 use super::stage::{Stage, Status, Termination};

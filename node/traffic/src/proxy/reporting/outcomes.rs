@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use crate::balance::NoServer;
 use crate::outcome::{ClientResult, FailureCause, Outcome};

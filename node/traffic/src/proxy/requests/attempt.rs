@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::handle::Owner;
 use super::route::Route;

@@ -10,24 +10,23 @@
 
 use std::sync::Arc;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::authentication::Authentication;
 use super::buffering::response::ResponseBuffer;
 use super::buffering::{Buffering, SpooledBody};
 use super::client::{ClientFacts, ClientState, Transferred};
 use super::compression::Compression;
-use super::discarding;
 use super::files::Serving;
 use super::forwarding::Forwarding;
 use super::handle::{InFlight, Owner, Signal};
-use super::outcome;
 use super::outgoing::Outgoing;
 use super::own_response::OwnResponse;
 use super::route::{Route, Router, Routing, Verdict};
 use super::sink::{ClientReuse, Progress, ResponseSink};
 use super::trace::Finished;
 use super::transaction::{Step, Transaction};
+use super::{discarding, outcome};
 use crate::ending::{By, End, Phase};
 use crate::http::message::{ParsedRequest, is_login_handshake};
 use crate::http::{Fault, NO_ROOM_FOR_HEAD};

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cygnet_base::time::Time;
 use cygnet_config::model::{Auth, Compress, Forwarded, Http};
-use cygnet_ha::time::Time;
 
 use super::client::{ClientFacts, ClientState};
 use super::handle::ExchangeId;

@@ -1,6 +1,6 @@
 //! The selection of a server for one request, over all its attempts.
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::attempt::Request;
 use super::client::ClientFacts;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::client::{ClientFacts, ClientState};
 use super::exchange::Exchange;

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::client::ClientFacts;
 use super::handle::{Owner, Version};

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use rustix::io::Errno;
 
 use crate::access::{is_unix, may_pass};
@@ -17,10 +17,9 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::Socket;
 use crate::proxy::io::stream::Stream;
 use crate::proxy::reporting::access_log::Subject;
-use crate::proxy::reporting::events;
 use crate::proxy::reporting::lifecycle::Lifecycle;
-use crate::proxy::reporting::outcomes;
 use crate::proxy::reporting::stage::{Step, Termination};
+use crate::proxy::reporting::{events, outcomes};
 use crate::proxy::requests::client::{ClientFacts, ClientState, Transferred};
 use crate::proxy::upstream::downstream::{Destination, Downstream, Presence};
 use crate::proxy::worker_local::WorkerLocal;

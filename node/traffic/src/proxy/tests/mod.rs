@@ -29,8 +29,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
+use cygnet_base::events::EventLog;
 use cygnet_config::model::{ClusterConfig, Endpoint, Server, Service};
-use cygnet_ha::events::EventLog;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 

@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_netlink::sockets::udp::{Origin, Train};
 
 use super::recent::DATAGRAM_BYTES_MAX;

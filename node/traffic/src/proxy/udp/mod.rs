@@ -30,12 +30,13 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_netlink::sockets::udp::{Inbox, Listener, Outbox};
 
 use self::recent::{RecentDatagrams, Saved};
 use self::sockets::{SocketId, Sockets};
 use self::table::{FlowId, FlowTable, Key};
+
 use crate::availability::{Evidence, RESOLUTION};
 use crate::balance::{FlowFacts, NoServer, refresh};
 use crate::clients::ClientTable;

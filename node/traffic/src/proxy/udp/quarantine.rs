@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_netlink::sockets::udp::Origin;
 
 /// How long a port is unused after the last datagram: as long as a resolver waits for its response (resolv.conf(5)),

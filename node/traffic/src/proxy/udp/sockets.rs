@@ -9,15 +9,15 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_netlink::sockets::udp::{Origin, Upstream};
 use rustix::io::Errno;
+
+pub(super) use super::quarantine::{Peer, SocketId};
 
 use super::quarantine::{Quarantine, Quarantined};
 use super::table::FlowId;
 use crate::proxy::limits::capacity::{Capacity, DescriptorPermit};
-
-pub(super) use super::quarantine::{Peer, SocketId};
 
 /// How long a socket is reused for successive flows. A new socket picks up changed routes.
 pub(super) const SERVE: Duration = Duration::from_secs(60);

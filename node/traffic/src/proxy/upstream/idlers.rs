@@ -5,8 +5,8 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{Endpoint, Transport};
-use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::stream::{self, Origin};
 use rustix::net::sockopt;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use crate::outcome::Outcome;
 use crate::plan::{RequestFailure, Role, ServicePlan, Streak};

@@ -8,12 +8,13 @@ mod requests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use self::queues::LocalQueues;
 use self::reconnect::Reconnects;
 use self::requester::Requester;
 use self::requests::RequestResources;
+
 use crate::access::bans::BanList;
 use crate::http2::Wakeups;
 use crate::log::Queue;

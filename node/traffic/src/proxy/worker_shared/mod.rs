@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use cygnet_ha::clock::utc;
-use cygnet_ha::events::EventLog;
-use cygnet_ha::time::Time;
+use cygnet_base::clock::utc;
+use cygnet_base::events::EventLog;
+use cygnet_base::time::Time;
 
 use self::quic::QuicShared;
+
 use crate::clients::ClientTable;
 use crate::proxy::disk::DirectoryId;
 use crate::proxy::disk::spool::SpoolSpace;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use crate::http3::steering::{Keys, Owner, Routes};
 use crate::proxy::limits::capacity::Capacity;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use cygnet_base::secrets::PrivatePem;
 use cygnet_config::model::{Certificate, KeyType, TlsConnect, TlsListen};
-use cygnet_ha::consensus::PrivatePem;
 
 use super::super::{
     ClientContext, FlawKind, IssuedCertificate, KeptCertificates, Lifetime, ServerContext, TicketKeys,

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use cygnet_base::secrets::PrivatePem;
 use cygnet_config::model::{Certificate, TlsListen};
-use cygnet_ha::consensus::PrivatePem;
 
 use super::super::{KeptCertificates, Parts, ServerContext, TicketKeys, bundle, facts};
 use super::pki::{DAY, LEAF, Pair, Pki, Wish, issue, key};

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cygnet_base::secrets::TicketSet;
 use cygnet_config::host_patterns::HostMap;
 use cygnet_config::model::TlsListen;
-use cygnet_ha::consensus::TicketSet;
 use openssl::ssl::{
     ShutdownState, Ssl, SslContext, SslMethod, SslOptions, SslSession, SslSessionCacheMode, SslStream,
     SslVerifyMode, SslVersion,

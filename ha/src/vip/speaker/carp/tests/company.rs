@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
+use cygnet_base::vip::{Protocol, VipSettings};
 use cygnet_netlink::wire::{Mac, ip};
 
 use super::*;
 use crate::vip::watch::{WatchSettings, Watcher};
-use crate::vip::{Protocol, VipSettings};
 
 fn adverts(actions: &[Action]) -> Vec<Advertisement> {
     let sent = actions.iter().filter_map(|action| match action {

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use cygnet_base::clock::unix_s;
 use cygnet_config::model::KeyType;
-use cygnet_ha::clock::unix_s;
 use cygnet_traffic::tls::{
     FlawKind, Parts, bundle, facts, flaws_of, new_ecdsa_key, pem, subject_alternative_names,
 };

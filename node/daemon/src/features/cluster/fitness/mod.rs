@@ -7,9 +7,10 @@ mod tests;
 
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
-use cygnet_ha::time::Time;
-use cygnet_ha::vip::ranking::{Backlog, Backlogs, LogState};
+use cygnet_ha::spread::LogState;
+use cygnet_ha::vip::ranking::{Backlog, Backlogs};
 
 use crate::shared::view::{CONNECT_TIME, ClusterView, Peer, Presence};
 use crate::types::findings::VIP;

@@ -15,9 +15,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use cygnet_base::resolved::{ResolvedAddress, ResolvedAddresses};
 use cygnet_config::model::{AddressFamily, Dns};
 use cygnet_ha::state::names::LARGE_POOL_MAX;
-use cygnet_ha::state::{ResolvedAddress, ResolvedAddresses};
 use futures_util::future::join_all;
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::rdata::SRV;

@@ -11,8 +11,8 @@ pub(super) mod udp;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cygnet_ha::events::{EventLog, Severity};
-use cygnet_ha::time::Time;
+use cygnet_base::events::{EventLog, Severity};
+use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::conntrack::Connection;
 use cygnet_netlink::netfilter::forward::find_endpoint;
 use cygnet_traffic::availability::{Change, Evidence, Failure};

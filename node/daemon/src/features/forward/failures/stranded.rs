@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::conntrack::Connection;
 use cygnet_traffic::availability::Rules;
 use cygnet_traffic::balance::FlowFacts;

@@ -4,9 +4,9 @@
 use std::io;
 use std::time::Duration;
 
+use cygnet_base::events::Fault;
+use cygnet_base::time::Time;
 use cygnet_config::model::Transport;
-use cygnet_ha::events::Fault;
-use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::conntrack::{Connection, Table};
 use cygnet_netlink::netfilter::forward::{Sample, Sampler, Sampling, find_endpoint};
 use cygnet_traffic::availability::Evidence;

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{DataPath, Service};
-use cygnet_ha::time::Time;
 use cygnet_traffic::availability::{Evidence, Failure, Outage, Rules, Trial};
 use cygnet_traffic::plan::ServicePlan;
 

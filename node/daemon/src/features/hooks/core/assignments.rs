@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_base::vip::Mode;
 use cygnet_config::model::Hook;
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::ranking::Comparison;
 use cygnet_ha::vip::transfer::STRAGGLERS;
-use cygnet_ha::vip::{Assignment, Blocker, Delivery, Mode, Role, VipView};
+use cygnet_ha::vip::{Assignment, Blocker, Delivery, Role, VipView};
 
 use super::followers::Runs;
 use super::location::{Evidence, Location};

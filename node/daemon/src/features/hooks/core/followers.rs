@@ -18,10 +18,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::coverage;
+use cygnet_base::events::Event;
+use cygnet_base::time::Time;
 use cygnet_config::model::{ClusterConfig, Hook, Vip};
-use cygnet_ha::coverage;
-use cygnet_ha::events::Event;
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use serde::{Deserialize, Serialize};
 

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
-use cygnet_ha::vip::{Mode, Role, VipView};
+use cygnet_base::time::Time;
+use cygnet_base::vip::Mode;
+use cygnet_ha::vip::{Role, VipView};
 
 use super::followers::Runs;
 use crate::types::hooks::{AssignmentReport, Doubt, HookOutcome};

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::coverage;
+use cygnet_base::events::{CLEARED, Event, Severity};
+use cygnet_base::time::Time;
 use cygnet_config::model::Hook;
-use cygnet_ha::coverage;
-use cygnet_ha::events::{CLEARED, Event, Severity};
 use cygnet_ha::state::{Chronicle, Remembered};
-use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_traffic::hash::hash_of_name;
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cygnet_ha::events::Severity;
-use cygnet_ha::time::Time;
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
 
 use super::{Action, Run};
 

@@ -4,8 +4,8 @@
 //! and then the one with the lowest id. All tickets begin at 0, and a node whose attempt has failed draws one above all
 //! others. Tickets only grow, so a late report can make a node wait, but cannot give two nodes the turn.
 
-use cygnet_ha::coverage;
-use cygnet_ha::time::Time;
+use cygnet_base::coverage;
+use cygnet_base::time::Time;
 
 use super::Inputs;
 use super::queue::{Queue, Waiting};

@@ -21,10 +21,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_netlink::netfilter::probes::{Selection, Sign};
 use serde::{Deserialize, Serialize};
+
+use failure::{Comparison, Failure};
+use peer_probes::PeerProbes;
+use retests::Retests;
+use usage::{IN_USE_FOR, Usage};
+pub use verdict::Closed;
+pub(super) use verdict::Proof;
 
 use super::delivery::Delivery;
 use super::demand::{Demand, STALL_TIME};
@@ -33,12 +40,6 @@ use super::takeover::Takeover;
 use super::target::{Access, Outcome, Probe, Target, Test, sibling};
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::probes::{Port, ProbeReport, ServedClients, Stage};
-use failure::{Comparison, Failure};
-use peer_probes::PeerProbes;
-use retests::Retests;
-use usage::{IN_USE_FOR, Usage};
-pub use verdict::Closed;
-pub(super) use verdict::Proof;
 
 /// The interval of probes from the other node's address, while they pass.
 const FAST: Duration = Duration::from_secs(2);

@@ -1,6 +1,6 @@
 //! The results of the probes from another node's own address. Pure.
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::SLOW;
 use crate::features::probes::target::Outcome;

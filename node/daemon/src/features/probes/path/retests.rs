@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cygnet_ha::coverage;
+use cygnet_base::coverage;
 
 use super::{CLIENTS_MAX, probes_of};
 use crate::features::probes::target::Outcome;

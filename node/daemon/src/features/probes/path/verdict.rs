@@ -1,6 +1,6 @@
 //! Judges the evidence about a port, for the elections, the other nodes and the status. Pure.
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::probes::Selection;
 
 use super::Path;

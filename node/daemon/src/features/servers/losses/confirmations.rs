@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use crate::features::health::connect_test::{INTERVAL, REQUESTED_MAX};
 

@@ -16,7 +16,7 @@ const SITE: &str =
 
 /// Reads `text` on a machine whose file `users` has this content, and is older than the running version.
 fn read(text: &str, users: Option<&str>, running: &str) -> (ConfigText, Attached) {
-    read_after(cygnet_ha::clock::unix_ms() + 3_600_000, text, users, running)
+    read_after(cygnet_base::clock::unix_ms() + 3_600_000, text, users, running)
 }
 
 fn read_after(applied_ms: u64, text: &str, users: Option<&str>, running: &str) -> (ConfigText, Attached) {

@@ -1,8 +1,8 @@
 //! The effects of a change on shared files that its list of differences does not show. Pure.
 
+use cygnet_base::names::listed;
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::shared_files::{digests, local};
-use cygnet_ha::names::listed;
 use cygnet_traffic::plan::replaced_revocations;
 
 /// A warning if local files take the place of shared ones. Nothing has kept them current meanwhile.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_ha::names::FirstNames;
+use cygnet_base::names::FirstNames;
 use cygnet_traffic::health::Outcome;
 
 use crate::base::api::ApiResult;

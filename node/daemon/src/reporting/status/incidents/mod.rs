@@ -9,7 +9,7 @@ mod title;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_base::events::ConditionKind as Kind;
 use serde::{Deserialize, Serialize};
 
 use crate::types::facts::{Facts, ServiceFacts};

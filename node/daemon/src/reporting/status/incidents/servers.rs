@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::names::FirstNames;
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::names::FirstNames;
 
 use super::{Incident, SEPARATE_MAX, by_service, is_any, merge_many, shorten, take};
 use crate::reporting::status::services::lost_servers;

@@ -1,8 +1,9 @@
 //! The title of an incident, from its kind and its subjects.
 
+use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::names::FirstNames;
+
 use crate::types::findings::PAGE_SUBJECT;
-use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::names::FirstNames;
 
 /// The verb of a title, with its complement.
 enum Predicate {

@@ -10,8 +10,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_base::time::Time;
 use cygnet_config::model::{self, HttpFile, Service};
-use cygnet_ha::time::Time;
+
+use mounts::Mount;
 
 use super::authentication::Authenticator;
 use super::conditions::{ClientSet, Matcher};
@@ -19,7 +21,6 @@ use super::content::SharedContent;
 use super::guards::{self, RateLimit};
 use super::{Denial, PolicySet, Request, Resources};
 use crate::access::is_unix;
-use mounts::Mount;
 
 #[derive(Debug)]
 pub(super) struct Policies<T> {

@@ -1,6 +1,6 @@
 //! The body of a request, on its way from a client's stream to its exchange.
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::{ClientStream, Truncated};
 use crate::http::Fault;

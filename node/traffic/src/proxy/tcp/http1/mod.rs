@@ -7,9 +7,10 @@ mod writer;
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use self::writer::{Framing, Writer};
+
 use super::client::Client;
 use crate::ending::{By, End, Phase};
 use crate::http::message::{BodyDecoder, ParsedRequest, Part, RequestFacts, RequestReader};

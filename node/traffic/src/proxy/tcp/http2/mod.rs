@@ -7,7 +7,7 @@ mod stream;
 
 use std::time::Duration;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::client::Client;
 use crate::ending::{By, End, Phase};

@@ -8,7 +8,7 @@ mod unread;
 mod uploads;
 mod versions;
 
-use cygnet_ha::time::Time;
+use cygnet_base::time::Time;
 
 use super::*;
 use crate::http2::tests::served::{Receives, Served, Serving};

@@ -101,7 +101,10 @@ impl Authority {
     ///
     /// # Errors
     /// The key is not an elliptic-curve key like those of [`new_key`].
-    pub(super) fn secret(&self) -> Result<Vec<u8>, ErrorStack> {
+    ///
+    /// # Errors
+    /// The key cannot be encoded.
+    pub fn secret(&self) -> Result<Vec<u8>, ErrorStack> {
         let key = self.key.ec_key()?;
         key.private_key().to_vec_padded(key.group().order_bits().div_ceil(8).cast_signed())
     }

@@ -7,14 +7,16 @@ use std::collections::BTreeMap;
 
 /// The number of events of each kind in a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Census(BTreeMap<String, usize>);
+pub struct Census(BTreeMap<String, usize>);
 
 impl Census {
-    pub(crate) fn add(&mut self, kind: &str) {
+    /// Counts an event.
+    pub fn add(&mut self, kind: &str) {
         *self.0.entry(kind.to_owned()).or_default() += 1;
     }
 
-    pub(crate) fn remove(&mut self, kind: &str) {
+    /// Counts an event no more.
+    pub fn remove(&mut self, kind: &str) {
         match self.0.get_mut(kind) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(self.0.remove(kind)),
@@ -22,7 +24,7 @@ impl Census {
     }
 
     /// The position of the event to evict, given the kinds of all events, oldest first.
-    pub(crate) fn victim<'k>(&self, mut kinds: impl Iterator<Item = &'k str>) -> usize {
+    pub fn eviction<'k>(&self, mut kinds: impl Iterator<Item = &'k str>) -> usize {
         let most_frequent = self.0.iter().max_by_key(|(_, count)| **count);
         most_frequent.and_then(|(most, _)| kinds.position(|kind| kind == most)).unwrap_or(0)
     }

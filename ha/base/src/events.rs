@@ -1,5 +1,5 @@
 //! This node's events with their reasons, in a bounded ring, for `cygnet events`. The log replicates them to the
-//! other nodes ([`crate::state::Chronicle`]).
+//! other nodes.
 
 mod census;
 mod condition;
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use census::Census;
+pub use census::Census;
 pub use condition::{CLEARED, ConditionKind};
 use damping::Damping;
 use faults::Faults;
@@ -107,8 +107,8 @@ impl Ring {
             }
         }
         if self.events.len() == EVENTS_KEPT {
-            let victim = self.census.victim(self.events.iter().map(|event| event.kind.as_str()));
-            if let Some(evicted) = self.events.remove(victim) {
+            let oldest = self.census.eviction(self.events.iter().map(|event| event.kind.as_str()));
+            if let Some(evicted) = self.events.remove(oldest) {
                 self.census.remove(&evicted.kind);
             }
         }
@@ -198,7 +198,7 @@ impl EventLog {
     }
 
     /// Calls `wake` at the next event that the nodes share, instead of an earlier one. It must neither block nor use this log.
-    pub(crate) fn on_next_shared(&self, wake: impl FnOnce() + Send + 'static) {
+    pub fn on_next_shared(&self, wake: impl FnOnce() + Send + 'static) {
         self.ring.lock().unwrap_or_else(PoisonError::into_inner).waker = Some(Box::new(wake));
     }
 
