@@ -20,7 +20,7 @@ step() { # step NAME COMMAND...
 step format cargo fmt --all --check
 step clippy cargo clippy --workspace --all-targets --locked -- -D warnings
 step documentation env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet
-step scripts shellcheck -x -P SCRIPTDIR scripts/*.sh scripts/*/*.sh bench/*.sh vagrant/provision/*.sh \
+step scripts shellcheck -x -P SCRIPTDIR scripts/*.sh scripts/*/*.sh cluster-tests/bench/*.sh vagrant/provision/*.sh \
     .ci/run .ci/scheduled .ci/release packaging/checks/*.sh packaging/checks/guest/*.sh \
     packaging/deb/* packaging/kubernetes/cygnet packaging/needrestart/* examples/watch/*.sh
 step schedule .ci/scheduled check

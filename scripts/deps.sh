@@ -12,7 +12,7 @@
 #   all        lab and check: the default
 #   bench, fast-tls, page, apps, http2, http3, cloud, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
 #   debian, ansible, qemu, vagrant    for the checks of packages, of the role, of arm64 and of vagrant/
-#   peers                             for bench/peers.sh, which unpacks the peers of another Debian
+#   peers                             for cluster-tests/bench/peers.sh, which unpacks the peers of another Debian
 #   site                              the server and the CA of grow-check and compose-check
 #   server, client                    for the machines of vagrant/
 #

@@ -7,7 +7,7 @@ CYGNET := $(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet)
 CAMPAIGNS_BUILD := $(if $(CYGNET_BIN),campaigns,release-lab)
 CAMPAIGNS := $(TARGET)/$(if $(CYGNET_BIN),debug,release)/cygnet-campaigns
 # PEERS=trixie: HAProxy, nginx and Caddy of that Debian suite, and the same OpenSSL for Cygnet.
-WITH_PEERS := $(if $(PEERS),bench/peers.sh $(PEERS))
+WITH_PEERS := $(if $(PEERS),cluster-tests/bench/peers.sh $(PEERS))
 BENCH := CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(WITH_PEERS) $(TARGET)/release/cygnet-bench
 
 ##@ Long tests
@@ -123,7 +123,7 @@ page-lint: ## types, lints and format of the status page (ARGS=--write)
 	@scripts/page-lint.sh $(ARGS)
 
 audit: ## licences, sources and advisories (needs cargo-deny)
-	cargo deny --workspace check
+	cargo deny --workspace check --config .config/deny.toml
 
 dashboard-check: ## the dashboard against Grafana's model of the format
 	@scripts/deps.sh dashboard
@@ -133,7 +133,7 @@ dashboard-check: ## the dashboard against Grafana's model of the format
 
 fuzz-build: ## the fuzz targets compile
 	@scripts/deps.sh build
-	cargo check --manifest-path fuzz/Cargo.toml --all-targets
+	cargo check --manifest-path cluster-tests/fuzz/Cargo.toml --all-targets
 
 ##@ Checks of packages and installation (most need root, and download a Debian)
 

@@ -23,7 +23,7 @@ T = TypeVar("T")
 PLAIN, WITH_TLS, WITH_PROXY, SICK, BUSY, DEAD = 9001, 9002, 9003, 9004, 9005, 9009
 # The port of a server that a sequence runs itself.
 RECORDED = 9006
-# bench/peers.sh names the module of another nginx.
+# cluster-tests/bench/peers.sh names the module of another nginx.
 STREAM_MODULE = Path(os.environ.get("CYGNET_NGINX_STREAM", "/usr/lib/nginx/modules/ngx_stream_module.so"))
 DEADLINE = 30
 POLL = 0.005

@@ -14,4 +14,4 @@ if [ ! -e "$folder/installed" ]; then
     "$folder/venv/bin/pip" install --quiet --no-compile aioquic==1.11.0
     touch "$folder/installed"
 fi
-exec bench/peers.sh trixie env --chdir cluster-tests "$folder/venv/bin/python" -B -m web.http3 "$folder/check" "$@"
+exec cluster-tests/bench/peers.sh trixie env --chdir cluster-tests "$folder/venv/bin/python" -B -m web.http3 "$folder/check" "$@"

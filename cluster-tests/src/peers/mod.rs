@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 
 use crate::enter;
 
-/// The path of nginx's stream module: Debian's, unless `bench/peers.sh` names that of another nginx.
+/// The path of nginx's stream module: Debian's, unless `cluster-tests/bench/peers.sh` names that of another nginx.
 #[must_use]
 pub fn nginx_stream_module() -> String {
     std::env::var("CYGNET_NGINX_STREAM")

@@ -1,4 +1,4 @@
-//! The versions of the programs that a report compares. Each program is asked itself, because `bench/peers.sh` puts
+//! The versions of the programs that a report compares. Each program is asked itself, because `cluster-tests/bench/peers.sh` puts
 //! others in the place of the installed ones.
 
 use std::path::Path;

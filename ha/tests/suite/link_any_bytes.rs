@@ -1,6 +1,6 @@
 //! The bodies of the fuzz targets for the link between nodes, under proptest.
 
-#[path = "../../../fuzz/bodies/link.rs"]
+#[path = "../../../cluster-tests/fuzz/bodies/link.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod link;
 

@@ -1,6 +1,6 @@
 //! The bodies of the fuzz targets for the replicated state, under proptest.
 
-#[path = "../../../fuzz/bodies/state.rs"]
+#[path = "../../../cluster-tests/fuzz/bodies/state.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod state;
 

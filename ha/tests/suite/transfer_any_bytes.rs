@@ -1,6 +1,6 @@
 //! The body of the fuzz target for messages about planned moves, under proptest.
 
-#[path = "../../../fuzz/bodies/transfer_word.rs"]
+#[path = "../../../cluster-tests/fuzz/bodies/transfer_word.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod transfer_word;
 

@@ -1,10 +1,10 @@
 //! No input causes a panic, and accepted input survives a round trip. The bodies are those of the fuzz targets.
 
-#[path = "../../../fuzz/bodies/wire.rs"]
+#[path = "../../../cluster-tests/fuzz/bodies/wire.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz targets, where it is a module of a binary")]
 mod wire;
 
-#[path = "../../../fuzz/bodies/flows.rs"]
+#[path = "../../../cluster-tests/fuzz/bodies/flows.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod flows;
 

@@ -1,6 +1,6 @@
 //! The readers with damaged files. The body is that of the fuzz target.
 
-#[path = "../../../fuzz/bodies/import.rs"]
+#[path = "../../../cluster-tests/fuzz/bodies/import.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod body;
 

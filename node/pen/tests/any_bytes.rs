@@ -1,6 +1,6 @@
 //! Pen's front end with any bytes. The bodies are those of the fuzz targets.
 
-#[path = "../../../fuzz/bodies/pen.rs"]
+#[path = "../../../cluster-tests/fuzz/bodies/pen.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz targets, where it is a module of a binary")]
 mod body;
 

@@ -30,7 +30,7 @@ const PURE: &[&str] = &[
     "ha/src/vip/watch",
     "ha/src/vip/wire_view.rs",
     "netlink/src/wire/",
-    "sim/src/",
+    "cluster-tests/sim/src/",
     "node/daemon/src/features/dns/denials.rs",
     "node/daemon/src/features/verdict/evidence.rs",
     "node/daemon/src/features/verdict/judge.rs",
@@ -326,7 +326,7 @@ fn blocks_in_comments_are_text_and_examples_are_tests() {
 fn files_named_in_the_architecture_exist() {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
     let rooms =
-        ["netlink/", "ha/", "node/", "sim/", "cluster-tests/", "vagrant/", "scripts/", "docs/", "packaging/"];
+        ["netlink/", "ha/", "node/", "cluster-tests/", "vagrant/", "scripts/", "docs/", "packaging/"];
     let broken: Vec<_> = text
         .split('`')
         .skip(1)

@@ -1,6 +1,6 @@
 //! Decodes hand-over messages from arbitrary and from corrupted bytes, with the body of the fuzz target.
 
-#[path = "../../../fuzz/bodies/upgrade.rs"]
+#[path = "../../../cluster-tests/fuzz/bodies/upgrade.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod body;
 

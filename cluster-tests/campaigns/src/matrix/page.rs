@@ -17,7 +17,7 @@ pub(super) fn machine(packages: &[&str]) -> Vec<String> {
     let mut parts = vec![format!("{cpus} CPUs, {}", kernel.trim())];
     for &package in packages {
         let version = match package {
-            // `bench/peers.sh` may have replaced these two.
+            // `cluster-tests/bench/peers.sh` may have replaced these two.
             "haproxy" | "nginx" => version::of_program(Path::new(package), "-v"),
             _ => version::of_package(package),
         };

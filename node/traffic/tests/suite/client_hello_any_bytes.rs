@@ -1,7 +1,7 @@
 //! The first bytes of a TLS client: any bytes, and a real hello with damage. The body is shared with the fuzz
 //! target.
 
-#[path = "../../../../fuzz/bodies/client_hello.rs"]
+#[path = "../../../../cluster-tests/fuzz/bodies/client_hello.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod body;
 

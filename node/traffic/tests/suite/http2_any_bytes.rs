@@ -1,6 +1,6 @@
 //! HTTP/2 with any fields and any bytes. The body is shared with the fuzz target.
 
-#[path = "../../../../fuzz/bodies/http2.rs"]
+#[path = "../../../../cluster-tests/fuzz/bodies/http2.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod body;
 

@@ -1,6 +1,6 @@
 //! Our HTTP/2 frames beside those of `h2`. The body is shared with the fuzz target.
 
-#[path = "../../../../fuzz/bodies/http2_oracle/mod.rs"]
+#[path = "../../../../cluster-tests/fuzz/bodies/http2_oracle/mod.rs"]
 mod oracle;
 
 use std::cell::Cell;

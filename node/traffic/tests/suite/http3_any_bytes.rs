@@ -1,8 +1,8 @@
 //! The frames of HTTP/3, QPACK and the handshake of QUIC: known cases, and the bodies of their fuzz targets.
 
-#[path = "../../../../fuzz/bodies/http3.rs"]
+#[path = "../../../../cluster-tests/fuzz/bodies/http3.rs"]
 mod body;
-#[path = "../../../../fuzz/bodies/quic_tls.rs"]
+#[path = "../../../../cluster-tests/fuzz/bodies/quic_tls.rs"]
 mod tls;
 
 use cygnet_http3_client::{Request, frame};

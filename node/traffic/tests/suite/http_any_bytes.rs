@@ -1,7 +1,7 @@
 //! The HTTP filter with any bytes, in any pieces, compared with a second parser. The body is shared with the
 //! fuzz target.
 
-#[path = "../../../../fuzz/bodies/http.rs"]
+#[path = "../../../../cluster-tests/fuzz/bodies/http.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod body;
 

@@ -1,6 +1,6 @@
 //! The readings of any path. The body is shared with the fuzz target.
 
-#[path = "../../../../fuzz/bodies/path.rs"]
+#[path = "../../../../cluster-tests/fuzz/bodies/path.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod body;
 

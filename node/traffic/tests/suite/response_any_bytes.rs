@@ -1,7 +1,7 @@
 //! Parses arbitrary health check responses in any fragmentation, and arbitrary text as status codes. The body is shared
 //! with the fuzz target.
 
-#[path = "../../../../fuzz/bodies/answer.rs"]
+#[path = "../../../../cluster-tests/fuzz/bodies/answer.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod body;
 

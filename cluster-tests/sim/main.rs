@@ -73,7 +73,7 @@ fn read(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
                 };
                 arguments.campaign.options.mutation = Some(Mutation::by_name(&value).ok_or_else(known)?);
             }
-            _ => return Err(format!("{word} is not known; see the top of sim/main.rs")),
+            _ => return Err(format!("{word} is not known; see the top of cluster-tests/sim/main.rs")),
         }
     }
     Ok(arguments)

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs a command with the HAProxy, nginx, Caddy and curl of another Debian release, and with its OpenSSL for Cygnet.
 #
-#   CYGNET_BIN=target/release/cygnet bench/peers.sh trixie target/release/cygnet-bench run
+#   CYGNET_BIN=target/release/cygnet cluster-tests/bench/peers.sh trixie target/release/cygnet-bench run
 #
 # Installs nothing: the packages are unpacked into target/peers/SUITE. Remove that folder to get newer ones.
 # Needs apt with a Debian mirror among its sources, and patchelf (docs/develop/benchmarks.md).
@@ -79,7 +79,7 @@ replace_cygnet() {
     export "$1=$copy"
 }
 
-[ $# -ge 2 ] || fail "usage: bench/peers.sh SUITE COMMAND..."
+[ $# -ge 2 ] || fail "usage: cluster-tests/bench/peers.sh SUITE COMMAND..."
 suite=$1
 shift
 case $suite in
@@ -88,7 +88,7 @@ esac
 [ -n "${CYGNET_BIN:-}" ] || fail "CYGNET_BIN must name the program to measure"
 command -v patchelf >/dev/null || fail "patchelf is not installed: scripts/deps.sh peers"
 
-cache=$(realpath -m "${CARGO_TARGET_DIR:-$(dirname "$0")/../target}/peers")
+cache=$(realpath -m "${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}/peers")
 folder=$cache/$suite
 apt=$folder/apt
 root=$folder/root

@@ -39,7 +39,7 @@ impl Document {
 
     /// A list of links with random English phrases.
     fn html(self) -> Vec<u8> {
-        let words: Vec<_> = include_str!("../../LICENSE-APACHE").split_whitespace().collect();
+        let words: Vec<_> = include_str!("../../../LICENSE-APACHE").split_whitespace().collect();
         let phrases: Vec<_> = words.windows(6).collect();
         let noise = self.noise();
         let items = noise.as_chunks().0.iter().flat_map(|pair| {
