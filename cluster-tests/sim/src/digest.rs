@@ -8,8 +8,8 @@ use std::fmt::{self, Arguments, Write};
 
 use cygnet_base::time::Time;
 use cygnet_ha::vip::VipView;
-use cygnet_ha::vip::station::{Change, Neighbour, Order, Rules};
-use cygnet_ha::vip::transfer::Wanted;
+use cygnet_ha::vip::core::{Change, Neighbour, Order, Rules};
+use cygnet_ha::vip::moves::Wanted;
 use serde::Serialize;
 
 thread_local! {

@@ -9,7 +9,7 @@ use cygnet_daemon::shared::view::ClusterView;
 use cygnet_ha::consensus::{Committed, ProposeError, Status};
 use cygnet_ha::state::{Kind, State};
 use cygnet_ha::vip::VipView;
-use cygnet_ha::vip::station::Readiness;
+use cygnet_ha::vip::core::Readiness;
 
 use crate::daemon::Daemon;
 use crate::directory::Directory;

@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cygnet_base::time::Time;
+use cygnet_ha::vip::core::{Change, Input, Listed, Order, RouterId};
 use cygnet_ha::vip::holder::Presence;
-use cygnet_ha::vip::station::{Change, Input, Listed, Order, RouterId};
-use cygnet_ha::vip::transfer::{Hand, Wanted};
+use cygnet_ha::vip::moves::{Hand, Wanted};
 use cygnet_netlink::guard::Seal;
 use cygnet_netlink::sockets::flows::Flow;
 

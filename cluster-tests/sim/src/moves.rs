@@ -15,7 +15,7 @@ const SETTLED: Duration = Duration::from_secs(15);
 /// more after three.
 const MOVE_ENDS: Duration = Duration::from_secs(12);
 
-/// The addresses of a group may be on two nodes for so long, and eight intervals ([`cygnet_ha::vip::group`]), until the kernels have followed.
+/// The addresses of a group may be on two nodes for so long, and eight intervals ([`cygnet_ha::vip::sync_group`]), until the kernels have followed.
 const SPLIT_MAX: Duration = Duration::from_secs(7);
 
 impl World {

@@ -12,7 +12,7 @@ use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 use cygnet_daemon::types::report::Phase;
 use cygnet_ha::consensus::limits::{EVENTS_FLUSH_TIMEOUT, HAND_OVER_TIMEOUT};
-use cygnet_ha::vip::station::Input as VipInput;
+use cygnet_ha::vip::core::Input as VipInput;
 use cygnet_ha::vip::{Role, VipView};
 
 use crate::dialogue::Dialogue;

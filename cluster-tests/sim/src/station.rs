@@ -8,11 +8,11 @@ use std::time::Duration;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 use cygnet_base::vip::{PeerNode, VipSettings};
+use cygnet_ha::vip::core::{self, HandOver, Input, Order, Readiness, Router, RouterId, Sent, WireState};
+use cygnet_ha::vip::election::vrrp::PRIORITY_RESIGNS;
 use cygnet_ha::vip::holder::Holder;
 use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::ranking::LostServices;
-use cygnet_ha::vip::speaker::vrrp::PRIORITY_RESIGNS;
-use cygnet_ha::vip::station::{self, HandOver, Input, Order, Readiness, Router, RouterId, Sent, WireState};
 use cygnet_ha::vip::watch::{WatchSettings, Watcher};
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_netlink::guard::Seal;
@@ -40,7 +40,7 @@ const LEASE_MIN: Duration = Duration::from_millis(200);
 
 /// The elections of one process.
 pub struct Station {
-    core: station::Station,
+    core: core::Station,
     settings: Vec<VipSettings>,
     salt: u64,
     watcher: Watcher,
@@ -122,7 +122,7 @@ impl Station {
             settings.iter_mut().for_each(|settings| settings.sync_group = None);
         }
         Self {
-            core: station::Station::new(true, succeeds, salt),
+            core: core::Station::new(true, succeeds, salt),
             sent: vec![Sent { source: Some(own), ..Sent::default() }; settings.len()],
             watcher: Watcher::new(vec![own], settings.iter().map(WatchSettings::of).collect()),
             settings,

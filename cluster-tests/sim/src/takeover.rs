@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use cygnet_ha::vip::Blocker;
+use cygnet_ha::vip::core::{Ground, Input, Router, RouterId};
 use cygnet_ha::vip::holder::{self, Link};
-use cygnet_ha::vip::station::{Ground, Input, Router, RouterId};
 use cygnet_netlink::wire::Mac;
 
 /// The settings that an operator or another machine may change at any time.

@@ -17,18 +17,17 @@
 //! ([`ranking`]). Without those links the protocol decides alone.
 
 mod assignment;
-pub mod auth;
+pub mod core;
 pub mod driver;
-pub mod group;
+pub mod election;
 pub mod holder;
+pub mod moves;
 pub mod peers;
 pub mod ranking;
-pub mod speaker;
-pub mod station;
+pub mod stamps;
+pub mod sync_group;
 mod takeover;
-pub mod transfer;
 pub mod watch;
-mod wire_view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -39,7 +38,7 @@ use serde::{Deserialize, Serialize};
 pub use assignment::{Assignment, Delivery};
 use ranking::RankingView;
 pub use takeover::{Blocker, Conflict, Shortfall, TakeoverView};
-pub use wire_view::{AnomalyView, ClaimantView, WireView};
+pub use watch::view::{AnomalyView, ClaimantView, WireView};
 
 use crate::spread::SpreadView;
 

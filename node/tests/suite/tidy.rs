@@ -18,17 +18,18 @@ const PURE: &[&str] = &[
     "ha/src/consensus/rotation",
     "ha/src/spread/",
     "ha/src/state/",
-    "ha/src/vip/driver/seen.rs",
+    "ha/src/vip/driver/advertised.rs",
     "ha/src/vip/driver/spreading/rules.rs",
     "ha/src/vip/ranking/",
-    "ha/src/vip/group",
+    "ha/src/vip/sync_group/",
     "ha/src/vip/holder",
     "ha/src/vip/peers",
-    "ha/src/vip/speaker",
-    "ha/src/vip/station/",
-    "ha/src/vip/transfer",
+    "ha/src/vip/election/",
+    "ha/src/vip/core/",
+    "ha/src/vip/moves/",
     "ha/src/vip/watch",
-    "ha/src/vip/wire_view.rs",
+    "ha/src/vip/shared/",
+    "ha/src/vip/router/",
     "netlink/src/wire/",
     "cluster-tests/sim/src/",
     "node/daemon/src/features/dns/denials.rs",
@@ -325,8 +326,7 @@ fn blocks_in_comments_are_text_and_examples_are_tests() {
 #[test]
 fn files_named_in_the_architecture_exist() {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
-    let rooms =
-        ["netlink/", "ha/", "node/", "cluster-tests/", "vagrant/", "scripts/", "docs/", "packaging/"];
+    let rooms = ["netlink/", "ha/", "node/", "cluster-tests/", "vagrant/", "scripts/", "docs/", "packaging/"];
     let broken: Vec<_> = text
         .split('`')
         .skip(1)

@@ -10,8 +10,8 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_daemon::features::cluster::fitness::{backlogs, exclusion, has_caught_up};
 use cygnet_daemon::shared::view::CHANGE_TIME;
+use cygnet_ha::vip::core::Readiness;
 use cygnet_ha::vip::ranking::{BETTER_FOR, Backlogs, WORSE_FOR};
-use cygnet_ha::vip::station::Readiness;
 
 use crate::feature::{Feature, Processes};
 use crate::host::{Host, Ticket};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_base::vip::spread::SpreadHash;
-use cygnet_ha::vip::station::{HandOver, Input, Router};
+use cygnet_ha::vip::core::{HandOver, Input, Router};
 
 use super::{Event, LAST_OPERATION, Outage, VIP, World};
 

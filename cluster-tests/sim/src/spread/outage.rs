@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cygnet_ha::spread::LogState;
+use cygnet_ha::vip::core::Input;
 use cygnet_ha::vip::ranking::LostServices;
-use cygnet_ha::vip::station::Input;
 
 use super::{Event, World};
 

@@ -2,7 +2,7 @@
 
 use cygnet_base::coverage;
 use cygnet_base::time::Time;
-use cygnet_ha::vip::transfer::{TransferMessage, TransferTarget};
+use cygnet_ha::vip::moves::{TransferMessage, TransferTarget};
 use cygnet_sim::{Options, Violation, run, spread};
 
 fn assert_reached(only: Option<&'static str>, races: &[(u64, &str)]) {

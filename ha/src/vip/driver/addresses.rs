@@ -18,8 +18,8 @@ use tokio::time::timeout;
 
 use super::kernel;
 use super::run::Driver;
+use crate::vip::core::{Input, RouterId};
 use crate::vip::holder::RETRY_MAX;
-use crate::vip::station::{Input, RouterId};
 
 const NOT_REMOVED: Fault =
     Fault::alert("vip", "stays on this node, which should not hold it", "remove it with `ip address del`")

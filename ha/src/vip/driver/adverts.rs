@@ -9,7 +9,7 @@ use cygnet_netlink::wire::Message;
 use super::port::{Advert, Destinations, Frame, Port};
 use super::run::Driver;
 use super::survey::open;
-use crate::vip::station::{Input, Router, RouterId};
+use crate::vip::core::{Input, Router, RouterId};
 use crate::vip::watch::WatchEvent;
 
 impl Driver {

@@ -12,7 +12,7 @@ use cygnet_netlink::wire::probe::ClaimKind;
 use super::port::Frame;
 use super::route_plan::own_addresses_in;
 use super::run::Driver;
-use crate::vip::station::{Input, Router, RouterId};
+use crate::vip::core::{Input, Router, RouterId};
 use crate::vip::watch::claim;
 
 /// Whether the node has an address of its own on the link whose network includes `address`.

@@ -10,8 +10,8 @@ use cygnet_netlink::network::kernel::Snapshot;
 use super::Cluster;
 use super::route_plan::own_addresses_in;
 use crate::spread::TUNNEL_PORT;
-use crate::vip::peers::transfer_message::Hop;
-use crate::vip::station;
+use crate::vip::core;
+use crate::vip::peers::move_message::Hop;
 
 /// The next hop, or why there is none.
 pub(super) type NextHop = Result<Neighbour, &'static str>;
@@ -32,7 +32,7 @@ pub(super) struct Path {
 pub(super) fn next_hop(
     settings: &VipSettings,
     address: IpAddr,
-    node: Option<&station::Neighbour>,
+    node: Option<&core::Neighbour>,
     (interface, of_adverts): (Option<u32>, Option<u32>),
 ) -> NextHop {
     const GONE: &str = "the interface is gone";

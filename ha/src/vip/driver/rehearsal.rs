@@ -20,7 +20,7 @@ use super::kernel_state::presence;
 use super::route_plan::{Planned, plan};
 use super::run::Driver;
 use crate::vip::Blocker;
-use crate::vip::station::{Input, RouterId};
+use crate::vip::core::{Input, RouterId};
 
 /// The pause after a rehearsal, in multiples of its duration, and its limits. This bounds the cost on a host with a
 /// large routing table, or one whose network changes constantly.

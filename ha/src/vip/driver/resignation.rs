@@ -18,7 +18,7 @@ use cygnet_netlink::wire::trailer::Stamp;
 
 use super::port::{Advert, Destinations, EncodedAdvert};
 use super::run::Driver;
-use crate::vip::station::RouterId;
+use crate::vip::core::RouterId;
 
 /// Minimum interval between two resignations that differ only in their stamp, so that the guard's pipe is not
 /// flooded. With shorter advertisement intervals, waiting for three of them costs little.

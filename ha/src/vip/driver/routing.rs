@@ -26,7 +26,7 @@ use super::addresses::KERNEL_TIMEOUT;
 use super::route_plan::{Planned, confine, plan};
 use super::run::Driver;
 use crate::vip::Role;
-use crate::vip::station::{Router, RouterId};
+use crate::vip::core::{Router, RouterId};
 
 const NOT_COMPARED: Fault = Fault::warning(
     "vip",

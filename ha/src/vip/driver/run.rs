@@ -19,23 +19,23 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::addresses::Addresses;
-use super::cluster::Link;
+use super::advertised::SeenAddresses;
 use super::guardian::Guardian;
-use super::home::{Home, Removal};
 use super::kernel_state::Sources;
 use super::monitor::{self, KernelUpdate, monitor};
 use super::other_links::OtherLinks;
+use super::peer_link::Link;
 use super::port::{Frame, Port};
 use super::rehearsal::{self, Stage};
 use super::resignation::GuardResignation;
 use super::routing::Routing;
-use super::seen::SeenAddresses;
 use super::spreading::{Heartbeats, Spreading};
 use super::steering::Steering;
+use super::virtual_macs::{Home, Removal};
 use super::{DriverSettings, End, Outputs, Request, kernel};
 use crate::vip::VipView;
-use crate::vip::auth::Stamps;
-use crate::vip::station::{HandOverReply, Input, Order, RouterId, SavedMove, Sent, Station, WireState};
+use crate::vip::core::{HandOverReply, Input, Order, RouterId, SavedMove, Sent, Station, WireState};
+use crate::vip::stamps::Stamps;
 
 /// Frames that wait for the loop, of all interfaces together: at most 2 MB.
 const FRAMES_WAITING: usize = 1024;

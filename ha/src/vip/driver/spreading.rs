@@ -29,7 +29,7 @@ pub(super) use rules::locate;
 
 use super::run::Driver;
 use crate::spread::{Layout, PacketCounts, SUCCESSOR_HEAR_TIMEOUT, SpreadRole, SpreadView};
-use crate::vip::station::{Input, Listed};
+use crate::vip::core::{Input, Listed};
 
 /// How long the rules of a process that has handed over wait for those of its successor.
 const SUCCESSOR_TIMEOUT: Duration = SUCCESSOR_HEAR_TIMEOUT.saturating_mul(2);

@@ -31,8 +31,8 @@ use super::addresses::KERNEL_TIMEOUT;
 use super::paths::{self, Path, arp_source, next_hop};
 use super::routing::KeptRoutes;
 use super::run::Driver;
-use crate::vip::station::{self, Change, Input, Listed, Router, RouterId, Rules as Desired};
-use crate::vip::transfer::Wanted;
+use crate::vip::core::{self, Change, Input, Listed, Router, RouterId, Rules as Desired};
+use crate::vip::moves::Wanted;
 
 const NOT_RESTORED: Fault = Fault::warning(
     "vip",
@@ -263,7 +263,7 @@ impl Driver {
         let settings = router.settings();
         let path = |address: IpAddr| {
             let index = self.interface_of(settings, address).and_then(|seen| seen.index);
-            let to = |node: Option<&station::Neighbour>| match node {
+            let to = |node: Option<&core::Neighbour>| match node {
                 Some(node) if node.is_tunnelled => {
                     let link = self.snapshot.as_ref().and_then(|(_, snapshot)| snapshot.link(MOVES.name));
                     Ok(Neighbour::in_tunnel(

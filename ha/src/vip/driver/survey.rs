@@ -16,9 +16,9 @@ use super::port::{Destinations, Frame, Port};
 use super::run::Driver;
 use super::spreading::locate;
 use super::{VIPS_MAX, conflicts, kernel_state, supported};
+use crate::vip::core::{Ground, Input, Router, RouterId};
 use crate::vip::holder::Stray;
-use crate::vip::peers::transfer_message::Hop;
-use crate::vip::station::{Ground, Input, Router, RouterId};
+use crate::vip::peers::move_message::Hop;
 use crate::vip::watch::WatchSettings;
 
 const LEFT_OUT: Fault = Fault::alert("vip", "is left out: this node cannot handle it", "correct its [[vip]]");

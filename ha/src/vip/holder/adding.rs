@@ -13,7 +13,7 @@ use super::retry::Retry;
 use super::slot::AddressSlot;
 use super::{Action, Holder, event};
 use crate::vip::Role;
-use crate::vip::speaker::Reason;
+use crate::vip::election::Reason;
 
 /// Minimum interval for restoring an address, in case another daemon keeps removing it.
 pub const READD_SPACING: Duration = Duration::from_secs(1);

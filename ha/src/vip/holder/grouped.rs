@@ -1,11 +1,11 @@
-//! A holder as a member of a sync group ([`crate::vip::group`]): it needs consent to take over, claims nothing before
+//! A holder as a member of a sync group ([`crate::vip::sync_group`]): it needs consent to take over, claims nothing before
 //! all have their addresses, and gives way with the others.
 
 use cygnet_base::time::Time;
 
 use super::{Action, Holder};
 use crate::vip::Role;
-use crate::vip::speaker::Reason;
+use crate::vip::election::Reason;
 
 impl Holder {
     /// Sets or clears the router's sync group.

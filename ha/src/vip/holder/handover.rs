@@ -15,7 +15,7 @@ use cygnet_netlink::wire::Message;
 use super::slot::AddressSlot;
 use super::{Action, Holder};
 use crate::vip::Role;
-use crate::vip::speaker::{Preemption, Reason};
+use crate::vip::election::{Preemption, Reason};
 
 /// How long the old holder silently keeps the address after the new one has announced it, so that requests in flight
 /// can finish. Shorter than the pause before the second announcement ([`super::ANNOUNCE_AGAIN`]), which corrects

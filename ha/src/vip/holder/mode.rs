@@ -3,9 +3,9 @@
 use cygnet_base::time::Time;
 use cygnet_base::vip::Mode;
 
-use super::election::protocol_settings;
 use super::{Action, Holder};
-use crate::vip::speaker;
+use crate::vip::election;
+use crate::vip::election::settings::protocol_settings;
 
 /// The reason for leaving the election.
 const WATCHES: &str = "this node only watches from now on";
@@ -29,9 +29,9 @@ impl Holder {
 }
 
 /// A router that watches without having the address is a standby, although its speaker is down.
-fn down_to_standby(action: speaker::Action) -> speaker::Action {
+fn down_to_standby(action: election::Action) -> election::Action {
     match action {
-        speaker::Action::BecomeDown(reason) => speaker::Action::BecomeStandby(reason),
+        election::Action::BecomeDown(reason) => election::Action::BecomeStandby(reason),
         other => other,
     }
 }

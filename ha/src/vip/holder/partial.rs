@@ -10,7 +10,7 @@ use cygnet_base::vip::Mode;
 
 use super::adding::Pending;
 use super::{Action, Holder, event};
-use crate::vip::speaker::Reason;
+use crate::vip::election::Reason;
 use crate::vip::{Blocker, Role};
 
 impl Holder {

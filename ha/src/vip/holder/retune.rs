@@ -7,10 +7,10 @@ use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 use cygnet_base::vip::{Mode, VipSettings};
 
-use super::election::protocol_settings;
 use super::slot::AddressSlot;
 use super::{Action, Holder, event};
 use crate::vip::Role;
+use crate::vip::election::settings::protocol_settings;
 
 impl Holder {
     /// Takes over all that [`VipSettings::can_change_to`] allows, but priority, mode and group. The role stays as it is.

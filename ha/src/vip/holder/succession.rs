@@ -11,7 +11,7 @@ use cygnet_base::vip::Mode;
 
 use super::Holder;
 use crate::vip::Role;
-use crate::vip::speaker::Action;
+use crate::vip::election::Action;
 
 impl Holder {
     /// Leaves addresses that this holder has not added to the other process of an upgrade, until [`Holder::settle_down`].

@@ -3,7 +3,8 @@
 
 use prost::Message as _;
 
-pub use super::transfer_message::Transfer;
+pub use super::move_message::Transfer;
+
 use crate::spread::report::Report;
 
 /// Maximum lost services that a status message names.

@@ -7,7 +7,7 @@
 //! Both need the cluster link. If that is down, or the other router is not Cygnet, the protocol decides alone.
 
 pub mod message;
-pub mod transfer_message;
+pub mod move_message;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,11 +20,11 @@ use cygnet_netlink::wire::{Mac, Message};
 
 use message::PeerStatus;
 
+use super::election::Reason;
+use super::election::carp::priority_of;
 use crate::vip::Role;
 use crate::vip::holder::Holder;
 use crate::vip::ranking::{Comparison, Contact, RANK_LOW, Ranking};
-use crate::vip::speaker::Reason;
-use crate::vip::speaker::carp::priority_of;
 
 /// Maximum interval between two status messages.
 pub const STATUS_INTERVAL: Duration = Duration::from_millis(500);

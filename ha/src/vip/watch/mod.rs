@@ -5,7 +5,7 @@
 //! such a one is handed on ([`ValidAdvert`]). Memory is bounded whatever comes in; reports are rare, counters
 //! miss nothing.
 //!
-//! Limits: VRRP has no protection unless there are keys ([`crate::vip::auth`]), so a forged packet with the right
+//! Limits: VRRP has no protection unless there are keys ([`super::stamps`]), so a forged packet with the right
 //! MAC, or from an address of its own, is accepted (and seen as a second holder); of CARP only a part is signed.
 //! Advertisements between unicast peers do not reach a third port of a switch; where the peers are configured, other
 //! hosts' adverts are discarded.
@@ -22,6 +22,7 @@ mod router;
 mod segment;
 mod sender;
 mod tally;
+pub(super) mod view;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -50,7 +51,7 @@ pub use segment::{UNKNOWN_ADDRESSES_MAX, UNKNOWN_SENDERS_MAX, UnknownSender};
 pub use sender::COUNTERS_KEPT;
 pub use tally::{Tallies, Tally};
 
-use crate::vip::auth::Clock;
+use super::stamps::Clock;
 
 /// Nodes whose clocks are known, at most: a cluster has fewer, each with a source for either family.
 pub const CLOCKS_KEPT: usize = 64;

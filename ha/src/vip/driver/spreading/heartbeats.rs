@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use crate::spread::Heartbeat;
 use crate::spread::report::Report;
-use crate::vip::station::Input;
+use crate::vip::core::Input;
 
 /// Frames that wait for the loop.
 const FRAMES_WAITING: usize = 64;

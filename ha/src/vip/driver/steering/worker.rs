@@ -10,10 +10,10 @@ use cygnet_netlink::sockets::flows::{self, Flow};
 use tokio::runtime::Handle;
 
 use super::Outcome;
+use crate::vip::core::{Change, Rules as Desired};
 use crate::vip::driver::paths::Path;
 use crate::vip::driver::routing::KeptRoutes;
-use crate::vip::station::{Change, Rules as Desired};
-use crate::vip::transfer::{Hand, Wanted};
+use crate::vip::moves::{Hand, Wanted};
 
 /// Changes the rules, on a thread that may block.
 pub(super) struct RuleWorker {

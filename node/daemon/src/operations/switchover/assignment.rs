@@ -8,7 +8,7 @@ use std::time::Duration;
 use cygnet_base::time::milliseconds;
 use cygnet_config::model::Hook;
 use cygnet_ha::vip::driver::{HandOver, HandOverReply, Kept, VipHandle};
-use cygnet_ha::vip::transfer::STRAGGLERS;
+use cygnet_ha::vip::moves::STRAGGLERS;
 use cygnet_ha::vip::{Delivery, Role, VipView};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};

@@ -1,6 +1,6 @@
 //! `cygnet switchover`: moves virtual addresses to another node on request. Drains and drills move them in the same way.
 //!
-//! The elections carry the move out, and keep the connections alive (`cygnet_ha::vip::transfer`).
+//! The elections carry the move out, and keep the connections alive (`cygnet_ha::vip::moves`).
 
 pub(crate) mod assignment;
 pub(crate) mod checks;

@@ -11,7 +11,7 @@ use cygnet_base::names::FirstNames;
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_base::vip::Mode;
 use cygnet_ha::vip::driver::VipHandle;
-use cygnet_ha::vip::transfer::STRAGGLERS;
+use cygnet_ha::vip::moves::STRAGGLERS;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_netlink::process::succession::OtherProcess;
 use tokio::process::{Child, Command};

@@ -14,8 +14,8 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_base::vip::Mode;
 use cygnet_config::model::Hook;
+use cygnet_ha::vip::moves::STRAGGLERS;
 use cygnet_ha::vip::ranking::Comparison;
-use cygnet_ha::vip::transfer::STRAGGLERS;
 use cygnet_ha::vip::{Assignment, Blocker, Delivery, Role, VipView};
 
 use super::followers::Runs;

@@ -1,0 +1,288 @@
+//! The wire format of the messages about a move that keeps connections ([`crate::vip::moves`]).
+
+use std::net::{IpAddr, SocketAddr};
+
+use cygnet_netlink::sockets::flows::Flow;
+use cygnet_netlink::wire::Mac;
+
+use crate::vip::moves::{FLOWS_PER_MESSAGE, TransferMessage};
+
+/// A message of a transfer, of which exactly one part is set.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Transfer {
+    /// The virtual router's name in the configuration.
+    #[prost(string, tag = "1")]
+    pub vip: String,
+    /// The transfer: a random number of the old holder.
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    /// The sender's own address on the link, as text.
+    #[prost(string, tag = "3")]
+    pub source: String,
+    /// The sender's MAC on the link.
+    #[prost(bytes = "vec", tag = "4")]
+    pub mac: Vec<u8>,
+    /// The old holder is about to move the address.
+    #[prost(bool, tag = "5")]
+    pub prepare: bool,
+    /// Flows that begin or end to be forwarded.
+    #[prost(message, optional, tag = "6")]
+    pub flows: Option<Flows>,
+    /// The old holder keeps the address.
+    #[prost(bool, tag = "7")]
+    pub abort: bool,
+    /// Confirms all messages up to this number.
+    #[prost(uint64, optional, tag = "8")]
+    pub confirm: Option<u64>,
+    /// The new holder refuses, for this reason.
+    #[prost(string, optional, tag = "9")]
+    pub refuse: Option<String>,
+    /// Like `prepare`, but another program has already moved the address. Older versions treat it as `prepare`.
+    #[prost(bool, tag = "10")]
+    pub lost: bool,
+    /// The sender on the links of the addresses that do not share the link of the adverts. Only with `prepare` and
+    /// `confirm`.
+    #[prost(message, repeated, tag = "11")]
+    pub hops: Vec<WireHop>,
+    /// The packets take the tunnel. Only with `prepare`.
+    #[prost(bool, tag = "12")]
+    pub tunnel: bool,
+}
+
+/// Maximum number of hops in a message. A router needs one for each interface and family of its addresses.
+pub const HOPS_MAX: usize = 128;
+
+/// A node on one link, as the next hop for the packets of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hop {
+    /// A virtual address on the link. It identifies the link, whose name differs between nodes.
+    pub serves: IpAddr,
+    /// The node's own address on the link, in the same family.
+    pub address: IpAddr,
+    /// The node's MAC on the link.
+    pub mac: Mac,
+}
+
+/// A [`Hop`] on the wire.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct WireHop {
+    /// The virtual address, as text.
+    #[prost(string, tag = "1")]
+    pub serves: String,
+    /// The sender's own address, as text.
+    #[prost(string, tag = "2")]
+    pub address: String,
+    /// The sender's MAC.
+    #[prost(bytes = "vec", tag = "3")]
+    pub mac: Vec<u8>,
+}
+
+/// A change to the forwarded flows.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Flows {
+    /// Counts from 1; 0: these flows have ended after the move. Older versions ignore that from the new holder.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The last one of a list.
+    #[prost(bool, tag = "2")]
+    pub last: bool,
+    /// The flows are IPv6: 36 bytes each, otherwise 12: the client's address and port, ours and its port. IPv4 ones
+    /// among them are written as mapped addresses (RFC 4291 section 2.5.5.2).
+    #[prost(bool, tag = "3")]
+    pub v6: bool,
+    /// To be forwarded.
+    #[prost(bytes = "vec", tag = "4")]
+    pub add: Vec<u8>,
+    /// Ended.
+    #[prost(bytes = "vec", tag = "5")]
+    pub remove: Vec<u8>,
+}
+
+impl Transfer {
+    /// `own`: the sender's address and MAC on the link.
+    #[must_use]
+    pub fn of(vip: &str, id: u64, own: (IpAddr, Mac), said: &TransferMessage) -> Self {
+        let mut transfer = Self {
+            vip: vip.to_owned(),
+            id,
+            source: own.0.to_string(),
+            mac: own.1.0.to_vec(),
+            ..Self::default()
+        };
+        let pack = |number, last, add: &[Flow], remove: &[Flow]| {
+            let v6 = add.iter().chain(remove).any(|flow| flow.client.is_ipv6() || flow.service.is_ipv6());
+            Flows { number, last, v6, add: packed(add, v6), remove: packed(remove, v6) }
+        };
+        match said {
+            TransferMessage::Prepare => transfer.prepare = true,
+            TransferMessage::Lost => (transfer.prepare, transfer.lost) = (true, true),
+            TransferMessage::Flows { number, last, add, remove } => {
+                transfer.flows = Some(pack(*number, *last, add, remove));
+            }
+            TransferMessage::Ended(flows) => transfer.flows = Some(pack(0, false, &[], flows)),
+            TransferMessage::Abort => transfer.abort = true,
+            TransferMessage::Confirm(number) => transfer.confirm = Some(*number),
+            TransferMessage::Refuse(why) => transfer.refuse = Some(why.chars().take(200).collect()),
+        }
+        transfer
+    }
+
+    /// Adds the sender's hops, if the receiver needs them with this message.
+    #[must_use]
+    pub fn with_hops(mut self, hops: &[Hop]) -> Self {
+        let encode = |hop: &Hop| WireHop {
+            serves: hop.serves.to_string(),
+            address: hop.address.to_string(),
+            mac: hop.mac.0.to_vec(),
+        };
+        if self.prepare || self.confirm.is_some() {
+            self.hops = hops.iter().take(HOPS_MAX).map(encode).collect();
+        }
+        self
+    }
+
+    /// The sender's valid hops.
+    #[must_use]
+    pub fn decode_hops(&self) -> Vec<Hop> {
+        let decode = |hop: &WireHop| {
+            let (serves, address): (IpAddr, IpAddr) = (hop.serves.parse().ok()?, hop.address.parse().ok()?);
+            let mac = Mac(hop.mac.as_slice().try_into().ok()?);
+            (serves.is_ipv4() == address.is_ipv4()).then_some(Hop { serves, address, mac })
+        };
+        self.hops.iter().take(HOPS_MAX).filter_map(decode).collect()
+    }
+
+    /// Decodes the message; `None` if it is invalid.
+    #[must_use]
+    pub fn to_message(&self) -> Option<TransferMessage> {
+        if let Some(Flows { number, last, v6, add, remove }) = &self.flows {
+            let (add, remove) = (unpacked(add, *v6)?, unpacked(remove, *v6)?);
+            return Some(match number {
+                0 => TransferMessage::Ended(remove),
+                _ => TransferMessage::Flows { number: *number, last: *last, add, remove },
+            });
+        }
+        match (self.prepare, self.abort, self.confirm, &self.refuse) {
+            (true, ..) => Some(if self.lost { TransferMessage::Lost } else { TransferMessage::Prepare }),
+            (_, true, ..) => Some(TransferMessage::Abort),
+            (_, _, Some(number), _) => Some(TransferMessage::Confirm(number)),
+            (.., Some(why)) => Some(TransferMessage::Refuse(why.clone())),
+            _ => None,
+        }
+    }
+
+    /// The sender's address and MAC on the link.
+    #[must_use]
+    pub fn own(&self) -> Option<(IpAddr, Mac)> {
+        Some((self.source.parse().ok()?, Mac(self.mac.as_slice().try_into().ok()?)))
+    }
+
+    /// The texts whose length is limited.
+    pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
+        [self.vip.as_str(), self.source.as_str()].into_iter().chain(self.refuse.as_deref())
+    }
+}
+
+fn packed(flows: &[Flow], v6: bool) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(flows.len() * if v6 { 36 } else { 12 });
+    for end in flows.iter().flat_map(|flow| [flow.client, flow.service]) {
+        match end.ip() {
+            IpAddr::V4(address) if v6 => bytes.extend(address.to_ipv6_mapped().octets()),
+            IpAddr::V4(address) => bytes.extend(address.octets()),
+            IpAddr::V6(address) => bytes.extend(address.octets()),
+        }
+        bytes.extend(end.port().to_be_bytes());
+    }
+    bytes
+}
+
+/// Decodes flows; `None` if there are too many, or the last is truncated.
+fn unpacked(bytes: &[u8], v6: bool) -> Option<Vec<Flow>> {
+    let length = if v6 { 18 } else { 6 };
+    if !bytes.len().is_multiple_of(2 * length) || bytes.len() > 2 * length * FLOWS_PER_MESSAGE {
+        return None;
+    }
+    let end = |bytes: &[u8]| -> Option<SocketAddr> {
+        let (address, port) = bytes.split_at_checked(length - 2)?;
+        let address: IpAddr = match v6 {
+            true => IpAddr::from(<[u8; 16]>::try_from(address).ok()?).to_canonical(),
+            false => IpAddr::from(<[u8; 4]>::try_from(address).ok()?),
+        };
+        Some(SocketAddr::new(address, u16::from_be_bytes(port.try_into().ok()?)))
+    };
+    let flow = |both: &[u8]| -> Option<Flow> {
+        let (client, service) = both.split_at_checked(length)?;
+        Some(Flow { client: end(client)?, service: end(service)? })
+    };
+    bytes.chunks_exact(2 * length).map(flow).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::vip::peers::message::PeerMessage;
+
+    fn flow(host: u8, port: u16, v6: bool) -> Flow {
+        let (client, service) = match v6 {
+            true => ([u8::from(v6); 16].into(), IpAddr::from([host; 16])),
+            false => (IpAddr::from([198, 51, 100, host]), IpAddr::from([192, 0, 2, 100])),
+        };
+        Flow { client: SocketAddr::new(client, port), service: SocketAddr::new(service, 80) }
+    }
+
+    fn survives(said: &TransferMessage) {
+        let own = (IpAddr::from([192, 0, 2, 1]), Mac([2, 0, 0, 0, 0, 1]));
+        let message = PeerMessage::transfer(Transfer::of("www", 7, own, said));
+        let bytes = message.encode();
+        assert!(bytes.len() <= crate::consensus::frame::ELECTION_MESSAGE_MAX, "{} bytes", bytes.len());
+        let heard = PeerMessage::decode(&bytes).and_then(|message| message.transfer).expect("a transfer");
+        assert_eq!((heard.to_message().as_ref(), heard.own(), heard.id), (Some(said), Some(own), 7));
+    }
+
+    #[test]
+    fn transfer_messages_round_trip_and_the_longest_fits() {
+        for said in [
+            TransferMessage::Prepare,
+            TransferMessage::Lost,
+            TransferMessage::Abort,
+            TransferMessage::Confirm(0),
+            TransferMessage::Confirm(u64::MAX),
+            TransferMessage::Refuse("no nf_tables".to_owned()),
+            TransferMessage::Flows { number: 1, last: true, add: Vec::new(), remove: Vec::new() },
+        ] {
+            survives(&said);
+        }
+        for v6 in [false, true] {
+            let many: Vec<Flow> = (0..FLOWS_PER_MESSAGE).map(|port| flow(9, port as u16, v6)).collect();
+            survives(&TransferMessage::Flows {
+                number: 3,
+                last: false,
+                add: many.clone(),
+                remove: Vec::new(),
+            });
+            survives(&TransferMessage::Ended(many));
+        }
+        // A vhid with both families.
+        survives(&TransferMessage::Ended(vec![flow(9, 1, false), flow(9, 1, true), flow(9, 2, false)]));
+    }
+
+    #[test]
+    fn oversized_or_truncated_flow_list_is_rejected() {
+        let one = packed(&[flow(1, 1, false)], false);
+        assert_eq!(unpacked(&one, false), Some(vec![flow(1, 1, false)]));
+        assert_eq!(unpacked(&one[1..], false), None);
+        assert_eq!(unpacked(&one, true), None);
+        assert_eq!(unpacked(&one.repeat(FLOWS_PER_MESSAGE + 1), false), None);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn decoding_any_flow_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200), v6: bool) {
+            let _ = unpacked(&bytes, v6);
+        }
+    }
+}
