@@ -168,7 +168,7 @@ pub fn watch(bytes: &[u8]) {
 
 /// Any bytes as a word between the elections of two nodes, or as a last word: what is understood means the same again.
 pub fn message(bytes: &[u8]) {
-    let _ = cygnet_netlink::guard::seal_of(bytes);
+    let _ = cygnet_netlink::guard::notice_hash_of(bytes);
     if let Some(message) = PeerMessage::decode(bytes) {
         assert_eq!(PeerMessage::decode(&message.encode()), Some(message));
     }

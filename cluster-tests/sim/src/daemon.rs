@@ -29,7 +29,7 @@ pub(crate) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// A process with this many steps in one moment is spinning.
 const SPINS_MAX: u32 = 100;
 
-/// The state of one process besides its log and its station. Its times are those of the machine's clock.
+/// The state of one process besides its log and its core of the elections. Its times are those of the machine's clock.
 pub struct Daemon {
     pub id: ProcessId,
     pub phase: Phase,
@@ -188,16 +188,16 @@ impl World {
                     self.pump(node, to);
                 }
             }
-            let Some((_, station, daemon)) = self.machine(node).parts_mut(id) else { return };
+            let Some((_, elections, daemon)) = self.machine(node).parts_mut(id) else { return };
             if let Some(wakes) = output.wakes {
                 daemon.wakes.insert(name, daemon.started + wakes.since(Time::ZERO));
             }
             if output.publishes {
                 daemon.next_report = local;
             }
-            let Some(station) = station else { continue };
-            let delays = output.delays_reclaim.is_some_and(|wanted| station.delay_reclaim(local, wanted));
-            if output.readiness.is_some_and(|wanted| station.set_readiness(local, wanted)) {
+            let Some(elections) = elections else { continue };
+            let delays = output.delays_reclaim.is_some_and(|wanted| elections.delay_reclaim(local, wanted));
+            if output.readiness.is_some_and(|wanted| elections.set_readiness(local, wanted)) {
                 self.disturb();
                 self.wake_vip(node);
             } else if delays {
@@ -251,9 +251,9 @@ impl World {
     pub(crate) fn observe(&mut self, id: ProcessId) {
         let local = self.local(id.node);
         let Some(status) = self.status(id) else { return };
-        let Some((_, station, daemon)) = self.machine(id.node).parts_mut(id) else { return };
+        let Some((_, elections, daemon)) = self.machine(id.node).parts_mut(id) else { return };
         daemon.status = status;
-        daemon.vips = station.map(|station| station.views(local)).unwrap_or_default();
+        daemon.vips = elections.map(|elections| elections.views(local)).unwrap_or_default();
         daemon.update_view(local);
     }
 
@@ -297,7 +297,8 @@ impl World {
 
     pub(crate) fn make_report(&mut self, id: ProcessId) {
         let (Some(host), local) = (self.host(id), self.local(id.node)) else { return };
-        let readiness = self.node(id.node).parts(id).and_then(|(_, station, _)| Some(station?.readiness()));
+        let readiness =
+            self.node(id.node).parts(id).and_then(|(_, elections, _)| Some(elections?.readiness()));
         let readiness = readiness.unwrap_or_default();
         let mut report = NodeReport {
             ready: readiness.ready,

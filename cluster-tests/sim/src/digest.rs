@@ -9,7 +9,7 @@ use std::fmt::{self, Arguments, Write};
 use cygnet_base::time::Time;
 use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::core::{Change, Neighbour, Order, Rules};
-use cygnet_ha::vip::moves::Wanted;
+use cygnet_ha::vip::moves::MoveRules;
 use serde::Serialize;
 
 thread_local! {
@@ -86,8 +86,10 @@ pub fn add_order(now: Time, order: &Order) {
         Order::ProbeAddress { router, address, finds_proxies } => {
             add(format_args!("probe {router} {address} {finds_proxies}"));
         }
-        Order::Send { router, advert, claims } => add(format_args!("advert {router} {advert:?} {claims}")),
-        Order::Look => add(format_args!("snapshot")),
+        Order::SendAdvert { router, advert, claims } => {
+            add(format_args!("advert {router} {advert:?} {claims}"))
+        }
+        Order::RequestSnapshot => add(format_args!("snapshot")),
         Order::Reopen(router) => add(format_args!("reopen {router}")),
         Order::RegisterResignation(router) => add(format_args!("resignation {router}")),
         Order::Event { severity, subject, kind, what, why } => {
@@ -124,9 +126,9 @@ pub fn add_order(now: Time, order: &Order) {
 
 fn add_change(change: &Change) {
     match change {
-        Change::Wanted(Rules { before, unsure, wanted, own, giver, taker }) => {
-            for Wanted { loopback, hand, forward } in [before, wanted] {
-                add(format_args!("{loopback} {} {forward}", *hand as u8));
+        Change::Update(Rules { before, unsure, wanted, own, giver, taker }) => {
+            for MoveRules { loopback, new_connections, forward } in [before, wanted] {
+                add(format_args!("{loopback} {} {forward}", *new_connections as u8));
             }
             add(format_args!("{unsure} {own:?}"));
             add_neighbour(giver.as_ref());

@@ -6,6 +6,7 @@ use cygnet_ha::consensus::limits::UNACKNOWLEDGED_TIMEOUT;
 use cygnet_ha::vip::holder::{READD_SPACING, RETRY_MAX};
 
 use crate::disk::{Health, USUAL_LATENCY};
+use crate::elections::Elections;
 use crate::fault_log::Fault;
 use crate::ledger::Violation;
 use crate::machine::{Intent, Pause};
@@ -13,7 +14,6 @@ use crate::mutation::Mutation;
 use crate::network::Quality;
 use crate::plan::Class;
 use crate::process::Input;
-use crate::station::Station;
 use crate::world::{Event, World};
 
 /// How a fault ends.
@@ -141,7 +141,7 @@ impl World {
         }
         machine.paused = Some(pause);
         let life = machine.life;
-        let lease = machine.station.as_ref().map(Station::lease_ends);
+        let lease = machine.elections.as_ref().map(Elections::lease_ends);
         let lapses = lease.map(|lease| machine.clock.when(lease, now));
         self.after(time, Event::End(Ending::Thaw { node, life }));
         if let Some(lapses) =
@@ -160,7 +160,7 @@ impl World {
         }
         machine.paused = None;
         let local = machine.clock.at(now);
-        let lapsed = machine.station.as_ref().is_some_and(|station| station.lease_ends() <= local);
+        let lapsed = machine.elections.as_ref().is_some_and(|elections| elections.lease_ends() <= local);
         if lapsed && guarded && machine.process.is_some() {
             machine.kernel.clear(false);
         }
@@ -370,13 +370,13 @@ impl World {
         self.apply_wish(node);
     }
 
-    /// Gives a node's station its readiness and its priority.
+    /// Gives a node's core of the elections its readiness and its priority.
     pub(crate) fn apply_wish(&mut self, node: u64) {
         let (local, usual) = (self.local(node), self.plan.priority(node));
         let machine = self.machine(node);
-        if let Some(station) = machine.station.as_mut().filter(|_| machine.paused.is_none()) {
-            station.set_priority(local, machine.wish.priority.unwrap_or(usual));
-            station.ready(local, machine.wish.ready);
+        if let Some(elections) = machine.elections.as_mut().filter(|_| machine.paused.is_none()) {
+            elections.set_priority(local, machine.wish.priority.unwrap_or(usual));
+            elections.ready(local, machine.wish.ready);
         }
         self.wake_vip(node);
     }

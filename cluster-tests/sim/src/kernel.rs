@@ -7,8 +7,8 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_ha::vip::core::{Change, Input, Listed, Order, RouterId};
 use cygnet_ha::vip::holder::Presence;
-use cygnet_ha::vip::moves::{Hand, Wanted};
-use cygnet_netlink::guard::Seal;
+use cygnet_ha::vip::moves::{MoveRules, NewConnections};
+use cygnet_netlink::guard::NoticeHash;
 use cygnet_netlink::sockets::flows::Flow;
 
 use crate::mutation::Mutation;
@@ -29,7 +29,7 @@ struct Held {
     /// Connections that end here, and when.
     flows: BTreeMap<Flow, Time>,
     next_port: u16,
-    rules: Wanted,
+    rules: MoveRules,
     /// Connections of another node whose packets are sent there.
     forwards: BTreeSet<Flow>,
 }
@@ -51,7 +51,7 @@ pub struct Kernel {
     /// A removal was refused, and has not been made good yet.
     pub stuck: bool,
     /// The hash of the guard's death notice.
-    pub last_word: Seal,
+    pub death_notice: NoticeHash,
     /// Packets of clients.
     pub received: u64,
 }
@@ -77,8 +77,8 @@ impl Kernel {
 
     /// Handles the start of another process. It has seen nothing yet, and deletes the rules of the one before, whose
     /// connections ended with it.
-    pub fn meets_another(&mut self, last_word: Seal) {
-        (self.seen, self.last_word) = (None, last_word);
+    pub fn meets_another(&mut self, death_notice: NoticeHash) {
+        (self.seen, self.death_notice) = (None, death_notice);
         for held in &mut self.held {
             *held = Held { here: held.here, next_port: held.next_port, ..Held::default() };
         }
@@ -108,7 +108,7 @@ impl Kernel {
         self.held[which].flows.iter().filter(move |(_, ends)| **ends > local).map(|(flow, _)| flow)
     }
 
-    pub fn sends_on(&self, which: usize, flow: &Flow) -> bool {
+    pub fn forwards(&self, which: usize, flow: &Flow) -> bool {
         self.held[which].forwards.contains(flow)
     }
 
@@ -118,7 +118,10 @@ impl Kernel {
         if mutation != Some(Mutation::KeepFlows) {
             held.flows.retain(|_, ends| *ends > local);
         }
-        while held.here && held.rules.hand == Hand::None && held.flows.len() < usize::from(CONNECTIONS) {
+        while held.here
+            && held.rules.new_connections == NewConnections::Served
+            && held.flows.len() < usize::from(CONNECTIONS)
+        {
             held.next_port = held.next_port.wrapping_add(1);
             let client = SocketAddr::from(([198, 51, 100, 7], held.next_port));
             let flow = Flow { client, service: SocketAddr::from((ADDRESSES[which], 80)) };
@@ -130,7 +133,7 @@ impl Kernel {
     fn change(&mut self, which: usize, change: &Change, mutation: Option<Mutation>) {
         let held = &mut self.held[which];
         match change {
-            Change::Wanted(rules) => {
+            Change::Update(rules) => {
                 if rules.wanted.forward != rules.before.forward {
                     held.forwards.clear();
                 }

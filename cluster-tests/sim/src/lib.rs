@@ -1,6 +1,6 @@
 //! The simulator: whole clusters in one thread, under one seed.
 //!
-//! Each simulated process runs the production cores: the Raft node, the station of the virtual addresses, the view of the
+//! Each simulated process runs the production cores: the Raft node, the core of the elections of the virtual addresses, the view of the
 //! cluster, and the daemon's [`features`]. Simulated are their drivers, the clocks, both networks, the disks, the kernels
 //! with their guards, and the operators.
 //!
@@ -11,7 +11,7 @@
 //!          ┌─────────────────────────────────────────────────────────────┐
 //!          │ daemon (view, features)          ──reports─> network        │
 //!          │ process (Raft node, state)       ──frames──> network        │
-//!          │ station (watcher, holder)        ──packets─> segment        │──> trace: a hash, or text
+//!          │ core of the elections (watcher, holder)        ──packets─> segment        │──> trace: a hash, or text
 //!          │ disk, kernel, guard, clock       <──faults, operations      │
 //!          └─────────────────────────────────────────────────────────────┘
 //!             │
@@ -36,6 +36,7 @@ mod dialogue;
 pub mod digest;
 pub mod directory;
 pub mod disk;
+pub mod elections;
 pub mod fault_log;
 pub mod faults;
 pub mod feature;
@@ -60,7 +61,6 @@ pub mod recovery;
 pub mod reports;
 pub mod servers;
 pub mod spread;
-pub mod station;
 pub mod takeover;
 pub mod trace;
 pub mod truth;

@@ -11,6 +11,7 @@ use cygnet_ha::state::{MemberRecord, Standing};
 
 use crate::daemon::Daemon;
 use crate::disk::is_simulated_fault;
+use crate::elections::Elections;
 use crate::fault_log::Fault;
 use crate::feature::ProcessId;
 use crate::kernel::Kernel;
@@ -18,7 +19,6 @@ use crate::ledger::{Checked, ensure};
 use crate::machine::Pause;
 use crate::mutation::Mutation;
 use crate::process::Process;
-use crate::station::Station;
 use crate::world::{Event, World};
 
 /// A process that was killed leaves its address to its guard for this long.
@@ -89,7 +89,7 @@ impl World {
         }
     }
 
-    /// Starts the station and the features of a new process, which becomes the machine's.
+    /// Starts the core of the elections and the features of a new process, which becomes the machine's.
     pub(crate) fn launch(
         &mut self,
         node: u64,
@@ -103,7 +103,8 @@ impl World {
         let machine = self.machine(node);
         machine.life += 1;
         let id = ProcessId { node, life: machine.life };
-        machine.station = (!vips.is_empty()).then(|| Station::new(local, node, vips, held, salt, mutation));
+        machine.elections =
+            (!vips.is_empty()).then(|| Elections::new(local, node, vips, held, salt, mutation));
         machine.process = Some(process);
         if let Some(status) = self.log_status(node, false) {
             self.machine(node).daemon = Some(Daemon::new(id, now, local, status, lost.unwrap_or_default()));
@@ -115,10 +116,11 @@ impl World {
         })?;
         let machine = self.machine(node);
         let wish = machine.wish;
-        let said = machine.station.as_mut().map(|station| station.begin(local, &mut machine.kernel, wish));
+        let output =
+            machine.elections.as_mut().map(|elections| elections.begin(local, &mut machine.kernel, wish));
         self.introduce();
         self.log_opened(node)?;
-        self.apply_output(node, said.unwrap_or_default())?;
+        self.apply_output(node, output.unwrap_or_default())?;
         Ok(id)
     }
 
@@ -173,7 +175,7 @@ impl World {
 
     pub(crate) fn remove_processes(&mut self, node: u64) {
         let machine = self.machine(node);
-        (machine.process, machine.station, machine.daemon) = (None, None, None);
+        (machine.process, machine.elections, machine.daemon) = (None, None, None);
         (machine.predecessor, machine.operation) = (None, None);
         machine.directory.lose_unwritten();
         self.disturb();
@@ -202,14 +204,14 @@ impl World {
         let ended = machine.process.is_none() && machine.life == life;
         let lapsed = machine.paused == Some(Pause::Process)
             && machine.life == life
-            && machine.station.as_ref().is_some_and(|station| station.lease_ends() <= local);
+            && machine.elections.as_ref().is_some_and(|elections| elections.lease_ends() <= local);
         if !ended && !lapsed {
             return;
         }
-        let (held, seal) = (machine.kernel.has(0), machine.kernel.last_word);
+        let (held, notice_hash) = (machine.kernel.has(0), machine.kernel.death_notice);
         machine.kernel.clear(ended);
         if ended {
-            self.send_death_notice(node, seal);
+            self.send_death_notice(node, notice_hash);
         }
         if held {
             self.note(node, format_args!("the guard takes the address away"));

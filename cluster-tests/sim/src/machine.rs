@@ -11,6 +11,7 @@ use crate::clock::Clock;
 use crate::daemon::Daemon;
 use crate::directory::Directory;
 use crate::disk::Disk;
+use crate::elections::Elections;
 use crate::feature::ProcessId;
 use crate::kernel::{Kernel, Seen};
 use crate::members::record;
@@ -18,7 +19,6 @@ use crate::mutation::Mutation;
 use crate::operation::{Goal, Operation, Stage};
 use crate::plan::Plan;
 use crate::process::Process;
-use crate::station::Station;
 
 /// Why a machine does not turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct Intent {
 /// The old process of an upgrade, while the new one has the log.
 pub struct Predecessor {
     pub process: Process,
-    pub station: Option<Station>,
+    pub elections: Option<Elections>,
     pub daemon: Daemon,
     pub seen: Seen,
 }
@@ -67,7 +67,7 @@ pub struct Machine {
     /// Counts the process's restarts, so that events for an old process are dropped.
     pub life: u64,
     pub process: Option<Process>,
-    pub station: Option<Station>,
+    pub elections: Option<Elections>,
     pub daemon: Option<Daemon>,
     pub predecessor: Option<Predecessor>,
     pub operation: Option<Operation>,
@@ -114,7 +114,7 @@ impl Machine {
             paused: None,
             life: 0,
             process: None,
-            station: None,
+            elections: None,
             daemon: None,
             predecessor: None,
             operation: None,
@@ -148,19 +148,30 @@ impl Machine {
         self.predecessor.iter().map(|old| &old.daemon).chain(&self.daemon)
     }
 
-    /// The log, the station and the rest of one process.
-    pub fn parts(&self, id: ProcessId) -> Option<(&Process, Option<&Station>, &Daemon)> {
+    /// The log, the core of the elections and the rest of one process.
+    pub fn parts(&self, id: ProcessId) -> Option<(&Process, Option<&Elections>, &Daemon)> {
         if let Some(old) = self.predecessor.as_ref().filter(|old| old.daemon.id == id) {
-            return Some((&old.process, old.station.as_ref(), &old.daemon));
+            return Some((&old.process, old.elections.as_ref(), &old.daemon));
         }
-        Some((self.process.as_ref()?, self.station.as_ref(), self.daemon.as_ref().filter(|it| it.id == id)?))
+        Some((
+            self.process.as_ref()?,
+            self.elections.as_ref(),
+            self.daemon.as_ref().filter(|it| it.id == id)?,
+        ))
     }
 
-    pub fn parts_mut(&mut self, id: ProcessId) -> Option<(&mut Process, Option<&mut Station>, &mut Daemon)> {
+    pub fn parts_mut(
+        &mut self,
+        id: ProcessId,
+    ) -> Option<(&mut Process, Option<&mut Elections>, &mut Daemon)> {
         if let Some(old) = self.predecessor.as_mut().filter(|old| old.daemon.id == id) {
-            return Some((&mut old.process, old.station.as_mut(), &mut old.daemon));
+            return Some((&mut old.process, old.elections.as_mut(), &mut old.daemon));
         }
-        Some((self.process.as_mut()?, self.station.as_mut(), self.daemon.as_mut().filter(|it| it.id == id)?))
+        Some((
+            self.process.as_mut()?,
+            self.elections.as_mut(),
+            self.daemon.as_mut().filter(|it| it.id == id)?,
+        ))
     }
 
     fn is_log_closed(&self) -> bool {
@@ -211,8 +222,9 @@ impl Machine {
 
     /// Whether this node could take the address if it had no holder.
     pub fn could_hold(&self, plan: &Plan) -> bool {
-        let is_ready =
-            self.wish.ready && self.station.as_ref().is_some_and(Station::is_allowed) && !self.is_stopping();
+        let is_ready = self.wish.ready
+            && self.elections.as_ref().is_some_and(Elections::is_allowed)
+            && !self.is_stopping();
         self.runs() && is_ready && !self.kernel.refuses_to_add && plan.witness != Some(self.id)
     }
 }

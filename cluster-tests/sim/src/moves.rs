@@ -34,8 +34,8 @@ impl World {
         self.trace.note(now, node, format_args!("is to hand the address over"));
         let machine = self.machine(node);
         let local = machine.clock.at(now);
-        if let Some(station) = &mut machine.station {
-            station.switch_over(local);
+        if let Some(elections) = &mut machine.elections {
+            elections.switch_over(local);
         }
         self.stir();
         self.watch.commanded = now;
@@ -53,7 +53,7 @@ impl World {
         let machine = |id| self.machines.iter().find(|machine| machine.id == id);
         let Some((old, new)) = machine(before).zip(machine(node)) else { return Ok(()) };
         let all: Vec<_> = old.kernel.connections(0, old.clock.at(now)).collect();
-        let lost = all.iter().filter(|flow| !new.kernel.sends_on(0, flow)).count();
+        let lost = all.iter().filter(|flow| !new.kernel.forwards(0, flow)).count();
         let count = all.len();
         self.trace.note(now, node, format_args!("sends {count} connections on to {before}"));
         ensure(lost == 0, || {
@@ -63,9 +63,9 @@ impl World {
 
     /// How long connections have gone on after a move that is not over.
     pub fn oldest_move(&self) -> Duration {
-        let station =
-            |machine: &Machine| Some(machine.station.as_ref()?.oldest_move(machine.clock.at(self.now)));
-        self.machines.iter().filter_map(station).max().unwrap_or_default()
+        let elections =
+            |machine: &Machine| Some(machine.elections.as_ref()?.oldest_move(machine.clock.at(self.now)));
+        self.machines.iter().filter_map(elections).max().unwrap_or_default()
     }
 
     /// The connections of the oldest move of a node have gone on for so long.

@@ -16,12 +16,12 @@ use cygnet_ha::vip::core::Input as VipInput;
 use cygnet_ha::vip::{Role, VipView};
 
 use crate::dialogue::Dialogue;
+use crate::elections::Elections;
 use crate::feature::{End, ProcessId};
 use crate::ledger::{Checked, ensure};
 use crate::lifecycle::Inheritance;
 use crate::machine::Predecessor;
 use crate::process::Input;
-use crate::station::Station;
 use crate::world::{Event, World};
 
 /// How often an operation checks whether its stage is over.
@@ -178,7 +178,7 @@ impl World {
         pause: Duration,
     ) -> Checked<Option<Stage>> {
         let (id, node) = (operation.process, operation.process.node);
-        let has_resigned = self.node(node).station.as_ref().is_none_or(Station::has_ended);
+        let has_resigned = self.node(node).elections.as_ref().is_none_or(Elections::has_ended);
         Ok(Some(match operation.stage {
             Stage::Resigns if has_resigned || lasted >= RESIGN_TIMEOUT => Stage::Finishes,
             Stage::Finishes if !self.is_busy(id) || lasted >= BUSY_TIMEOUT => {
@@ -275,15 +275,15 @@ impl World {
 
     fn send_to_station(&mut self, id: ProcessId, input: VipInput) {
         let local = self.local(id.node);
-        if let Some((_, Some(station), _)) = self.machine(id.node).parts_mut(id) {
-            station.input(local, input);
+        if let Some((_, Some(elections), _)) = self.machine(id.node).parts_mut(id) {
+            elections.input(local, input);
         }
         self.wake_vip(id.node);
     }
 
     fn vips_of(&self, id: ProcessId) -> Vec<VipView> {
-        let station = self.node(id.node).parts(id).and_then(|(_, station, _)| station);
-        station.map(|station| station.views(self.local(id.node))).unwrap_or_default()
+        let elections = self.node(id.node).parts(id).and_then(|(_, elections, _)| elections);
+        elections.map(|elections| elections.views(self.local(id.node))).unwrap_or_default()
     }
 
     fn is_busy(&self, id: ProcessId) -> bool {
@@ -349,9 +349,9 @@ impl World {
     fn launch_successor(&mut self, node: u64, inheritance: Inheritance) -> Checked<bool> {
         let Some(successor) = self.open_log(node)? else { return Ok(false) };
         let machine = self.machine(node);
-        let (station, seen) = (machine.station.take(), machine.kernel.seen);
+        let (elections, seen) = (machine.elections.take(), machine.kernel.seen);
         let parts = machine.process.take().zip(machine.daemon.take());
-        machine.predecessor = parts.map(|(process, daemon)| Predecessor { process, station, daemon, seen });
+        machine.predecessor = parts.map(|(process, daemon)| Predecessor { process, elections, daemon, seen });
         self.launch(node, successor, Some(inheritance))?;
         self.notice(node);
         Ok(true)
@@ -363,12 +363,12 @@ impl World {
         self.note(node, format_args!("is upgraded"));
         self.end_features(old, End::Retire)?;
         let machine = self.machine(node);
-        let old_station = machine.predecessor.take().and_then(|old| old.station);
-        if let Some(station) = &mut machine.station {
+        let old_station = machine.predecessor.take().and_then(|old| old.elections);
+        if let Some(elections) = &mut machine.elections {
             if let Some(old_station) = old_station {
-                station.input(local, old_station.cede(local));
+                elections.input(local, old_station.cede(local));
             }
-            station.settle(local, &mut machine.kernel);
+            elections.settle(local, &mut machine.kernel);
         }
         if !machine.holds() {
             // The delay before a preemption begins anew.
@@ -395,8 +395,8 @@ impl World {
         let machine = self.machine(node);
         let predecessor = machine.predecessor.take();
         ensure(predecessor.is_some(), || format!("node {node} has lost its old process"))?;
-        if let Some(Predecessor { process, station, daemon, seen }) = predecessor {
-            (machine.process, machine.station, machine.daemon) = (Some(process), station, Some(daemon));
+        if let Some(Predecessor { process, elections, daemon, seen }) = predecessor {
+            (machine.process, machine.elections, machine.daemon) = (Some(process), elections, Some(daemon));
             machine.kernel.seen = seen;
         }
         self.resume(old)
@@ -413,7 +413,7 @@ impl World {
         }
         self.log_opened(node)?;
         self.give_up_upgrade(old);
-        // The old station has missed what the new one was given.
+        // The old core of the elections has missed what the new one was given.
         self.introduce();
         self.notice(node);
         self.apply_wish(node);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cygnet_ha::vip::ranking::{LostServices, RANK_LOW};
-use cygnet_netlink::guard::Seal;
+use cygnet_netlink::guard::NoticeHash;
 
 use crate::faults::Ending;
 use crate::ledger::{Violation, ensure};
@@ -100,7 +100,7 @@ impl World {
             return self.notice_later(node, false);
         }
         let (lost, unplugged, local) = (machine.lost, machine.unplugged, machine.clock.at(now));
-        if let Some(station) = &mut machine.station {
+        if let Some(elections) = &mut machine.elections {
             let mut services = LostServices {
                 all: (0..lost).map(|it| format!("s{it}")).collect(),
                 ..LostServices::default()
@@ -111,7 +111,7 @@ impl World {
                     [("www".into(), services.all.clone()), ("mail".into(), mail.clone().collect())].into();
                 services.all.extend(mail);
             }
-            station.notice(local, services, unplugged);
+            elections.notice(local, services, unplugged);
         }
         // The node may not have turned since its clock was changed.
         self.wake_vip(node);
@@ -124,8 +124,8 @@ impl World {
         let nodes: Vec<u64> = self.machines.iter().filter(is_node).map(|machine| machine.id).collect();
         for machine in &mut self.machines {
             let local = machine.clock.at(self.now);
-            if let Some(station) = &mut machine.station {
-                station.meet(local, nodes.iter().copied().filter(|node| *node != machine.id));
+            if let Some(elections) = &mut machine.elections {
+                elections.meet(local, nodes.iter().copied().filter(|node| *node != machine.id));
             }
         }
         self.change_views();
@@ -144,35 +144,35 @@ impl World {
                 }
             }
             let local = self.local(from);
-            if let Some(station) = self.machine(from).station.as_mut().filter(|_| !is_queued) {
-                station.not_sent(local, only, &bytes);
+            if let Some(elections) = self.machine(from).elections.as_mut().filter(|_| !is_queued) {
+                elections.not_sent(local, only, &bytes);
             }
         }
     }
 
     /// Sends the guard's death notice to the other nodes.
-    pub fn send_death_notice(&mut self, from: u64, seal: Seal) {
+    pub fn send_death_notice(&mut self, from: u64, notice_hash: NoticeHash) {
         for to in (1..=self.plan.nodes).filter(|to| *to != from) {
             if self.network.is_whole(from, to) {
-                self.after(MESSAGE_LATENCY, Event::DeathNotice { to, seal });
+                self.after(MESSAGE_LATENCY, Event::DeathNotice { to, notice_hash });
             }
         }
     }
 
-    pub fn on_death_notice(&mut self, to: u64, seal: Seal) {
+    pub fn on_death_notice(&mut self, to: u64, notice_hash: NoticeHash) {
         let now = self.now;
         let machine = self.machine(to);
         let local = machine.clock.at(now);
-        if let Some(station) = machine.station.as_mut().filter(|_| machine.paused.is_none()) {
-            station.on_death_notice(local, seal);
+        if let Some(elections) = machine.elections.as_mut().filter(|_| machine.paused.is_none()) {
+            elections.on_death_notice(local, notice_hash);
             self.wake_vip(to);
         }
     }
 
     pub fn on_message(&mut self, from: u64, to: u64, bytes: Vec<u8>) {
         let machine = self.machine(to);
-        if let Some(station) = machine.station.as_mut().filter(|_| machine.powered) {
-            station.receive_message(from, bytes);
+        if let Some(elections) = machine.elections.as_mut().filter(|_| machine.powered) {
+            elections.receive_message(from, bytes);
             self.wake_vip(to);
         }
     }

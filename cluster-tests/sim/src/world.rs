@@ -7,11 +7,12 @@ use cygnet_base::time::Time;
 use cygnet_ha::consensus::core::Core;
 use cygnet_ha::consensus::limits::TICK;
 use cygnet_ha::vip::Role;
-use cygnet_netlink::guard::Seal;
+use cygnet_netlink::guard::NoticeHash;
 use cygnet_netlink::wire::Mac;
 
 use crate::daemon::STEP_INTERVAL;
 use crate::disk::Disk;
+use crate::elections::{ElectionEvent, Elections, TurnOutput};
 use crate::fault_log::FaultLog;
 use crate::faults::Ending;
 use crate::feature::{AnyFeature, ProcessId};
@@ -25,7 +26,6 @@ use crate::process::{Effects, Input};
 use crate::queue::Queue;
 use crate::random::Random;
 use crate::reports::Flight;
-use crate::station::{Station, StationEvent, TurnOutput};
 use crate::trace::Trace;
 use crate::truth::Troubles;
 use crate::turnover::Turnover;
@@ -52,7 +52,7 @@ pub enum Event {
     /// A peer's election message.
     PeerMessage { from: u64, to: u64, bytes: Vec<u8> },
     /// The death notice of a process's guard.
-    DeathNotice { to: u64, seal: Seal },
+    DeathNotice { to: u64, notice_hash: NoticeHash },
     /// The guard of this life acts.
     Guard { node: u64, life: u64 },
     /// A process is started, unless it runs or the machine has no power.
@@ -276,7 +276,7 @@ impl World {
             Event::Input { node, life, input } => self.input(node, life, input),
             Event::Packet { to, mac, bytes } => self.packet(to, mac, bytes),
             Event::PeerMessage { from, to, bytes } => self.on_message(from, to, bytes),
-            Event::DeathNotice { to, seal } => self.on_death_notice(to, seal),
+            Event::DeathNotice { to, notice_hash } => self.on_death_notice(to, notice_hash),
             Event::Guard { node, life } => self.guard(node, life),
             Event::Recover { node } => self.recover(node),
             Event::Turnover => self.continue_turnover(),
@@ -309,8 +309,8 @@ impl World {
         if !machine.runs() {
             return;
         }
-        let stations = machine.station.iter().chain(machine.predecessor.iter().flat_map(|old| &old.station));
-        let Some(due) = stations.filter_map(Station::next_turn).min() else { return };
+        let all = machine.elections.iter().chain(machine.predecessor.iter().flat_map(|old| &old.elections));
+        let Some(due) = all.filter_map(Elections::next_turn).min() else { return };
         let wanted = machine.clock.when(due, now);
         if machine.vip_due < now || machine.vip_due == Time::ZERO || wanted < machine.vip_due {
             machine.vip_due = wanted;
@@ -329,33 +329,33 @@ impl World {
         }
         machine.vip_due = Time::ZERO;
         let local = machine.clock.at(now);
-        let Some(station) = &mut machine.station else { return Ok(()) };
-        let said = station.turn(local, &mut machine.kernel);
-        let oldest = station.oldest_move(local);
+        let Some(elections) = &mut machine.elections else { return Ok(()) };
+        let output = elections.turn(local, &mut machine.kernel);
+        let oldest = elections.oldest_move(local);
         self.check_move(node, oldest)?;
-        self.apply_output(node, said)?;
-        self.turn_old_station(node);
+        self.apply_output(node, output)?;
+        self.turn_old_elections(node);
         self.wake_vip(node);
         Ok(())
     }
 
     /// The old process of an upgrade still advertises, and shares the kernel. It has no links.
-    fn turn_old_station(&mut self, node: u64) {
+    fn turn_old_elections(&mut self, node: u64) {
         let (local, machine) = (self.local(node), self.machine(node));
         let Some(old) = &mut machine.predecessor else { return };
-        let Some(station) = &mut old.station else { return };
+        let Some(elections) = &mut old.elections else { return };
         std::mem::swap(&mut old.seen, &mut machine.kernel.seen);
-        let said = station.turn(local, &mut machine.kernel);
+        let output = elections.turn(local, &mut machine.kernel);
         std::mem::swap(&mut old.seen, &mut machine.kernel.seen);
-        said.words.iter().for_each(|(to, bytes)| station.not_sent(local, *to, bytes));
-        let (id, mac) = (old.daemon.id, station.mac());
-        self.pass_on(id, said.events, said.has_new_role);
-        self.send_packets(node, mac, said.packets);
+        output.words.iter().for_each(|(to, bytes)| elections.not_sent(local, *to, bytes));
+        let (id, mac) = (old.daemon.id, elections.mac());
+        self.pass_on(id, output.events, output.has_new_role);
+        self.send_packets(node, mac, output.packets);
     }
 
-    /// Gives the rest of a process what its station has found.
-    fn pass_on(&mut self, id: ProcessId, events: Vec<StationEvent>, has_new_role: bool) {
-        for StationEvent { severity, subject, kind, what, why } in events {
+    /// Gives the rest of a process what its core of the elections has found.
+    fn pass_on(&mut self, id: ProcessId, events: Vec<ElectionEvent>, has_new_role: bool) {
+        for ElectionEvent { severity, subject, kind, what, why } in events {
             self.note(id.node, format_args!("{subject}: {what}: {why}"));
             if let Some(host) = self.host(id) {
                 host.events.record_kind(severity, &subject, kind, what, why);
@@ -367,27 +367,27 @@ impl World {
     }
 
     /// Applies the output of the thread of the virtual addresses.
-    pub fn apply_output(&mut self, node: u64, said: TurnOutput) -> Result<(), Violation> {
+    pub fn apply_output(&mut self, node: u64, output: TurnOutput) -> Result<(), Violation> {
         let now = self.now;
-        if said.added {
+        if output.added {
             self.trace.note(now, node, format_args!("adds the address"));
             self.taken_over(node)?;
         }
-        if let Some(wrong) = said.wrong {
+        if let Some(wrong) = output.wrong {
             return Err(Violation(format!("node {node} {wrong}")));
         }
-        if said.announced {
+        if output.announced {
             self.check_connections(node)?;
             self.watch.learnt = Some(node);
         }
-        if said.stirred {
+        if output.stirred {
             self.stir();
         }
         if let Some(id) = self.node(node).daemon.as_ref().map(|daemon| daemon.id) {
-            self.pass_on(id, said.events, said.has_new_role);
+            self.pass_on(id, output.events, output.has_new_role);
         }
-        self.send_messages(node, said.words);
-        let role = self.machine(node).station.as_ref().map(Station::role);
+        self.send_messages(node, output.words);
+        let role = self.machine(node).elections.as_ref().map(Elections::role);
         if let Some(role) = role {
             let active = role == Role::Active;
             if self.machine(node).active.is_some() != active {
@@ -396,8 +396,8 @@ impl World {
             }
             self.trace.role(now, node, "the address", role as u64, format_args!("{role:?}"));
         }
-        if let Some(mac) = self.node(node).station.as_ref().map(Station::mac) {
-            self.send_packets(node, mac, said.packets);
+        if let Some(mac) = self.node(node).elections.as_ref().map(Elections::mac) {
+            self.send_packets(node, mac, output.packets);
         }
         Ok(())
     }
@@ -430,11 +430,11 @@ impl World {
         if !machine.answers() {
             return;
         }
-        if let Some(old) = machine.predecessor.as_mut().and_then(|old| old.station.as_mut()) {
+        if let Some(old) = machine.predecessor.as_mut().and_then(|old| old.elections.as_mut()) {
             old.receive(mac, bytes.clone());
         }
-        if let Some(station) = &mut machine.station {
-            station.receive(mac, bytes);
+        if let Some(elections) = &mut machine.elections {
+            elections.receive(mac, bytes);
             self.wake_vip(to);
         }
     }

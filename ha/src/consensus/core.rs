@@ -27,8 +27,8 @@ pub use self::types::{
 
 use super::check::{Receiver, Rejected, check};
 use super::limits::{
-    APPEND_BYTES, APPENDS_IN_FLIGHT, APPLY_BYTES, COMMIT_SAVE_TICKS, ELECTION_TICKS, HAND_OVER_TICKS,
-    HEARTBEAT_TICKS, UNCOMMITTED_BYTES,
+    APPEND_BYTES, APPENDS_IN_FLIGHT, APPLY_BYTES, COMMIT_SAVE_TICKS, ELECTION_TICKS, HEARTBEAT_TICKS,
+    LEADER_TRANSFER_TICKS, UNCOMMITTED_BYTES,
 };
 use super::logger::logger;
 use super::store::mirror::Mirror;
@@ -135,8 +135,8 @@ impl<S: LogStore> Core<S> {
         self.node.tick();
         let telling = self.report_contradiction();
         self.telling.extend(telling);
-        if self.ticks.is_multiple_of(HAND_OVER_TICKS) {
-            self.hand_over();
+        if self.ticks.is_multiple_of(LEADER_TRANSFER_TICKS) {
+            self.transfer_leadership_away();
         }
         if self.ticks.is_multiple_of(COMMIT_SAVE_TICKS) {
             self.save_commit()?;

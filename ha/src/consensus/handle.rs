@@ -27,8 +27,8 @@ use super::frame::{CONNECTIONS_MAX, ELECTION_MESSAGE_MAX, Frame, REPORT_MAX};
 use super::join::new_token;
 use super::keeper::keep;
 use super::limits::{
-    CONNECTIONS_WAITING, HAND_OVER_TIMEOUT, INBOX_INPUTS, MESSAGE_QUEUE_MAX, NO_QUORUM_WAIT, STOP_TIMEOUT,
-    TICK,
+    CONNECTIONS_WAITING, INBOX_INPUTS, LEADER_TRANSFER_TIMEOUT, MESSAGE_QUEUE_MAX, NO_QUORUM_WAIT,
+    STOP_TIMEOUT, TICK,
 };
 use super::outgoing::flush_report;
 use super::shared::{Input, Member, Order, Peer, Preflight, Settings, Shared};
@@ -500,7 +500,7 @@ impl Handle {
         let Some(Running { tasks, ended, .. }) = running else { return };
         self.share_events().await;
         flush_report(&self.shared).await;
-        self.hand_over().await;
+        self.transfer_leadership_away().await;
         let end = async {
             while !self.shared.order(Order::Stop) && !ended.is_terminated() {
                 tokio::time::sleep(TICK).await;
@@ -520,11 +520,11 @@ impl Handle {
         }
     }
 
-    pub(super) async fn hand_over(&self) {
+    pub(super) async fn transfer_leadership_away(&self) {
         let status = self.status();
         let Some(successor) = status.next_leader() else { return };
         self.transfer_leader(successor).await;
-        let deadline = Instant::now() + HAND_OVER_TIMEOUT;
+        let deadline = Instant::now() + LEADER_TRANSFER_TIMEOUT;
         while Instant::now() < deadline && self.shared.view.load().leader == Some(status.id) {
             tokio::time::sleep(TICK).await;
         }

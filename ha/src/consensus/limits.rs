@@ -21,7 +21,7 @@ pub const ELECTION_TIME_MAX: Duration = TICK.saturating_mul(2 * ELECTION_TICKS a
 
 /// Ticks between a leading witness's attempts to hand over. Differs from [`ELECTION_TICKS`], at which a leader resets
 /// its record of active followers: an attempt at the same ticks would never find one.
-pub const HAND_OVER_TICKS: u64 = ELECTION_TICKS as u64 + 1;
+pub const LEADER_TRANSFER_TICKS: u64 = ELECTION_TICKS as u64 + 1;
 
 /// Entries in one raft message, bytes. One entry may be longer (a configuration of 8 MiB).
 pub const APPEND_BYTES: u64 = 256 * 1024;
@@ -138,7 +138,7 @@ pub const SLOW_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a stopping leader waits for another node to take over.
-pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
+pub const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Without a leader and without enough reachable nodes to elect one, a proposal is refused after this: longer than
 /// an election, so that the change of a leader does not disturb an operator. With enough of them a recovery waits as long for a leader.
@@ -148,8 +148,8 @@ pub const NO_QUORUM_WAIT: Duration = Duration::from_secs(2);
 pub const RESEND_AFTER: Duration = Duration::from_secs(2);
 
 /// Interval of periodic work on members and on a configuration on trial. Differs from the election timeout, because
-/// only an active learner is promoted: see [`HAND_OVER_TICKS`].
-pub const MAINTENANCE_INTERVAL: Duration = TICK.saturating_mul(HAND_OVER_TICKS as u32);
+/// only an active learner is promoted: see [`LEADER_TRANSFER_TICKS`].
+pub const MAINTENANCE_INTERVAL: Duration = TICK.saturating_mul(LEADER_TRANSFER_TICKS as u32);
 
 /// Minimum interval between batches of sticky clients, unless one is full. Each batch costs every node some 1 ms of
 /// CPU, whatever its size. The first record after a quiet time is sent at once.

@@ -15,7 +15,7 @@ use super::tickets::TicketStatus;
 use crate::state::Standing;
 
 /// The reason for refusing changes while another process of this node has the log.
-pub(super) const HANDOVER_REASON: &str =
+pub(super) const UPGRADE_REASON: &str =
     "a new process of this node is taking the log over; try again in a moment";
 
 /// The cluster, as one node sees it.
@@ -75,7 +75,7 @@ impl Status {
     /// Whether this process has closed its log and its links for another one.
     #[must_use]
     pub fn is_suspended(&self) -> bool {
-        self.stopped.as_deref() == Some(HANDOVER_REASON)
+        self.stopped.as_deref() == Some(UPGRADE_REASON)
     }
 
     /// The member to which this node hands leadership over before it closes its log; `None` if it does not lead.

@@ -32,7 +32,7 @@ impl Handle {
     /// The thread is stuck, most likely in a write; [`Handle::resume`] also recovers from that.
     pub async fn suspend(&self) -> Result<(), String> {
         flush_report(&self.shared).await;
-        self.hand_over().await;
+        self.transfer_leadership_away().await;
         let tasks = {
             let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
             running.as_mut().map(|running| std::mem::take(&mut running.tasks)).unwrap_or_default()

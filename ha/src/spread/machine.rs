@@ -85,7 +85,7 @@ pub(crate) struct Local {
     pub(crate) is_paused: bool,
 }
 
-/// A request to the station.
+/// A request to the core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// Closes these connections, and lists the remaining ones of the addresses for [`Machine::listed`].
@@ -340,7 +340,7 @@ impl Machine {
         self.local = local;
         self.update_roster(now);
         self.yield_in_a_split(now);
-        // The station compares the nodes over the cluster's link, which often fails together with the servers' network.
+        // The core compares the nodes over the cluster's link, which often fails together with the servers' network.
         if self.local.is_limited && self.roster.hears_better(now, self.local.lost_services) {
             self.local.unready.get_or_insert_with(|| "it can serve less than another node".to_owned());
         }

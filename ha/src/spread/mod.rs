@@ -14,7 +14,7 @@
 //! | `buckets` | turns the decision into one next node for each bucket |
 //! | `report` | is what the nodes send each other, as a part of their election status |
 //!
-//! All of this is pure. `vip::station` runs one machine for each address, and `vip::driver` hands its layout to
+//! All of this is pure. `vip::core` runs one machine for each address, and `vip::driver` hands its layout to
 //! `cygnet_netlink::netfilter::spread`.
 
 pub mod buckets;

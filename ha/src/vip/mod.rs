@@ -1,4 +1,4 @@
-//! Virtual addresses: the election ([`speaker`]), the observer ([`watch`]), the role of this node ([`holder`]), and the
+//! Virtual addresses: the election ([`election`]), the observer ([`watch`]), the role of this node ([`holder`]), and the
 //! [`driver`] that owns sockets and clock.
 //!
 //! Settings go in, [`VipView`]s come out; both are plain data.
@@ -8,7 +8,7 @@
 //! 1. `cygnet_netlink::sockets::capture` receives protocol 112, and the ARP and neighbour advertisements that claim one of the addresses.
 //! 2. [`watch`] verifies the signature, tracks the holder, and names rivals, replays and junk. Only a packet that passes every
 //!    check reaches an election or moves a timer; the others are counted.
-//! 3. [`speaker`] runs the election of RFC 9568 section 6.4, or of CARP.
+//! 3. [`election`] runs the election of RFC 9568 section 6.4, or of CARP.
 //! 4. [`holder`] derives the node's role from it, from readiness and from the link. `group` gives a sync group one role.
 //! 5. `station` turns the roles of all routers into orders. It never waits: the result of a change in the kernel is an input.
 //! 6. [`driver`] carries the orders out. It changes addresses on a second thread, and notifies the guard before it adds one.

@@ -4,7 +4,7 @@
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod move_message;
 
-use cygnet_ha::vip::peers::message::{PeerMessage, Transfer};
+use cygnet_ha::vip::peers::message::{PeerMessage, WireMove};
 use cygnet_ha::vip::peers::move_message::{Flows, WireHop};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -29,7 +29,7 @@ fn nearly_a_word() -> impl Strategy<Value = Vec<u8>> {
                 address: "10.1.0.1".to_owned(),
                 mac: mac.clone(),
             }];
-            let transfer = Transfer {
+            let transfer = WireMove {
                 vip,
                 id: 7,
                 source,
@@ -41,9 +41,9 @@ fn nearly_a_word() -> impl Strategy<Value = Vec<u8>> {
                 refuse,
                 lost,
                 hops,
-                ..Transfer::default()
+                ..WireMove::default()
             };
-            let mut bytes = PeerMessage::transfer(transfer).encode();
+            let mut bytes = PeerMessage::move_message(transfer).encode();
             let at = at.index(bytes.len());
             bytes[at] ^= flip;
             bytes

@@ -31,10 +31,10 @@ pub const PEERS_MAX: usize = 32;
 
 /// The datagram is repeated after these pauses, because it may be lost. Long afterwards the peers have taken
 /// over anyhow.
-const AGAIN: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(20)];
+const REPEAT_AFTER: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(20)];
 
 /// The SHA-256 of the secret, by which peers recognise a death notice.
-pub type Seal = [u8; 32];
+pub type NoticeHash = [u8; 32];
 
 /// The secret of one process of a node.
 #[derive(Clone, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl DeathNotice {
 
     /// The hash that the peers get in advance.
     #[must_use]
-    pub fn seal(&self) -> Seal {
+    pub fn notice_hash(&self) -> NoticeHash {
         sha256(&self.secret)
     }
 
@@ -90,19 +90,19 @@ impl DeathNotice {
 /// The hash of the secret in a datagram; `None` if that is no death notice. The caller must check that a peer has
 /// announced this hash.
 #[must_use]
-pub fn seal_of(datagram: &[u8]) -> Option<Seal> {
+pub fn notice_hash_of(datagram: &[u8]) -> Option<NoticeHash> {
     let secret = datagram.strip_prefix(&MAGIC)?;
     (secret.len() == SECRET_LEN).then(|| sha256(secret))
 }
 
 /// Sends the notice to all peers from `own`, several times. Peers that cannot be reached are skipped.
-pub(super) fn send(word: &DeathNotice, own: SocketAddr, peers: &[SocketAddr]) -> io::Result<()> {
+pub(super) fn send(notice: &DeathNotice, own: SocketAddr, peers: &[SocketAddr]) -> io::Result<()> {
     // The source is the node's own address, by which a firewall knows it, with any port.
     let socket = UdpSocket::bind(SocketAddr::new(own.ip(), 0))?;
     socket.set_nonblocking(true)?;
-    let datagram = word.datagram();
+    let datagram = notice.datagram();
     let mut told = Err(io::Error::from(io::ErrorKind::AddrNotAvailable));
-    for pause in std::iter::once(Duration::ZERO).chain(AGAIN) {
+    for pause in std::iter::once(Duration::ZERO).chain(REPEAT_AFTER) {
         std::thread::sleep(pause);
         for peer in peers.iter().filter(|peer| peer.is_ipv4() == own.is_ipv4()) {
             match socket.send_to(&datagram, peer) {

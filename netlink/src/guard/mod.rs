@@ -32,7 +32,7 @@ mod death_notice;
 mod life;
 mod lines;
 
-pub use death_notice::{DeathNotice, NOTICE_LEN, PEERS_MAX, Seal, seal_of};
+pub use death_notice::{DeathNotice, NOTICE_LEN, NoticeHash, PEERS_MAX, notice_hash_of};
 pub use life::run;
 pub use lines::{RESIGNATION_MAX, RESIGNATIONS_MAX, Resignation};
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::{DeathNotice, Guard, HELD_MAX, RESIGNATION_MAX, Resignation, lines, run, seal_of};
+use super::{DeathNotice, Guard, HELD_MAX, RESIGNATION_MAX, Resignation, lines, notice_hash_of, run};
 use crate::network::kernel::Kernel;
 use crate::network::virtual_mac::VirtualMac;
 use crate::sockets::announce::Announcer;
@@ -124,8 +124,8 @@ fn register_death_notice(guard: &mut Guard) {
     let peer = std::env::var(PEER).expect("a peer").parse().expect("an address");
     let own = "10.9.0.1:7300".parse().expect("an address");
     guard.set_death_notice(&last, own, &[peer]).expect("told");
-    let seal: String = last.seal().iter().map(|byte| format!("{byte:02x}")).collect();
-    println!("\nseal {seal}");
+    let notice_hash: String = last.notice_hash().iter().map(|byte| format!("{byte:02x}")).collect();
+    println!("\nseal {notice_hash}");
     let hung = guard.pid();
     program("kill", &format!("-KILL {hung}"));
     wait_until("the loss is noticed", || !guard.alive());
@@ -147,7 +147,7 @@ fn make_a_link(guard: &mut Guard, index: u32) {
 struct Node {
     process: Child,
     guard: u32,
-    seal: String,
+    notice_hash: String,
 }
 
 /// Starts the node of a test in its own process group, and waits until it holds its addresses.
@@ -169,14 +169,14 @@ fn node_here(role: &str, peer: &str) -> Node {
         .expect("a node");
     let output = BufReader::new(process.stdout.take().expect("its output"));
     let mut lines = output.lines().map(|line| line.expect("text"));
-    let mut seal = String::new();
+    let mut notice_hash = String::new();
     let guard = lines.find_map(|line| {
         if let Some(said) = line.strip_prefix("seal ") {
-            seal = said.to_owned();
+            notice_hash = said.to_owned();
         }
         line.strip_prefix("ready ").map(|pid| pid.parse().expect("a number"))
     });
-    Node { process, guard: guard.expect("a node that is ready"), seal }
+    Node { process, guard: guard.expect("a node that is ready"), notice_hash }
 }
 
 fn addr(text: &str) -> IpAddr {
@@ -270,8 +270,8 @@ fn a_node_killed_with_9_leaves_no_address_behind() {
 fn heard(peer: &UdpSocket) -> Option<String> {
     let mut buffer = [0; 64];
     let length = uninterrupted(|| peer.recv(&mut buffer)).ok()?;
-    let seal = seal_of(&buffer[..length]).expect("a last word");
-    Some(seal.iter().map(|byte| format!("{byte:02x}")).collect())
+    let notice_hash = notice_hash_of(&buffer[..length]).expect("a last word");
+    Some(notice_hash.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 #[test]
@@ -286,10 +286,10 @@ fn death_notice_is_sent_only_after_the_addresses_are_gone() {
         peer.set_read_timeout(Some(DEADLINE)).expect("set");
         node.process.kill().expect("kill -9");
         let start = Instant::now();
-        assert_eq!(heard(&peer), Some(node.seal.clone()));
+        assert_eq!(heard(&peer), Some(node.notice_hash.clone()));
         println!("heard {:?} after the kill", start.elapsed());
         assert!(!is_held(), "first the addresses");
-        assert_eq!(heard(&peer), Some(node.seal), "said again: a datagram may be lost");
+        assert_eq!(heard(&peer), Some(node.notice_hash), "said again: a datagram may be lost");
         wait_until("the guard is gone", || !runs(node.guard));
         node.process.wait().expect("reaped");
     });

@@ -1,4 +1,4 @@
-//! A cluster that spreads one address: the production stations, with kernels that pass packets by their layouts.
+//! A cluster that spreads one address: the production cores of the elections, with kernels that pass packets by their layouts.
 //!
 //! Operators drain, stop, upgrade and reconfigure nodes. Nodes crash, freeze, and lose cluster links. Messages and changes of a kernel take random
 //! times, so the tables disagree at each change. After each change of a kernel, a packet of every connection is sent
@@ -26,11 +26,11 @@ use cygnet_daemon::features::cluster::fitness::backlogs;
 use cygnet_daemon::shared::view::{ClusterView, Observation, PeerObservation, ViewTracker};
 use cygnet_ha::spread::{Heartbeat, Layout, Location};
 use cygnet_ha::vip::Role;
-use cygnet_ha::vip::core::{Ground, Input, Listed, Order, Readiness, Router, Station};
+use cygnet_ha::vip::core::{Input, InterfaceState, Listed, Order, Readiness, Router, VipCore};
 use cygnet_ha::vip::holder::{self, Link, Presence};
 use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::ranking::Backlogs;
-use cygnet_netlink::guard::Seal;
+use cygnet_netlink::guard::NoticeHash;
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
@@ -39,9 +39,9 @@ use network::{Connection, Kernel};
 pub use outage::Outage;
 
 use crate::digest;
+use crate::elections::own_address;
 use crate::ledger::{Violation, ensure};
 use crate::random::Random;
-use crate::station::own_address;
 
 /// Selects these runs on the command line.
 pub const NAME: &str = "spread";
@@ -63,7 +63,7 @@ pub enum Flaw {
     ShortWalk,
     /// SYNs never walk.
     NoSynWalk,
-    /// A node whose log has stopped does not pass that to its station.
+    /// A node whose log has stopped does not pass that to its core of the elections.
     NoHandicap,
     /// No heartbeat is sent.
     NoHeartbeats,
@@ -122,7 +122,7 @@ enum Event {
 }
 
 struct Node {
-    station: Option<Station>,
+    core: Option<VipCore>,
     /// Counts the node's processes.
     life: u64,
     kernel: Kernel,
@@ -142,7 +142,7 @@ struct Node {
 impl Node {
     fn new() -> Self {
         Self {
-            station: None,
+            core: None,
             life: 0,
             kernel: Kernel::default(),
             is_drained: false,
@@ -364,69 +364,72 @@ impl World {
         ViewTracker::default().update(self.now, observation)
     }
 
-    fn seal(&self, node: u64) -> Seal {
-        let mut seal = Seal::default();
+    fn notice_hash(&self, node: u64) -> NoticeHash {
+        let mut notice_hash = NoticeHash::default();
         let bytes = (node << 32 | self.nodes[&node].life).to_be_bytes();
-        seal.iter_mut().zip(bytes).for_each(|(seal, byte)| *seal = byte);
-        seal
+        notice_hash.iter_mut().zip(bytes).for_each(|(notice_hash, byte)| *notice_hash = byte);
+        notice_hash
     }
 
     fn holds(&self, node: u64) -> bool {
-        let router = self.nodes[&node].station.as_ref().and_then(|station| station.named(VIP));
+        let router = self.nodes[&node].core.as_ref().and_then(|core| core.named(VIP));
         router.is_some_and(|router| router.holder().role() == Role::Active)
     }
 
     /// Starts a process. `succeeds`: the addresses that the previous one holds, if this is an upgrade.
     fn start(&mut self, node: u64, succeeds: Option<BTreeSet<String>>) {
-        let (is_upgrade, chance) = (succeeds.is_some(), self.random.next());
+        let (is_upgrade, seed) = (succeeds.is_some(), self.random.next());
         let started = self.node(node);
-        started.station = Some(Station::new(true, succeeds, chance));
+        started.core = Some(VipCore::new(true, succeeds, seed));
         (started.life, started.is_busy, started.is_stopping) = (started.life + 1, false, false);
         let settings = self.settings(node);
         self.input(
             node,
-            [Input::Keeps { why_not: "simulated".to_owned() }, Input::Configure(vec![settings])],
+            [Input::CanKeepConnections { why_not: "simulated".to_owned() }, Input::Configure(vec![settings])],
         );
-        let Some(router) = self.node(node).station.as_ref().and_then(|it| it.named(VIP)).map(Router::id)
-        else {
+        let Some(router) = self.node(node).core.as_ref().and_then(|it| it.named(VIP)).map(Router::id) else {
             return;
         };
-        let election = holder::Ground { link: Link::Up, source: Some(own_address(node)), socket_error: None };
+        let election =
+            holder::AdvertInterface { link: Link::Up, source: Some(own_address(node)), socket_error: None };
         let here = self.node(node).kernel.holds;
         let presences = vec![Presence { exact: here, marked: here, shorter: None }];
         let others = self.ids().into_iter().filter(|id| *id != node);
         let location = Location { mac: Some(Mac([2, 0, 0, 0, 0, node as u8])), ..Location::default() };
         let inputs = [
-            Some(Input::Ground { router, ground: Ground { election, location, ..Ground::default() } }),
-            Some(Input::Seen { router, presences, found: Vec::new(), packets: 0 }),
+            Some(Input::Interface {
+                router,
+                interface: InterfaceState { election, location, ..InterfaceState::default() },
+            }),
+            Some(Input::Addresses { router, presences, found: Vec::new(), packets: 0 }),
             Some(self.readiness(node)),
-            is_upgrade.then_some(Input::Settled),
-            Some(Input::Seal(self.seal(node).to_vec())),
+            is_upgrade.then_some(Input::PredecessorEnded),
+            Some(Input::NoticeHash(self.notice_hash(node).to_vec())),
             Some(Input::Cluster(others.map(|id| PeerNode { id, name: format!("lb{id}") }).collect())),
         ];
         self.input(node, inputs.into_iter().flatten());
     }
 
-    /// Feeds inputs to a node's station, runs its timers, and executes its orders.
+    /// Feeds inputs to a node's core of the elections, runs its timers, and executes its orders.
     fn input(&mut self, node: u64, inputs: impl IntoIterator<Item = Input>) {
         let now = self.now;
         for input in inputs.into_iter().chain([Input::Time]) {
             let mut next = vec![input];
             while let Some(input) = next.pop() {
-                let Some(station) = &mut self.node(node).station else { return };
-                for order in station.input(now, input) {
+                let Some(core) = &mut self.node(node).core else { return };
+                for order in core.input(now, input) {
                     digest::add_order(now, &order);
                     next.extend(self.execute(node, order));
                 }
             }
         }
-        let Some(station) = &mut self.node(node).station else { return };
+        let Some(core) = &mut self.node(node).core else { return };
         // The views are not used here.
-        let _ = station.has_changed();
-        if station.has_ended(now) {
+        let _ = core.has_changed();
+        if core.has_ended(now) {
             return self.end_process(node);
         }
-        let wakes = station.poll_timeout().max(now + Duration::from_millis(1));
+        let wakes = core.poll_timeout().max(now + Duration::from_millis(1));
         if std::mem::replace(&mut self.node(node).wakes, wakes) != wakes {
             self.at(wakes, Event::Wake { node });
         }
@@ -446,9 +449,9 @@ impl World {
                 return Some(Input::Removed { router, address, answer });
             }
             Order::Announce(_) => self.announcer = Some(node),
-            Order::Send { advert, .. } => {
+            Order::SendAdvert { advert, .. } => {
                 for to in others {
-                    let router = self.node(to).station.as_ref().and_then(|it| it.named(VIP)).map(Router::id);
+                    let router = self.node(to).core.as_ref().and_then(|it| it.named(VIP)).map(Router::id);
                     let Some(router) = router else { continue };
                     let input = Input::Advert { router, source: own_address(node), message: advert.clone() };
                     self.within(1, 1, Event::Input { node: to, life: 0, input });
@@ -507,7 +510,7 @@ impl World {
     fn end_process(&mut self, node: u64) {
         let now = self.now;
         let ended = self.node(node);
-        (ended.station, ended.life, ended.is_busy, ended.kernel.holds) = (None, ended.life + 1, true, false);
+        (ended.core, ended.life, ended.is_busy, ended.kernel.holds) = (None, ended.life + 1, true, false);
         ended.kernel.apply(now, None);
         ended.has_met_holder = false;
         self.connections.retain(|connection| connection.node != node);

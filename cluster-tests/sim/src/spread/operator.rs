@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_base::vip::spread::SpreadHash;
-use cygnet_ha::vip::core::{HandOver, Input, Router};
+use cygnet_ha::vip::core::{Input, MoveRequest, Router};
 
 use super::{Event, LAST_OPERATION, Outage, VIP, World};
 
@@ -55,7 +55,7 @@ impl World {
             (self.random.pick(operations).copied(), self.random.between(1, self.nodes.len() as u64));
         let Some(operation) = operation.filter(|operation| self.is_allowed(*operation, node)) else { return };
         self.history.push(format!("{} ms: {operation:?} {node}", self.now.ms()));
-        let hand_over = Input::HandOver { ticket: 0, what: HandOver::default() };
+        let hand_over = Input::Move { ticket: 0, request: MoveRequest::default() };
         match operation {
             DrainOrReady if self.holds(node) => self.input(node, [hand_over]),
             DrainOrReady => {
@@ -66,7 +66,7 @@ impl World {
             Upgrade => {
                 (self.node(node).is_busy, self.node(node).weight) =
                     (true, self.random.between(50, 200) as u16);
-                self.input(node, [Input::Paused(true)]);
+                self.input(node, [Input::Upgrading(true)]);
                 self.within(20, 50, Event::CloseLinks { node });
                 let time = self.delay(100, 3000);
                 self.last_upgrade = Some(time);
@@ -77,10 +77,14 @@ impl World {
                 self.input(node, [Input::Stop]);
             }
             Kill => {
-                let seal = self.seal(node);
+                let notice_hash = self.notice_hash(node);
                 self.end_process(node);
                 for to in self.ids() {
-                    self.within(1, 10, Event::Input { node: to, life: 0, input: Input::DeathNotice(seal) });
+                    self.within(
+                        1,
+                        10,
+                        Event::Input { node: to, life: 0, input: Input::DeathNotice(notice_hash) },
+                    );
                 }
             }
             PowerCut => self.end_process(node),
@@ -114,16 +118,16 @@ impl World {
         let is_calm = self.nodes.values().all(|node| !node.is_busy);
         // For the others, an upgrade lasts until the new process has its links.
         let is_upgrading = self.nodes.values().any(|node| {
-            node.station.is_some()
+            node.core.is_some()
                 && !node.is_stopping
                 && (node.is_busy || node.links_from + FIRST_REPORT > self.now)
         });
         let has_other =
             self.nodes.iter().any(|(id, other)| *id != node && !other.is_busy && !other.is_drained);
         // A move of an address that is not spread needs a transfer, which the other simulation covers.
-        let is_spread = self.nodes.values().filter_map(|node| node.station.as_ref()).all(|station| {
-            station.spread_view(self.now, VIP).is_some_and(|view| !view.is_ending())
-                && station.named(VIP).is_some_and(Router::has_loopback)
+        let is_spread = self.nodes.values().filter_map(|node| node.core.as_ref()).all(|core| {
+            core.spread_view(self.now, VIP).is_some_and(|view| !view.is_ending())
+                && core.named(VIP).is_some_and(Router::has_loopback)
         });
         let is_settled = |then: Option<Time>| then.is_none_or(|then| self.now.since(then).as_secs() >= 6);
         if self.outage.is_some() || !is_settled(self.last_outage) {

@@ -2,7 +2,7 @@
 
 use cygnet_base::coverage;
 use cygnet_base::time::Time;
-use cygnet_ha::vip::moves::{TransferMessage, TransferTarget};
+use cygnet_ha::vip::moves::{MoveMessage, NewHolder};
 use cygnet_sim::{Options, Violation, run, spread};
 
 fn assert_reached(only: Option<&'static str>, races: &[(u64, &str)]) {
@@ -114,10 +114,10 @@ fn races_of_spread_addresses() {
 fn a_transfer_ends_at_an_abort_if_its_target_has_lost_the_address_again() {
     let now = Time::ZERO;
     for holds in [true, false] {
-        let mut target = TransferTarget::begin();
+        let mut target = NewHolder::begin();
         target.active(now, true);
         target.active(now, holds);
-        target.receive(now, TransferMessage::Abort, &[]);
+        target.receive(now, MoveMessage::Abort, &[]);
         target.listed(now, Some(0));
         assert_eq!(target.is_over(), !holds);
     }

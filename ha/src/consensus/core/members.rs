@@ -144,7 +144,7 @@ impl<S: LogStore> Core<S> {
             && change.node == self.settings.id
             && self.voters().len() > 1
         {
-            self.hand_over_to(None);
+            self.transfer_leadership_to(None);
             return Err(NotProposed::Busy);
         }
         // A voter that is down or behind raises the quorum without helping to reach it. Only the leader knows its
@@ -205,14 +205,14 @@ impl<S: LogStore> Core<S> {
     }
 
     /// A witness that leads hands over to a node with traffic that has all entries.
-    pub(super) fn hand_over(&mut self) {
+    pub(super) fn transfer_leadership_away(&mut self) {
         if self.is_leader() && self.is_witness(self.settings.id) {
-            self.hand_over_to(None);
+            self.transfer_leadership_to(None);
         }
     }
 
     /// Hands leadership to `wanted`, or to any voter with traffic, if it has all entries. Leader only.
-    pub fn hand_over_to(&mut self, wanted: Option<u64>) {
+    pub fn transfer_leadership_to(&mut self, wanted: Option<u64>) {
         if !self.is_leader() || self.node.raft.lead_transferee.is_some() {
             return;
         }

@@ -81,7 +81,7 @@ impl<S: LogStore, R> Node<S, R> {
     /// Lets a node that holds an address lead, unless this node holds one too.
     pub(super) fn on_leadership_request(&mut self, from: u64) {
         if !self.active {
-            self.with_core(|core| core.hand_over_to(Some(from)));
+            self.with_core(|core| core.transfer_leadership_to(Some(from)));
         }
     }
 

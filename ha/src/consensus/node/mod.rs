@@ -45,7 +45,7 @@ use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
 use super::limits::{AWAKE_FOR, ELECTION_TIME_MAX, MAINTENANCE_INTERVAL, TICK};
 use super::reads::Reads;
-use super::status::{CoreView, HANDOVER_REASON};
+use super::status::{CoreView, UPGRADE_REASON};
 use super::store::LogStore;
 use crate::state::snapshot::is_too_new;
 use crate::state::{Command, Kind, Members, Origin, Outcome, State, Version};
@@ -438,7 +438,7 @@ impl<S: LogStore, R> Node<S, R> {
     /// Closes the log for another process of this node.
     pub fn suspend(&mut self, now: Time) {
         self.save();
-        self.drop_core(HANDOVER_REASON);
+        self.drop_core(UPGRADE_REASON);
         // The batch in flight may be in the log already; applying it twice is harmless.
         self.records.requeue_if_lost(now, |_| true);
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::{Router, Station};
+use super::{Router, VipCore};
 use crate::vip::{Assignment, Blocker, Delivery, Role};
 
 impl Router {
@@ -47,7 +47,7 @@ impl Router {
     }
 }
 
-impl Station {
+impl VipCore {
     /// The addresses whose responses must leave through both nodes of a move, each with the other node. Anti-spoofing
     /// admits them only from the assigned node, and that changes at an unknown moment while the hook runs.
     pub fn mirrored_addresses(&self) -> BTreeMap<IpAddr, u64> {

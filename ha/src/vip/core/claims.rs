@@ -10,7 +10,7 @@ use cygnet_netlink::wire::{Mac, Message};
 
 use super::router::resigns;
 use super::types::RouterId;
-use super::{Node, Router, Station};
+use super::{Node, Router, VipCore};
 use crate::vip::Role;
 use crate::vip::holder::{Action, Holder};
 use crate::vip::watch::{WatchEvent, is_virtual};
@@ -67,7 +67,7 @@ impl Claims {
     }
 }
 
-impl Station {
+impl VipCore {
     /// Handles a valid advert.
     pub(super) fn advert(&mut self, now: Time, id: RouterId, source: IpAddr, message: &Message) {
         let lowest = super::ranker::lowest_priority(&self.routers);
@@ -128,10 +128,10 @@ impl Station {
         self.node.emit_event_of_kind(severity, &subject, event.name(), event.to_string(), "");
     }
 
-    /// A third node cannot tell a hand-over to a lower priority from a conflict. If it is one, the two nodes report it.
+    /// A third node cannot tell a planned move to a lower priority from a conflict. If it is one, the two nodes report it.
     fn concerns_two_peers(&self, now: Time, router: &Router, event: &WatchEvent) -> bool {
         let peers = &self.node.peers;
-        let is_peer = |source| peers.speaker(now, router.name(), source).is_some();
+        let is_peer = |source| peers.advertiser(now, router.name(), source).is_some();
         (router.settings().mode, router.holder.role()) == (Mode::Hold, Role::Standby)
             && match *event {
                 WatchEvent::SecondHolder { holder: one, rival: other, .. }
@@ -203,7 +203,7 @@ impl Router {
     /// share it.
     pub(super) fn claimed(&mut self, now: Time, address: IpAddr, mac: Mac) {
         let holds = self.settings().mode == Mode::Hold && self.holder.role() == Role::Active;
-        if holds && self.claims.claim.is_none() && mac != self.ground.mac && !is_virtual(mac) {
+        if holds && self.claims.claim.is_none() && mac != self.interface.mac && !is_virtual(mac) {
             let answer_at = now + self.settings().interval.max(CLAIM_RESPONSE_DELAY);
             self.claims.claim = Some(Claim { address, mac, answer_at });
         }

@@ -8,7 +8,7 @@ use cygnet_base::vip::{PRIORITY_OWNER, PeerNode, VipSettings};
 use super::preferred::GRACE;
 use super::transfer::upgrade::Upgrade;
 use super::types::{Order, Readiness};
-use super::{Router, Station};
+use super::{Router, VipCore};
 use crate::vip::election::Preemption;
 use crate::vip::holder::Holder;
 use crate::vip::ranking::LostServices;
@@ -17,7 +17,7 @@ use crate::vip::ranking::LostServices;
 const NOT_CONFIGURED: &str = "it is not configured any more";
 const OTHER_SETTINGS: &str = "its settings have changed; a new election begins";
 
-impl Station {
+impl VipCore {
     /// Takes over the new set of addresses.
     pub(super) fn configure(&mut self, now: Time, wanted: &[VipSettings]) {
         let node = &mut self.node;
@@ -90,7 +90,7 @@ impl Station {
             holder.set_grace(GRACE);
         }
         if self.node.succeeds.is_some() || self.spreads.is_paused {
-            holder.run_beside_sibling();
+            holder.begin_upgrade();
         }
         if self.node.inherits(&settings.name) {
             holder.succeed();
@@ -106,10 +106,10 @@ impl Station {
         self.node.changed = true;
         self.spreads.is_paused = is_paused;
         if is_paused {
-            self.routers.iter_mut().for_each(|router| router.holder.run_beside_sibling());
+            self.routers.iter_mut().for_each(|router| router.holder.begin_upgrade());
         } else {
-            self.routers.iter_mut().for_each(|router| router.holder.settle_down());
-            self.node.order(Order::Look);
+            self.routers.iter_mut().for_each(|router| router.holder.end_upgrade());
+            self.node.order(Order::RequestSnapshot);
         }
     }
 

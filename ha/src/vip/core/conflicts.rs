@@ -14,7 +14,7 @@ use cygnet_netlink::network::virtual_mac::mac_of;
 use cygnet_netlink::wire::Mac;
 
 use super::types::Order;
-use super::{Node, Router, Station};
+use super::{Node, Router, VipCore};
 use crate::vip::{Conflict, Role, TakeoverView};
 
 /// The interval between two probes for an address, and the interval while a machine responds for it.
@@ -92,7 +92,7 @@ impl Probes {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Conflicts(BTreeMap<IpAddr, Probes>);
 
-impl Station {
+impl VipCore {
     /// Sends the most urgent probe.
     pub(super) fn probe_addresses(&mut self, now: Time) {
         let node = &mut self.node;
@@ -155,12 +155,12 @@ impl Router {
 
     /// Starts and ends the probes for the addresses.
     fn select_probed(&mut self, now: Time, node: &Node) {
-        if self.ground.probed.is_empty() || !self.is_only_holder(now, node) {
+        if self.interface.probed.is_empty() || !self.is_only_holder(now, node) {
             return self.conflicts.0.clear();
         }
-        let Self { conflicts, ground, .. } = self;
-        conflicts.0.retain(|address, _| ground.probed.contains(address));
-        ground.probed.iter().for_each(|address| _ = conflicts.0.entry(*address).or_default());
+        let Self { conflicts, interface, .. } = self;
+        conflicts.0.retain(|address, _| interface.probed.contains(address));
+        interface.probed.iter().for_each(|address| _ = conflicts.0.entry(*address).or_default());
     }
 
     /// Whether no other router of the election may have the addresses. The election resolves a second holder, and the

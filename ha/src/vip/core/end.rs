@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::handover::{HAND_OVER_TIMEOUT, HandOver};
+use super::handover::{MoveRequest, TAKEOVER_TIMEOUT};
 use super::types::Order;
-use super::{Router, Station};
+use super::{Router, VipCore};
 use crate::vip::election::Preemption;
 use crate::vip::holder::LINGER_MAX;
 use crate::vip::moves::PREPARE_MAX;
@@ -38,13 +38,13 @@ pub(super) enum Ending {
     Ended(Time),
 }
 
-impl Station {
+impl VipCore {
     /// Begins the shutdown.
     pub(super) fn stop(&mut self, now: Time) {
-        let until = now + PREPARE_MAX + HAND_OVER_TIMEOUT + LINGER_MAX;
+        let until = now + PREPARE_MAX + TAKEOVER_TIMEOUT + LINGER_MAX;
         self.node.ending = Some(Ending::HandsOver(until));
         self.routers.iter_mut().for_each(|router| router.holder.limit_preemption(Preemption::Never));
-        self.hand_over(now, &HandOver::default(), None);
+        self.hand_over(now, &MoveRequest::default(), None);
     }
 
     /// Whether the shutdown has begun to release the addresses.

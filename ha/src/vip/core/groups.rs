@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 
-use super::{Router, Station};
+use super::{Router, VipCore};
 use crate::vip::Role;
 use crate::vip::holder::Holder;
 use crate::vip::sync_group::{Group, Step};
@@ -14,7 +14,7 @@ use crate::vip::sync_group::{Group, Step};
 /// for the next turn.
 const STEPS_MAX: usize = 4;
 
-impl Station {
+impl VipCore {
     /// Brings the members of each group to the same role.
     pub(super) fn poll_groups(&mut self, now: Time) {
         let names: BTreeSet<String> =
@@ -37,7 +37,7 @@ impl Station {
         }
     }
 
-    /// When [`Station::poll_groups`] wants to be called next.
+    /// When [`VipCore::poll_groups`] wants to be called next.
     pub(super) fn group_timeout(&self) -> Option<Time> {
         let timeout = |(name, group): (&String, &Group)| {
             let holders: Vec<&Holder> = self.members(name).map(|member| &member.holder).collect();
@@ -88,23 +88,24 @@ impl Station {
     ///
     /// # Errors
     /// Why no node can take them.
-    pub(super) fn successor(&self, now: Time, name: &str, to: Option<&str>) -> Result<u64, String> {
+    pub(super) fn best_standby(&self, now: Time, name: &str, to: Option<&str>) -> Result<u64, String> {
         let peers = &self.node.peers;
         let ranked = self.named(name).into_iter().flat_map(|router| &router.rank.ranking.peers);
-        let best =
-            ranked.map(|(id, _)| peers.name(*id)).find(|peer| peers.successor(now, name, Some(peer)).is_ok());
+        let best = ranked
+            .map(|(id, _)| peers.name(*id))
+            .find(|peer| peers.best_standby(now, name, Some(peer)).is_ok());
         let to = to.or(best.as_deref());
         let Some(group) = self.named(name).and_then(Router::group) else {
-            return peers.successor(now, name, to);
+            return peers.best_standby(now, name, to);
         };
         let names: Vec<&str> = self.members(group).map(Router::name).collect();
-        let Some(first) = names.first() else { return peers.successor(now, name, to) };
+        let Some(first) = names.first() else { return peers.best_standby(now, name, to) };
         let of = |member: &str, to: Option<&str>| {
             let together = |why| match member == name {
                 true => why,
                 false => format!("its group {group} moves as one: {member}: {why}"),
             };
-            peers.successor(now, member, to).map_err(together)
+            peers.best_standby(now, member, to).map_err(together)
         };
         // All members go to the best node for the first.
         let node = of(first, to)?;

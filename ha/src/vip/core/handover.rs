@@ -1,4 +1,4 @@
-//! Hand-overs of addresses, requested by an operator or started by the node itself.
+//! Planned moves of addresses, requested by an operator or started by the node itself.
 
 use std::time::Duration;
 
@@ -7,20 +7,20 @@ use cygnet_base::time::{Time, milliseconds};
 use serde::{Deserialize, Serialize};
 
 use super::types::{Listed, Order};
-use super::{Node, Router, Station};
+use super::{Node, Router, VipCore};
 use crate::vip::Role;
 use crate::vip::moves::PREPARE_MAX;
 use crate::vip::peers::message::PeerMessage;
 
 /// Timeout for a peer to take an address over; it needs some milliseconds, more on a busy machine.
-pub(super) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum concurrent hand-overs by operators.
+/// Maximum concurrent planned moves by operators.
 const ORDERS_MAX: usize = 8;
 
 /// A request to hand addresses over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HandOver {
+pub struct MoveRequest {
     /// Names in the configuration; empty: all that this node holds.
     pub vips: Vec<String>,
     /// The node; `None`: for each address the best one that stands by.
@@ -29,13 +29,13 @@ pub struct HandOver {
     pub dry_run: bool,
 }
 
-/// The result of a hand-over.
+/// The result of a planned move.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HandOverReply {
+pub struct MoveReply {
     /// The addresses that have moved (dry run: could move).
     pub moved: Vec<Moved>,
     /// The addresses that stay here.
-    pub refused: Vec<Kept>,
+    pub refused: Vec<NotMoved>,
 }
 
 /// An address that has moved.
@@ -63,21 +63,21 @@ pub struct Moved {
 
 /// An address that has not moved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kept {
+pub struct NotMoved {
     /// The name in the configuration.
     pub vip: String,
     /// Why the address has not moved.
     pub why: String,
 }
 
-/// A hand-over in progress.
+/// A planned move in progress.
 struct ActiveHandOver {
     /// The ID of the operator's request; `None` if the node started it.
     ticket: Option<u64>,
     dry_run: bool,
     /// An operator has chosen the new holder, so it need not be the best standby.
     has_named_successor: bool,
-    result: HandOverReply,
+    result: MoveReply,
     moves: Vec<Move>,
 }
 
@@ -123,7 +123,7 @@ impl Move {
     }
 }
 
-/// The hand-overs in progress: at most [`ORDERS_MAX`], and the node's own.
+/// The planned moves in progress: at most [`ORDERS_MAX`], and the node's own.
 #[derive(Default)]
 pub(super) struct HandOvers(Vec<ActiveHandOver>);
 
@@ -142,7 +142,7 @@ impl HandOvers {
         self.moves().any(|one| one.vip == vip)
     }
 
-    /// The hand-over and the position of a move that the node has started itself.
+    /// The planned move and the position of a move that the node has started itself.
     fn own_move(&mut self, vip: &str) -> Option<(&mut ActiveHandOver, usize)> {
         self.0.iter_mut().filter(|order| order.ticket.is_none()).find_map(|order| {
             let position = order.moves.iter().position(|one| one.vip == vip)?;
@@ -152,7 +152,7 @@ impl HandOvers {
 
     /// The earliest timeout of a peer.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
-        self.moves().filter_map(|one| one.asked).map(|asked| asked + HAND_OVER_TIMEOUT).min()
+        self.moves().filter_map(|one| one.asked).map(|asked| asked + TAKEOVER_TIMEOUT).min()
     }
 
     /// The moves of a virtual router.
@@ -166,27 +166,26 @@ impl HandOvers {
     }
 }
 
-impl Station {
-    /// Starts the hand-over, or replies with the reason why it cannot.
-    pub(super) fn on_hand_over_request(&mut self, now: Time, ticket: u64, what: &HandOver) {
+impl VipCore {
+    /// Starts the planned move, or replies with the reason why it cannot.
+    pub(super) fn on_hand_over_request(&mut self, now: Time, ticket: u64, what: &MoveRequest) {
         if self.node.handovers.0.len() < ORDERS_MAX {
             return self.hand_over(now, what, Some(ticket));
         }
-        let kept = |vip: &String| Kept { vip: vip.clone(), why: "other orders are under way".to_owned() };
+        let kept = |vip: &String| NotMoved { vip: vip.clone(), why: "other orders are under way".to_owned() };
         let refused = what.vips.iter().map(kept).collect();
-        self.node
-            .order(Order::Reply { ticket, reply: HandOverReply { refused, ..HandOverReply::default() } });
+        self.node.order(Order::Reply { ticket, reply: MoveReply { refused, ..MoveReply::default() } });
     }
 
-    /// Starts a hand-over. Without a ticket it is the node's own.
-    pub(super) fn hand_over(&mut self, now: Time, what: &HandOver, ticket: Option<u64>) {
+    /// Starts a planned move. Without a ticket it is the node's own.
+    pub(super) fn hand_over(&mut self, now: Time, what: &MoveRequest, ticket: Option<u64>) {
         let names = if what.vips.is_empty() {
             let held = self.staying().filter(|router| router.holder.role() == Role::Active);
             held.map(|router| router.name().to_owned()).collect()
         } else {
             what.vips.clone()
         };
-        let (result, dry_run) = (HandOverReply::default(), what.dry_run);
+        let (result, dry_run) = (MoveReply::default(), what.dry_run);
         let has_named_successor = ticket.is_some() && what.to.is_some();
         let mut order = ActiveHandOver { ticket, dry_run, has_named_successor, result, moves: Vec::new() };
         for vip in self.with_their_groups(names) {
@@ -195,7 +194,7 @@ impl Station {
             }
             match self.begin_move(now, &vip, what, ticket.is_some()) {
                 Ok(one) => order.moves.push(one),
-                Err(why) => order.result.refused.push(Kept { vip, why }),
+                Err(why) => order.result.refused.push(NotMoved { vip, why }),
             }
         }
         self.node.handovers.0.push(order);
@@ -203,7 +202,7 @@ impl Station {
     }
 
     /// Gives an operator's request the move that the node has started itself, if that fulfils the request.
-    fn join_own_move(&mut self, vip: &str, what: &HandOver, request: &mut ActiveHandOver) -> bool {
+    fn join_own_move(&mut self, vip: &str, what: &MoveRequest, request: &mut ActiveHandOver) -> bool {
         let Node { handovers, peers, .. } = &mut self.node;
         let Some((own, position)) = handovers.own_move(vip) else { return false };
         let to = peers.name(own.moves[position].to);
@@ -223,7 +222,7 @@ impl Station {
         &mut self,
         now: Time,
         name: &str,
-        what: &HandOver,
+        what: &MoveRequest,
         is_optional: bool,
     ) -> Result<Move, String> {
         let is_moving = self.node.handovers.has_move(name);
@@ -232,8 +231,8 @@ impl Station {
             return Err("it is being moved already".to_owned());
         }
         // Fails with the reason if this node does not hold the address.
-        router.holder.set_successor(None)?;
-        let to = self.successor(now, name, what.to.as_deref())?;
+        router.holder.set_new_holder(None)?;
+        let to = self.best_standby(now, name, what.to.as_deref())?;
         let spread = self.spreads.machine(name);
         if spread.is_some_and(|machine| machine.is_too_early_for(now, to)) {
             return Err("the nodes have only just begun to share it; try again in a moment".to_owned());
@@ -282,7 +281,7 @@ impl Station {
                         }
                         order.result.moved.push(moved);
                     }
-                    Some(Err(why)) => order.result.refused.push(Kept { vip: one.vip, why }),
+                    Some(Err(why)) => order.result.refused.push(NotMoved { vip: one.vip, why }),
                 }
             }
             match (order.moves.is_empty(), order.ticket) {
@@ -317,20 +316,20 @@ impl Station {
             return router.has_given_up().then(moved);
         }
         let over = match one.asked {
-            Some(asked) => now.since(asked) >= HAND_OVER_TIMEOUT,
-            None => now.since(one.since) >= PREPARE_MAX + HAND_OVER_TIMEOUT,
+            Some(asked) => now.since(asked) >= TAKEOVER_TIMEOUT,
+            None => now.since(one.since) >= PREPARE_MAX + TAKEOVER_TIMEOUT,
         };
         let why = match &one.refused {
             Some(why) => format!("{to} does not take it: {why}"),
-            None if over => format!("{to} did not take it within {} ms", HAND_OVER_TIMEOUT.as_millis()),
+            None if over => format!("{to} did not take it within {} ms", TAKEOVER_TIMEOUT.as_millis()),
             None => return None,
         };
         // Cannot fail: the node is Active, and no successor is set.
-        let _ = router.holder.set_successor(None);
+        let _ = router.holder.set_new_holder(None);
         let what = format!("{} was not handed over and stays here", one.vip);
         node.emit_event(Severity::Warning, &router.subject, what, why.as_str());
         router.has_failed_to_yield = router.rank.damper.yields(now, true);
-        // Cancels the prepared transfer.
+        // Cancels the prepared move.
         router.abort_transfer(now, &why, node);
         Some(Err(why))
     }

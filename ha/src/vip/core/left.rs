@@ -8,13 +8,13 @@ use cygnet_base::vip::{AtDeadline, LeftView};
 use cygnet_netlink::sockets::flows::Flow;
 
 use super::unplanned::move_cause;
-use super::{Node, Router, Station};
-use crate::vip::moves::{DrainEvent, Left, TransferTarget};
+use super::{Node, Router, VipCore};
+use crate::vip::moves::{DrainEvent, NewHolder, Remaining};
 use crate::vip::{MovedView, SendsOnView};
 
 /// The connections of one virtual address that go on here although it has moved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leftover {
+pub struct RemainingConnections {
     /// The name in the configuration.
     pub vip: String,
     /// How many, where, since when.
@@ -42,8 +42,8 @@ impl Router {
     /// Reports how many connections remain here, right after a move.
     pub(super) fn report_kept(&self, count: usize, node: &mut Node) {
         let what = format!("{count} connections go on here, through {}, until they end", self.through(node));
-        let unasked = self.transfers.giver.as_ref().is_some_and(|part| part.machine.is_external());
-        let why = match unasked {
+        let is_unplanned = self.transfers.giver.as_ref().is_some_and(|part| part.machine.is_unplanned());
+        let why = match is_unplanned {
             true => format!("{} the address", move_cause(self.settings().mode)),
             false => "the address was moved on purpose; 0 were broken".to_owned(),
         };
@@ -83,11 +83,11 @@ impl Router {
         self.transfers.giver.as_ref().map(|part| node.peers.name(part.peer)).unwrap_or_default()
     }
 
-    fn left(&self) -> Option<Left<'_>> {
+    fn left(&self) -> Option<Remaining<'_>> {
         self.transfers.giver.as_ref()?.machine.left()
     }
 
-    fn left_view(&self, now: Time, left: &Left<'_>, node: &Node) -> LeftView {
+    fn left_view(&self, now: Time, left: &Remaining<'_>, node: &Node) -> LeftView {
         let age = left.inherited_age + now.since(left.since);
         let until = left.drain_policy.deadline.map(|deadline| deadline.saturating_sub(age));
         LeftView {
@@ -102,7 +102,7 @@ impl Router {
     }
 }
 
-impl Station {
+impl VipCore {
     /// The view of a router's remaining connections. `rules`: its chains in nf_tables.
     pub fn moved(&self, now: Time, router: &Router, rules: Vec<String>) -> MovedView {
         let transfers = &router.transfers;
@@ -111,13 +111,13 @@ impl Station {
             return MovedView { left: drained, ..MovedView::default() };
         }
         let sends_on = transfers.taker.as_ref().and_then(|part| {
-            let connections = TransferTarget::sends_on(&part.machine)?;
+            let connections = NewHolder::forwarded_count(&part.machine)?;
             let since_ms = milliseconds(part.age(now));
             Some(SendsOnView { to: self.node.peers.name(part.peer), connections, since_ms })
         });
         let giver = transfers.giver.as_ref().map(|part| &part.machine);
         MovedView {
-            under_way: giver.is_some_and(|giver| giver.is_external() && giver.is_under_way()),
+            under_way: giver.is_some_and(|giver| giver.is_unplanned() && giver.is_under_way()),
             left: router.left().map(|left| router.left_view(now, &left, &self.node)).or(drained),
             sends_on,
             rules,
@@ -125,17 +125,17 @@ impl Station {
     }
 
     /// Lists the remaining connections of all addresses, at most `limit`.
-    pub fn leftovers(&self, now: Time, limit: usize) -> Vec<Leftover> {
+    pub fn remaining_connections(&self, now: Time, limit: usize) -> Vec<RemainingConnections> {
         let mut room = limit;
         let mut of = |router: &Router| {
             let left = router.left()?;
             let flows: Vec<Flow> = left.flows.iter().take(room).copied().collect();
             room -= flows.len();
             let view = router.left_view(now, &left, &self.node);
-            Some(Leftover { vip: router.name().to_owned(), view, flows })
+            Some(RemainingConnections { vip: router.name().to_owned(), view, flows })
         };
-        let mut all: Vec<Leftover> = self.routers.iter().filter_map(&mut of).collect();
-        for mut drained in self.spreads.leftovers(now) {
+        let mut all: Vec<RemainingConnections> = self.routers.iter().filter_map(&mut of).collect();
+        for mut drained in self.spreads.remaining_connections(now) {
             drained.flows.truncate(room);
             room -= drained.flows.len();
             all.push(drained);

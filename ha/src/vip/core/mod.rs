@@ -43,15 +43,15 @@ use cygnet_netlink::wire::Mac;
 
 use end::Ending;
 use handover::HandOvers;
-pub use handover::{HandOver, HandOverReply, Kept, Moved};
-pub use left::Leftover;
+pub use handover::{MoveReply, MoveRequest, Moved, NotMoved};
+pub use left::RemainingConnections;
 use ranker::Ranker;
 pub use router::Router;
 use spread::Spreads;
 use status::StatusSender;
 pub use transfer::upgrade::SavedMove;
 use transfer::upgrade::Upgrade;
-pub use types::{Change, Ground, Input, Listed, Neighbour, Order, Readiness, RouterId, Rules};
+pub use types::{Change, Input, InterfaceState, Listed, Neighbour, Order, Readiness, RouterId, Rules};
 pub use views::{Sent, WireState};
 
 use super::peers::Peers;
@@ -72,7 +72,7 @@ struct Node {
     handovers: HandOvers,
     readiness: Readiness,
     /// Identifies this process, and its guard's death notice.
-    seal: Vec<u8>,
+    notice_hash: Vec<u8>,
     /// The peers that the tunnel of moves reaches.
     tunnel_peers: BTreeSet<u64>,
     /// The MACs of this host's links.
@@ -90,7 +90,7 @@ struct Node {
     orders: Vec<Order>,
     /// The published state of the routers (`VipView`) is out of date.
     changed: bool,
-    chance: u64,
+    seed: u64,
 }
 
 impl Node {
@@ -102,7 +102,7 @@ impl Node {
         }
     }
 
-    /// False during a hand-over or a stop: the next holder may have announced the addresses already.
+    /// False during a planned move or a stop: the next holder may have announced the addresses already.
     fn may_announce(&self) -> bool {
         self.handovers.is_empty() && self.ending.is_none()
     }
@@ -145,8 +145,8 @@ impl Node {
 
     /// A random number (splitmix64).
     fn draw(&mut self) -> u64 {
-        self.chance = self.chance.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.chance ^ (self.chance >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.seed ^ (self.seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }
@@ -154,7 +154,7 @@ impl Node {
 
 /// The virtual routers of one process.
 #[derive(Default)]
-pub struct Station {
+pub struct VipCore {
     routers: Vec<Router>,
     groups: BTreeMap<String, Group>,
     spreads: Spreads,
@@ -164,12 +164,12 @@ pub struct Station {
     looked: Time,
 }
 
-impl Station {
+impl VipCore {
     /// `speaks`: there may be peers. `succeeds`: the routers that the predecessor process still holds; `None` without
-    /// one. `chance` is a random seed.
-    pub fn new(speaks: bool, succeeds: Option<BTreeSet<String>>, chance: u64) -> Self {
+    /// one. `seed` is a random seed.
+    pub fn new(speaks: bool, succeeds: Option<BTreeSet<String>>, seed: u64) -> Self {
         let readiness = Readiness { reason: "starting".to_owned(), ..Readiness::default() };
-        let node = Node { readiness, succeeds, chance, changed: true, ..Node::default() };
+        let node = Node { readiness, succeeds, seed, changed: true, ..Node::default() };
         let status = StatusSender { is_enabled: speaks, ..StatusSender::default() };
         Self { status, node, ..Self::default() }
     }
@@ -182,7 +182,7 @@ impl Station {
             Input::Configure(settings) => self.configure(now, &settings),
             Input::Ready(readiness) => self.ready(now, readiness),
             Input::Cluster(nodes) => self.set_peers(now, &nodes),
-            Input::Seal(seal) => node.seal = seal,
+            Input::NoticeHash(notice_hash) => node.notice_hash = notice_hash,
             Input::Lost(lost) => self.set_lost(now, lost),
             Input::Tunnel(peers) => {
                 node.changed |= node.tunnel_peers != peers;
@@ -192,7 +192,7 @@ impl Station {
             Input::Rehearsed(results) => self.on_rehearsed(now, results),
             Input::ProxyResponse(mac) => self.on_proxy_response(mac),
             Input::CutOff(is_cut_off) => self.ranker.is_cut_off = is_cut_off,
-            Input::Keeps { why_not } => node.why_not_kept = why_not,
+            Input::CanKeepConnections { why_not } => node.why_not_kept = why_not,
             Input::Announce if !node.may_announce() => {}
             Input::Announce => {
                 self.routers.iter_mut().for_each(|router| router.reclaim_neighbours(now, node));
@@ -206,14 +206,14 @@ impl Station {
             }
             Input::PeerMessage { from, message } => self.on_message(now, from, *message),
             Input::MessageNotSent { to, message } => self.on_message_not_sent(now, to, &message),
-            Input::DeathNotice(seal) => self.on_death_notice(now, &seal),
-            Input::HandOver { ticket, what } => self.on_hand_over_request(now, ticket, &what),
+            Input::DeathNotice(notice_hash) => self.on_death_notice(now, &notice_hash),
+            Input::Move { ticket, request: what } => self.on_hand_over_request(now, ticket, &what),
             Input::NotSent { router, why } => self.not_sent(now, router, &why),
-            Input::Inherit(moves) => self.inherit_moves(now, moves),
-            Input::Settled => {
+            Input::InheritMoves(moves) => self.inherit_moves(now, moves),
+            Input::PredecessorEnded => {
                 node.succeeds = None;
                 self.spreads.on_settled(now);
-                self.routers.iter_mut().for_each(|router| router.holder.settle_down());
+                self.routers.iter_mut().for_each(|router| router.holder.end_upgrade());
                 self.ready(now, self.node.readiness.clone());
             }
             Input::SpreadApplied(result) => self.spreads.on_applied(now, &result, node),
@@ -222,11 +222,11 @@ impl Station {
             Input::Heartbeat { from, report } => self.spreads.receive_heartbeat(now, from, &report),
             Input::Echo(node) => self.spreads.on_echo(now, node),
             Input::Unreachable(nodes) => self.spreads.unreachable = nodes,
-            Input::Paused(is_paused) => self.pause(now, is_paused),
+            Input::Upgrading(is_paused) => self.pause(now, is_paused),
             Input::Stop => self.stop(now),
             Input::ConnectionsReset => self.on_connections_reset(now),
             Input::Advert { router, source, message } => self.advert(now, router, source, &message),
-            Input::Noticed { interface, router, event } => {
+            Input::Watched { interface, router, event } => {
                 self.on_watch_event(now, &interface, router, &event);
             }
             of_one => {
@@ -277,7 +277,7 @@ impl Station {
         coverage::mark_if("vip: a hand-over outlasts its timeout", || {
             self.node.handovers.poll_timeout().is_some_and(|due| due <= self.looked)
         });
-        // A hand-over outlasts its timeout if it has succeeded, and waits for the kernel.
+        // A planned move outlasts its timeout if it has succeeded, and waits for the kernel.
         let handovers = self.node.handovers.poll_timeout().filter(|due| *due > self.looked);
         let moves = transfers.chain(self.group_timeout()).chain(handovers);
         coverage::mark_if("vip: a timer of a move is due during a stop", || {
@@ -299,7 +299,7 @@ impl Station {
         }
     }
 
-    /// The interval at which the driver must poll while it waits for input: see [`Station::kept_waiting`].
+    /// The interval at which the driver must poll while it waits for input: see [`VipCore::kept_waiting`].
     pub fn poll_interval(&self) -> Option<Duration> {
         self.routers.iter().filter_map(|router| router.holder.poll_interval()).min()
     }
@@ -323,7 +323,7 @@ impl Station {
     }
 
     /// Whether the predecessor process still holds a router that is configured here.
-    pub fn is_to_succeed(&self) -> bool {
+    pub fn has_predecessor(&self) -> bool {
         self.node.succeeds.is_some()
     }
 

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
-use cygnet_netlink::guard::Seal;
+use cygnet_netlink::guard::NoticeHash;
 
-use super::{Node, Station, ranker};
+use super::{Node, VipCore, ranker};
 use crate::spread::TUNNEL_PORT;
 use crate::vip::Role;
 use crate::vip::election::Reason;
@@ -39,10 +39,10 @@ impl Node {
     }
 }
 
-impl Station {
+impl VipCore {
     /// Handles a death notice.
-    pub(super) fn on_death_notice(&mut self, now: Time, seal: &Seal) {
-        let Some((id, holder_gone)) = self.node.peers.on_death_notice(now, seal) else { return };
+    pub(super) fn on_death_notice(&mut self, now: Time, notice_hash: &NoticeHash) {
+        let Some((id, holder_gone)) = self.node.peers.on_death_notice(now, notice_hash) else { return };
         self.spreads.on_death(id);
         let what = format!("{} has died", self.node.peers.name(id));
         let why = "its guard reports that its process has ended, and that its addresses are gone";
@@ -95,7 +95,7 @@ impl Station {
         {
             self.node.send_message(Some(from), PeerMessage::refused(&vip, &why));
         }
-        if let Some(transfer) = &message.transfer
+        if let Some(transfer) = &message.move_message
             && let Some((router, node)) = self.named_mut(&transfer.vip)
         {
             router.on_transfer_message(now, from, transfer, node);
@@ -125,7 +125,7 @@ impl Station {
         Ok(())
     }
 
-    /// Handles a message that could not be queued. A transfer detects the loss by its sequence numbers, or by the
+    /// Handles a message that could not be queued. A move detects the loss by its sequence numbers, or by the
     /// status messages.
     pub(super) fn on_message_not_sent(&mut self, now: Time, to: Option<u64>, message: &PeerMessage) {
         if message.status.is_some() {

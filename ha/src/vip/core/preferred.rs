@@ -7,11 +7,11 @@ use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 use cygnet_base::vip::{Mode, PRIORITY_OWNER};
 
-use super::handover::{HAND_OVER_TIMEOUT, HandOver};
-use super::{Router, Station};
+use super::handover::{MoveRequest, TAKEOVER_TIMEOUT};
+use super::{Router, VipCore};
 use crate::vip::Role;
 use crate::vip::moves::PREPARE_MAX;
-use crate::vip::ranking::HAND_OVER;
+use crate::vip::ranking::MOVE_EVENT;
 
 /// The nodes of a cluster meet again within this time when one has started, or the network is back: a connection that failed is
 /// tried again after a second at the most.
@@ -20,7 +20,7 @@ const RECONNECT_TIME: Duration = Duration::from_secs(2);
 /// The time beyond `preempt_delay` that a preferred node waits if the holder may be a peer. Waiting costs nothing
 /// while the holder serves, and preempting would break its connections.
 pub(super) const GRACE: Duration =
-    RECONNECT_TIME.saturating_add(PREPARE_MAX).saturating_add(HAND_OVER_TIMEOUT);
+    RECONNECT_TIME.saturating_add(PREPARE_MAX).saturating_add(TAKEOVER_TIMEOUT);
 
 /// An address that the preferred node did not take is not handed to it again before this time; by its own timer it takes it
 /// earlier.
@@ -56,7 +56,7 @@ impl Preferred {
     }
 }
 
-impl Station {
+impl VipCore {
     /// Hands each address over to the node that will preempt it.
     pub(super) fn give_way(&mut self, now: Time) {
         if self.node.ending.is_some()
@@ -81,12 +81,12 @@ impl Station {
         self.node.emit_event_of_kind(
             Severity::Info,
             &router.subject,
-            HAND_OVER,
+            MOVE_EVENT,
             format!("the address moves to {to}"),
             why,
         );
         let vips = vec![router.name().to_owned()];
-        self.hand_over(now, &HandOver { vips, to: Some(to), dry_run: false }, None);
+        self.hand_over(now, &MoveRequest { vips, to: Some(to), dry_run: false }, None);
     }
 
     /// The node that would take this one from here, so that its connections go on.

@@ -8,16 +8,16 @@ use cygnet_base::names::FirstNames;
 use cygnet_base::time::Time;
 use cygnet_base::vip::{Mode, PRIORITY_OWNER, Protocol};
 
-use super::handover::HandOver;
+use super::handover::MoveRequest;
 use super::{Node, Router};
 use crate::vip::peers::message::{LOST_MAX, PeerStatus, RouterStatus};
 use crate::vip::ranking::{
-    Cause, Comparison, Damper, Faults, HAND_OVER, LostServices, RankedPeer, Ranking, RankingView, Standing,
+    Cause, Comparison, Damper, Faults, LostServices, MOVE_EVENT, RankedPeer, Ranking, RankingView, Standing,
     rank,
 };
 use crate::vip::{Blocker, Role, Shortfall};
 
-/// The inputs of the ranking that no other part of the station needs.
+/// The inputs of the ranking that no other part of the core needs.
 #[derive(Default)]
 pub(super) struct Ranker {
     pub(super) lost: LostServices,
@@ -45,8 +45,8 @@ struct Unit<'u> {
 }
 
 impl Ranker {
-    /// Ranks all routers anew, and returns the hand-overs that are due.
-    pub(super) fn update(&self, now: Time, routers: &mut [Router], node: &mut Node) -> Vec<HandOver> {
+    /// Ranks all routers anew, and returns the planned moves that are due.
+    pub(super) fn update(&self, now: Time, routers: &mut [Router], node: &mut Node) -> Vec<MoveRequest> {
         let contact = node.peers.contact(now, lowest_priority(routers), self.is_cut_off);
         let is_whole_node = node.peers.ready(now).any(|(_, it)| it.vips.iter().any(|vip| vip.lost.is_none()));
         let node_blocker = worst_blocker(routers.iter());
@@ -70,7 +70,7 @@ impl Ranker {
             });
             damper.update(now, &ranking, holds, contact);
             let is_movable = holds && leader.settings().mode == Mode::Hold && node.handovers.is_empty();
-            if is_movable && let Some(to) = damper.hand_over(now, &ranking) {
+            if is_movable && let Some(to) = damper.due_move(now, &ranking) {
                 due.entry(to).or_default().push(leader.name().to_owned());
             }
             let why =
@@ -83,7 +83,7 @@ impl Ranker {
             positions.into_iter().for_each(|position| routers[position].rank.clone_from(&rank));
         }
         due.into_iter()
-            .map(|(to, vips)| HandOver { vips, to: Some(node.peers.name(to)), dry_run: false })
+            .map(|(to, vips)| MoveRequest { vips, to: Some(node.peers.name(to)), dry_run: false })
             .collect()
     }
 
@@ -230,7 +230,7 @@ fn report_change(leader: &Router, rank: &Rank, holds: bool, node: &mut Node) {
                 true => format!("this node is not fit, and yields to {to}"),
                 false => format!("this node yields to {to}, which can serve more"),
             };
-            let (severity, kind) = if holds { (Severity::Warning, HAND_OVER) } else { (Severity::Info, "") };
+            let (severity, kind) = if holds { (Severity::Warning, MOVE_EVENT) } else { (Severity::Info, "") };
             node.emit_event_of_kind(severity, subject, kind, what, &rank.why);
         }
         (Some(_), _) => {
@@ -248,7 +248,7 @@ fn report_change(leader: &Router, rank: &Rank, holds: bool, node: &mut Node) {
 }
 
 /// Updates the advertised priority, and with CARP the demotion. A peer might then take the address at once, and break its
-/// connections. So the priority stays during a hand-over, and a holder is demoted only after one has failed.
+/// connections. So the priority stays during a planned move, and a holder is demoted only after one has failed.
 pub(super) fn advertise_rank(now: Time, router: &mut Router, node: &mut Node) {
     let cause = router.rank.damper.cause();
     let holds = router.holder.role() == Role::Active;

@@ -7,10 +7,10 @@ use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 
 use super::types::RouterId;
-use super::{Node, Router, Station};
+use super::{Node, Router, VipCore};
 use crate::vip::Blocker;
 
-impl Station {
+impl VipCore {
     /// Handles the results of a rehearsal.
     pub(super) fn on_rehearsed(&mut self, now: Time, results: Vec<(RouterId, Vec<Blocker>)>) {
         let mut has_changed = false;
@@ -35,7 +35,7 @@ impl Router {
         let peers = &node.peers;
         let has_other = peers.is_empty()
             || peers.has_watcher(now, self.name())
-            || peers.successor(now, self.name(), None).is_ok();
+            || peers.best_standby(now, self.name(), None).is_ok();
         self.holder.set_last_resort(!has_other || self.holder.is_troubled());
     }
 

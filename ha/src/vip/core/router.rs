@@ -18,7 +18,7 @@ use super::conflicts::Conflicts;
 use super::preferred::Preferred;
 use super::ranker::Rank;
 use super::transfer::Transfers;
-use super::types::{Ground, Input, Order, RouterId};
+use super::types::{Input, InterfaceState, Order, RouterId};
 use super::unreached::Reception;
 use super::unsent::SendFailures;
 use crate::vip::election::vrrp::PRIORITY_RESIGNS;
@@ -57,17 +57,17 @@ pub struct Router {
     pub(super) rank: Rank,
     /// Set if a hook assigns the address.
     pub(super) assignment: Option<Assignment>,
-    /// The node holds or held the address while it served less than another. A hand-over is then no operator's choice,
+    /// The node holds or held the address while it served less than another. A planned move is then no operator's choice,
     /// and the address may return.
     pub(super) held_unfit: bool,
-    /// The node yields, and holds the address because a hand-over has failed.
+    /// The node yields, and holds the address because a planned move has failed.
     pub(super) has_failed_to_yield: bool,
-    pub(super) ground: Ground,
+    pub(super) interface: InterfaceState,
     /// The router's last source address.
     spoke_from: Option<IpAddr>,
     pub(super) unsent: SendFailures,
     pub(super) reception: Reception,
-    /// The neighbours may have a peer's MAC address. The announcement waits for the end of a hand-over, which may fail.
+    /// The neighbours may have a peer's MAC address. The announcement waits for the end of a planned move, which may fail.
     pub(super) must_reclaim: bool,
     /// See [`crate::vip::PeerTerms::ended`].
     pub(super) peer_terms_ended: u32,
@@ -77,7 +77,7 @@ pub struct Router {
     pub(super) reported_blocker: Option<String>,
     pub(super) preferred: Preferred,
     pub(super) transfers: Transfers,
-    /// Set while the address is spread or routed: whether this node has it. Its moves need no transfer.
+    /// Set while the address is spread or routed: whether this node has it. Its moves need no move.
     pub(super) spread: Option<bool>,
     /// The last reported role, and the role when the last actions finished.
     reported_role: Role,
@@ -106,7 +106,7 @@ impl Router {
             assignment: None,
             held_unfit: false,
             has_failed_to_yield: false,
-            ground: Ground::default(),
+            interface: InterfaceState::default(),
             spoke_from: None,
             unsent: SendFailures::default(),
             reception: Reception::default(),
@@ -183,13 +183,13 @@ impl Router {
     /// Handles an input for this router.
     pub(super) fn input(&mut self, now: Time, input: Input, node: &mut Node) {
         match input {
-            Input::Ground { ground, .. } => {
-                self.holder.set_other_links(ground.other_links.clone());
-                let before = std::mem::replace(&mut self.ground, ground);
+            Input::Interface { interface, .. } => {
+                self.holder.set_other_links(interface.other_links.clone());
+                let before = std::mem::replace(&mut self.interface, interface);
                 self.update_ground(now, node);
                 self.announce_new_macs(now, &before, node);
             }
-            Input::Seen { presences, found, packets, .. } => {
+            Input::Addresses { presences, found, packets, .. } => {
                 self.reception.count(now, packets);
                 let mut actions = self.holder.found(found);
                 actions.extend(self.holder.presence_seen(now, &presences));
@@ -219,18 +219,18 @@ impl Router {
     /// Passes the state of the interface to the holder. A router that cannot send, or that no packets reach, counts
     /// as having a socket error.
     pub(super) fn update_ground(&mut self, now: Time, node: &mut Node) {
-        let mut ground = self.ground.election.clone();
-        self.spoke_from = ground.source.or(self.spoke_from);
+        let mut interface = self.interface.election.clone();
+        self.spoke_from = interface.source.or(self.spoke_from);
         let mute = self.unsent.why().or(self.reception.why());
-        ground.socket_error = ground.socket_error.or_else(|| mute.map(str::to_owned));
-        let actions = self.holder.ground(now, ground);
+        interface.socket_error = interface.socket_error.or_else(|| mute.map(str::to_owned));
+        let actions = self.holder.interface(now, interface);
         self.act(now, actions, node);
     }
 
     /// Announces the addresses if an interface has another MAC than `before` (RFC 4861 section 7.2.6). During a
-    /// hand-over that waits for its end.
-    fn announce_new_macs(&mut self, now: Time, before: &Ground, node: &mut Node) {
-        let is_same = before.mac == self.ground.mac && before.other_macs == self.ground.other_macs;
+    /// planned move that waits for its end.
+    fn announce_new_macs(&mut self, now: Time, before: &InterfaceState, node: &mut Node) {
+        let is_same = before.mac == self.interface.mac && before.other_macs == self.interface.other_macs;
         if is_same || before.election.link != Link::Up {
             return;
         }
@@ -242,7 +242,7 @@ impl Router {
         }
     }
 
-    /// Changes the mode. The transfers go on, and a holder begins one before its address is removed: clients keep
+    /// Changes the mode. The moves go on, and a holder begins one before its address is removed: clients keep
     /// sending here until another router has taken over.
     pub(super) fn set_mode(&mut self, now: Time, mode: Mode, node: &mut Node) {
         let held = self.holder.role() == Role::Active && mode == Mode::Watch;
@@ -373,7 +373,7 @@ impl Router {
         }
         // A loser's repeated claim must not direct switches back here. A resignation is recognised by its MAC.
         let claims = self.holder.role() == Role::Active || resigns(&advert);
-        node.order(Order::Send { router: self.id, advert, claims });
+        node.order(Order::SendAdvert { router: self.id, advert, claims });
     }
 
     /// Reports the role of a router that stays down after its start, such as that of a node that is drained, or is
@@ -448,7 +448,7 @@ impl Router {
             source: text(self.holder.source()),
             standby: self.holder.role() == Role::Standby,
             priority: self.settings().priority.into(),
-            second_source: text(self.ground.second_source),
+            second_source: text(self.interface.second_source),
             stands_back: self.holder.declines_to_preempt(),
             base: self.base_priority.into(),
             active: self.holder.role() == Role::Active,
@@ -468,7 +468,7 @@ impl Router {
     /// Why this router cannot hand over.
     pub(super) fn request_takeover(&mut self, now: Time, to: u64, node: &mut Node) -> Result<(), String> {
         let source = node.peers.source(to, self.name()).ok_or("the other node has no address there")?;
-        self.holder.set_successor(Some(source))?;
+        self.holder.set_new_holder(Some(source))?;
         node.handovers.of(self.name()).for_each(|one| one.is_asked(now));
         let own = self.holder.source().map_or_else(String::new, |own| own.to_string());
         node.send_message(Some(to), PeerMessage::take(self.name(), &own));

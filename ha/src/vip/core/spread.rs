@@ -12,7 +12,7 @@ use cygnet_base::time::Time;
 use cygnet_base::vip::{Mode, VipSettings};
 
 use super::types::{Listed, Order};
-use super::{Leftover, Node, Router, Station};
+use super::{Node, RemainingConnections, Router, VipCore};
 use crate::spread::report::Report;
 use crate::spread::{Action, Layout, Local, Machine, SpreadView};
 use crate::vip::Role;
@@ -146,10 +146,10 @@ impl Spreads {
         node.run_spread_actions(vip, machine.listed(now, listed.list.ok(), closed));
     }
 
-    pub(super) fn leftovers(&self, now: Time) -> impl Iterator<Item = Leftover> {
+    pub(super) fn remaining_connections(&self, now: Time) -> impl Iterator<Item = RemainingConnections> {
         self.machines.iter().filter_map(move |(vip, machine)| {
             let (view, flows) = machine.left(now)?;
-            Some(Leftover { vip: vip.clone(), view, flows: flows.to_vec() })
+            Some(RemainingConnections { vip: vip.clone(), view, flows: flows.to_vec() })
         })
     }
 
@@ -195,17 +195,17 @@ impl Router {
 
     /// Why the other nodes' packets cannot reach this router.
     fn link_fault(&self) -> Option<String> {
-        let (settings, ground) = (self.settings(), &self.ground);
+        let (settings, interface) = (self.settings(), &self.interface);
         let carries =
             |name: &str| settings.all_addresses().any(|address| settings.interface_of(address) == name);
-        let others = ground.other_links.iter().map(|(name, link)| (name.as_str(), *link));
-        let mut links = std::iter::once((settings.interface.as_str(), ground.election.link)).chain(others);
+        let others = interface.other_links.iter().map(|(name, link)| (name.as_str(), *link));
+        let mut links = std::iter::once((settings.interface.as_str(), interface.election.link)).chain(others);
         if let Some((name, _)) =
             links.find(|(name, link)| carries(name) && !matches!(link, Link::Up | Link::Unknown))
         {
             return Some(format!("{name} is down"));
         }
-        self.reception.why().map(str::to_owned).or_else(|| ground.missing_hop.clone())
+        self.reception.why().map(str::to_owned).or_else(|| interface.missing_hop.clone())
     }
 
     fn spread_state(&self, now: Time, node: &Node, serves: bool) -> Local {
@@ -230,13 +230,13 @@ impl Router {
             is_limited: self.rank.damper.cause() == Some(Cause::Isolation),
             log: node.readiness.log,
             link_fault: self.link_fault(),
-            location: self.ground.location.clone(),
+            location: self.interface.location.clone(),
             ..Local::default()
         }
     }
 }
 
-impl Station {
+impl VipCore {
     /// Starts, updates and ends the machines for new settings. Call it after the routers have them.
     pub(super) fn configure_spreads(&mut self, now: Time, wanted: &[VipSettings]) {
         self.spreads.rename(wanted);
@@ -280,7 +280,7 @@ impl Station {
                 // The first table waits for the kernel's list of interfaces.
                 members: members
                     .clone()
-                    .filter(|_| router.is_none_or(|it| it.ground.election.link != Link::Unknown)),
+                    .filter(|_| router.is_none_or(|it| it.interface.election.link != Link::Unknown)),
                 unreachable: self.spreads.unreachable.clone(),
                 is_paused: self.spreads.is_paused,
                 ..router

@@ -35,13 +35,13 @@ impl StatusSender {
             return;
         }
         let status = PeerStatus {
-            seal: node.seal.clone(),
+            notice_hash: node.notice_hash.clone(),
             ready: node.why_unready().is_none(),
             reason: node.why_unready().unwrap_or(&node.readiness.reason).to_owned(),
             vips: routers.iter().filter(|router| !router.leaving).map(|router| router.status(node)).collect(),
             lost: lost.all.iter().take(LOST_MAX).cloned().collect(),
             keeps: Some(Keeps { why_not: node.why_not_kept.clone() }),
-            transfers: routers.iter().flat_map(|router| router.transfers.ids()).collect(),
+            moves: routers.iter().flat_map(|router| router.transfers.ids()).collect(),
             is_upgrading: node.upgrade == Upgrade::UnderWay,
             // The driver fills in these two when it sends the message.
             utc_ms: 0,

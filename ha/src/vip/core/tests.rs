@@ -21,20 +21,20 @@ const VIPS: [IpAddr; 2] = [
 ];
 const OWN: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 
-/// A station with one virtual router, and its orders.
+/// A core with one virtual router, and its orders.
 struct Bench {
     now: Time,
-    station: Station,
+    station: VipCore,
     orders: Vec<Order>,
 }
 
 impl Bench {
     /// A standby without any other router.
     fn new() -> Self {
-        Self::of(Station::new(false, None, 7))
+        Self::of(VipCore::new(false, None, 7))
     }
 
-    fn of(station: Station) -> Self {
+    fn of(station: VipCore) -> Self {
         let mut bench = Self { now: Time::ZERO, station, orders: Vec::new() };
         let settings = VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, VIPS.to_vec());
         bench.input(Input::Configure(vec![settings]));
@@ -56,8 +56,11 @@ impl Bench {
     }
 
     fn update_ground(&mut self, link: Link) {
-        let election = holder::Ground { link, source: Some(OWN), socket_error: None };
-        self.input(Input::Ground { router: self.id(), ground: Ground { election, ..Ground::default() } });
+        let election = holder::AdvertInterface { link, source: Some(OWN), socket_error: None };
+        self.input(Input::Interface {
+            router: self.id(),
+            interface: InterfaceState { election, ..InterfaceState::default() },
+        });
     }
 
     fn run(&mut self, time: Duration) {
@@ -74,7 +77,7 @@ impl Bench {
             Order::AddAddress { address, .. } => Some(format!("add {address}")),
             Order::RemoveAddress { address, .. } => Some(format!("remove {address}")),
             Order::Announce(_) => Some("announce".to_owned()),
-            Order::Send { advert, .. } => {
+            Order::SendAdvert { advert, .. } => {
                 Some(if resigns(&advert) { "resign" } else { "advertise" }.to_owned())
             }
             _ => None,
@@ -138,11 +141,11 @@ fn a_request_to_hand_over_joins_the_move_that_the_node_has_begun_itself() {
         RouterStatus { name: "www".to_owned(), standby: true, priority: 90, ..RouterStatus::default() };
     let status = PeerStatus { ready: true, vips: vec![router], ..PeerStatus::default() };
     bench.input(Input::PeerMessage { from: 2, message: Box::new(PeerMessage::status(status)) });
-    bench.station.hand_over(bench.now, &HandOver::default(), None);
+    bench.station.hand_over(bench.now, &MoveRequest::default(), None);
     assert!(bench.station.node.handovers.has_move("www"));
     let mut reply = |to: Option<&str>, dry_run| {
-        let what = HandOver { vips: Vec::new(), to: to.map(str::to_owned), dry_run };
-        bench.input(Input::HandOver { ticket: 1, what });
+        let what = MoveRequest { vips: Vec::new(), to: to.map(str::to_owned), dry_run };
+        bench.input(Input::Move { ticket: 1, request: what });
         bench.run(Duration::from_secs(if dry_run { 0 } else { 10 }));
         let reply = bench.orders.drain(..).rev().find_map(|order| match order {
             Order::Reply { reply, .. } => Some(reply),
@@ -192,7 +195,7 @@ fn a_holder_that_must_prepare_delays_its_announcement_once_in_each_conflict() {
     bench.run(Duration::from_secs(5));
     VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
     let own = bench.orders.iter().find_map(|order| match order {
-        Order::Send { advert, .. } => Some(advert.clone()),
+        Order::SendAdvert { advert, .. } => Some(advert.clone()),
         _ => None,
     });
     // The same priority from a lower address loses.
@@ -225,7 +228,7 @@ fn a_node_that_yields_or_has_just_joined_counts_the_end_of_the_split_once() {
     bench.run(Duration::from_secs(5));
     VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
     let own = bench.orders.iter().find_map(|order| match order {
-        Order::Send { advert, .. } => Some(advert.clone()),
+        Order::SendAdvert { advert, .. } => Some(advert.clone()),
         _ => None,
     });
     // The same priority from a higher address wins.
@@ -280,7 +283,7 @@ fn an_arp_claim_raises_an_alert_unless_a_split_explains_it() {
 #[test]
 fn a_takeover_during_an_upgrade_is_reported_and_an_inherited_role_is_not() {
     for (held, is_reported) in [(BTreeSet::new(), true), (BTreeSet::from(["www".to_owned()]), false)] {
-        let mut bench = Bench::of(Station::new(false, Some(held), 7));
+        let mut bench = Bench::of(VipCore::new(false, Some(held), 7));
         bench.run(Duration::from_secs(5));
         VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
         let is_active = |order: &Order| matches!(order, Order::Event { kind: "active", .. });
@@ -290,10 +293,10 @@ fn a_takeover_during_an_upgrade_is_reported_and_an_inherited_role_is_not() {
 
 #[test]
 fn a_standby_does_not_preempt_until_its_upgrade_is_complete() {
-    let mut bench = Bench::of(Station::new(false, Some(BTreeSet::new()), 7));
+    let mut bench = Bench::of(VipCore::new(false, Some(BTreeSet::new()), 7));
     let declines = |bench: &Bench| bench.station.routers()[0].holder().declines_to_preempt();
     assert!(declines(&bench));
-    bench.input(Input::Settled);
+    bench.input(Input::PredecessorEnded);
     assert!(!declines(&bench));
 }
 

@@ -17,11 +17,11 @@ use super::types::{Change, Listed, Neighbour, Order, Rules};
 use super::unplanned::Resets;
 use super::{Node, Router};
 use crate::vip::moves::{
-    FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, SourceAction, TargetAction, TransferMessage, TransferSource,
-    TransferTarget, Wanted,
+    FLOWS_PER_MESSAGE, MESSAGES_IN_FLIGHT, MoveMessage, MoveRules, NewConnections, NewHolder,
+    NewHolderAction, OldHolder, OldHolderAction,
 };
 use crate::vip::peers::STATUS_MAX_AGE;
-use crate::vip::peers::message::{PeerMessage, PeerStatus, Transfer};
+use crate::vip::peers::message::{PeerMessage, PeerStatus, WireMove};
 use crate::vip::peers::move_message::Hop;
 use crate::vip::{Role, Shortfall};
 
@@ -32,14 +32,14 @@ pub(super) const AGAIN: Duration = Duration::from_secs(1);
 /// this many in flight.
 const PENDING_MAX: usize = 2 * MESSAGES_IN_FLIGHT;
 
-/// One side of a transfer, with its local state.
+/// One side of a move, with its local state.
 pub(super) struct Part<M> {
     id: u64,
     /// The other node.
     pub(super) peer: u64,
-    /// When the transfer began. The status of a peer that has just come back may arrive slightly later.
+    /// When the move began. The status of a peer that has just come back may arrive slightly later.
     pub(super) since: Time,
-    /// The time that the transfer has lasted in earlier processes.
+    /// The time that the move has lasted in earlier processes.
     inherited_age: Duration,
     /// The peer's address and MAC on the link, once it has sent them.
     neighbour: Option<(IpAddr, Mac)>,
@@ -70,9 +70,9 @@ impl<M> Part<M> {
 
 /// A rule change that the kernel has not confirmed yet.
 enum PendingChange {
-    /// `taker`: the transfer whose old holder gets the forwarded packets.
-    Wanted {
-        wanted: Wanted,
+    /// `taker`: the move whose old holder gets the forwarded packets.
+    MoveRules {
+        wanted: MoveRules,
         taker: Option<u64>,
     },
     Flows {
@@ -87,17 +87,17 @@ enum PendingChange {
     },
 }
 
-/// The transfers of one virtual router.
+/// The moves of one virtual router.
 #[derive(Default)]
 pub(super) struct Transfers {
-    pub(super) giver: Option<Part<TransferSource>>,
-    pub(super) taker: Option<Part<TransferTarget>>,
+    pub(super) giver: Option<Part<OldHolder>>,
+    pub(super) taker: Option<Part<NewHolder>>,
     /// The state that the kernel has.
-    applied: Wanted,
+    applied: MoveRules,
     /// `applied` may be incomplete: a change has failed, or is still pending.
     unsure: bool,
     /// The state for which the previous process has left its rules, until this one has written its own.
-    inherited: Option<Wanted>,
+    inherited: Option<MoveRules>,
     /// When to retry a failed removal.
     again: Option<Time>,
     /// The pending changes, in the order of their results.
@@ -105,7 +105,7 @@ pub(super) struct Transfers {
     /// The new holder's part is not prepared yet.
     prepares: bool,
     /// The message to send once the kernel has applied the change.
-    owed: Option<(u64, u64, TransferMessage)>,
+    owed: Option<(u64, u64, MoveMessage)>,
     /// Request the takeover once the kernel has applied the change.
     asks: bool,
     drain_policy: DrainPolicy,
@@ -125,7 +125,7 @@ impl Transfers {
         self.giver.iter_mut().for_each(|part| part.machine.set_drain_policy(drain_policy));
     }
 
-    /// The transfers that this node takes part in.
+    /// The moves that this node takes part in.
     pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
         let giver = self.giver.as_ref().filter(|part| !part.machine.is_over()).map(|part| part.id);
         let taker = self.taker.as_ref().filter(|part| !part.machine.is_over()).map(|part| part.id);
@@ -160,17 +160,16 @@ impl Transfers {
     pub(super) fn is_changing(&self) -> bool {
         self.asked
             .iter()
-            .any(|asked| matches!(asked, PendingChange::Wanted { .. } | PendingChange::Resets { .. }))
+            .any(|asked| matches!(asked, PendingChange::MoveRules { .. } | PendingChange::Resets { .. }))
     }
 
     fn is_applying(&self) -> bool {
-        self.asked.iter().any(|asked| matches!(asked, PendingChange::Wanted { .. }))
+        self.asked.iter().any(|asked| matches!(asked, PendingChange::MoveRules { .. }))
     }
 
     /// Whether the addresses may be on the loopback.
     pub(super) fn has_loopback(&self) -> bool {
-        let asked =
-            |asked: &PendingChange| matches!(asked, PendingChange::Wanted { wanted, .. } if wanted.loopback);
+        let asked = |asked: &PendingChange| matches!(asked, PendingChange::MoveRules { wanted, .. } if wanted.loopback);
         self.applied.loopback || self.asked.iter().any(asked)
     }
 }
@@ -187,9 +186,9 @@ impl Router {
     }
 
     /// Begins to move the address so that its connections go on.
-    pub(super) fn begin_transfer(&mut self, now: Time, to: u64, unasked: bool, node: &mut Node) {
+    pub(super) fn begin_transfer(&mut self, now: Time, to: u64, is_unplanned: bool, node: &mut Node) {
         let (mut machine, given) =
-            if unasked { TransferSource::begin_external(now) } else { TransferSource::begin(now) };
+            if is_unplanned { OldHolder::begin_unplanned(now) } else { OldHolder::begin(now) };
         machine.set_drain_policy(self.transfers.drain_policy);
         self.transfers.close_failed = false;
         let part = Part {
@@ -206,59 +205,61 @@ impl Router {
         self.apply_source(now, given, node);
     }
 
-    /// Carries out the actions of the transfer's source.
-    fn apply_source(&mut self, now: Time, given: Vec<SourceAction>, node: &mut Node) {
+    /// Carries out the actions of the move's source.
+    fn apply_source(&mut self, now: Time, given: Vec<OldHolderAction>, node: &mut Node) {
         self.run_source_actions(now, given, node);
         self.follow(now, node);
     }
 
-    fn run_source_actions(&mut self, now: Time, given: Vec<SourceAction>, node: &mut Node) {
+    fn run_source_actions(&mut self, now: Time, given: Vec<OldHolderAction>, node: &mut Node) {
         let mut queue = VecDeque::from(given);
         while let Some(next) = queue.pop_front() {
             let Some(part) = &self.transfers.giver else { return };
             let (transfer, peer, router) = (part.id, part.peer, self.id);
             match next {
-                SourceAction::SendMessage(said) => self.send_transfer_message(peer, transfer, &said, node),
-                SourceAction::List => node.order(Order::List { router, transfer, close: None }),
-                SourceAction::Ask if self.transfers.is_applying() => self.transfers.asks = true,
-                SourceAction::Ask => {
+                OldHolderAction::SendMessage(said) => self.send_transfer_message(peer, transfer, &said, node),
+                OldHolderAction::List => node.order(Order::List { router, transfer, close: None }),
+                OldHolderAction::RequestTakeover if self.transfers.is_applying() => {
+                    self.transfers.asks = true
+                }
+                OldHolderAction::RequestTakeover => {
                     if let Err(why) = self.request_takeover(now, peer, node) {
                         queue.extend(self.giver(|giver| giver.failed(&why)));
                     }
                 }
-                SourceAction::Stays(why) => {
+                OldHolderAction::Stays(why) => {
                     node.handovers.of(self.name()).for_each(|one| one.set_refused(&why));
                 }
-                SourceAction::Close(flows) => {
+                OldHolderAction::Close(flows) => {
                     node.order(Order::List { router, transfer, close: Some(flows) });
                 }
-                SourceAction::Drop(flows) => node.order(Order::Close(flows)),
-                SourceAction::Report(told) => self.report_left(&told, node),
+                OldHolderAction::Drop(flows) => node.order(Order::Close(flows)),
+                OldHolderAction::Report(told) => self.report_left(&told, node),
             }
         }
     }
 
-    /// Cancels a transfer whose address was not taken.
+    /// Cancels a move whose address was not taken.
     pub(super) fn abort_transfer(&mut self, now: Time, why: &str, node: &mut Node) {
         let given = self.giver(|giver| giver.failed(why));
         self.apply_source(now, given, node);
     }
 
-    fn giver(&mut self, input: impl FnOnce(&mut TransferSource) -> Vec<SourceAction>) -> Vec<SourceAction> {
+    fn giver(&mut self, input: impl FnOnce(&mut OldHolder) -> Vec<OldHolderAction>) -> Vec<OldHolderAction> {
         self.transfers.giver.as_mut().map(|part| input(&mut part.machine)).unwrap_or_default()
     }
 
-    fn taker(&mut self, input: impl FnOnce(&mut TransferTarget) -> Vec<TargetAction>) -> Vec<TargetAction> {
+    fn taker(&mut self, input: impl FnOnce(&mut NewHolder) -> Vec<NewHolderAction>) -> Vec<NewHolderAction> {
         self.transfers.taker.as_mut().map(|part| input(&mut part.machine)).unwrap_or_default()
     }
 
-    fn send_transfer_message(&self, to: u64, id: u64, said: &TransferMessage, node: &mut Node) {
+    fn send_transfer_message(&self, to: u64, id: u64, said: &MoveMessage, node: &mut Node) {
         let any = if self.settings().is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
-        let own = (self.holder.source().unwrap_or(any), self.ground.mac);
-        let mut transfer = Transfer::of(self.name(), id, own, said).with_hops(&self.ground.hops);
+        let own = (self.holder.source().unwrap_or(any), self.interface.mac);
+        let mut transfer = WireMove::of(self.name(), id, own, said).with_hops(&self.interface.hops);
         transfer.tunnel =
             transfer.prepare && self.transfers.giver.as_ref().is_some_and(|part| part.is_tunnelled);
-        node.send_message(Some(to), PeerMessage::transfer(transfer));
+        node.send_message(Some(to), PeerMessage::move_message(transfer));
     }
 
     /// Handles a list of connections.
@@ -293,25 +294,23 @@ impl Router {
         }
     }
 
-    /// Handles a peer's message about a transfer.
-    pub(super) fn on_transfer_message(&mut self, now: Time, from: u64, message: &Transfer, node: &mut Node) {
+    /// Handles a peer's message about a move.
+    pub(super) fn on_transfer_message(&mut self, now: Time, from: u64, message: &WireMove, node: &mut Node) {
         let Some(said) = message.to_message() else { return };
-        if matches!(said, TransferMessage::Prepare | TransferMessage::Lost) {
-            return self.prepare(now, from, message, said == TransferMessage::Lost, node);
+        if matches!(said, MoveMessage::Prepare | MoveMessage::Lost) {
+            return self.prepare(now, from, message, said == MoveMessage::Lost, node);
         }
         let is_it = |id, peer| id == message.id && peer == from;
         if let Some(part) = self.transfers.giver.as_mut().filter(|part| is_it(part.id, part.peer)) {
             let given = match said {
-                TransferMessage::Confirm(number) => {
+                MoveMessage::Confirm(number) => {
                     if part.neighbour.is_none() {
                         (part.neighbour, part.hops) = (message.own(), message.decode_hops());
                     }
                     part.machine.confirmed(now, number)
                 }
-                TransferMessage::Refuse(why) => {
-                    part.machine.failed(&format!("{}: {why}", node.peers.name(from)))
-                }
-                TransferMessage::Ended(flows) => part.machine.reconnected(&flows),
+                MoveMessage::Refuse(why) => part.machine.failed(&format!("{}: {why}", node.peers.name(from))),
+                MoveMessage::Ended(flows) => part.machine.reconnected(&flows),
                 _ => return,
             };
             self.apply_source(now, given, node);
@@ -325,7 +324,7 @@ impl Router {
     }
 
     /// The holder is about to move an address here; or another program has taken it from there, and it may be here already.
-    fn prepare(&mut self, now: Time, from: u64, message: &Transfer, unasked: bool, node: &mut Node) {
+    fn prepare(&mut self, now: Time, from: u64, message: &WireMove, is_unplanned: bool, node: &mut Node) {
         if let Some(part) = &self.transfers.taker
             && (part.id, part.peer) == (message.id, from)
         {
@@ -334,19 +333,19 @@ impl Router {
         }
         let fits = match self.holder.role() {
             Role::Standby => true,
-            Role::Active => unasked,
+            Role::Active => is_unplanned,
             Role::Down => false,
         };
         let keeps = node.why_not_kept.is_empty();
         let Some(neighbour) = message.own().filter(|_| fits && node.ending.is_none() && keeps) else {
             let why = if keeps { "it does not stand by".to_owned() } else { node.why_not_kept.clone() };
-            return self.send_transfer_message(from, message.id, &TransferMessage::Refuse(why), node);
+            return self.send_transfer_message(from, message.id, &MoveMessage::Refuse(why), node);
         };
         // The rules of an earlier move in the other direction must not send the peer's packets back.
         if let Some(part) = &mut self.transfers.giver {
-            part.machine.stop_handing();
+            part.machine.stop_forwarding_new();
         }
-        let machine = if unasked { TransferTarget::begin_external(now) } else { TransferTarget::begin() };
+        let machine = if is_unplanned { NewHolder::begin_unplanned(now) } else { NewHolder::begin() };
         let neighbour = Some(neighbour);
         self.transfers.taker = Some(Part {
             id: message.id,
@@ -365,34 +364,34 @@ impl Router {
         self.follow(now, node);
     }
 
-    /// Executes the actions of the transfer's target.
-    fn run_target_actions(&mut self, now: Time, taking: Vec<TargetAction>, node: &mut Node) {
+    /// Executes the actions of the move's target.
+    fn run_target_actions(&mut self, now: Time, taking: Vec<NewHolderAction>, node: &mut Node) {
         for next in taking {
             let Some(part) = &self.transfers.taker else { return };
             let (transfer, peer, router) = (part.id, part.peer, self.id);
             // After an unplanned move, misrouting one of our connections is better than losing all of the peer's.
-            let own = Some(part.machine.is_external());
+            let own = Some(part.machine.is_unplanned());
             match next {
-                TargetAction::SendMessage(said) => self.send_transfer_message(peer, transfer, &said, node),
-                TargetAction::List => node.order(Order::List { router, transfer, close: None }),
-                TargetAction::Reconnected
+                NewHolderAction::SendMessage(said) => self.send_transfer_message(peer, transfer, &said, node),
+                NewHolderAction::List => node.order(Order::List { router, transfer, close: None }),
+                NewHolderAction::Reconnected
                     if self
                         .transfers
                         .asked
                         .iter()
                         .any(|asked| matches!(asked, PendingChange::Reconnected { .. })) => {}
-                TargetAction::Reconnected => {
+                NewHolderAction::Reconnected => {
                     self.change(PendingChange::Reconnected { transfer }, Change::Reconnected, node);
                 }
-                TargetAction::Change(TransferMessage::Flows { number, last, add, remove }) => {
+                NewHolderAction::Change(MoveMessage::Flows { number, last, add, remove }) => {
                     let change = Change::Flows { add, remove, own: own.filter(|_| last) };
                     self.change(PendingChange::Flows { transfer, number: Some(number) }, change, node);
                 }
-                TargetAction::Change(TransferMessage::Ended(remove)) => {
+                NewHolderAction::Change(MoveMessage::Ended(remove)) => {
                     let change = Change::Flows { add: Vec::new(), remove, own: None };
                     self.change(PendingChange::Flows { transfer, number: None }, change, node);
                 }
-                TargetAction::Change(_) => {}
+                NewHolderAction::Change(_) => {}
             }
         }
         self.follow(now, node);
@@ -410,7 +409,8 @@ impl Router {
     /// Notifies the state machines whether the address is here, and updates the kernel.
     pub(super) fn follow(&mut self, now: Time, node: &mut Node) {
         let transfers = &mut self.transfers;
-        if transfers.giver.is_none() && transfers.taker.is_none() && transfers.applied == Wanted::default() {
+        if transfers.giver.is_none() && transfers.taker.is_none() && transfers.applied == MoveRules::default()
+        {
             return;
         }
         let active = self.holder.role() == Role::Active;
@@ -429,10 +429,10 @@ impl Router {
     }
 
     /// The required state of the kernel.
-    fn wanted(&self) -> Wanted {
+    fn wanted(&self) -> MoveRules {
         let Transfers { giver, taker, .. } = &self.transfers;
         let (giver, taker) = (giver.as_ref().map(|it| &it.machine), taker.as_ref().map(|it| &it.machine));
-        Wanted::of(self.holder.role() == Role::Active, giver, taker)
+        MoveRules::of(self.holder.role() == Role::Active, giver, taker)
     }
 
     /// Orders the required state from the kernel, unless a change is pending: its result calls this again.
@@ -449,7 +449,7 @@ impl Router {
         if wanted == *applied && !unsure {
             return self.on_kernel_in_sync(now, node);
         }
-        let change = Change::Wanted(Rules {
+        let change = Change::Update(Rules {
             before: *applied,
             unsure: *unsure,
             wanted,
@@ -458,16 +458,16 @@ impl Router {
             taker: giver.as_ref().and_then(|part| part.neighbour(self.name(), node)),
         });
         let taker = taker.as_ref().map(|part| part.id);
-        self.change(PendingChange::Wanted { wanted, taker }, change, node);
+        self.change(PendingChange::MoveRules { wanted, taker }, change, node);
     }
 
-    /// Sends the delayed messages and drops finished transfers, once the kernel has the required state.
+    /// Sends the delayed messages and drops finished moves, once the kernel has the required state.
     fn on_kernel_in_sync(&mut self, now: Time, node: &mut Node) {
         if let Some((peer, id, said)) = self.transfers.owed.take() {
             self.send_transfer_message(peer, id, &said, node);
         }
         if std::mem::take(&mut self.transfers.asks) {
-            self.run_source_actions(now, vec![SourceAction::Ask], node);
+            self.run_source_actions(now, vec![OldHolderAction::RequestTakeover], node);
         }
         let transfers = &mut self.transfers;
         transfers.giver.take_if(|part| part.machine.is_over());
@@ -483,9 +483,9 @@ impl Router {
         node: &mut Node,
     ) {
         let Some(asked) = self.transfers.asked.pop_front() else { return };
-        let is_it = |part: &Part<TransferTarget>, transfer| part.id == transfer;
+        let is_it = |part: &Part<NewHolder>, transfer| part.id == transfer;
         match asked {
-            PendingChange::Wanted { wanted, taker } => {
+            PendingChange::MoveRules { wanted, taker } => {
                 self.applied(wanted, taker, done.is_ok() && undone.is_ok());
                 self.continue_after_change(now, wanted, done.map(drop), undone, node);
             }
@@ -494,12 +494,7 @@ impl Router {
                 let part = self.transfers.taker.as_ref().filter(|part| is_it(part, transfer));
                 if let Some(peer) = part.map(|part| part.peer) {
                     for some in done.unwrap_or_default().chunks(FLOWS_PER_MESSAGE) {
-                        self.send_transfer_message(
-                            peer,
-                            transfer,
-                            &TransferMessage::Ended(some.to_vec()),
-                            node,
-                        );
+                        self.send_transfer_message(peer, transfer, &MoveMessage::Ended(some.to_vec()), node);
                     }
                 }
             }
@@ -516,14 +511,18 @@ impl Router {
     }
 
     /// Records the kernel's state after a change has succeeded or failed.
-    fn applied(&mut self, wanted: Wanted, taker: Option<u64>, is_whole: bool) {
+    fn applied(&mut self, wanted: MoveRules, taker: Option<u64>, is_whole: bool) {
         let Transfers { applied: before, taker: part, .. } = &self.transfers;
         let mut applied = match is_whole {
             true => wanted,
             // Any of the rules may exist; removing a missing one is no error.
-            false => Wanted {
+            false => MoveRules {
                 loopback: wanted.loopback || before.loopback,
-                hand: if wanted.hand == Hand::None { before.hand } else { wanted.hand },
+                new_connections: if wanted.new_connections == NewConnections::Served {
+                    before.new_connections
+                } else {
+                    wanted.new_connections
+                },
                 forward: wanted.forward || before.forward,
             },
         };
@@ -536,7 +535,7 @@ impl Router {
     fn continue_after_change(
         &mut self,
         now: Time,
-        wanted: Wanted,
+        wanted: MoveRules,
         done: Result<(), String>,
         undone: Result<(), String>,
         node: &mut Node,
@@ -560,13 +559,13 @@ impl Router {
         }
     }
 
-    /// Ends the transfers that a peer's status no longer lists.
+    /// Ends the moves that a peer's status no longer lists.
     pub(super) fn compare_transfers(&mut self, now: Time, from: u64, status: &PeerStatus, node: &mut Node) {
-        let is_gone = |id, peer| peer == from && !status.transfers.contains(&id);
+        let is_gone = |id, peer| peer == from && !status.moves.contains(&id);
         self.forget(now, "it does not take part any more", is_gone, node);
     }
 
-    /// Runs the transfers' timers, and ends the transfers with lost peers.
+    /// Runs the moves' timers, and ends the moves with lost peers.
     pub(super) fn poll_transfers(&mut self, now: Time, node: &mut Node) {
         self.update_resets(now, node);
         let due = self.transfers.poll_timeout().is_some_and(|due| due <= now);
@@ -598,7 +597,7 @@ impl Router {
     fn forget(&mut self, now: Time, why: &str, is_it: impl Fn(u64, u64) -> bool, node: &mut Node) {
         let taker = self.transfers.taker.as_mut().filter(|part| is_it(part.id, part.peer));
         let gives = self.transfers.giver.as_ref().is_some_and(|part| {
-            // The peer cannot list the transfer before it has confirmed it.
+            // The peer cannot list the move before it has confirmed it.
             is_it(part.id, part.peer) && (part.neighbour.is_some() || !part.machine.is_under_way())
         });
         if taker.is_none() && !gives {
@@ -611,10 +610,10 @@ impl Router {
         self.apply_source(now, given, node);
     }
 
-    /// Ends this virtual router's transfers. The guard removes the rules that remain.
+    /// Ends this virtual router's moves. The guard removes the rules that remain.
     pub(super) fn end_transfer(&mut self, now: Time, why: &str, node: &mut Node) {
         for told in self.giver(|giver| giver.forgotten(why)) {
-            if let SourceAction::Report(told) = told {
+            if let OldHolderAction::Report(told) = told {
                 self.report_left(&told, node);
             }
         }

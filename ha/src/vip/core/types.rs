@@ -1,4 +1,4 @@
-//! The inputs and orders of the station.
+//! The inputs and orders of the core.
 
 #![allow(missing_docs, reason = "the names of most fields say it all")]
 
@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use cygnet_base::events::Severity;
 use cygnet_base::vip::{PeerNode, VipSettings};
-use cygnet_netlink::guard::Seal;
+use cygnet_netlink::guard::NoticeHash;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::{Mac, Message};
 
-use super::handover::{HandOver, HandOverReply};
+use super::handover::{MoveReply, MoveRequest};
 use super::transfer::upgrade::SavedMove;
 use crate::spread::report::Report;
 use crate::spread::{Heartbeat, Layout, Location, LogState};
 use crate::vip::holder::{self, Presence, Stray};
-use crate::vip::moves::Wanted;
+use crate::vip::moves::MoveRules;
 use crate::vip::peers::message::PeerMessage;
 use crate::vip::peers::move_message::Hop;
 use crate::vip::ranking::{Backlogs, LostServices};
@@ -55,8 +55,8 @@ impl Readiness {
 
 /// The state of a virtual router's interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ground {
-    pub election: holder::Ground,
+pub struct InterfaceState {
+    pub election: holder::AdvertInterface,
     /// This node's address on the interface in the other family, if the router has addresses of both: the source of
     /// its adverts over IPv6, and the next hop of a move for an interface without an address of this node.
     pub second_source: Option<IpAddr>,
@@ -85,7 +85,7 @@ pub struct Listed {
     pub closed: Option<Result<usize, String>>,
 }
 
-/// An input for the station. One with a router is for that router alone.
+/// An input for the core. One with a router is for that router alone.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Runs the timers. Send it after all other pending inputs.
@@ -97,7 +97,7 @@ pub enum Input {
     /// The other nodes of the cluster.
     Cluster(Vec<PeerNode>),
     /// Identifies the death notice that this node's guard will send.
-    Seal(Vec<u8>),
+    NoticeHash(Vec<u8>),
     /// The services that this node cannot serve.
     Lost(LostServices),
     /// The peers that the tunnel of moves reaches.
@@ -105,7 +105,7 @@ pub enum Input {
     /// Whether the interfaces of all cluster links are down.
     CutOff(bool),
     /// Why connections cannot survive a move; empty if they can.
-    Keeps { why_not: String },
+    CanKeepConnections { why_not: String },
     /// Some neighbours may have missed the announcements of the held addresses.
     Announce,
     /// The time of day was set.
@@ -117,19 +117,19 @@ pub enum Input {
     /// A message could not be queued for one peer, or for all of them.
     MessageNotSent { to: Option<u64>, message: Box<PeerMessage> },
     /// A guard has reported the death of the process that this value identifies.
-    DeathNotice(Seal),
+    DeathNotice(NoticeHash),
     /// A request to hand addresses over. The reply is [`Order::Reply`].
-    HandOver { ticket: u64, what: HandOver },
-    /// The transfers that the predecessor process has left. Send it just before [`Input::Settled`].
-    Inherit(Vec<SavedMove>),
+    Move { ticket: u64, request: MoveRequest },
+    /// The moves that the predecessor process has left. Send it just before [`Input::PredecessorEnded`].
+    InheritMoves(Vec<SavedMove>),
     /// The predecessor process has released its addresses, or has died.
-    Settled,
+    PredecessorEnded,
     /// This program is being stopped.
     Stop,
     /// The result of [`Order::ResetConnections`].
     ConnectionsReset,
     /// The watcher of an interface has noticed something.
-    Noticed { interface: String, router: Option<RouterId>, event: WatchEvent },
+    Watched { interface: String, router: Option<RouterId>, event: WatchEvent },
     /// A valid advert was received.
     Advert { router: RouterId, source: IpAddr, message: Message },
     /// Another host claims an address by ARP or neighbour advertisement.
@@ -143,10 +143,10 @@ pub enum Input {
     /// The steps of each router's takeover that would fail.
     Rehearsed(Vec<(RouterId, Vec<Blocker>)>),
     /// The current state of the interface, its addresses and its sockets.
-    Ground { router: RouterId, ground: Ground },
+    Interface { router: RouterId, interface: InterfaceState },
     /// The kernel's state of the addresses, in the order of the settings, and those that other programs have added.
     /// Not older than the last change. `packets`: the interface's count of received packets, without multicast.
-    Seen { router: RouterId, presences: Vec<Presence>, found: Vec<Stray>, packets: u64 },
+    Addresses { router: RouterId, presences: Vec<Presence>, found: Vec<Stray>, packets: u64 },
     /// The result of [`Order::AddAddress`]: whether the address was new.
     Added { router: RouterId, address: IpAddr, answer: Result<bool, String> },
     /// The result of [`Order::RemoveAddress`].
@@ -173,7 +173,7 @@ pub enum Input {
     /// The nodes that do not respond through the tunnel.
     Unreachable(BTreeSet<u64>),
     /// Whether this process is handing over to a new one, which interrupts the links to the other nodes.
-    Paused(bool),
+    Upgrading(bool),
 }
 
 impl Input {
@@ -182,8 +182,8 @@ impl Input {
         match self {
             Self::Claimed { router, .. }
             | Self::AddressResponse { router, .. }
-            | Self::Ground { router, .. }
-            | Self::Seen { router, .. }
+            | Self::Interface { router, .. }
+            | Self::Addresses { router, .. }
             | Self::Added { router, .. }
             | Self::Removed { router, .. }
             | Self::Sent(router)
@@ -215,10 +215,10 @@ pub struct Neighbour {
 /// The rules that a move needs in the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
-    pub before: Wanted,
+    pub before: MoveRules,
     /// The previous state may be incomplete.
     pub unsure: bool,
-    pub wanted: Wanted,
+    pub wanted: MoveRules,
     /// Our own address on the link.
     pub own: Option<IpAddr>,
     /// The old holder, to which the listed connections are forwarded.
@@ -231,7 +231,7 @@ pub struct Rules {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Adds the new rules, then removes the others.
-    Wanted(Rules),
+    Update(Rules),
     /// Changes the forwarded connections. If `own` is set, this node's own connections are excluded. A failure to list
     /// them fails the change with `Some(false)`, and is ignored with `Some(true)`.
     Flows { add: Vec<Flow>, remove: Vec<Flow>, own: Option<bool> },
@@ -256,9 +256,9 @@ pub enum Order {
     /// by [`Input::AddressResponse`] and [`Input::ProxyResponse`], if there are any.
     ProbeAddress { router: RouterId, address: IpAddr, finds_proxies: bool },
     /// Answered by [`Input::Sent`] or [`Input::NotSent`]. `claims`: switches may learn the virtual MAC from it.
-    Send { router: RouterId, advert: Message, claims: bool },
-    /// Answered by [`Input::Seen`] for each router.
-    Look,
+    SendAdvert { router: RouterId, advert: Message, claims: bool },
+    /// Answered by [`Input::Addresses`] for each router.
+    RequestSnapshot,
     /// Reopens the sockets of a router whose adverts cannot be sent.
     Reopen(RouterId),
     /// Updates the resignation that the guard sends if this process is killed.
@@ -267,8 +267,8 @@ pub enum Order {
     Event { severity: Severity, subject: String, kind: &'static str, what: String, why: String },
     /// Sends a message to one peer, or to all. Only a failure has a result: [`Input::MessageNotSent`].
     SendMessage { to: Option<u64>, message: Box<PeerMessage> },
-    /// The reply to [`Input::HandOver`].
-    Reply { ticket: u64, reply: HandOverReply },
+    /// The reply to [`Input::Move`].
+    Reply { ticket: u64, reply: MoveReply },
     /// Answered by [`Input::RulesChanged`], in order.
     Rules { router: RouterId, change: Change },
     /// Closes these connections, and lists the remaining ones as [`Input::Listed`]. With `transfer` 0 only their

@@ -12,7 +12,7 @@ use cygnet_base::vip::Mode;
 use super::transfer::{AGAIN, Part};
 use super::{Node, Router};
 use crate::vip::Role;
-use crate::vip::moves::{CONTEST_MAX, TransferTarget, WITHHOLD_MAX, withholds};
+use crate::vip::moves::{CONTEST_MAX, NewHolder, WITHHOLD_MAX, withholds};
 
 /// The suppression of resets for the addresses of one virtual router.
 #[derive(Default)]
@@ -43,7 +43,7 @@ impl Resets {
     }
 }
 
-/// Names the cause of a move that was no hand-over.
+/// Names the cause of a move that was no planned move.
 pub(super) fn move_cause(mode: Mode) -> &'static str {
     match mode {
         Mode::Watch => "another program has moved",
@@ -60,7 +60,7 @@ impl Router {
     /// Since when packets may arrive for connections that a peer has not listed yet. `None` if there are none, or the
     /// address is not here.
     fn unknown_flows_since(&self) -> Option<Time> {
-        let part = self.transfers.taker.as_ref().filter(|part| part.machine.is_external());
+        let part = self.transfers.taker.as_ref().filter(|part| part.machine.is_unplanned());
         let (here, named) = (self.holder.role() == Role::Active, part.map(|part| part.since));
         let since = match self.resets_mode() {
             // When the address came here, or a peer reported that it lost it.
@@ -90,7 +90,7 @@ impl Router {
         if self.settings().mode == Mode::Hold
             && settled
             && is_new
-            && node.peers.speaker(now, self.name(), rival).is_some()
+            && node.peers.advertiser(now, self.name(), rival).is_some()
         {
             self.transfers.resets.contested = Some(now);
             self.update_resets(now, node);
@@ -121,11 +121,11 @@ impl Router {
     /// Corrects a wrong guess of the new holder when its first advert arrives.
     pub(super) fn redirect_transfer(&mut self, now: Time, source: IpAddr, node: &mut Node) {
         let giver = self.transfers.giver.as_ref();
-        let Some(part) = giver.filter(|part| part.machine.is_external() && part.machine.is_under_way())
+        let Some(part) = giver.filter(|part| part.machine.is_unplanned() && part.machine.is_under_way())
         else {
             return;
         };
-        if node.peers.speaker(now, self.name(), source).is_some_and(|peer| peer != part.peer) {
+        if node.peers.advertiser(now, self.name(), source).is_some_and(|peer| peer != part.peer) {
             self.lost(now, node);
         }
     }
@@ -144,7 +144,7 @@ impl Router {
             // After a takeover from a dead node, its clients should get resets at once.
             Mode::Hold => {
                 let begun = self.transfers.resets.contested;
-                let knows = |part: &Part<TransferTarget>| {
+                let knows = |part: &Part<NewHolder>| {
                     part.machine.knows_all() && begun.is_none_or(|then| then <= part.since)
                 };
                 may && misses.is_some_and(|time| time < CONTEST_MAX) && !taker.is_some_and(knows) && named()

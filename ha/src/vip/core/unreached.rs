@@ -14,7 +14,7 @@ use cygnet_base::time::Time;
 use cygnet_base::vip::Mode;
 
 use super::types::Order;
-use super::{Node, Router, Station};
+use super::{Node, Router, VipCore};
 use crate::vip::election::Reason;
 use crate::vip::holder::Action;
 use crate::vip::peers::OtherHolder;
@@ -149,7 +149,7 @@ impl Reception {
     }
 }
 
-impl Station {
+impl VipCore {
     /// Compares the traffic that reaches the nodes that have the same address.
     pub(super) fn check_reachability(&mut self, now: Time) {
         for router in &mut self.routers {
@@ -209,7 +209,7 @@ impl Router {
         let change = self.reception.update(now, holds, &interface, rival.as_ref());
         node.changed |= self.reception.is_reached() != before;
         if self.reception.is_query_due(now) {
-            node.order(Order::Look);
+            node.order(Order::RequestSnapshot);
         }
         let (severity, what, why) = match change {
             Some(Change::GivesWay(why)) => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 
-use super::Station;
+use super::VipCore;
 use super::types::{Order, RouterId};
 use crate::vip::Role;
 
@@ -72,7 +72,7 @@ impl SendFailures {
     }
 }
 
-impl Station {
+impl VipCore {
     /// Handles an advert that could not be sent.
     pub(super) fn not_sent(&mut self, now: Time, id: RouterId, why: &str) {
         let Some(router) = self.routers.iter_mut().find(|router| router.id == id) else { return };
@@ -94,7 +94,7 @@ impl Station {
     fn yield_unsent(&mut self, now: Time, id: RouterId) {
         let Some(router) = self.router(id) else { return };
         let knows_others = router.holder.role() == Role::Active && !self.node.peers.is_empty();
-        let successor = self.successor(now, router.name(), None);
+        let successor = self.best_standby(now, router.name(), None);
         let Some(router) = self.routers.iter_mut().find(|router| router.id == id) else { return };
         if let Some(why) = successor.err().filter(|_| knows_others) {
             let what = "this node keeps the address although its advertisements cannot be sent";

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_base::vip::{Mode, Protocol, VipSettings};
 
-use super::{Router, Station};
+use super::{Router, VipCore};
 use crate::vip::election::carp::advskew_of;
 use crate::vip::holder::Holder;
 use crate::vip::ranking::RankingView;
@@ -56,7 +56,7 @@ pub struct Sent {
     pub second_source: Option<IpAddr>,
 }
 
-impl Station {
+impl VipCore {
     /// The view of a virtual router, without its routes. `rules`: its chains in nf_tables.
     #[must_use]
     pub fn view(
@@ -184,7 +184,7 @@ fn active_rivals(now: Time, holder: &Holder, wire: &WireState, own: Option<IpAdd
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vip::holder::{Ground, Link, Presence};
+    use crate::vip::holder::{AdvertInterface, Link, Presence};
 
     const OWN: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
     const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 100));
@@ -203,7 +203,7 @@ mod tests {
         let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
         let source = Some(OWN);
         holder.ready(Time::ZERO, true, "");
-        holder.ground(Time::ZERO, Ground { link: Link::Up, source, socket_error: None });
+        holder.interface(Time::ZERO, AdvertInterface { link: Link::Up, source, socket_error: None });
         holder.added(Time::ZERO, VIP, Ok(true));
         assert_eq!(holder.role(), Role::Active);
         holder
@@ -236,7 +236,7 @@ mod tests {
     fn watching() -> Holder {
         let mut holder = Holder::new(Time::ZERO, settings(Mode::Watch), 7);
         let source = Some(OWN);
-        holder.ground(Time::ZERO, Ground { link: Link::Up, source, socket_error: None });
+        holder.interface(Time::ZERO, AdvertInterface { link: Link::Up, source, socket_error: None });
         holder.presence_seen(ms(1_000), &[Presence { shorter: Some(24), ..Presence::default() }]);
         holder
     }

@@ -196,7 +196,7 @@ impl Driver {
         })
     }
 
-    /// Handles the result of a change. Returns the input for the station.
+    /// Handles the result of a change. Returns the input for the core.
     pub(super) fn address_changed(&mut self, done: Done) -> Option<Input> {
         let (job, _) = self.addresses.doing.take()?;
         // A snapshot that was begun earlier may lack the change.

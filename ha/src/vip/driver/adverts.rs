@@ -1,4 +1,4 @@
-//! Adverts and announcements: from the wire to the station, and from the station to the wire.
+//! Adverts and announcements: from the wire to the core, and from the core to the wire.
 
 use std::io;
 
@@ -51,7 +51,7 @@ impl Driver {
     fn emit_event(&mut self, interface: &str, events: Vec<WatchEvent>) {
         for event in events {
             let router = event.router().and_then(|watched| self.find(interface, watched));
-            self.input(Input::Noticed { interface: interface.to_owned(), router, event });
+            self.input(Input::Watched { interface: interface.to_owned(), router, event });
         }
     }
 
@@ -97,15 +97,15 @@ impl Driver {
         router_io.announce_failed = failed.is_some();
     }
 
-    /// Sends an advert; from the virtual MAC if it `claims` the address. Returns the result for the station.
+    /// Sends an advert; from the virtual MAC if it `claims` the address. Returns the result for the core.
     pub(super) fn send(&mut self, id: RouterId, advert: &Message, claims: bool) -> Option<Input> {
         let now = self.now();
         let settings = self.station.router(id)?.settings();
         let port = self.ports.get(&settings.interface)?;
         let router_io = self.router_io.entry(id).or_default();
         let auth = settings.auth.as_ref().and_then(|auth| auth.signs_with().map(|key| (key, auth.freshness)));
-        let seal = auth.map(|(key, freshness)| (key, router_io.stamps.next(utc(), freshness)));
-        let (advert, mac) = (Advert { message: advert, seal }, settings.mac().filter(|_| claims));
+        let signing = auth.map(|(key, freshness)| (key, router_io.stamps.next(utc(), freshness)));
+        let (advert, mac) = (Advert { message: advert, signing }, settings.mac().filter(|_| claims));
         match port.send(&Destinations::of(settings), &advert, mac) {
             Ok(true) => {
                 (router_io.sent.count, router_io.sent.last) = (router_io.sent.count + 1, Some(now));

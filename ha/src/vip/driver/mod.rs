@@ -1,10 +1,10 @@
 //! The driver of the virtual addresses: one thread with its own runtime that owns sockets and clock, and executes the
-//! station's orders (`vip::station`). It decides nothing. A second thread makes the kernel requests, which may block
+//! core's orders (`vip::station`). It decides nothing. A second thread makes the kernel requests, which may block
 //! (`kernel.rs`).
 //!
 //! ```text
 //!   capture (one task an interface) --> bounded queue --+
-//!   scout (kernel's thread) ---------> one at a time ---+--> loop: watcher -> station -> orders
+//!   scout (kernel's thread) ---------> one at a time ---+--> loop: watcher -> core -> orders
 //!   handle (settings, ready, stop) --> newest wins -----+        timers       ^            |
 //!   kernel's answers -----------------------------------+                     +-- answers -+--> sockets, kernel, guard
 //! ```
@@ -54,7 +54,7 @@ use cygnet_netlink::wire::carp;
 use cygnet_netlink::wire::vrrp::{Version, addresses_within};
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub use super::core::{HandOver, HandOverReply, Kept, Leftover, Moved, SavedMove};
+pub use super::core::{MoveReply, MoveRequest, Moved, NotMoved, RemainingConnections, SavedMove};
 pub use connections::{Connections, UnlistedConnections};
 pub use new_addresses::find_conflicts;
 use peer_link::MESSAGE_QUEUE_MAX;
@@ -87,9 +87,9 @@ pub struct DriverSettings {
     /// Addresses of this node that the operator has named as its own (`source`): preferred as the source of adverts.
     pub own_fixed: Vec<IpAddr>,
     /// Sends election messages to the peers; `None` if there are none.
-    pub say: Option<SendMessage>,
+    pub send_message: Option<SendMessage>,
     /// The names of the addresses that a predecessor process holds and hands over; `None` without one. They are not
-    /// stale, and this process begins as Active. It sends no election messages until [`VipHandle::settle`], and its
+    /// stale, and this process begins as Active. It sends no election messages until [`VipHandle::on_predecessor_ended`], and its
     /// guard is inactive until [`VipHandle::arm`].
     pub succeeds: Option<BTreeSet<String>>,
     /// The connections that moves and drains count.
@@ -98,8 +98,8 @@ pub struct DriverSettings {
 
 /// A request, with the channel for its reply.
 enum Request {
-    HandOver { what: HandOver, reply: oneshot::Sender<HandOverReply> },
-    Left { limit: usize, reply: oneshot::Sender<Vec<Leftover>> },
+    MoveRequest { what: MoveRequest, reply: oneshot::Sender<MoveReply> },
+    Left { limit: usize, reply: oneshot::Sender<Vec<RemainingConnections>> },
     Arm { reply: oneshot::Sender<()> },
     Settle(Vec<SavedMove>),
     Announce,
@@ -328,19 +328,19 @@ impl VipHandle {
 
     /// Hands addresses over to a peer, which takes and announces each before this node releases it. An address that
     /// cannot move stays here, with the reason. Returns within some seconds.
-    pub async fn hand_over(&self, what: HandOver) -> HandOverReply {
+    pub async fn move_addresses(&self, what: MoveRequest) -> MoveReply {
         let (reply, answer) = oneshot::channel();
-        let refused = |vip: &String| Kept { vip: vip.clone(), why: "the elections have ended".to_owned() };
-        let ended =
-            HandOverReply { refused: what.vips.iter().map(refused).collect(), ..HandOverReply::default() };
-        if self.inputs.asked.send(Request::HandOver { what, reply }).await.is_err() {
+        let refused =
+            |vip: &String| NotMoved { vip: vip.clone(), why: "the elections have ended".to_owned() };
+        let ended = MoveReply { refused: what.vips.iter().map(refused).collect(), ..MoveReply::default() };
+        if self.inputs.asked.send(Request::MoveRequest { what, reply }).await.is_err() {
             return ended;
         }
         answer.await.unwrap_or(ended)
     }
 
     /// The connections that continue here although their address has moved; at most `limit` are listed in total.
-    pub async fn left(&self, limit: usize) -> Vec<Leftover> {
+    pub async fn left(&self, limit: usize) -> Vec<RemainingConnections> {
         let (reply, answer) = oneshot::channel();
         if self.inputs.asked.send(Request::Left { limit, reply }).await.is_err() {
             return Vec::new();
@@ -423,7 +423,7 @@ impl VipHandle {
 
     /// Notifies the driver that the predecessor process ([`DriverSettings::succeeds`]) has released its addresses, or
     /// has died. `moves`: its [`VipHandle::ceded_moves`].
-    pub async fn settle(&self, moves: Vec<SavedMove>) {
+    pub async fn on_predecessor_ended(&self, moves: Vec<SavedMove>) {
         // The thread may have ended.
         let _ = self.inputs.asked.send(Request::Settle(moves)).await;
     }

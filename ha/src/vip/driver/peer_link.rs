@@ -8,7 +8,7 @@ use std::time::Duration;
 use cygnet_base::clock::utc;
 use cygnet_base::events::Fault;
 use cygnet_base::vip::PeerNode;
-use cygnet_netlink::guard::{DeathNotice, NOTICE_LEN, Seal, seal_of};
+use cygnet_netlink::guard::{DeathNotice, NOTICE_LEN, NoticeHash, notice_hash_of};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
@@ -57,13 +57,13 @@ pub struct Cluster {
 
 /// The driver's state of the link to the peers.
 pub(super) struct Link {
-    say: Option<SendMessage>,
+    send_message: Option<SendMessage>,
     message: Option<DeathNotice>,
     /// The clock as of the last status message.
     pub(super) clock: Clock,
     listener: Option<Listener>,
-    pub(super) deaths: mpsc::Receiver<Seal>,
-    death_sender: mpsc::Sender<Seal>,
+    pub(super) deaths: mpsc::Receiver<NoticeHash>,
+    death_sender: mpsc::Sender<NoticeHash>,
     /// Our addresses in the cluster.
     own: Vec<IpAddr>,
 }
@@ -81,10 +81,10 @@ impl Drop for Listener {
 }
 
 impl Link {
-    pub(super) fn new(say: Option<SendMessage>) -> Self {
+    pub(super) fn new(send_message: Option<SendMessage>) -> Self {
         let (death_sender, deaths) = mpsc::channel(MESSAGE_QUEUE_MAX);
         let (clock, own) = (Clock::default(), Vec::new());
-        Self { say, message: None, clock, listener: None, deaths, death_sender, own }
+        Self { send_message, message: None, clock, listener: None, deaths, death_sender, own }
     }
 
     /// Sends a message, with the time of day and the key of our heartbeats if it is a status message. Returns it as an
@@ -101,7 +101,7 @@ impl Link {
                 status.heartbeat_key = heartbeat_key.to_vec();
             }
         }
-        let said = self.say.as_ref().is_some_and(|say| say(to, &message.encode()));
+        let said = self.send_message.as_ref().is_some_and(|send_message| send_message(to, &message.encode()));
         (!said).then_some(Input::MessageNotSent { to, message })
     }
 }
@@ -109,7 +109,7 @@ impl Link {
 impl Driver {
     /// Applies a new list of peers.
     pub(super) fn set_peers(&mut self) {
-        if self.station.is_to_succeed() {
+        if self.station.has_predecessor() {
             // The predecessor process still represents the node.
             return;
         }
@@ -118,8 +118,9 @@ impl Driver {
         self.routing.invalidate();
         let error = self.listen_for_death_notices(&cluster).err();
         self.events.set_fault(&NO_DEATH_NOTICES, error);
-        let seal = self.link.message.as_ref().map(|message| message.seal().to_vec()).unwrap_or_default();
-        self.input(Input::Seal(seal));
+        let notice_hash =
+            self.link.message.as_ref().map(|message| message.notice_hash().to_vec()).unwrap_or_default();
+        self.input(Input::NoticeHash(notice_hash));
         self.check_cluster_link();
         self.input(Input::Cluster(cluster.others.iter().map(|(node, _)| node.clone()).collect()));
     }
@@ -196,7 +197,7 @@ fn socket(own: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket.into())
 }
 
-async fn receive_death_notices(socket: UdpSocket, deaths: mpsc::Sender<Seal>) {
+async fn receive_death_notices(socket: UdpSocket, deaths: mpsc::Sender<NoticeHash>) {
     // One spare byte detects oversized datagrams.
     let mut buffer = [0; NOTICE_LEN + 1];
     let (mut window, mut left) = (Instant::now(), BUDGET);
@@ -208,9 +209,9 @@ async fn receive_death_notices(socket: UdpSocket, deaths: mpsc::Sender<Seal>) {
         }
         left = left.saturating_sub(1);
         let Ok(length) = socket.recv(&mut buffer).await else { continue };
-        let seal = buffer.get(..length).and_then(seal_of);
-        if let Some(seal) = seal
-            && deaths.send(seal).await.is_err()
+        let notice_hash = buffer.get(..length).and_then(notice_hash_of);
+        if let Some(notice_hash) = notice_hash
+            && deaths.send(notice_hash).await.is_err()
         {
             return;
         }

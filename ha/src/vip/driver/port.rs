@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::kernel_state::{Own, Seen};
-use crate::vip::holder::{Ground, Link};
+use crate::vip::holder::{AdvertInterface, Link};
 use crate::vip::watch::{WatchSettings, Watcher};
 
 /// Sockets that could not be opened, or failed, are opened again after this time.
@@ -57,7 +57,7 @@ pub(super) struct EncodedAdvert {
 pub(super) struct Advert<'a> {
     pub(super) message: &'a Message,
     /// VRRP: the signing key and the timestamp.
-    pub(super) seal: Option<(&'a Key, Stamp)>,
+    pub(super) signing: Option<(&'a Key, Stamp)>,
 }
 
 /// The destinations of a virtual router's adverts: the multicast group of each of its families, or unicast peers.
@@ -203,9 +203,9 @@ impl Port {
     }
 
     /// The state of link, source and sockets for an election with these destinations.
-    pub(super) fn ground(&self, recipients: &Destinations) -> Ground {
+    pub(super) fn interface(&self, recipients: &Destinations) -> AdvertInterface {
         let source = self.source(recipients);
-        Ground { link: self.seen.link, source, socket_error: self.error.clone() }
+        AdvertInterface { link: self.seen.link, source, socket_error: self.error.clone() }
     }
 
     /// Why the sockets cannot be used.
@@ -308,7 +308,7 @@ impl Port {
             of_family.chain(group).map(move |destination| (source, destination))
         };
         let written = |(source, destination)| {
-            let bytes = match (advert.message, advert.seal) {
+            let bytes = match (advert.message, advert.signing) {
                 (Message::Vrrp(message), Some((key, stamp))) => {
                     message.emit_signed(source, destination, key, stamp).ok()?
                 }

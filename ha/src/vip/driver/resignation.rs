@@ -81,7 +81,7 @@ impl Driver {
         }
         self.withdraw_resignation(id);
         let Some((_, message, _)) = &now else { return };
-        let advert = Advert { message, seal: signed };
+        let advert = Advert { message, signing: signed };
         let written = self.ports.get(&name).and_then(|port| port.encode_advert(&recipients, &advert));
         let Some(adverts) = written else { return };
         let resignation = |EncodedAdvert { source, destination, bytes: payload }| {

@@ -144,7 +144,7 @@ impl Driver {
     /// The routes to add together with a router's addresses. A predecessor process still manages its own.
     pub(super) fn routes_to_add(&mut self, id: RouterId) -> Vec<Route> {
         let routes = self.plan_routes(id).into_iter().map(|planned| planned.route).collect();
-        if self.station.is_to_succeed() { Vec::new() } else { routes }
+        if self.station.has_predecessor() { Vec::new() } else { routes }
     }
 
     /// The routers whose routes the connections of a move need. A member of a sync group may rely on those of another.
@@ -173,7 +173,7 @@ impl Driver {
 
     /// Starts a comparison if one is due.
     pub(super) fn poll_routes(&mut self) {
-        let is_early = self.station.is_to_succeed() || self.snapshot.is_none();
+        let is_early = self.station.has_predecessor() || self.snapshot.is_none();
         if is_early || self.routing.running.is_some() || self.addresses.is_busy() {
             return;
         }
@@ -268,7 +268,7 @@ impl Driver {
         if let Some(running) = self.routing.running.take() {
             let _ = timeout(KERNEL_TIMEOUT, running.task).await;
         }
-        let is_ours = self.guardian.has_routes() && !self.station.is_to_succeed();
+        let is_ours = self.guardian.has_routes() && !self.station.has_predecessor();
         if is_ours && matches!(timeout(KERNEL_TIMEOUT, spawn_blocking(routes::clear)).await, Ok(Ok(Ok(())))) {
             self.guardian.forget_routes();
         }

@@ -1,4 +1,4 @@
-//! The loop of the thread `vip`: feeds events to the station, and executes its orders.
+//! The loop of the thread `vip`: feeds events to the core, and executes its orders.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -34,13 +34,13 @@ use super::steering::Steering;
 use super::virtual_macs::{Home, Removal};
 use super::{DriverSettings, End, Outputs, Request, kernel};
 use crate::vip::VipView;
-use crate::vip::core::{HandOverReply, Input, Order, RouterId, SavedMove, Sent, Station, WireState};
+use crate::vip::core::{Input, MoveReply, Order, RouterId, SavedMove, Sent, VipCore, WireState};
 use crate::vip::stamps::Stamps;
 
 /// Frames that wait for the loop, of all interfaces together: at most 2 MB.
 const FRAMES_WAITING: usize = 1024;
 
-/// Lists of connections that wait for the loop: one is made at a time for each part of a transfer.
+/// Lists of connections that wait for the loop: one is made at a time for each part of a move.
 const LISTS_WAITING: usize = 16;
 
 /// Maximum frames handled before the timers run, so that a flood cannot delay them.
@@ -76,7 +76,7 @@ pub(super) struct Driver {
     pub(super) origin: Instant,
     pub(super) events: EventLog,
     pub(super) outputs: Outputs,
-    pub(super) station: Station,
+    pub(super) station: VipCore,
     pub(super) router_io: BTreeMap<RouterId, RouterIo>,
     pub(super) kernel: Kernel,
     /// The thread that makes kernel requests.
@@ -105,8 +105,8 @@ pub(super) struct Driver {
     pub(super) removal: Option<Removal>,
     /// The interfaces' ARP settings before links were created on them.
     pub(super) arp_before: Before,
-    /// The reply channels of pending hand-over requests.
-    replies: BTreeMap<u64, oneshot::Sender<HandOverReply>>,
+    /// The reply channels of pending planned move requests.
+    replies: BTreeMap<u64, oneshot::Sender<MoveReply>>,
     published: Time,
     changed: bool,
     /// Sockets have failed, and the elections on their interfaces must be notified.
@@ -134,7 +134,7 @@ impl Driver {
             origin: Instant::now(),
             events: settings.events,
             outputs,
-            station: Station::new(settings.say.is_some(), settings.succeeds, random()),
+            station: VipCore::new(settings.send_message.is_some(), settings.succeeds, random()),
             router_io: BTreeMap::new(),
             kernel,
             kernel_thread,
@@ -155,7 +155,7 @@ impl Driver {
             lists,
             guardian: Guardian::new(settings.guard, urgency, succeeds),
             heard: SeenAddresses::default(),
-            link: Link::new(settings.say),
+            link: Link::new(settings.send_message),
             removal: None,
             arp_before: Before::new(),
             replies: BTreeMap::new(),
@@ -235,7 +235,7 @@ impl Driver {
                 Err(_) => return ControlFlow::Break(()),
             },
             Some(update) = self.update.recv() => self.update(update),
-            Some(seal) = self.link.deaths.recv() => self.input(Input::DeathNotice(seal)),
+            Some(notice_hash) = self.link.deaths.recv() => self.input(Input::DeathNotice(notice_hash)),
             Some((from, message)) = self.outputs.words.recv() => self.on_message(from, &message),
             Some(asked) = self.outputs.asked.recv() => self.on_request(asked),
             Some(listed) = self.lists.recv() => self.input(listed),
@@ -280,7 +280,7 @@ impl Driver {
             .fold(self.station.poll_timeout(), Ord::min)
     }
 
-    /// Feeds an input to the station, and executes its orders.
+    /// Feeds an input to the core, and executes its orders.
     pub(super) fn input(&mut self, input: Input) {
         self.input_at(self.now(), input);
     }
@@ -291,7 +291,7 @@ impl Driver {
         self.process_inputs(now, frozen.into_iter().chain([input]));
     }
 
-    /// Feeds the inputs to the station, and executes its orders until none is pending.
+    /// Feeds the inputs to the core, and executes its orders until none is pending.
     fn process_inputs(&mut self, now: Time, inputs: impl IntoIterator<Item = Input>) {
         let mut orders = VecDeque::new();
         for input in inputs {
@@ -319,8 +319,8 @@ impl Driver {
             Order::ProbeAddress { router, address, finds_proxies } => {
                 self.probe_address(router, address, finds_proxies);
             }
-            Order::Send { router, advert, claims } => return self.send(router, &advert, claims),
-            Order::Look => self.monitor_control.again.notify_one(),
+            Order::SendAdvert { router, advert, claims } => return self.send(router, &advert, claims),
+            Order::RequestSnapshot => self.monitor_control.again.notify_one(),
             Order::Reopen(router) => self.reopen(router),
             Order::RegisterResignation(router) => self.register_resignation(router),
             Order::Event { severity, subject, kind, what, why } => {
@@ -350,19 +350,21 @@ impl Driver {
     /// Handles a request from the handle.
     fn on_request(&mut self, asked: Request) {
         match asked {
-            Request::HandOver { what, reply } => {
+            Request::MoveRequest { what, reply } => {
                 let ticket = self.replies.last_key_value().map_or(0, |(last, _)| last + 1);
                 self.replies.insert(ticket, reply);
-                self.input(Input::HandOver { ticket, what });
+                self.input(Input::Move { ticket, request: what });
             }
             // The caller may be gone.
-            Request::Left { limit, reply } => drop(reply.send(self.station.leftovers(self.now(), limit))),
+            Request::Left { limit, reply } => {
+                drop(reply.send(self.station.remaining_connections(self.now(), limit)))
+            }
             Request::Arm { reply } => {
                 self.guardian.arm();
                 // The caller may be gone.
                 let _ = reply.send(());
             }
-            Request::Pause(is_paused) => self.input(Input::Paused(is_paused)),
+            Request::Pause(is_paused) => self.input(Input::Upgrading(is_paused)),
             Request::ConnectionsReset => self.input(Input::ConnectionsReset),
             Request::Settle(moves) => self.settle(moves),
             Request::Announce => self.input(Input::Announce),
@@ -373,7 +375,7 @@ impl Driver {
     /// no death notice that could be sent by mistake, and the port for notices is not free yet. Nor does its guard
     /// know the addresses: if this process fails earlier, they still belong to the predecessor.
     pub(super) fn settle(&mut self, moves: Vec<SavedMove>) {
-        if !self.station.is_to_succeed() {
+        if !self.station.has_predecessor() {
             return;
         }
         self.guardian.arm();
@@ -383,9 +385,9 @@ impl Driver {
             .flat_map(|saved| &saved.addresses)
             .copied()
             .collect();
-        self.input(Input::Inherit(moves));
+        self.input(Input::InheritMoves(moves));
         self.open_rules(moved);
-        self.input(Input::Settled);
+        self.input(Input::PredecessorEnded);
         self.set_peers();
         // From now on an address that we have not added counts as stale.
         self.monitor_control.again.notify_one();
@@ -431,7 +433,7 @@ impl Driver {
         self.router_io.retain(|router, _| self.station.router(*router).is_some());
         self.poll_routes();
         self.poll_guard();
-        // With the station's time, so that both are due together and need one wake-up.
+        // With the core's time, so that both are due together and need one wake-up.
         self.publish(now);
     }
 

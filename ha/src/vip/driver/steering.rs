@@ -32,7 +32,7 @@ use super::paths::{self, Path, arp_source, next_hop};
 use super::routing::KeptRoutes;
 use super::run::Driver;
 use crate::vip::core::{self, Change, Input, Listed, Router, RouterId, Rules as Desired};
-use crate::vip::moves::Wanted;
+use crate::vip::moves::MoveRules;
 
 const NOT_RESTORED: Fault = Fault::warning(
     "vip",
@@ -51,7 +51,7 @@ const NO_TUNNEL: Fault = Fault::warning(
 /// one address.
 const RULE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The driver's state for the transfers of all virtual routers.
+/// The driver's state for the moves of all virtual routers.
 pub(super) struct Steering {
     rules: Rules,
     doing: Option<RunningJob>,
@@ -164,9 +164,11 @@ impl Steering {
         }
     }
 
-    /// Whether this node can take part in a transfer.
+    /// Whether this node can take part in a move.
     pub(super) fn keeps(&self) -> Input {
-        Input::Keeps { why_not: if let Rules::None(why) = &self.rules { why.clone() } else { String::new() } }
+        Input::CanKeepConnections {
+            why_not: if let Rules::None(why) = &self.rules { why.clone() } else { String::new() },
+        }
     }
 
     /// The chains in the kernel for these addresses; `None` while they are being changed.
@@ -222,7 +224,7 @@ impl Driver {
         }
         let Some(router) = self.station.router(id) else { return refused("it is gone") };
         let mut worker = self.rule_worker(router.settings().all_addresses().collect());
-        if let Change::Wanted(rules) = &change {
+        if let Change::Update(rules) = &change {
             worker.paths = self.paths(router, rules);
             worker.peer_links = self.peer_links(rules, &worker.paths);
             if rules.wanted.loopback {
@@ -303,14 +305,14 @@ impl Driver {
     /// Notifies the guard before rules are added, or addresses are put on the loopback.
     fn notify_guard(&mut self, addresses: &[IpAddr], change: &Change) {
         let lays = match change {
-            Change::Wanted(rules) => rules.wanted != Wanted::default(),
+            Change::Update(rules) => rules.wanted != MoveRules::default(),
             Change::Resets { withhold } => *withhold,
             Change::Flows { .. } | Change::Reconnected => false,
         };
         if lays {
             self.guard_rules();
         }
-        if matches!(change, Change::Wanted(rules) if rules.wanted.loopback) {
+        if matches!(change, Change::Update(rules) if rules.wanted.loopback) {
             addresses.iter().for_each(|address| self.guardian.hold(LOOPBACK, *address));
         }
     }
@@ -434,7 +436,7 @@ impl Driver {
         }
     }
 
-    /// Keeps the tunnel open while the station needs it.
+    /// Keeps the tunnel open while the core needs it.
     pub(super) fn keep_tunnel(&mut self) {
         let now = self.now();
         let is_due = self.steering.tunnel_due.map_or_else(|| self.station.needs_tunnel(), |due| due <= now);
@@ -492,7 +494,7 @@ impl Driver {
 
     /// Removes our addresses that an earlier process has left on the loopback, or on the routed link.
     pub(super) fn tidy_loopback(&mut self, snapshot: &Snapshot) {
-        if self.station.is_to_succeed() {
+        if self.station.has_predecessor() {
             // The predecessor process has its spread addresses there.
             return;
         }

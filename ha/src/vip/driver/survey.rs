@@ -16,7 +16,7 @@ use super::port::{Destinations, Frame, Port};
 use super::run::Driver;
 use super::spreading::locate;
 use super::{VIPS_MAX, conflicts, kernel_state, supported};
-use crate::vip::core::{Ground, Input, Router, RouterId};
+use crate::vip::core::{Input, InterfaceState, Router, RouterId};
 use crate::vip::holder::Stray;
 use crate::vip::peers::move_message::Hop;
 use crate::vip::watch::WatchSettings;
@@ -40,7 +40,7 @@ impl Driver {
             addresses.retain(|address| !router.settings().has_address(*address));
             self.forget_rules(addresses);
         }
-        for router in self.station.routers().iter().filter(|router| router.holder().is_to_succeed()) {
+        for router in self.station.routers().iter().filter(|router| router.holder().has_predecessor()) {
             // Existing connections belong to the predecessor process.
             self.router_io.entry(router.id()).or_default().tidied = true;
         }
@@ -116,7 +116,7 @@ impl Driver {
             let found = self.strays(router, &snapshot);
             let link = self.interface_index(router).and_then(|index| snapshot.link_at(index));
             let packets = link.map_or(0, |link| link.received);
-            self.input(Input::Seen { router, presences, found, packets });
+            self.input(Input::Addresses { router, presences, found, packets });
             self.tidy_interface(router, &snapshot);
             self.drop_orphans(router, &snapshot);
         }
@@ -191,7 +191,7 @@ impl Driver {
             let sources = port.sources(&recipients).unwrap_or_default();
             let sent = &mut self.router_io.entry(router.id()).or_default().sent;
             (sent.source, sent.second_source) = (sources.first().copied(), sources.get(1).copied());
-            let (election, mac) = (port.ground(&recipients), port.seen.mac);
+            let (election, mac) = (port.interface(&recipients), port.seen.mac);
             let is_ipv4 = router.settings().is_ipv4();
             let unadvertised = router.settings().all_addresses().find(|address| address.is_ipv4() != is_ipv4);
             let second_source = sent.second_source.or_else(|| port.seen.own.of(unadvertised?.is_ipv4()));
@@ -206,7 +206,7 @@ impl Driver {
             let other_macs = self.other_links.macs(settings);
             let probed =
                 self.snapshot.as_ref().map(|(_, it)| conflicts::probed(settings, it)).unwrap_or_default();
-            let ground = Ground {
+            let interface = InterfaceState {
                 election,
                 second_source,
                 mac,
@@ -217,9 +217,11 @@ impl Driver {
                 location,
                 missing_hop,
             };
-            grounds.push((router.id(), ground));
+            grounds.push((router.id(), interface));
         }
-        grounds.into_iter().for_each(|(router, ground)| self.input(Input::Ground { router, ground }));
+        grounds
+            .into_iter()
+            .for_each(|(router, interface)| self.input(Input::Interface { router, interface }));
     }
 }
 

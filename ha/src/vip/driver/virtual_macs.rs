@@ -185,7 +185,7 @@ impl Driver {
     pub(super) fn tidy_interface(&mut self, id: RouterId, snapshot: &Snapshot) {
         let Some((router, place)) = self.station.router(id).zip(self.interface_index(id)) else { return };
         let settings = router.settings();
-        if !settings.virtual_mac || self.station.is_to_succeed() {
+        if !settings.virtual_mac || self.station.has_predecessor() {
             return;
         }
         let is_held = |address| {
@@ -205,7 +205,7 @@ impl Driver {
 
     /// Removes the links that no router needs any more.
     pub(super) fn tidy_links(&mut self, snapshot: &Snapshot) {
-        if self.station.is_to_succeed() || !self.removal_is_over() {
+        if self.station.has_predecessor() || !self.removal_is_over() {
             return;
         }
         let wanted = self.station.routers().iter().filter(is_wanted);

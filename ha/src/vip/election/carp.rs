@@ -63,7 +63,7 @@ use cygnet_base::vip::ADVSKEW_MAX;
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::carp::{AUTHLEN, Advertisement};
 
-use super::{Action, Backup, Rank, Reason, Rules, Speaker, State};
+use super::{Action, Backup, Election, Rank, Reason, Rules, State};
 
 /// advbase and advskew of a bow-out (OpenBSD; every implementation takes it for the end).
 const BOW_OUT: u8 = 255;
@@ -192,7 +192,7 @@ impl Host {
     }
 }
 
-impl Speaker {
+impl Election {
     /// Sets whether this node wants to be replaced, even without preemption. A Master advertises the change at once.
     /// VRRP has no equivalent.
     pub fn demote(&mut self, now: Time, demoted: bool) -> Vec<Action> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::{Action, Backup, Predecessor, Reason, Speaker, State};
+use super::{Action, Backup, Election, PreviousHolder, Reason, State};
 use crate::vip::Role;
 
 /// The holders that the state of this node allows it to preempt.
@@ -28,7 +28,7 @@ pub enum Preemption {
     Never,
 }
 
-impl Speaker {
+impl Election {
     /// Sets the time beyond the configured delay in which a worse holder may hand over before it is preempted.
     pub fn set_grace(&mut self, grace: Duration) {
         self.preempt_timer.grace = grace;
@@ -75,21 +75,21 @@ impl Speaker {
         self.stands_back = true;
     }
 
-    /// Lets a Backup preempt again after a hand-over.
+    /// Lets a Backup preempt again after a planned move.
     pub fn allow_preemption(&mut self) {
         self.stands_back = false;
     }
 
-    /// Sets whether a Backup needs [`Speaker::consent`] to take over.
-    pub fn require_consent(&mut self, asks: bool) {
-        self.asks = asks;
+    /// Sets whether a Backup needs [`Election::consent`] to take over.
+    pub fn require_consent(&mut self, needs_consent: bool) {
+        self.needs_consent = needs_consent;
     }
 
     /// Why this Backup would take over, if it would.
     #[must_use]
     pub fn takeover_request(&self) -> Option<&Reason> {
         let State::Backup(backup) = &self.state else { return None };
-        backup.wish.as_ref().map(|wish| &wish.reason)
+        backup.request.as_ref().map(|request| &request.reason)
     }
 
     /// Allows a requested takeover.
@@ -121,17 +121,17 @@ impl Speaker {
             return stalled;
         }
         let actions = self.become_active(now, Reason::Inherits(from));
-        let giver = Predecessor::new(now, from, self.interval());
+        let old_holder = PreviousHolder::new(now, from, self.interval());
         if let State::Active(active) = &mut self.state {
-            active.giver = Some(giver);
+            active.old_holder = Some(old_holder);
         }
         actions
     }
 
     /// Makes an Active router yield to the next advert from this address; with `None`, only to better routers.
-    pub fn set_successor(&mut self, successor: Option<IpAddr>) {
+    pub fn set_new_holder(&mut self, new_holder: Option<IpAddr>) {
         if let State::Active(active) = &mut self.state {
-            active.successor = successor;
+            active.new_holder = new_holder;
         }
     }
 }

@@ -35,12 +35,12 @@ pub const CROSSING_MAX: Duration = Duration::from_millis(200);
 
 /// The router that has handed over to us, and until when its adverts count as stale.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Predecessor {
+pub(crate) struct PreviousHolder {
     from: IpAddr,
     until: Time,
 }
 
-impl Predecessor {
+impl PreviousHolder {
     fn new(now: Time, from: IpAddr, interval: Duration) -> Self {
         Self { from, until: now + interval.min(CROSSING_MAX) }
     }
@@ -143,7 +143,7 @@ struct Backup {
     /// The Active router resigned: the timer runs for the skew only.
     resigned: Option<IpAddr>,
     /// A takeover that waits for the group's consent.
-    wish: Option<TakeoverRequest>,
+    request: Option<TakeoverRequest>,
     /// VRRP: the last advert that was ignored because its priority is lower than ours.
     lower: Option<(IpAddr, u8)>,
     /// VRRP: after a stall, the router listens until then before it acts; and the number of such extensions since the
@@ -171,9 +171,9 @@ struct Active {
     /// The length of a freeze, after which we listen until `advert_due` for a router that has taken over.
     frozen: Option<Duration>,
     /// The router that we are handing over to.
-    successor: Option<IpAddr>,
+    new_holder: Option<IpAddr>,
     /// The router that has handed over to us.
-    giver: Option<Predecessor>,
+    old_holder: Option<PreviousHolder>,
     /// VRRP: the shorter interval from before, and for how many adverts it still counts.
     former: Option<(Duration, u8)>,
     /// CARP: an equal that does not give way to us.
@@ -191,18 +191,18 @@ impl Active {
 
 /// One virtual router of this node.
 #[derive(Clone, Debug)]
-pub struct Speaker {
+pub struct Election {
     rules: Rules,
     state: State,
     /// We have handed over on purpose, or could not keep the address, so its holder is not preempted.
     stands_back: bool,
     preempt_timer: PreemptTimer,
     /// A takeover needs the group's consent.
-    asks: bool,
+    needs_consent: bool,
 }
 
-impl Speaker {
-    /// A speaker that has not joined the election yet.
+impl Election {
+    /// A election that has not joined the election yet.
     #[must_use]
     pub fn new(settings: ProtocolSettings) -> Self {
         let rules = match settings {
@@ -210,7 +210,7 @@ impl Speaker {
             ProtocolSettings::Carp(settings) => Rules::Carp(carp::Host::new(settings)),
         };
         let preempt_timer = PreemptTimer::default();
-        Self { rules, state: State::Down, stands_back: false, preempt_timer, asks: false }
+        Self { rules, state: State::Down, stands_back: false, preempt_timer, needs_consent: false }
     }
 
     /// The role, in this program's terms.
@@ -229,12 +229,12 @@ impl Speaker {
         if let State::Active(active) = &self.state { active.frozen } else { None }
     }
 
-    /// When [`Speaker::timeout`] wants to be called next.
+    /// When [`Election::timeout`] wants to be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         match &self.state {
             State::Down => None,
-            State::Backup(Backup { wish: Some(wish), .. }) => Some(wish.again),
+            State::Backup(Backup { request: Some(request), .. }) => Some(request.again),
             State::Backup(backup) => {
                 Some((backup.set + self.wait(backup)).max(backup.listens.unwrap_or_default()))
             }
@@ -293,7 +293,7 @@ impl Speaker {
         }
     }
 
-    /// Runs the timers. Call it at [`Speaker::poll_timeout`]; an earlier call is harmless.
+    /// Runs the timers. Call it at [`Election::poll_timeout`]; an earlier call is harmless.
     pub fn timeout(&mut self, now: Time) -> Vec<Action> {
         let mut actions = self.detect_stall(now);
         if self.poll_timeout().is_none_or(|due| now < due) {
@@ -373,8 +373,8 @@ impl Speaker {
             && !self.is_owner()
             && let State::Backup(backup) = &mut self.state
         {
-            let wish = backup.wish.as_ref().map(|wish| &wish.reason);
-            let worse = match wish {
+            let request = backup.request.as_ref().map(|request| &request.reason);
+            let worse = match request {
                 Some(Reason::PreemptsRank { from, .. }) => Some(*from),
                 _ => backup.lower.map(|(source, _)| source),
             };
@@ -450,20 +450,20 @@ impl Speaker {
 
     /// An Active router's actions for an advert that is no claim; `None` if it is one.
     fn handle_non_claim(&mut self, now: Time, source: IpAddr, resigns: bool) -> Option<Vec<Action>> {
-        let State::Active(Active { frozen, giver, successor, .. }) = self.state else {
+        let State::Active(Active { frozen, old_holder, new_holder, .. }) = self.state else {
             return Some(Vec::new());
         };
         if resigns {
             return Some(self.respond_to_claim(now, true));
         }
-        if frozen.is_none() && giver.is_some_and(|giver| giver.is_from_before(now, source)) {
+        if frozen.is_none() && old_holder.is_some_and(|old_holder| old_holder.is_from_before(now, source)) {
             return Some(Vec::new());
         }
         let (reason, final_advert) = match frozen {
             // Another router took the address during the freeze, while our kernel still answered ARP for it. Our
             // resignation makes the new holder announce again.
             Some(late) => (Reason::Stalled { late }, self.resigns()),
-            None if successor == Some(source) => {
+            None if new_holder == Some(source) => {
                 self.stands_back = true;
                 (Reason::HandedOver(source), None)
             }
@@ -491,12 +491,12 @@ impl Speaker {
 
     /// Takes over, or requests the group's consent, because no better router is there.
     fn elected(&mut self, now: Time, reason: Reason) -> Vec<Action> {
-        if !self.asks {
+        if !self.needs_consent {
             return self.become_active(now, reason);
         }
         let again = now + self.down_interval();
         if let State::Backup(backup) = &mut self.state {
-            backup.wish = Some(TakeoverRequest { reason, again });
+            backup.request = Some(TakeoverRequest { reason, again });
         }
         Vec::new()
     }

@@ -127,7 +127,7 @@ impl Reason {
     /// Whether this reason implies that another router has taken and announced the address, so that requests in
     /// flight may finish here.
     #[must_use]
-    pub fn has_successor(&self) -> bool {
+    pub fn has_new_holder(&self) -> bool {
         matches!(
             self,
             Self::Higher { .. }

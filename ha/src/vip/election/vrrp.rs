@@ -22,7 +22,7 @@
 //!                or any, after it was frozen
 //! ```
 //!
-//! The speaker restarts timers for the adverts that it is given, and is given only those that passed every check (the
+//! The election restarts timers for the adverts that it is given, and is given only those that passed every check (the
 //! watcher sees to that): junk on the wire cannot silence an Active router.
 //!
 //! Five additions to the RFC, none of which another implementation can notice as a fault:
@@ -36,7 +36,7 @@
 //!   router claims nothing for one interval: an advert that it finds in its queue, or receives meanwhile, ends its
 //!   term; if there is none it goes on, because no router took over.
 //! - A Backup whose host does not run for more than half an interval, but less than that, listens for one interval
-//!   more before it acts. Its driver looks at the clock while it receives nothing ([`Speaker::kept_waiting`]).
+//!   more before it acts. Its driver looks at the clock while it receives nothing ([`Election::kept_waiting`]).
 //! - Responses to claims are at least [`super::CLAIM_RESPONSE_SPACING`] apart, however many claims come in.
 
 mod retune;
@@ -49,7 +49,7 @@ use cygnet_base::vip::PRIORITY_OWNER;
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 
-use super::{Action, Backup, Reason, Rules, Speaker, State};
+use super::{Action, Backup, Election, Reason, Rules, State};
 use crate::vip::Role;
 
 /// Priority in the advert of an Active router that resigns.
@@ -176,12 +176,12 @@ impl Router {
             // Version 2: each router uses its own interval, and a differing one is not valid (RFC 3768 section 7.1).
             _ if self.settings.version == Version::V2 => self.interval(),
             0 => self.interval(),
-            said => centiseconds(said),
+            message => centiseconds(message),
         };
     }
 }
 
-impl Speaker {
+impl Election {
     /// Whether the router has the owner's priority, which always preempts.
     pub(super) fn is_owner(&self) -> bool {
         matches!(&self.rules, Rules::Vrrp(rules) if rules.settings.priority == PRIORITY_OWNER)
@@ -266,7 +266,7 @@ impl Speaker {
         std::iter::once(Action::BecomeStandby(reason)).chain(self.own_advert()).collect()
     }
 
-    /// Whether the time that [`Speaker::poll_timeout`] named was over half an interval ago.
+    /// Whether the time that [`Election::poll_timeout`] named was over half an interval ago.
     pub(super) fn is_late(&self, now: Time) -> bool {
         let Rules::Vrrp(rules) = &self.rules else { return false };
         self.poll_timeout().is_some_and(|due| now.since(due) > rules.active_interval / 2)
@@ -280,7 +280,7 @@ impl Speaker {
             return false;
         };
         let listens =
-            backup.resigned.is_none() && backup.wish.is_none() && backup.delays < EXTRA_INTERVALS_MAX;
+            backup.resigned.is_none() && backup.request.is_none() && backup.delays < EXTRA_INTERVALS_MAX;
         if listens {
             (backup.listens, backup.delays) = (Some(now + rules.active_interval), backup.delays + 1);
         }

@@ -138,8 +138,8 @@ impl Holder {
             let what = format!("this node cannot add {address} to {}", self.settings.interface_of(address));
             actions.push(event(Severity::Alert, what, error.to_owned()));
         }
-        let said = self.speaker.stop(&format!("{address} cannot be added: {error}"));
-        let followed = self.follow(now, said);
+        let message = self.election.stop(&format!("{address} cannot be added: {error}"));
+        let followed = self.follow(now, message);
         // At a take-over nothing was claimed yet, so there is nothing to resign from.
         let claimed = pending.taken_over.is_none();
         actions.extend(
@@ -171,7 +171,7 @@ impl Holder {
     pub(super) fn lacks_address(&self) -> bool {
         self.settings.mode == Mode::Hold
             && self.role == Role::Active
-            && self.speaker.listens().is_none()
+            && self.election.listens().is_none()
             && self.adding.is_none()
             && !self.is_present()
     }

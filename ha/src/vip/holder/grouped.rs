@@ -10,7 +10,7 @@ use crate::vip::election::Reason;
 impl Holder {
     /// Sets or clears the router's sync group.
     pub fn set_group(&mut self, now: Time, group: Option<String>) -> Vec<Action> {
-        self.speaker.require_consent(group.is_some());
+        self.election.require_consent(group.is_some());
         self.settings.sync_group = group;
         self.bar(now, None)
     }
@@ -33,14 +33,14 @@ impl Holder {
     /// The reason for a takeover that waits for the group's consent.
     #[must_use]
     pub fn takeover_request(&self) -> Option<&Reason> {
-        self.speaker.takeover_request()
+        self.election.takeover_request()
     }
 
     /// Allows a requested takeover. The holder adds its addresses, and then waits for [`Holder::claim`].
     pub fn consent(&mut self, now: Time) -> Vec<Action> {
-        let said = self.speaker.consent(now);
+        let message = self.election.consent(now);
         self.holds_back = true;
-        let actions = self.follow(now, said);
+        let actions = self.follow(now, message);
         self.holds_back = false;
         actions
     }
@@ -61,8 +61,8 @@ impl Holder {
 
     /// Gives way although no better router has advertised.
     pub fn step_down(&mut self, now: Time, why: &str) -> Vec<Action> {
-        let said = self.speaker.step_down(now, why);
-        self.follow(now, said)
+        let message = self.election.step_down(now, why);
+        self.follow(now, message)
     }
 
     /// Whether the last attempt to add an address failed.

@@ -41,7 +41,7 @@ impl Holder {
     ///
     /// # Errors
     /// Why this router cannot hand over.
-    pub fn set_successor(&mut self, successor: Option<IpAddr>) -> Result<(), String> {
+    pub fn set_new_holder(&mut self, successor: Option<IpAddr>) -> Result<(), String> {
         if self.settings.mode == Mode::Watch {
             return Err("another daemon moves it; this node only watches".to_owned());
         }
@@ -51,41 +51,41 @@ impl Holder {
         if self.settings.priority == PRIORITY_OWNER && successor.is_some() {
             return Err("this node owns it (priority 255); give it a lower priority".to_owned());
         }
-        self.speaker.set_successor(successor);
+        self.election.set_new_holder(successor);
         Ok(())
     }
 
     /// Sets the time beyond `preempt_delay` in which a worse holder may hand over before it is preempted.
     pub fn set_grace(&mut self, grace: Duration) {
-        self.speaker.set_grace(grace);
+        self.election.set_grace(grace);
     }
 
     /// Sets which holders this node may preempt.
     pub fn limit_preemption(&mut self, preemption: Preemption) {
-        self.speaker.limit_preemption(preemption);
+        self.election.limit_preemption(preemption);
     }
 
     /// Whether this standby leaves the address to a holder of lower priority, for whatever reason.
     #[must_use]
     pub fn declines_to_preempt(&self) -> bool {
-        self.stands_back() || self.speaker.defers_preemption()
+        self.stands_back() || self.election.defers_preemption()
     }
 
     /// Whether this standby has handed the address over on purpose, and leaves it there although it is better: until it holds it again,
     /// its configured priority changes, or it was down.
     #[must_use]
     pub fn stands_back(&self) -> bool {
-        self.speaker.stands_back()
+        self.election.stands_back()
     }
 
     /// Leaves the address to its holder when this node rejoins the election, because it could not keep it.
     pub fn stand_back(&mut self) {
-        self.speaker.stand_back();
+        self.election.stand_back();
     }
 
-    /// Lets this standby preempt again after a hand-over.
+    /// Lets this standby preempt again after a planned move.
     pub fn allow_preemption(&mut self) {
-        self.speaker.allow_preemption();
+        self.election.allow_preemption();
     }
 
     /// Takes over from the router at `from`, which holds the address and has requested the move.
@@ -98,8 +98,8 @@ impl Holder {
             (Mode::Hold, Role::Active) => Err("this node holds it already".to_owned()),
             (Mode::Hold, Role::Down) => Err(self.reason.clone()),
             (Mode::Hold, Role::Standby) => {
-                let said = self.speaker.take(now, from);
-                Ok(self.follow(now, said))
+                let message = self.election.take(now, from);
+                Ok(self.follow(now, message))
             }
         }
     }
@@ -110,8 +110,8 @@ impl Holder {
         if self.settings.mode == Mode::Watch {
             return Vec::new();
         }
-        let said = self.speaker.holder_gone(now, source, at_once, reason);
-        self.follow(now, said)
+        let message = self.election.holder_gone(now, source, at_once, reason);
+        self.follow(now, message)
     }
 
     /// The advert that the guard may send after this process has died. Only while we have added and claimed every
@@ -119,8 +119,8 @@ impl Holder {
     #[must_use]
     pub fn resignation(&self) -> Option<Message> {
         let all_ours = self.needed().all(|place| place.ours && place.presence.any());
-        let claims = self.role == Role::Active && self.adding.is_none() && self.speaker.listens().is_none();
-        self.speaker.resignation().filter(|_| claims && all_ours)
+        let claims = self.role == Role::Active && self.adding.is_none() && self.election.listens().is_none();
+        self.election.resignation().filter(|_| claims && all_ours)
     }
 
     /// A router that repeats its claim must do so within the interval in which the winner expects it.

@@ -1,7 +1,7 @@
 //! The role of this node for one virtual router, and what follows from it for its addresses; pure.
 //!
 //! ```text
-//!   hold mode:   adverts, time --> speaker --+
+//!   hold mode:   adverts, time --> election --+
 //!                link, source, sockets ------+
 //!                readiness, the stop --------+--> role --> add, remove, announce, advertise, events
 //!                what the kernel has --------+
@@ -52,10 +52,10 @@ use retry::Retry;
 pub use retry::{RETRY_FIRST, RETRY_MAX};
 use slot::AddressSlot;
 pub use stray::Stray;
-pub use types::{Action, Ground, Link, Presence};
+pub use types::{Action, AdvertInterface, Link, Presence};
 
 use super::election::settings::protocol_settings;
-use super::election::{self, Reason, Speaker};
+use super::election::{self, Election, Reason};
 use super::{Blocker, Role};
 
 /// The address is announced when it is taken or was claimed by another, and again after these pauses: a single frame may be
@@ -66,8 +66,8 @@ pub const ANNOUNCE_AGAIN: [Duration; 2] = [Duration::from_millis(100), Duration:
 #[derive(Clone, Debug)]
 pub struct Holder {
     settings: VipSettings,
-    speaker: Speaker,
-    ground: Ground,
+    election: Election,
+    interface: AdvertInterface,
     /// The state of the other interfaces that the router needs.
     other_links: Vec<(String, Link)>,
     /// Why this node cannot serve; `None` if it can.
@@ -111,14 +111,14 @@ impl Holder {
     /// counter of CARP, which must not repeat after a restart.
     #[must_use]
     pub fn new(now: Time, settings: VipSettings, salt: u64) -> Self {
-        let mut speaker = Speaker::new(protocol_settings(&settings, salt));
-        speaker.require_consent(settings.sync_group.is_some());
+        let mut election = Election::new(protocol_settings(&settings, salt));
+        election.require_consent(settings.sync_group.is_some());
         Self {
             places: settings.all_addresses().map(AddressSlot::new).collect(),
             found: Vec::new(),
             settings,
-            speaker,
-            ground: Ground::default(),
+            election,
+            interface: AdvertInterface::default(),
             other_links: Vec::new(),
             unready: Some("starting".to_owned()),
             barred: None,
@@ -168,7 +168,7 @@ impl Holder {
     /// Our own address on the interface.
     #[must_use]
     pub fn source(&self) -> Option<IpAddr> {
-        self.ground.source
+        self.interface.source
     }
 
     /// Whether all addresses but the [`Holder::unheld`] ones are on the interface, according to the kernel's last
@@ -226,7 +226,7 @@ impl Holder {
         let retries = removals.chain(self.add_retry).filter_map(|retry| retry.due);
         let announce = self.announce.map(|(due, _)| due);
         let linger = self.linger.as_ref().map(|linger| linger.until);
-        self.speaker
+        self.election
             .poll_timeout()
             .into_iter()
             .chain(retries)
@@ -237,21 +237,21 @@ impl Holder {
     }
 
     /// Handles a possible change of the interface, the source or the sockets.
-    pub fn ground(&mut self, now: Time, ground: Ground) -> Vec<Action> {
-        if let Some(source) = ground.source {
-            self.speaker.set_source(source);
+    pub fn interface(&mut self, now: Time, interface: AdvertInterface) -> Vec<Action> {
+        if let Some(source) = interface.source {
+            self.election.set_source(source);
         }
-        if ground.link == Link::Missing {
+        if interface.link == Link::Missing {
             let settings = &self.settings;
             let was_on_it =
                 |place: &&mut AddressSlot| settings.interface_of(place.address) == settings.interface;
             self.places.iter_mut().filter(was_on_it).for_each(AddressSlot::vanish);
         }
-        self.ground = ground;
+        self.interface = interface;
         self.settle(now)
     }
 
-    /// Sets the state of [`VipSettings::other_interfaces`]. It takes effect with the next [`Holder::ground`].
+    /// Sets the state of [`VipSettings::other_interfaces`]. It takes effect with the next [`Holder::interface`].
     pub fn set_other_links(&mut self, links: Vec<(String, Link)>) {
         self.other_links = links;
     }
@@ -312,13 +312,14 @@ impl Holder {
         if self.settings.mode == Mode::Watch {
             return Vec::new();
         }
-        let said = self.speaker.advert(now, source, advert);
-        self.follow(now, said)
+        let message = self.election.advert(now, source, advert);
+        self.follow(now, message)
     }
 
     /// Has an Active router announce its addresses as after a takeover, with the repetitions.
     pub fn announce_anew(&mut self, now: Time) -> Vec<Action> {
-        if self.settings.mode != Mode::Hold || self.role != Role::Active || self.speaker.listens().is_some() {
+        if self.settings.mode != Mode::Hold || self.role != Role::Active || self.election.listens().is_some()
+        {
             return Vec::new();
         }
         self.follow(now, vec![election::Action::Announce])
@@ -327,25 +328,25 @@ impl Holder {
     /// Changes the priority of the running election.
     pub fn set_priority(&mut self, now: Time, priority: u8) -> Vec<Action> {
         self.settings.priority = priority;
-        let said = self.speaker.set_priority(now, priority);
-        self.follow(now, said)
+        let message = self.election.set_priority(now, priority);
+        self.follow(now, message)
     }
 
     /// Sets whether this node wants to be replaced by any other, preempting or not. Only CARP can signal that.
     pub fn demote(&mut self, now: Time, demoted: bool) -> Vec<Action> {
-        let said = self.speaker.demote(now, demoted);
-        self.follow(now, said)
+        let message = self.election.demote(now, demoted);
+        self.follow(now, message)
     }
 
     /// Handles a stall of this process, during which the guard may have removed the addresses. A peer may hold them
     /// now, so they are added again only after an interval without a claim.
     pub fn frozen(&mut self, now: Time, time: Duration) -> Vec<Action> {
-        if self.settings.mode == Mode::Watch || self.role != Role::Active || self.speaker.listens().is_some()
+        if self.settings.mode == Mode::Watch || self.role != Role::Active || self.election.listens().is_some()
         {
             return Vec::new();
         }
-        let said = self.speaker.frozen(now, time);
-        self.follow(now, said)
+        let message = self.election.frozen(now, time);
+        self.follow(now, message)
     }
 
     /// The interval at which a standby without adverts must be polled: see [`Holder::kept_waiting`].
@@ -358,21 +359,21 @@ impl Holder {
     /// Handles a stall of this host of more than half an interval, which may have caused the silence of other
     /// routers.
     pub fn kept_waiting(&mut self, now: Time) {
-        self.speaker.kept_waiting(now);
+        self.election.kept_waiting(now);
     }
 
     /// Runs the timers. Call it at [`Holder::poll_timeout`].
     pub fn timeout(&mut self, now: Time) -> Vec<Action> {
-        let listened = self.speaker.listens();
-        let said = self.speaker.timeout(now);
+        let listened = self.election.listens();
+        let message = self.election.timeout(now);
         let mut actions = Vec::new();
-        if let (Some(time), None) = (listened, self.speaker.listens())
+        if let (Some(time), None) = (listened, self.election.listens())
             && self.lacks_address()
         {
             // First the address, then the advert and the announcement, which wait in `adding`.
             actions.extend(self.add_again(now, &frozen_meanwhile(time)));
         }
-        actions.extend(self.follow(now, said));
+        actions.extend(self.follow(now, message));
         actions.extend(self.end_linger(now));
         // A node whose add failed is Down; it joins again, and adds when it is elected.
         Retry::begin(&mut self.add_retry, now);
@@ -397,17 +398,17 @@ impl Holder {
         if self.settings.mode == Mode::Watch {
             return self.watched(now, obstacle);
         }
-        let said = match obstacle {
-            Some(why) if self.speaker.role() == Role::Down => {
+        let message = match obstacle {
+            Some(why) if self.election.role() == Role::Down => {
                 // Still Down, perhaps for another reason than before.
                 self.reason = why;
                 Vec::new()
             }
-            Some(why) => self.speaker.stop(&why),
+            Some(why) => self.election.stop(&why),
             None => self.join(now),
         };
-        let mut actions = self.follow(now, said);
-        debug_assert_eq!(self.role, self.speaker.role(), "the role follows the election");
+        let mut actions = self.follow(now, message);
+        debug_assert_eq!(self.role, self.election.role(), "the role follows the election");
         if self.lacks_address() && self.readd_not_before <= now {
             actions.extend(
                 self.add_again(now, "another program removed it; this node is active and adds it again"),
@@ -416,11 +417,11 @@ impl Holder {
         actions
     }
 
-    /// Converts the speaker's actions into the holder's.
-    fn follow(&mut self, now: Time, said: Vec<election::Action>) -> Vec<Action> {
+    /// Converts the election's actions into the holder's.
+    fn follow(&mut self, now: Time, message: Vec<election::Action>) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut claimed = true;
-        for action in said {
+        for action in message {
             match action {
                 election::Action::BecomeActive(reason) => self.take_over(now, reason, &mut actions),
                 election::Action::BecomeStandby(reason) => {
@@ -476,7 +477,7 @@ impl Holder {
         self.enter(now, role, reason.to_string());
         self.announce = None;
         self.final_advert = None;
-        let lingers = held && self.is_ours() && reason.has_successor();
+        let lingers = held && self.is_ours() && reason.has_new_holder();
         self.linger = lingers.then(|| self.begin_linger(now, reason));
         if !lingers {
             actions.extend(self.places.iter().filter(|place| place.ours).map(AddressSlot::remove));

@@ -14,7 +14,7 @@ impl Holder {
         if let Some(why) = self.stopped {
             return Some(why.to_owned());
         }
-        if let Some(why) = self.ground.link.fault(interface) {
+        if let Some(why) = self.interface.link.fault(interface) {
             return Some(why);
         }
         if self.settings.mode == Mode::Watch {
@@ -24,10 +24,10 @@ impl Holder {
         if let Some(why) = self.other_links.iter().find_map(|(name, link)| link.fault(name)) {
             return Some(why);
         }
-        if let Some(error) = &self.ground.socket_error {
+        if let Some(error) = &self.interface.socket_error {
             return Some(format!("cannot advertise on {interface}: {error}"));
         }
-        if self.ground.source.is_none() {
+        if self.interface.source.is_none() {
             // Over IPv6 adverts come from the link-local one (RFC 9568 section 5.1.2.1), which the kernel tries out for a second.
             let kind = match (self.settings.has_both_families(), self.settings.is_ipv4()) {
                 (true, _) => "IPv4 address, or no link-local IPv6",

@@ -18,7 +18,7 @@ impl Holder {
     /// says that this is futile.
     pub fn rehearsed(&mut self, blockers: Vec<Blocker>) -> Vec<Action> {
         self.blockers = blockers;
-        if self.role != Role::Active || self.adding.is_some() || self.speaker.listens().is_some() {
+        if self.role != Role::Active || self.adding.is_some() || self.election.listens().is_some() {
             return Vec::new();
         }
         let waiting: Vec<IpAddr> = self.unheld().filter(|address| !self.is_blocked(*address)).collect();

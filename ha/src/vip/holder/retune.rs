@@ -30,8 +30,8 @@ impl Holder {
             *due = (*due).min(now + self.settings.announce_interval);
         }
         // A running election ignores the initial counter.
-        let said = self.speaker.retune(now, protocol_settings(&self.settings, 0));
-        actions.extend(self.follow(now, said));
+        let message = self.election.retune(now, protocol_settings(&self.settings, 0));
+        actions.extend(self.follow(now, message));
         actions
     }
 

@@ -14,8 +14,8 @@ use crate::vip::Role;
 use crate::vip::election::Action;
 
 impl Holder {
-    /// Leaves addresses that this holder has not added to the other process of an upgrade, until [`Holder::settle_down`].
-    pub fn run_beside_sibling(&mut self) {
+    /// Leaves addresses that this holder has not added to the other process of an upgrade, until [`Holder::end_upgrade`].
+    pub fn begin_upgrade(&mut self) {
         self.has_sibling = true;
     }
 
@@ -25,21 +25,21 @@ impl Holder {
     }
 
     /// Handles the end of the other process. From now on an address that we have not added counts as stale.
-    pub fn settle_down(&mut self) {
+    pub fn end_upgrade(&mut self) {
         (self.succeeds, self.has_sibling) = (false, false);
     }
 
     /// Joins the election: from the start, or as the successor of another process.
     pub(super) fn join(&mut self, now: Time) -> Vec<Action> {
         match std::mem::take(&mut self.succeeds) {
-            true => self.speaker.succeed(now),
-            false => self.speaker.start(now),
+            true => self.election.succeed(now),
+            false => self.election.start(now),
         }
     }
 
     /// Whether this holder still waits to succeed the predecessor process.
     #[must_use]
-    pub fn is_to_succeed(&self) -> bool {
+    pub fn has_predecessor(&self) -> bool {
         self.succeeds
     }
 }

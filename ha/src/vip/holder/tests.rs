@@ -18,8 +18,8 @@ fn settings(mode: Mode) -> VipSettings {
     VipSettings { mode, ..VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, vec![VIP]) }
 }
 
-fn up() -> Ground {
-    Ground { link: Link::Up, source: Some(OWN), socket_error: None }
+fn up() -> AdvertInterface {
+    AdvertInterface { link: Link::Up, source: Some(OWN), socket_error: None }
 }
 
 const ABSENT: Presence = Presence { exact: false, marked: false, shorter: None };
@@ -51,7 +51,7 @@ fn priority_of(advert: &Message) -> u8 {
 
 fn standby() -> Holder {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
-    assert!(holder.ground(Time::ZERO, up()).is_empty());
+    assert!(holder.interface(Time::ZERO, up()).is_empty());
     assert!(holder.presence_seen(Time::ZERO, &[ABSENT]).is_empty());
     holder.ready(Time::ZERO, true, "");
     assert_eq!(holder.role(), Role::Standby);
@@ -97,7 +97,7 @@ fn a_holder_that_begins_to_watch_removes_its_address_then_resigns_and_can_rejoin
 #[test]
 fn unready_node_stays_out_of_the_election_with_the_reason() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
-    assert!(holder.ground(Time::ZERO, up()).is_empty());
+    assert!(holder.interface(Time::ZERO, up()).is_empty());
     assert_eq!(holder.role(), Role::Down);
     assert_eq!(holder.reason(), "not ready: starting");
     assert_eq!(holder.poll_timeout(), None);
@@ -189,10 +189,10 @@ fn an_address_that_leaves_the_settings_while_it_is_added_is_removed() {
 fn a_tracked_link_that_is_down_keeps_the_holder_out_of_the_election() {
     let (mut holder, now) = active();
     holder.set_other_links(vec![("eth1".to_owned(), Link::Down)]);
-    assert_eq!(brief(&holder.ground(now, up())), ["remove", "warning", "advert 0"]);
+    assert_eq!(brief(&holder.interface(now, up())), ["remove", "warning", "advert 0"]);
     assert_eq!((holder.role(), holder.reason()), (Role::Down, "eth1 is down or has no carrier"));
     holder.set_other_links(vec![("eth1".to_owned(), Link::Up)]);
-    holder.ground(now, up());
+    holder.interface(now, up());
     assert_eq!(holder.role(), Role::Standby);
 }
 
@@ -243,19 +243,19 @@ fn a_stop_removes_the_address_and_then_resigns() {
 #[test]
 fn link_loss_removes_the_address_and_link_return_rejoins_the_election() {
     let (mut holder, start) = active();
-    let down = Ground { link: Link::Down, ..up() };
-    assert_eq!(brief(&holder.ground(start, down)), ["remove", "warning", "advert 0"]);
+    let down = AdvertInterface { link: Link::Down, ..up() };
+    assert_eq!(brief(&holder.interface(start, down)), ["remove", "warning", "advert 0"]);
     assert_eq!((holder.role(), holder.reason()), (Role::Down, "eth0 is down or has no carrier"));
     holder.removed(start, VIP, Ok(true));
-    assert_eq!(brief(&holder.ground(start, up())), ["info"]);
+    assert_eq!(brief(&holder.interface(start, up())), ["info"]);
     assert_eq!(holder.role(), Role::Standby);
 }
 
 #[test]
 fn vanished_interface_needs_no_address_removal() {
     let (mut holder, start) = active();
-    let gone = Ground { link: Link::Missing, source: None, socket_error: None };
-    assert_eq!(brief(&holder.ground(start, gone)), ["warning", "advert 0"]);
+    let gone = AdvertInterface { link: Link::Missing, source: None, socket_error: None };
+    assert_eq!(brief(&holder.interface(start, gone)), ["warning", "advert 0"]);
     assert!(!holder.is_ours());
     assert_eq!(holder.reason(), "there is no interface eth0");
 }
@@ -263,8 +263,8 @@ fn vanished_interface_needs_no_address_removal() {
 #[test]
 fn address_is_removed_from_a_renamed_interface() {
     let (mut holder, start) = active();
-    let renamed = Ground { link: Link::Renamed, source: None, socket_error: None };
-    assert_eq!(brief(&holder.ground(start, renamed)), ["remove", "warning", "advert 0"]);
+    let renamed = AdvertInterface { link: Link::Renamed, source: None, socket_error: None };
+    assert_eq!(brief(&holder.interface(start, renamed)), ["remove", "warning", "advert 0"]);
     assert_eq!((holder.role(), holder.reason()), (Role::Down, "eth0 has another name now"));
 }
 
@@ -294,8 +294,8 @@ fn restored_address_is_announced_only_after_it_is_added() {
     holder.presence_seen(start + Duration::from_millis(10), &[ABSENT]);
     // The announcement that is repeated is due as well.
     let late = start + READD_SPACING + ANNOUNCE_AGAIN[0];
-    let said = brief(&holder.timeout(late));
-    assert!(said.contains(&"add".to_owned()) && !said.contains(&"announce".to_owned()), "{said:?}");
+    let message = brief(&holder.timeout(late));
+    assert!(message.contains(&"add".to_owned()) && !message.contains(&"announce".to_owned()), "{message:?}");
     assert_eq!(brief(&holder.added(late, VIP, Ok(true))), ["announce"]);
 }
 
@@ -331,7 +331,7 @@ fn failed_add_claims_nothing_and_retries_with_backoff() {
 fn elected_with_two() -> (Holder, Time, Vec<Action>) {
     let settings = VipSettings { addresses: vec![VIP, OTHER], ..settings(Mode::Hold) };
     let mut holder = Holder::new(Time::ZERO, settings, 7);
-    holder.ground(Time::ZERO, up());
+    holder.interface(Time::ZERO, up());
     holder.presence_seen(Time::ZERO, &[ABSENT, ABSENT]);
     holder.ready(Time::ZERO, true, "");
     let due = holder.poll_timeout().expect("a timer");
@@ -409,7 +409,7 @@ fn failed_removal_is_reported_once_and_retried() {
 #[test]
 fn own_stale_address_is_removed_and_a_foreign_one_is_left_alone() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
-    holder.ground(Time::ZERO, up());
+    holder.interface(Time::ZERO, up());
     assert_eq!(brief(&holder.presence_seen(Time::ZERO, &[OURS])), ["warning", "remove"]);
     holder.removed(Time::ZERO, VIP, Ok(true));
     let stray = |prefix, interface: &str| Stray { address: VIP, prefix, interface: interface.into() };
@@ -458,8 +458,8 @@ fn an_address_with_a_shorter_prefix_is_never_touched() {
 #[test]
 fn in_watch_mode_the_role_is_what_the_kernel_shows_and_nothing_is_touched() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Watch), 7);
-    let no_source = Ground { link: Link::Up, source: None, socket_error: Some("x".into()) };
-    assert!(holder.ground(Time::ZERO, no_source).is_empty(), "the address may be here already");
+    let no_source = AdvertInterface { link: Link::Up, source: None, socket_error: Some("x".into()) };
+    assert!(holder.interface(Time::ZERO, no_source).is_empty(), "the address may be here already");
     assert_eq!(brief(&holder.presence_seen(Time::ZERO, &[ABSENT])), ["info"]);
     assert_eq!(holder.role(), Role::Standby);
     holder.ready(ms(1), true, "");
@@ -468,7 +468,7 @@ fn in_watch_mode_the_role_is_what_the_kernel_shows_and_nothing_is_touched() {
     assert!(holder.advert(ms(3), PEER, &advert(0)).is_empty());
     assert_eq!(brief(&holder.ready(ms(3), false, "no listener")), ["warning"]);
     assert_eq!(brief(&holder.presence_seen(ms(4), &[ABSENT])), ["info"]);
-    assert_eq!(brief(&holder.ground(ms(5), Ground { link: Link::Down, ..up() })), ["warning"]);
+    assert_eq!(brief(&holder.interface(ms(5), AdvertInterface { link: Link::Down, ..up() })), ["warning"]);
     assert_eq!(holder.reason(), "eth0 is down or has no carrier");
     assert_eq!(holder.poll_timeout(), None);
 }
@@ -522,7 +522,7 @@ fn frozen_holder_leaves_a_removed_address_to_a_claimant() {
 #[test]
 fn handover_goes_only_to_the_successor_and_is_not_preempted() {
     let (mut holder, start) = active();
-    holder.set_successor(Some(PEER)).expect("active");
+    holder.set_new_holder(Some(PEER)).expect("active");
     let other = IpAddr::from([192, 0, 2, 7]);
     assert_eq!(brief(&holder.advert(start, other, &advert(50))), ["announce", "advert 100"], "a worse one");
     let actions = holder.advert(start + Duration::from_millis(20), PEER, &advert(50));
@@ -546,11 +546,11 @@ fn handover_goes_only_to_the_successor_and_is_not_preempted() {
 #[test]
 fn holder_keeps_the_address_if_the_handover_gets_no_response() {
     let (mut holder, start) = active();
-    holder.set_successor(Some(PEER)).expect("active");
-    holder.set_successor(None).expect("active");
+    holder.set_new_holder(Some(PEER)).expect("active");
+    holder.set_new_holder(None).expect("active");
     assert_eq!(brief(&holder.advert(start, PEER, &advert(50))), ["announce", "advert 100"]);
     let mut waits = standby();
-    assert_eq!(waits.set_successor(Some(PEER)), Err("this node does not hold it".to_owned()));
+    assert_eq!(waits.set_new_holder(Some(PEER)), Err("this node does not hold it".to_owned()));
 }
 
 #[test]
@@ -604,7 +604,7 @@ fn resignation_exists_only_while_all_addresses_are_held() {
     // An owner's address is its own, and stays when the process is killed.
     let owner = VipSettings { priority: 255, ..settings(Mode::Hold) };
     let mut owner = Holder::new(Time::ZERO, owner, 7);
-    owner.ground(Time::ZERO, up());
+    owner.interface(Time::ZERO, up());
     owner.presence_seen(Time::ZERO, &[Presence { shorter: Some(24), ..ABSENT }]);
     owner.ready(Time::ZERO, true, "");
     assert_eq!((owner.role(), owner.resignation()), (Role::Active, None));
@@ -614,12 +614,12 @@ fn resignation_exists_only_while_all_addresses_are_held() {
 fn a_process_that_succeeds_another_begins_as_active_once_it_can_serve_and_removes_nothing() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
     holder.succeed();
-    assert!(holder.ground(Time::ZERO, up()).is_empty());
+    assert!(holder.interface(Time::ZERO, up()).is_empty());
     assert!(holder.presence_seen(Time::ZERO, &[OURS]).is_empty(), "it is no leftover");
-    assert_eq!((holder.role(), holder.is_to_succeed()), (Role::Down, true));
+    assert_eq!((holder.role(), holder.has_predecessor()), (Role::Down, true));
     assert_eq!(brief(&holder.ready(ms(5), true, "")), ["add"]);
     assert_eq!(brief(&holder.added(ms(5), VIP, Ok(false))), ["info", "info", "announce", "advert 100"]);
-    assert_eq!((holder.role(), holder.is_ours(), holder.is_to_succeed()), (Role::Active, true, false));
+    assert_eq!((holder.role(), holder.is_ours(), holder.has_predecessor()), (Role::Active, true, false));
     assert!(holder.reason().contains("the process before this one"), "{}", holder.reason());
     // From here on the successor is an ordinary holder.
     assert_eq!(brief(&holder.advert(ms(6), PEER, &advert(150))), ["info"]);
@@ -630,27 +630,27 @@ fn a_process_that_succeeds_another_begins_as_active_once_it_can_serve_and_remove
 fn addresses_of_a_predecessor_that_dies_early_are_removed_as_stale() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
     holder.succeed();
-    holder.ground(Time::ZERO, up());
+    holder.interface(Time::ZERO, up());
     holder.presence_seen(Time::ZERO, &[OURS]);
-    holder.settle_down();
+    holder.end_upgrade();
     assert_eq!(brief(&holder.presence_seen(ms(1), &[OURS])), ["warning", "remove"]);
     assert!(holder.removed(ms(1), VIP, Ok(true)).is_empty());
     assert_eq!(brief(&holder.ready(ms(1), true, "")), ["info"]);
     assert_eq!(holder.role(), Role::Standby);
     let mut watcher = Holder::new(Time::ZERO, settings(Mode::Watch), 7);
     watcher.succeed();
-    assert!(!watcher.is_to_succeed(), "another daemon holds it");
+    assert!(!watcher.has_predecessor(), "another daemon holds it");
 }
 
 #[test]
 fn an_address_that_the_predecessor_takes_during_an_upgrade_is_not_removed() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
-    holder.run_beside_sibling();
-    holder.ground(Time::ZERO, up());
+    holder.begin_upgrade();
+    holder.interface(Time::ZERO, up());
     holder.ready(Time::ZERO, true, "");
     assert_eq!(holder.role(), Role::Standby);
     assert!(holder.presence_seen(ms(1), &[OURS]).is_empty());
-    holder.settle_down();
+    holder.end_upgrade();
     assert_eq!(brief(&holder.presence_seen(ms(2), &[OURS])), ["warning", "remove"]);
 }
 

@@ -45,7 +45,7 @@ pub enum Link {
 
 /// The interface, source address and sockets that an election needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ground {
+pub struct AdvertInterface {
     /// The interface.
     pub link: Link,
     /// Our own address on it, the source of adverts.

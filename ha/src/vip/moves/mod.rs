@@ -11,8 +11,8 @@
 //!   closes those <------------------------------------- whose clients have begun anew here
 //! ```
 //!
-//! The address always has a holder: the old one releases it when the new one has announced it, as in every hand-over
-//! ([`super::holder`]). A transfer adds kernel rules, which follow from the state alone ([`Wanted`]): a failure
+//! The address always has a holder: the old one releases it when the new one has announced it, as in every planned move
+//! ([`super::holder`]). A move adds kernel rules, which follow from the state alone ([`MoveRules`]): a failure
 //! changes the state, and the driver updates the kernel. So there is nothing to undo step by step.
 //!
 //! Where another program moves the address, the old holder gets no warning, and the steps are the same but the first
@@ -27,8 +27,8 @@
 //!   serves its flows until they end, as above
 //! ```
 //!
-//! Each node lists its transfers in every status message. A node ends its own part when the partner no longer lists
-//! the transfer, or falls silent. So cleanup does not depend on any message.
+//! Each node lists its moves in every status message. A node ends its own part when the partner no longer lists
+//! the move, or falls silent. So cleanup does not depend on any message.
 
 mod new_holder;
 mod old_holder;
@@ -38,9 +38,9 @@ use std::time::Duration;
 
 use cygnet_netlink::sockets::flows::Flow;
 
-pub use new_holder::{TargetAction, TransferTarget};
-pub use old_holder::{DrainEvent, Left, SourceAction, TransferSource};
-pub use saved::{SavedSource, SavedTarget};
+pub use new_holder::{NewHolder, NewHolderAction};
+pub use old_holder::{DrainEvent, OldHolder, OldHolderAction, Remaining};
+pub use saved::{SavedNewHolder, SavedOldHolder};
 
 /// New connections go to the new holder for this long before the second list is made. Handshakes in progress are
 /// complete by then.
@@ -70,7 +70,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Neighbours may still send to the old holder for this long after its last connection has ended: the address is
 /// announced again after a second ([`super::holder::ANNOUNCE_AGAIN`]).
-pub const STRAGGLERS: Duration = Duration::from_secs(3);
+pub const STALE_NEIGHBOUR_TIME: Duration = Duration::from_secs(3);
 
 /// Flows in one message: at 36 bytes each over IPv6, they fit the limit of an election message (32 KiB).
 pub const FLOWS_PER_MESSAGE: usize = 800;
@@ -78,9 +78,9 @@ pub const FLOWS_PER_MESSAGE: usize = 800;
 /// Maximum unconfirmed messages with flows: a quarter of the queue between the nodes' threads.
 pub const MESSAGES_IN_FLIGHT: usize = 16;
 
-/// A message between the two nodes of a transfer.
+/// A message between the two nodes of a move.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TransferMessage {
+pub enum MoveMessage {
     /// The old holder is about to move the address.
     Prepare,
     /// Another program has taken the address from the old holder.
@@ -98,7 +98,7 @@ pub enum TransferMessage {
         remove: Vec<Flow>,
     },
     /// Flows that have ended after the move; from the new holder: because their clients have reconnected there. Not
-    /// numbered: a lost message is repeated, or its flows are removed at the end of the transfer.
+    /// numbered: a lost message is repeated, or its flows are removed at the end of the move.
     Ended(Vec<Flow>),
     /// The old holder keeps the address.
     Abort,
@@ -110,39 +110,39 @@ pub enum TransferMessage {
 
 /// The treatment of new connections at the old holder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Hand {
+pub enum NewConnections {
     /// The old holder serves them.
     #[default]
-    None,
+    Served,
     /// They are forwarded to the new holder.
-    New,
-    /// As `New`, and the old holder sends no response to them.
-    Silent,
+    Forwarded,
+    /// As `Forwarded`, and the old holder sends no response to them.
+    ForwardedSilently,
     /// Connections that were forwarded stay with the new holder; others are served here again.
-    Known,
+    KnownForwarded,
 }
 
-/// The kernel state that a transfer needs.
+/// The kernel state that a move needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct MoveRules {
     /// The address on the loopback, where no neighbour learns of it.
     pub loopback: bool,
     /// The treatment of new connections.
-    pub hand: Hand,
+    pub new_connections: NewConnections,
     /// Packets of the listed flows are forwarded to the old holder.
     pub forward: bool,
 }
 
-impl Wanted {
+impl MoveRules {
     /// Merges the needs of both sides that a node may have for one address. `active`: it has the address on the link.
     #[must_use]
-    pub fn of(active: bool, giver: Option<&TransferSource>, taker: Option<&TransferTarget>) -> Self {
-        let (giver, taker) = (giver.map(TransferSource::wanted), taker.map(TransferTarget::wanted));
-        let (giver, taker) = (giver.unwrap_or_default(), taker.unwrap_or_default());
+    pub fn of(active: bool, old_holder: Option<&OldHolder>, new_holder: Option<&NewHolder>) -> Self {
+        let (old_holder, new_holder) = (old_holder.map(OldHolder::wanted), new_holder.map(NewHolder::wanted));
+        let (old_holder, new_holder) = (old_holder.unwrap_or_default(), new_holder.unwrap_or_default());
         Self {
-            loopback: !active && (giver.loopback || taker.loopback),
-            hand: giver.hand,
-            forward: taker.forward,
+            loopback: !active && (old_holder.loopback || new_holder.loopback),
+            new_connections: old_holder.new_connections,
+            forward: new_holder.forward,
         }
     }
 }
@@ -151,13 +151,14 @@ impl Wanted {
 /// since the address came to the link, or since a peer reported losing it, whichever was later; `None` if it is not
 /// here. `named`: a peer could list connections.
 #[must_use]
-pub fn withholds(did: bool, here: Option<Duration>, named: bool, taker: Option<&TransferTarget>) -> bool {
-    let learns = taker.is_some_and(|taker| taker.is_external() && !taker.knows_all());
+pub fn withholds(did: bool, here: Option<Duration>, named: bool, new_holder: Option<&NewHolder>) -> bool {
+    let accepts_flows =
+        new_holder.is_some_and(|new_holder| new_holder.is_unplanned() && !new_holder.knows_all());
     named
         && match here {
             None => true,
             Some(time) => {
-                (did || learns) && time < WITHHOLD_MAX && !taker.is_some_and(TransferTarget::knows_all)
+                (did || accepts_flows) && time < WITHHOLD_MAX && !new_holder.is_some_and(NewHolder::knows_all)
             }
         }
 }

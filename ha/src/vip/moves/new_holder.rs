@@ -1,11 +1,11 @@
-//! The target of a transfer: the state machine of the new holder.
+//! The target of a move: the state machine of the new holder.
 
 use std::net::IpAddr;
 
 use cygnet_base::time::Time;
 
-use super::saved::SavedTarget;
-use super::{POLL_INTERVAL, TAKE_MAX, TransferMessage, Wanted};
+use super::saved::SavedNewHolder;
+use super::{MoveMessage, MoveRules, POLL_INTERVAL, TAKE_MAX};
 
 /// One before new connections go to the new holder, and one after.
 const LISTS: usize = 2;
@@ -17,85 +17,85 @@ enum Step {
     /// This node has or had the address, and forwards the old holder's flows.
     Taken,
     /// The move was cancelled. This node still serves the new connections that the old holder had already sent to it.
-    Straggling,
+    Aborted,
     Ended,
 }
 
 /// An action for the new holder's driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TargetAction {
+pub enum NewHolderAction {
     /// Send a message to the old holder.
-    SendMessage(TransferMessage),
-    /// Change the forwarded flows; then [`TransferTarget::done`].
-    Change(TransferMessage),
-    /// List the connections of the address on this node, and call [`TransferTarget::listed`].
+    SendMessage(MoveMessage),
+    /// Change the forwarded flows; then [`NewHolder::done`].
+    Change(MoveMessage),
+    /// List the connections of the address on this node, and call [`NewHolder::listed`].
     List,
-    /// Send the flows whose clients have reconnected here to the old holder, as [`TransferMessage::Ended`].
+    /// Send the flows whose clients have reconnected here to the old holder, as [`MoveMessage::Ended`].
     Reconnected,
 }
 
-/// The new holder's part of one transfer.
+/// The new holder's part of one move.
 #[derive(Clone, Debug)]
-pub struct TransferTarget {
+pub struct NewHolder {
     step: Step,
     /// The number of the last accepted message.
     number: u64,
-    next_look: Option<Time>,
+    next_poll: Option<Time>,
     /// The number of the old holder's flows that have not ended.
     flows: usize,
     /// Another program has moved the address, or will.
-    unasked: bool,
+    is_unplanned: bool,
     /// The message that ends a list, and the number of lists since the address came.
     ends_list: Option<u64>,
     lists: usize,
     /// The message to confirm once this node has the address.
-    owed: Option<u64>,
+    due_confirmation: Option<u64>,
     /// This node has the address.
     is_active: bool,
 }
 
-impl TransferTarget {
-    /// Begins a planned transfer. Call [`TransferTarget::done`] when the kernel has the required state.
+impl NewHolder {
+    /// Begins a planned move. Call [`NewHolder::done`] when the kernel has the required state.
     #[must_use]
     pub fn begin() -> Self {
         Self {
             step: Step::Prepared,
             number: 0,
-            next_look: None,
+            next_poll: None,
             flows: 0,
-            unasked: false,
+            is_unplanned: false,
             ends_list: None,
             lists: 0,
-            owed: None,
+            due_confirmation: None,
             is_active: false,
         }
     }
 
-    /// Begins a transfer for an address that another program moves, or has moved, to this node.
+    /// Begins a move for an address that another program moves, or has moved, to this node.
     #[must_use]
-    pub fn begin_external(now: Time) -> Self {
-        Self { unasked: true, next_look: Some(now + TAKE_MAX), ..Self::begin() }
+    pub fn begin_unplanned(now: Time) -> Self {
+        Self { is_unplanned: true, next_poll: Some(now + TAKE_MAX), ..Self::begin() }
     }
 
     /// The state for the next process; `None` while the move is under way, and after the end.
     #[must_use]
-    pub fn save(&self) -> Option<SavedTarget> {
+    pub fn save(&self) -> Option<SavedNewHolder> {
         let is_aborted = match self.step {
             Step::Taken => false,
-            Step::Straggling => true,
+            Step::Aborted => true,
             Step::Prepared | Step::Ended => return None,
         };
-        Some(SavedTarget { is_aborted, is_external: self.unasked, flows: self.flows })
+        Some(SavedNewHolder { is_aborted, is_external: self.is_unplanned, flows: self.flows })
     }
 
-    /// Continues the transfer of the previous process.
+    /// Continues the move of the previous process.
     #[must_use]
-    pub fn restore(now: Time, saved: &SavedTarget) -> Self {
+    pub fn restore(now: Time, saved: &SavedNewHolder) -> Self {
         Self {
-            step: if saved.is_aborted { Step::Straggling } else { Step::Taken },
-            next_look: Some(now + POLL_INTERVAL),
+            step: if saved.is_aborted { Step::Aborted } else { Step::Taken },
+            next_poll: Some(now + POLL_INTERVAL),
             flows: saved.flows,
-            unasked: saved.is_external,
+            is_unplanned: saved.is_external,
             lists: LISTS,
             ..Self::begin()
         }
@@ -103,105 +103,106 @@ impl TransferTarget {
 
     /// The required state of the kernel.
     #[must_use]
-    pub fn wanted(&self) -> Wanted {
-        Wanted {
+    pub fn wanted(&self) -> MoveRules {
+        MoveRules {
             // In an unplanned move no packet is sent here before the address arrives.
-            loopback: !self.unasked && matches!(self.step, Step::Prepared | Step::Straggling),
+            loopback: !self.is_unplanned && matches!(self.step, Step::Prepared | Step::Aborted),
             forward: matches!(self.step, Step::Prepared | Step::Taken),
-            ..Wanted::default()
+            ..MoveRules::default()
         }
     }
 
     /// The number of connections that this node forwards to the old holder, once it has the address.
     #[must_use]
-    pub fn sends_on(&self) -> Option<usize> {
+    pub fn forwarded_count(&self) -> Option<usize> {
         (self.step == Step::Taken).then_some(self.flows)
     }
 
     /// Whether the old holder has listed every connection that it had when the address came here.
     #[must_use]
     pub fn knows_all(&self) -> bool {
-        self.unasked && self.step == Step::Taken && self.lists >= LISTS
+        self.is_unplanned && self.step == Step::Taken && self.lists >= LISTS
     }
 
     /// Whether another program moves the address.
     #[must_use]
-    pub fn is_external(&self) -> bool {
-        self.unasked
+    pub fn is_unplanned(&self) -> bool {
+        self.is_unplanned
     }
 
     /// Whether the target accepts flows in its current step.
-    fn learns(&self) -> bool {
-        self.step == Step::Prepared || (self.unasked && self.step == Step::Taken)
+    fn accepts_flows(&self) -> bool {
+        self.step == Step::Prepared || (self.is_unplanned && self.step == Step::Taken)
     }
 
-    /// Whether the transfer has ended.
+    /// Whether the move has ended.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.step == Step::Ended
     }
 
-    /// When [`TransferTarget::timeout`] wants to be called next.
+    /// When [`NewHolder::timeout`] wants to be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
-        self.next_look.filter(|_| self.step != Step::Ended && (self.step != Step::Prepared || self.unasked))
+        self.next_poll
+            .filter(|_| self.step != Step::Ended && (self.step != Step::Prepared || self.is_unplanned))
     }
 
     /// Runs the timers.
-    pub fn timeout(&mut self, now: Time) -> Vec<TargetAction> {
+    pub fn timeout(&mut self, now: Time) -> Vec<NewHolderAction> {
         if self.poll_timeout().is_none_or(|due| due > now) {
             return Vec::new();
         }
-        self.next_look = None;
+        self.next_poll = None;
         if self.step == Step::Taken {
-            self.next_look = Some(now + POLL_INTERVAL);
-            return vec![TargetAction::Reconnected];
+            self.next_poll = Some(now + POLL_INTERVAL);
+            return vec![NewHolderAction::Reconnected];
         }
-        if self.unasked {
+        if self.is_unplanned {
             // The address went to another node, or back.
             self.step = Step::Ended;
             return Vec::new();
         }
-        vec![TargetAction::List]
+        vec![NewHolderAction::List]
     }
 
     /// Handles the count of the address's connections on this node.
     pub fn listed(&mut self, now: Time, count: Option<usize>) {
-        if self.step != Step::Straggling {
+        if self.step != Step::Aborted {
             return;
         }
-        self.next_look = Some(now + POLL_INTERVAL);
+        self.next_poll = Some(now + POLL_INTERVAL);
         if count == Some(0) {
             self.step = Step::Ended;
         }
     }
 
     /// Handles a message of the old holder. Flows that are not for the virtual router's `addresses` are refused.
-    pub fn receive(&mut self, now: Time, said: TransferMessage, addresses: &[IpAddr]) -> Vec<TargetAction> {
-        let learns = self.learns();
-        match (said, self.step) {
-            (TransferMessage::Flows { number, .. }, _) if learns && number != self.number + 1 => {
+    pub fn receive(&mut self, now: Time, message: MoveMessage, addresses: &[IpAddr]) -> Vec<NewHolderAction> {
+        let accepts_flows = self.accepts_flows();
+        match (message, self.step) {
+            (MoveMessage::Flows { number, .. }, _) if accepts_flows && number != self.number + 1 => {
                 self.fail(now, "a message was lost")
             }
-            (TransferMessage::Flows { add, remove, .. }, _)
-                if learns
+            (MoveMessage::Flows { add, remove, .. }, _)
+                if accepts_flows
                     && add.iter().chain(&remove).any(|flow| !addresses.contains(&flow.service.ip())) =>
             {
                 self.fail(now, "it names a connection of another address")
             }
-            (TransferMessage::Flows { number, last, add, remove }, _) if learns => {
+            (MoveMessage::Flows { number, last, add, remove }, _) if accepts_flows => {
                 self.number = number;
                 self.ends_list = self.ends_list.or(last.then_some(number));
                 self.flows = (self.flows + add.len()).saturating_sub(remove.len());
-                vec![TargetAction::Change(TransferMessage::Flows { number, last, add, remove })]
+                vec![NewHolderAction::Change(MoveMessage::Flows { number, last, add, remove })]
             }
-            (TransferMessage::Ended(flows), Step::Taken | Step::Prepared) => {
+            (MoveMessage::Ended(flows), Step::Taken | Step::Prepared) => {
                 self.flows = self.flows.saturating_sub(flows.len());
-                vec![TargetAction::Change(TransferMessage::Ended(flows))]
+                vec![NewHolderAction::Change(MoveMessage::Ended(flows))]
             }
             // The old holder may have missed that this node took the address, and have won it back.
-            (TransferMessage::Abort, Step::Prepared | Step::Taken) if !self.is_active => {
-                self.straggle(now);
+            (MoveMessage::Abort, Step::Prepared | Step::Taken) if !self.is_active => {
+                self.abort(now);
                 Vec::new()
             }
             _ => Vec::new(),
@@ -209,8 +210,8 @@ impl TransferTarget {
     }
 
     /// Handles the kernel's result for the message with this number.
-    pub fn done(&mut self, now: Time, number: u64, done: Result<(), String>) -> Vec<TargetAction> {
-        if !self.learns() {
+    pub fn done(&mut self, now: Time, number: u64, done: Result<(), String>) -> Vec<NewHolderAction> {
+        if !self.accepts_flows() {
             return Vec::new();
         }
         if let Err(why) = done {
@@ -218,48 +219,48 @@ impl TransferTarget {
         }
         if self.ends_list.take_if(|ends| *ends == number).is_some() {
             self.lists += 1;
-            if self.unasked && self.step == Step::Prepared {
+            if self.is_unplanned && self.step == Step::Prepared {
                 // Until then the old holder serves the clients that still reach it.
-                self.owed = Some(number);
+                self.due_confirmation = Some(number);
                 return Vec::new();
             }
         }
-        vec![TargetAction::SendMessage(TransferMessage::Confirm(number))]
+        vec![NewHolderAction::SendMessage(MoveMessage::Confirm(number))]
     }
 
-    fn fail(&mut self, now: Time, why: &str) -> Vec<TargetAction> {
-        self.straggle(now);
-        vec![TargetAction::SendMessage(TransferMessage::Refuse(why.to_owned()))]
+    fn fail(&mut self, now: Time, why: &str) -> Vec<NewHolderAction> {
+        self.abort(now);
+        vec![NewHolderAction::SendMessage(MoveMessage::Refuse(why.to_owned()))]
     }
 
-    fn straggle(&mut self, now: Time) {
+    fn abort(&mut self, now: Time) {
         // After an unplanned move nothing was handed over before the address came.
-        self.step = if self.unasked { Step::Ended } else { Step::Straggling };
-        self.next_look = Some(now);
+        self.step = if self.is_unplanned { Step::Ended } else { Step::Aborted };
+        self.next_poll = Some(now);
     }
 
     /// Sets whether this node has the address. Returns the message that is due then.
-    pub fn active(&mut self, now: Time, active: bool) -> Option<TransferMessage> {
+    pub fn active(&mut self, now: Time, active: bool) -> Option<MoveMessage> {
         self.is_active = active;
         match (self.step, active) {
             (Step::Prepared, true) => {
-                (self.step, self.next_look) = (Step::Taken, Some(now + POLL_INTERVAL));
+                (self.step, self.next_poll) = (Step::Taken, Some(now + POLL_INTERVAL));
             }
             // The forwarded connections are served on the link's address now.
-            (Step::Straggling, true) => self.step = Step::Ended,
+            (Step::Aborted, true) => self.step = Step::Ended,
             // When the address returns, there will be other connections.
             (Step::Taken, false) => self.lists = 0,
             _ => {}
         }
-        self.owed.take_if(|_| active).map(TransferMessage::Confirm)
+        self.due_confirmation.take_if(|_| active).map(MoveMessage::Confirm)
     }
 
-    /// Handles an old holder that no longer lists this transfer, or is gone.
+    /// Handles an old holder that no longer lists this move, or is gone.
     pub fn forgotten(&mut self, now: Time) {
         match self.step {
-            Step::Prepared => self.straggle(now),
+            Step::Prepared => self.abort(now),
             Step::Taken => self.step = Step::Ended,
-            Step::Straggling | Step::Ended => {}
+            Step::Aborted | Step::Ended => {}
         }
     }
 }

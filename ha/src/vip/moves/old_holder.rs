@@ -1,4 +1,4 @@
-//! The source of a transfer: the state machine of the old holder.
+//! The source of a move: the state machine of the old holder.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,24 +7,24 @@ use cygnet_base::time::Time;
 use cygnet_base::vip::{AtDeadline, DrainPolicy};
 use cygnet_netlink::sockets::flows::Flow;
 
-use super::saved::{Outcome, SavedSource};
+use super::saved::{MoveEnd, SavedOldHolder};
 use super::{
-    FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, POLL_INTERVAL, PREPARE_MAX, PREPARE_RETRY, SETTLE,
-    STRAGGLERS, TAKE_MAX, TransferMessage, Wanted,
+    FLOWS_PER_MESSAGE, MESSAGES_IN_FLIGHT, MoveMessage, MoveRules, NewConnections, POLL_INTERVAL,
+    PREPARE_MAX, PREPARE_RETRY, SETTLE, STALE_NEIGHBOUR_TIME, TAKE_MAX,
 };
 
 /// An action for the old holder's driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SourceAction {
-    /// List the connections of the address, and call [`TransferSource::listed`].
+pub enum OldHolderAction {
+    /// List the connections of the address, and call [`OldHolder::listed`].
     List,
     /// Send a message to the new holder.
-    SendMessage(TransferMessage),
+    SendMessage(MoveMessage),
     /// Request the new holder to take the address, as in a move that keeps no connections.
-    Ask,
+    RequestTakeover,
     /// The address stays here, and why.
     Stays(String),
-    /// Close these, then list what is left, and call [`TransferSource::listed`].
+    /// Close these, then list what is left, and call [`OldHolder::listed`].
     Close(Vec<Flow>),
     /// Close these without a callback: their clients have reconnected to the new holder.
     Drop(Vec<Flow>),
@@ -52,8 +52,8 @@ pub enum DrainEvent {
 
 /// Connections that go on here although the address has moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Left<'g> {
-    /// When the address moved, or this process inherited the transfer.
+pub struct Remaining<'g> {
+    /// When the address moved, or this process inherited the move.
     pub since: Time,
     /// The time from the move to `since`.
     pub inherited_age: Duration,
@@ -74,9 +74,9 @@ enum Step {
     /// New connections go to the new holder; until then.
     Settling(Time),
     /// The second list is made, and sent.
-    Differing,
+    SendingChanges,
     /// The new holder takes the address.
-    Asking,
+    TakingOver,
     /// The new holder has the address; our connections continue.
     Kept {
         since: Time,
@@ -88,14 +88,14 @@ enum Step {
     Ended,
 }
 
-/// The old holder's part of one transfer.
+/// The old holder's part of one move.
 #[derive(Clone, Debug)]
-pub struct TransferSource {
+pub struct OldHolder {
     step: Step,
     /// Another program has moved the address.
-    unasked: bool,
+    is_unplanned: bool,
     /// The neighbours have learnt the new holder's MAC.
-    heard_of: bool,
+    is_new_holder_known: bool,
     /// The network may still deliver new clients here, because a hook has not reassigned the address yet.
     gets_clients: bool,
     begun: Time,
@@ -105,17 +105,17 @@ pub struct TransferSource {
     flows: Vec<Flow>,
     /// A list is being made.
     listing: bool,
-    next_look: Time,
+    next_poll: Time,
     /// When to repeat the first message.
     prepare_again: Time,
     /// The messages that wait to be sent.
-    waiting: std::collections::VecDeque<TransferMessage>,
+    waiting: std::collections::VecDeque<MoveMessage>,
     /// The numbers of the last message sent, and of the last one confirmed.
-    said: u64,
+    sent: u64,
     confirmed: Option<u64>,
     numbered: u64,
     /// New connections may be handed over; not if the new holder is about to give the address back.
-    hands: bool,
+    may_forward_new: bool,
     drain_policy: DrainPolicy,
     /// The number of connections at the move.
     moved: usize,
@@ -127,58 +127,58 @@ pub struct TransferSource {
     closing: bool,
 }
 
-impl TransferSource {
-    /// Begins a planned transfer.
+impl OldHolder {
+    /// Begins a planned move.
     #[must_use]
-    pub fn begin(now: Time) -> (Self, Vec<SourceAction>) {
-        Self::begin_with(now, false, TransferMessage::Prepare)
+    pub fn begin(now: Time) -> (Self, Vec<OldHolderAction>) {
+        Self::begin_with(now, false, MoveMessage::Prepare)
     }
 
-    /// Begins a transfer after another program has taken the address from this node.
+    /// Begins a move after another program has taken the address from this node.
     #[must_use]
-    pub fn begin_external(now: Time) -> (Self, Vec<SourceAction>) {
-        Self::begin_with(now, true, TransferMessage::Lost)
+    pub fn begin_unplanned(now: Time) -> (Self, Vec<OldHolderAction>) {
+        Self::begin_with(now, true, MoveMessage::Lost)
     }
 
-    fn begin_with(now: Time, unasked: bool, first: TransferMessage) -> (Self, Vec<SourceAction>) {
-        let giver = Self {
+    fn begin_with(now: Time, is_unplanned: bool, first: MoveMessage) -> (Self, Vec<OldHolderAction>) {
+        let old_holder = Self {
             step: Step::Preparing,
-            unasked,
-            heard_of: false,
+            is_unplanned,
+            is_new_holder_known: false,
             gets_clients: false,
             begun: now,
             inherited_age: Duration::ZERO,
             flows: Vec::new(),
             listing: true,
-            next_look: now,
+            next_poll: now,
             prepare_again: now + PREPARE_RETRY,
             waiting: std::collections::VecDeque::new(),
-            said: 0,
+            sent: 0,
             confirmed: None,
             numbered: 0,
-            hands: true,
+            may_forward_new: true,
             drain_policy: DrainPolicy::default(),
             moved: 0,
             overdue: false,
             closed: 0,
             closing: false,
         };
-        (giver, vec![SourceAction::SendMessage(first), SourceAction::List])
+        (old_holder, vec![OldHolderAction::SendMessage(first), OldHolderAction::List])
     }
 
     /// The state for the next process; `None` while the move is under way, and after the end.
     #[must_use]
-    pub fn save(&self, now: Time) -> Option<SavedSource> {
+    pub fn save(&self, now: Time) -> Option<SavedOldHolder> {
         let outcome = match self.step {
-            Step::Kept { since } => Outcome::Moved { age: self.inherited_age + now.since(since) },
-            Step::Back => Outcome::Returned,
-            Step::Failed => Outcome::Aborted,
+            Step::Kept { since } => MoveEnd::Moved { age: self.inherited_age + now.since(since) },
+            Step::Back => MoveEnd::Returned,
+            Step::Failed => MoveEnd::Aborted,
             _ => return None,
         };
-        Some(SavedSource {
+        Some(SavedOldHolder {
             outcome,
-            is_external: self.unasked,
-            hands_over: self.hands,
+            is_external: self.is_unplanned,
+            hands_over: self.may_forward_new,
             flows: self.flows.iter().map(|flow| (flow.client, flow.service)).collect(),
             moved: self.moved,
             closed: self.closed,
@@ -186,22 +186,22 @@ impl TransferSource {
         })
     }
 
-    /// Continues the transfer of the previous process.
+    /// Continues the move of the previous process.
     #[must_use]
-    pub fn restore(now: Time, saved: SavedSource, drain_policy: DrainPolicy) -> Self {
+    pub fn restore(now: Time, saved: SavedOldHolder, drain_policy: DrainPolicy) -> Self {
         let (step, inherited_age) = match saved.outcome {
-            Outcome::Moved { age } => (Step::Kept { since: now }, age),
-            Outcome::Returned => (Step::Back, Duration::ZERO),
-            Outcome::Aborted => (Step::Failed, Duration::ZERO),
+            MoveEnd::Moved { age } => (Step::Kept { since: now }, age),
+            MoveEnd::Returned => (Step::Back, Duration::ZERO),
+            MoveEnd::Aborted => (Step::Failed, Duration::ZERO),
         };
         Self {
             step,
             inherited_age,
-            unasked: saved.is_external,
-            heard_of: true,
+            is_unplanned: saved.is_external,
+            is_new_holder_known: true,
             flows: saved.flows.into_iter().map(|(client, service)| Flow { client, service }).collect(),
             listing: false,
-            hands: saved.hands_over,
+            may_forward_new: saved.hands_over,
             drain_policy,
             moved: saved.moved,
             overdue: saved.is_overdue,
@@ -212,25 +212,27 @@ impl TransferSource {
 
     /// The required state of the kernel.
     #[must_use]
-    pub fn wanted(&self) -> Wanted {
+    pub fn wanted(&self) -> MoveRules {
         let lingers = !(self.drain_policy.for_connections_only && self.flows.is_empty());
-        let (loopback, hand) = match self.step {
-            Step::Preparing => (self.unasked, Hand::None),
-            Step::Back | Step::Ended => (false, Hand::None),
-            Step::Settling(_) => (self.unasked, Hand::New),
-            Step::Differing | Step::Asking => (self.unasked, Hand::Silent),
+        let (loopback, new_connections) = match self.step {
+            Step::Preparing => (self.is_unplanned, NewConnections::Served),
+            Step::Back | Step::Ended => (false, NewConnections::Served),
+            Step::Settling(_) => (self.is_unplanned, NewConnections::Forwarded),
+            Step::SendingChanges | Step::TakingOver => (self.is_unplanned, NewConnections::ForwardedSilently),
             // The address may return without notice, so new connections must not be forwarded.
-            Step::Kept { .. } if self.unasked && self.heard_of => (lingers, Hand::Known),
-            Step::Kept { .. } => (lingers, Hand::Silent),
-            Step::Failed => (false, Hand::Known),
+            Step::Kept { .. } if self.is_unplanned && self.is_new_holder_known => {
+                (lingers, NewConnections::KnownForwarded)
+            }
+            Step::Kept { .. } => (lingers, NewConnections::ForwardedSilently),
+            Step::Failed => (false, NewConnections::KnownForwarded),
         };
-        let hand = if self.hands { hand } else { Hand::None };
-        Wanted { loopback, hand, forward: false }
+        let new_connections = if self.may_forward_new { new_connections } else { NewConnections::Served };
+        MoveRules { loopback, new_connections, forward: false }
     }
 
     /// Stops forwarding new connections, because the address is about to return and its packets would loop.
-    pub fn stop_handing(&mut self) {
-        self.hands = false;
+    pub fn stop_forwarding_new(&mut self) {
+        self.may_forward_new = false;
     }
 
     /// While set, the forwarding goes on even without connections.
@@ -238,7 +240,7 @@ impl TransferSource {
         self.gets_clients = gets_clients;
     }
 
-    /// Whether the transfer has ended.
+    /// Whether the move has ended.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.step == Step::Ended
@@ -252,14 +254,14 @@ impl TransferSource {
 
     /// Whether another program has moved the address.
     #[must_use]
-    pub fn is_external(&self) -> bool {
-        self.unasked
+    pub fn is_unplanned(&self) -> bool {
+        self.is_unplanned
     }
 
     /// Whether the move is neither complete nor aborted.
     #[must_use]
     pub fn is_under_way(&self) -> bool {
-        matches!(self.step, Step::Preparing | Step::Settling(_) | Step::Differing | Step::Asking)
+        matches!(self.step, Step::Preparing | Step::Settling(_) | Step::SendingChanges | Step::TakingOver)
     }
 
     /// Sets how long connections may remain after the move. A new deadline also counts from the move.
@@ -271,10 +273,17 @@ impl TransferSource {
 
     /// The connections that go on here although the address has moved.
     #[must_use]
-    pub fn left(&self) -> Option<Left<'_>> {
+    pub fn left(&self) -> Option<Remaining<'_>> {
         let Step::Kept { since } = self.step else { return None };
         let Self { moved: of, drain_policy, closed, .. } = *self;
-        Some(Left { since, inherited_age: self.inherited_age, of, flows: &self.flows, drain_policy, closed })
+        Some(Remaining {
+            since,
+            inherited_age: self.inherited_age,
+            of,
+            flows: &self.flows,
+            drain_policy,
+            closed,
+        })
     }
 
     /// How many connections are here, by the last list.
@@ -283,64 +292,66 @@ impl TransferSource {
         self.flows.len()
     }
 
-    /// When [`TransferSource::timeout`] wants to be called next.
+    /// When [`OldHolder::timeout`] wants to be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         match self.step {
             Step::Settling(until) => Some(until),
             Step::Preparing if self.confirmed.is_none() => Some(self.prepare_again),
-            Step::Preparing | Step::Differing => Some(self.begun + self.time()),
-            Step::Kept { .. } | Step::Back if !self.listing => Some(self.next_look),
-            Step::Failed => Some(self.next_look),
+            Step::Preparing | Step::SendingChanges => Some(self.begun + self.time()),
+            Step::Kept { .. } | Step::Back if !self.listing => Some(self.next_poll),
+            Step::Failed => Some(self.next_poll),
             _ => None,
         }
     }
 
     /// The timeout from the start to the last confirmation.
     fn time(&self) -> Duration {
-        if self.unasked { TAKE_MAX } else { PREPARE_MAX }
+        if self.is_unplanned { TAKE_MAX } else { PREPARE_MAX }
     }
 
     /// Runs the timers.
-    pub fn timeout(&mut self, now: Time) -> Vec<SourceAction> {
+    pub fn timeout(&mut self, now: Time) -> Vec<OldHolderAction> {
         match self.step {
             Step::Settling(until) if until <= now => {
-                self.step = Step::Differing;
+                self.step = Step::SendingChanges;
                 self.listing = true;
-                vec![SourceAction::List]
+                vec![OldHolderAction::List]
             }
-            Step::Preparing | Step::Differing if now >= self.begun + self.time() => {
-                let (ms, was) =
-                    (self.time().as_millis(), if self.unasked { "had it not" } else { "was not prepared" });
+            Step::Preparing | Step::SendingChanges if now >= self.begun + self.time() => {
+                let (ms, was) = (
+                    self.time().as_millis(),
+                    if self.is_unplanned { "had it not" } else { "was not prepared" },
+                );
                 self.give_up(&format!("the other node {was} within {ms} ms"))
             }
             Step::Preparing if self.confirmed.is_none() && self.prepare_again <= now => {
                 self.prepare_again = now + PREPARE_RETRY;
-                vec![SourceAction::SendMessage(if self.unasked {
-                    TransferMessage::Lost
+                vec![OldHolderAction::SendMessage(if self.is_unplanned {
+                    MoveMessage::Lost
                 } else {
-                    TransferMessage::Prepare
+                    MoveMessage::Prepare
                 })]
             }
-            Step::Kept { .. } | Step::Back if !self.listing && self.next_look <= now => {
+            Step::Kept { .. } | Step::Back if !self.listing && self.next_poll <= now => {
                 self.listing = true;
-                vec![SourceAction::List]
+                vec![OldHolderAction::List]
             }
             // Repeat the abort: a peer that missed it would stay prepared for ever, and this node with it.
-            Step::Failed if self.next_look <= now => {
-                self.next_look = now + POLL_INTERVAL;
-                vec![SourceAction::SendMessage(TransferMessage::Abort)]
+            Step::Failed if self.next_poll <= now => {
+                self.next_poll = now + POLL_INTERVAL;
+                vec![OldHolderAction::SendMessage(MoveMessage::Abort)]
             }
             _ => Vec::new(),
         }
     }
 
     /// Handles the sorted list of the address's connections.
-    pub fn listed(&mut self, now: Time, list: Result<Vec<Flow>, String>) -> Vec<SourceAction> {
+    pub fn listed(&mut self, now: Time, list: Result<Vec<Flow>, String>) -> Vec<OldHolderAction> {
         if !std::mem::take(&mut self.listing) {
             return Vec::new();
         }
-        self.next_look = now + POLL_INTERVAL;
+        self.next_poll = now + POLL_INTERVAL;
         let list = match (list, self.is_under_way()) {
             (Ok(list), _) => list,
             (Err(why), true) => return self.give_up(&format!("connections cannot be listed: {why}")),
@@ -350,26 +361,26 @@ impl TransferSource {
         let (add, remove) = (missing(&list, &self.flows), missing(&self.flows, &list));
         let closes = std::mem::take(&mut self.closing);
         match self.step {
-            Step::Preparing | Step::Differing => {
+            Step::Preparing | Step::SendingChanges => {
                 self.flows = list;
                 self.queue(add, remove);
                 self.send()
             }
             Step::Kept { .. } | Step::Back => {
                 // The address was announced at least a second ago.
-                self.heard_of = true;
+                self.is_new_holder_known = true;
                 // Connections that began after the move are not ours.
                 self.flows.retain(|flow| list.binary_search(flow).is_ok());
-                let said = remove
+                let message = remove
                     .chunks(FLOWS_PER_MESSAGE)
-                    .map(|some| SourceAction::SendMessage(TransferMessage::Ended(some.to_vec())));
-                let mut given: Vec<SourceAction> = said.collect();
-                given.extend(self.end_when_empty(now));
+                    .map(|some| OldHolderAction::SendMessage(MoveMessage::Ended(some.to_vec())));
+                let mut actions: Vec<OldHolderAction> = message.collect();
+                actions.extend(self.end_when_empty(now));
                 // A failed close is retried at the next poll.
                 if !closes {
-                    given.extend(self.close_when_overdue(now));
+                    actions.extend(self.close_when_overdue(now));
                 }
-                given
+                actions
             }
             _ => Vec::new(),
         }
@@ -383,30 +394,30 @@ impl TransferSource {
         for (at, (add, remove)) in parts.into_iter().enumerate() {
             self.numbered += 1;
             let last = at + 1 == count;
-            self.waiting.push_back(TransferMessage::Flows { number: self.numbered, last, add, remove });
+            self.waiting.push_back(MoveMessage::Flows { number: self.numbered, last, add, remove });
         }
     }
 
     /// Sends the queued messages that fit into the window.
-    fn send(&mut self) -> Vec<SourceAction> {
+    fn send(&mut self) -> Vec<OldHolderAction> {
         let mut out = Vec::new();
         let Some(confirmed) = self.confirmed else { return out };
-        while self.said < confirmed + MESSAGES_IN_FLIGHT as u64
+        while self.sent < confirmed + MESSAGES_IN_FLIGHT as u64
             && let Some(next) = self.waiting.pop_front()
         {
-            self.said += 1;
+            self.sent += 1;
             debug_assert!(
-                self.said + self.waiting.len() as u64 == self.numbered,
+                self.sent + self.waiting.len() as u64 == self.numbered,
                 "flows are sent in order, without a gap"
             );
-            out.push(SourceAction::SendMessage(next));
+            out.push(OldHolderAction::SendMessage(next));
         }
         out
     }
 
     /// Handles the new holder's confirmation of all messages up to this number.
-    pub fn confirmed(&mut self, now: Time, number: u64) -> Vec<SourceAction> {
-        if number > self.said || self.confirmed.is_some_and(|before| number < before) {
+    pub fn confirmed(&mut self, now: Time, number: u64) -> Vec<OldHolderAction> {
+        if number > self.sent || self.confirmed.is_some_and(|before| number < before) {
             return Vec::new();
         }
         self.confirmed = Some(number);
@@ -417,65 +428,68 @@ impl TransferSource {
                 self.step = Step::Settling(now + SETTLE);
                 out
             }
-            Step::Differing if all => {
+            Step::SendingChanges if all => {
                 debug_assert_eq!(
                     self.confirmed,
-                    Some(self.said),
+                    Some(self.sent),
                     "the address moves only after all its flows"
                 );
-                self.step = Step::Asking;
+                self.step = Step::TakingOver;
                 // After an unplanned move the peer has the address already; `active` handles the rest.
-                if self.unasked { Vec::new() } else { vec![SourceAction::Ask] }
+                if self.is_unplanned { Vec::new() } else { vec![OldHolderAction::RequestTakeover] }
             }
             _ => out,
         }
     }
 
-    /// Aborts the transfer: the kernel has refused a rule, or the new holder has refused, fallen silent, or not taken
+    /// Aborts the move: the kernel has refused a rule, or the new holder has refused, fallen silent, or not taken
     /// the address.
-    pub fn failed(&mut self, why: &str) -> Vec<SourceAction> {
+    pub fn failed(&mut self, why: &str) -> Vec<OldHolderAction> {
         if self.is_under_way() { self.give_up(why) } else { Vec::new() }
     }
 
-    fn give_up(&mut self, why: &str) -> Vec<SourceAction> {
+    fn give_up(&mut self, why: &str) -> Vec<OldHolderAction> {
         debug_assert!(self.is_under_way(), "a completed move is not aborted");
         self.waiting.clear();
-        if self.unasked {
+        if self.is_unplanned {
             self.step = Step::Ended;
             // Without a list the number of connections is unknown.
             let any = self.numbered == 0 || !self.flows.is_empty();
-            let told = any.then(|| SourceAction::Report(DrainEvent::Lost(self.flows.len(), why.to_owned())));
-            return [SourceAction::SendMessage(TransferMessage::Abort)].into_iter().chain(told).collect();
+            let event =
+                any.then(|| OldHolderAction::Report(DrainEvent::Lost(self.flows.len(), why.to_owned())));
+            return [OldHolderAction::SendMessage(MoveMessage::Abort)].into_iter().chain(event).collect();
         }
         self.step = match self.step {
             Step::Preparing => Step::Ended,
             _ => Step::Failed,
         };
-        vec![SourceAction::SendMessage(TransferMessage::Abort), SourceAction::Stays(why.to_owned())]
+        vec![OldHolderAction::SendMessage(MoveMessage::Abort), OldHolderAction::Stays(why.to_owned())]
     }
 
     /// Sets whether this node has the address.
-    pub fn active(&mut self, now: Time, active: bool) -> Vec<SourceAction> {
+    pub fn active(&mut self, now: Time, active: bool) -> Vec<OldHolderAction> {
         match (self.step, active) {
-            (Step::Asking, false) => {
+            (Step::TakingOver, false) => {
                 (self.step, self.moved) = (Step::Kept { since: now }, self.flows.len());
-                self.next_look = now + POLL_INTERVAL;
+                self.next_poll = now + POLL_INTERVAL;
                 Vec::new()
             }
             // Both nodes may have the address for a moment, and this one lose it again, so the listed flows stay.
-            (Step::Preparing | Step::Settling(_) | Step::Differing | Step::Asking, true) if self.unasked => {
+            (Step::Preparing | Step::Settling(_) | Step::SendingChanges | Step::TakingOver, true)
+                if self.is_unplanned =>
+            {
                 self.step = Step::Back;
                 Vec::new()
             }
             // The address was lost in another way before the peer was prepared.
-            (Step::Preparing | Step::Settling(_) | Step::Differing, false) if !self.unasked => {
+            (Step::Preparing | Step::Settling(_) | Step::SendingChanges, false) if !self.is_unplanned => {
                 self.give_up("this node does not hold it any more")
             }
             (Step::Kept { .. }, true) => {
                 self.step = Step::Back;
                 Vec::new()
             }
-            // The address left through another transfer or a failure, so the connections here are lost.
+            // The address left through another move or a failure, so the connections here are lost.
             (Step::Back | Step::Failed, false) => {
                 self.step = Step::Ended;
                 Vec::new()
@@ -484,17 +498,17 @@ impl TransferSource {
         }
     }
 
-    /// Handles a new holder that no longer lists this transfer, or is gone.
-    pub fn forgotten(&mut self, why: &str) -> Vec<SourceAction> {
+    /// Handles a new holder that no longer lists this move, or is gone.
+    pub fn forgotten(&mut self, why: &str) -> Vec<OldHolderAction> {
         match self.step {
-            Step::Preparing | Step::Settling(_) | Step::Differing | Step::Asking => {
+            Step::Preparing | Step::Settling(_) | Step::SendingChanges | Step::TakingOver => {
                 let out = self.give_up(why);
                 self.step = Step::Ended;
                 out
             }
             Step::Kept { .. } if !self.flows.is_empty() => {
                 self.step = Step::Ended;
-                vec![SourceAction::Report(DrainEvent::Lost(self.flows.len(), why.to_owned()))]
+                vec![OldHolderAction::Report(DrainEvent::Lost(self.flows.len(), why.to_owned()))]
             }
             Step::Kept { .. } | Step::Back | Step::Failed | Step::Ended => {
                 self.step = Step::Ended;
@@ -503,19 +517,19 @@ impl TransferSource {
         }
     }
 
-    fn end_when_empty(&mut self, now: Time) -> Option<SourceAction> {
+    fn end_when_empty(&mut self, now: Time) -> Option<OldHolderAction> {
         if !self.flows.is_empty() {
             return None;
         }
         match self.step {
-            Step::Kept { since } if now >= since + STRAGGLERS && !self.gets_clients => {
+            Step::Kept { since } if now >= since + STALE_NEIGHBOUR_TIME && !self.gets_clients => {
                 self.step = Step::Ended;
-                let told = DrainEvent::Ended {
+                let event = DrainEvent::Ended {
                     of: self.moved,
                     after: self.inherited_age + now.since(since),
                     closed: self.closed,
                 };
-                (self.moved > 0).then_some(SourceAction::Report(told))
+                (self.moved > 0).then_some(OldHolderAction::Report(event))
             }
             Step::Back => {
                 self.step = Step::Ended;
@@ -526,30 +540,30 @@ impl TransferSource {
     }
 
     /// Closes the remaining connections at the deadline, and at each later poll, because the kernel may have refused.
-    fn close_when_overdue(&mut self, now: Time) -> Vec<SourceAction> {
+    fn close_when_overdue(&mut self, now: Time) -> Vec<OldHolderAction> {
         let (Step::Kept { since }, Some(deadline)) = (self.step, self.drain_policy.deadline) else {
             return Vec::new();
         };
         if now + self.inherited_age < since + deadline || self.flows.is_empty() {
             return Vec::new();
         }
-        let mut given = Vec::new();
+        let mut actions = Vec::new();
         if !std::mem::replace(&mut self.overdue, true) {
-            given.push(SourceAction::Report(DrainEvent::Overdue(
+            actions.push(OldHolderAction::Report(DrainEvent::Overdue(
                 self.flows.len(),
                 self.drain_policy.at_deadline,
             )));
         }
         if self.drain_policy.at_deadline == AtDeadline::Close {
             (self.listing, self.closing) = (true, true);
-            given.push(SourceAction::Close(self.flows.clone()));
+            actions.push(OldHolderAction::Close(self.flows.clone()));
         }
-        given
+        actions
     }
 
     /// Closes flows whose clients have reconnected to the new holder. These clients no longer respond on the old
     /// connection, which would stay until the kernel stops retransmitting, or for ever.
-    pub fn reconnected(&mut self, flows: &[Flow]) -> Vec<SourceAction> {
+    pub fn reconnected(&mut self, flows: &[Flow]) -> Vec<OldHolderAction> {
         if !self.keeps() {
             return Vec::new();
         }
@@ -560,10 +574,10 @@ impl TransferSource {
         if gone.is_empty() {
             return Vec::new();
         }
-        vec![SourceAction::SendMessage(TransferMessage::Ended(gone.clone())), SourceAction::Drop(gone)]
+        vec![OldHolderAction::SendMessage(MoveMessage::Ended(gone.clone())), OldHolderAction::Drop(gone)]
     }
 
-    /// Records how many connections [`SourceAction::Close`] has closed.
+    /// Records how many connections [`OldHolderAction::Close`] has closed.
     pub fn has_closed(&mut self, count: usize) {
         self.closed += count;
     }

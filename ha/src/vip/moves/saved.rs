@@ -1,14 +1,14 @@
-//! The two sides of a transfer as an upgrade passes them on. Later versions read this form, so fields are only added.
+//! The two sides of a move as an upgrade passes them on. Later versions read this form, so fields are only added.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A [`super::TransferSource`] whose move is complete or aborted.
+/// A [`super::OldHolder`] whose move is complete or aborted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedSource {
-    pub(super) outcome: Outcome,
+pub struct SavedOldHolder {
+    pub(super) outcome: MoveEnd,
     pub(super) is_external: bool,
     pub(super) hands_over: bool,
     /// The client and the service of each connection.
@@ -20,15 +20,15 @@ pub struct SavedSource {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Outcome {
+pub(super) enum MoveEnd {
     Moved { age: Duration },
     Returned,
     Aborted,
 }
 
-/// A [`super::TransferTarget`] whose move is complete or aborted. Its flows stay in the kernel.
+/// A [`super::NewHolder`] whose move is complete or aborted. Its flows stay in the kernel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedTarget {
+pub struct SavedNewHolder {
     pub(super) is_aborted: bool,
     pub(super) is_external: bool,
     pub(super) flows: usize,

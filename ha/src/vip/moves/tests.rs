@@ -22,8 +22,8 @@ const VIP: [u8; 4] = [192, 0, 2, 100];
 /// Two nodes. The first has the address.
 struct Pair {
     now: Time,
-    giver: Option<TransferSource>,
-    taker: Option<TransferTarget>,
+    old_holder: Option<OldHolder>,
+    new_holder: Option<NewHolder>,
     active: [bool; 2],
     alive: [bool; 2],
     /// Connections that live on each node.
@@ -31,21 +31,21 @@ struct Pair {
     /// The flows that the second node forwards, and those whose clients have reconnected to it.
     forwarded: BTreeSet<Flow>,
     anew: BTreeSet<Flow>,
-    to: [VecDeque<TransferMessage>; 2],
+    to: [VecDeque<MoveMessage>; 2],
     /// Whether each node's kernel refuses changes from now on.
     refuses: [bool; 2],
     asked: bool,
     /// Whether the first node's kernel closes connections on request.
     closes: bool,
-    told: Vec<String>,
+    event: Vec<String>,
 }
 
 impl Pair {
     fn new(flows: u16) -> Self {
         let mut pair = Self {
             now: Time(1_000_000_000),
-            giver: None,
-            taker: None,
+            old_holder: None,
+            new_holder: None,
             active: [true, false],
             alive: [true, true],
             live: [(0..flows).map(|number| flow(1000 + number)).collect(), BTreeSet::new()],
@@ -55,158 +55,182 @@ impl Pair {
             refuses: [false; 2],
             asked: false,
             closes: true,
-            told: Vec::new(),
+            event: Vec::new(),
         };
-        let (giver, given) = TransferSource::begin(pair.now);
-        pair.giver = Some(giver);
-        pair.given(given);
+        let (old_holder, actions) = OldHolder::begin(pair.now);
+        pair.old_holder = Some(old_holder);
+        pair.actions(actions);
         pair
     }
 
-    fn wanted(&self, node: usize) -> Wanted {
+    fn wanted(&self, node: usize) -> MoveRules {
         match node {
-            0 => Wanted::of(self.active[0], self.giver.as_ref(), None),
-            _ => Wanted::of(self.active[1], None, self.taker.as_ref()),
+            0 => MoveRules::of(self.active[0], self.old_holder.as_ref(), None),
+            _ => MoveRules::of(self.active[1], None, self.new_holder.as_ref()),
         }
     }
 
-    fn given(&mut self, given: Vec<SourceAction>) {
-        let mut queue = VecDeque::from(given);
+    fn actions(&mut self, actions: Vec<OldHolderAction>) {
+        let mut queue = VecDeque::from(actions);
         while let Some(next) = queue.pop_front() {
             match next {
-                SourceAction::SendMessage(said) => self.to[1].push_back(said),
-                SourceAction::List => {
+                OldHolderAction::SendMessage(message) => self.to[1].push_back(message),
+                OldHolderAction::List => {
                     let list = Ok(self.live[0].iter().copied().collect());
                     let now = self.now;
-                    queue
-                        .extend(self.giver.as_mut().map(|giver| giver.listed(now, list)).unwrap_or_default());
+                    queue.extend(
+                        self.old_holder
+                            .as_mut()
+                            .map(|old_holder| old_holder.listed(now, list))
+                            .unwrap_or_default(),
+                    );
                 }
-                SourceAction::Ask => self.asked = true,
-                SourceAction::Stays(why) => self.told.push(why),
-                SourceAction::Report(told) => self.told.push(format!("{told:?}")),
-                SourceAction::Drop(flows) => flows.iter().for_each(|flow| _ = self.live[0].remove(flow)),
-                SourceAction::Close(flows) => {
+                OldHolderAction::RequestTakeover => self.asked = true,
+                OldHolderAction::Stays(why) => self.event.push(why),
+                OldHolderAction::Report(event) => self.event.push(format!("{event:?}")),
+                OldHolderAction::Drop(flows) => flows.iter().for_each(|flow| _ = self.live[0].remove(flow)),
+                OldHolderAction::Close(flows) => {
                     let live = &mut self.live[0];
                     let closed = flows.iter().filter(|flow| self.closes && live.remove(flow)).count();
                     let (now, list) = (self.now, Ok(live.iter().copied().collect()));
-                    self.giver.iter_mut().for_each(|giver| giver.has_closed(closed));
-                    queue
-                        .extend(self.giver.as_mut().map(|giver| giver.listed(now, list)).unwrap_or_default());
+                    self.old_holder.iter_mut().for_each(|old_holder| old_holder.has_closed(closed));
+                    queue.extend(
+                        self.old_holder
+                            .as_mut()
+                            .map(|old_holder| old_holder.listed(now, list))
+                            .unwrap_or_default(),
+                    );
                 }
             }
         }
     }
 
-    fn give(&mut self, input: impl FnOnce(&mut TransferSource, Time) -> Vec<SourceAction>) {
+    fn give(&mut self, input: impl FnOnce(&mut OldHolder, Time) -> Vec<OldHolderAction>) {
         let now = self.now;
-        let given = self.giver.as_mut().map(|giver| input(giver, now)).unwrap_or_default();
-        self.given(given);
-        // The kernel applies the required state; if it refuses, the transfer fails.
-        if self.refuses[0] && self.wanted(0).hand != Hand::None {
-            let given =
-                self.giver.as_mut().map(|giver| giver.failed("the kernel refuses")).unwrap_or_default();
-            self.given(given);
+        let actions = self.old_holder.as_mut().map(|old_holder| input(old_holder, now)).unwrap_or_default();
+        self.actions(actions);
+        // The kernel applies the required state; if it refuses, the move fails.
+        if self.refuses[0] && self.wanted(0).new_connections != NewConnections::Served {
+            let actions = self
+                .old_holder
+                .as_mut()
+                .map(|old_holder| old_holder.failed("the kernel refuses"))
+                .unwrap_or_default();
+            self.actions(actions);
         }
     }
 
-    fn take(&mut self, said: TransferMessage) {
+    fn take(&mut self, message: MoveMessage) {
         let now = self.now;
-        if matches!(said, TransferMessage::Prepare | TransferMessage::Lost) {
-            if self.taker.is_some() {
+        if matches!(message, MoveMessage::Prepare | MoveMessage::Lost) {
+            if self.new_holder.is_some() {
                 return;
             }
-            let mut taker = if said == TransferMessage::Lost {
-                TransferTarget::begin_external(now)
+            let mut new_holder = if message == MoveMessage::Lost {
+                NewHolder::begin_unplanned(now)
             } else {
-                TransferTarget::begin()
+                NewHolder::begin()
             };
             let done = if self.refuses[1] { Err("the kernel refuses".to_owned()) } else { Ok(()) };
-            let taking = taker.done(now, 0, done);
-            self.taker = Some(taker);
+            let taking = new_holder.done(now, 0, done);
+            self.new_holder = Some(new_holder);
             return self.taking(taking);
         }
-        let taking =
-            self.taker.as_mut().map(|taker| taker.receive(now, said, &[VIP.into()])).unwrap_or_default();
+        let taking = self
+            .new_holder
+            .as_mut()
+            .map(|new_holder| new_holder.receive(now, message, &[VIP.into()]))
+            .unwrap_or_default();
         self.taking(taking);
     }
 
-    fn taking(&mut self, taking: Vec<TargetAction>) {
+    fn taking(&mut self, taking: Vec<NewHolderAction>) {
         let (now, mut queue) = (self.now, VecDeque::from(taking));
         while let Some(next) = queue.pop_front() {
             match next {
-                TargetAction::SendMessage(said) => self.to[0].push_back(said),
-                TargetAction::Reconnected if self.anew.is_empty() => {}
-                TargetAction::Reconnected => {
-                    self.to[0].push_back(TransferMessage::Ended(self.anew.iter().copied().collect()));
+                NewHolderAction::SendMessage(message) => self.to[0].push_back(message),
+                NewHolderAction::Reconnected if self.anew.is_empty() => {}
+                NewHolderAction::Reconnected => {
+                    self.to[0].push_back(MoveMessage::Ended(self.anew.iter().copied().collect()));
                 }
-                TargetAction::List => {
+                NewHolderAction::List => {
                     let count = self.live[1].len();
-                    self.taker.iter_mut().for_each(|taker| taker.listed(now, Some(count)));
+                    self.new_holder.iter_mut().for_each(|new_holder| new_holder.listed(now, Some(count)));
                 }
-                TargetAction::Change(TransferMessage::Flows { number, add, remove, .. }) => {
+                NewHolderAction::Change(MoveMessage::Flows { number, add, remove, .. }) => {
                     let done = if self.refuses[1] { Err("the kernel refuses".to_owned()) } else { Ok(()) };
                     if done.is_ok() {
                         self.forwarded.extend(add);
                         remove.iter().for_each(|flow| _ = self.forwarded.remove(flow));
                     }
-                    let taker = self.taker.as_mut();
-                    queue.extend(taker.map(|taker| taker.done(now, number, done)).unwrap_or_default());
+                    let new_holder = self.new_holder.as_mut();
+                    queue.extend(
+                        new_holder.map(|new_holder| new_holder.done(now, number, done)).unwrap_or_default(),
+                    );
                 }
-                TargetAction::Change(TransferMessage::Ended(flows)) => {
+                NewHolderAction::Change(MoveMessage::Ended(flows)) => {
                     flows.iter().for_each(|flow| _ = self.forwarded.remove(flow));
                 }
-                TargetAction::Change(_) => panic!("nothing to change"),
+                NewHolderAction::Change(_) => panic!("nothing to change"),
             }
         }
     }
 
-    /// The second node takes the address, as in every hand-over, and the first sees that.
+    /// The second node takes the address, as in every planned move, and the first sees that.
     fn moves(&mut self) {
         if !std::mem::take(&mut self.asked) || !self.alive[1] {
             return;
         }
         // With every flow forwarded there is no moment without.
-        if self.alive[0] && self.giver.as_ref().is_some_and(TransferSource::is_under_way) {
+        if self.alive[0] && self.old_holder.as_ref().is_some_and(OldHolder::is_under_way) {
             assert!(self.live[0].is_subset(&self.forwarded), "{:?} {:?}", self.live[0], self.forwarded);
         }
         self.active = [false, true];
         let now = self.now;
-        assert_eq!(self.taker.as_mut().and_then(|taker| taker.active(now, true)), None, "nothing is owed");
-        self.give(|giver, now| giver.active(now, false));
+        assert_eq!(
+            self.new_holder.as_mut().and_then(|new_holder| new_holder.active(now, true)),
+            None,
+            "nothing is owed"
+        );
+        self.give(|old_holder, now| old_holder.active(now, false));
     }
 
     fn deliver(&mut self, to: usize) {
-        let Some(said) = self.to[to].pop_front().filter(|_| self.alive[to]) else { return };
-        match (to, said) {
-            (1, said) => self.take(said),
-            (_, TransferMessage::Confirm(number)) => self.give(|giver, now| giver.confirmed(now, number)),
-            (_, TransferMessage::Refuse(why)) => self.give(|giver, _| giver.failed(&why)),
-            (_, TransferMessage::Ended(flows)) => self.give(|giver, _| giver.reconnected(&flows)),
+        let Some(message) = self.to[to].pop_front().filter(|_| self.alive[to]) else { return };
+        match (to, message) {
+            (1, message) => self.take(message),
+            (_, MoveMessage::Confirm(number)) => {
+                self.give(|old_holder, now| old_holder.confirmed(now, number))
+            }
+            (_, MoveMessage::Refuse(why)) => self.give(|old_holder, _| old_holder.failed(&why)),
+            (_, MoveMessage::Ended(flows)) => self.give(|old_holder, _| old_holder.reconnected(&flows)),
             _ => panic!("the old holder does not hear that"),
         }
     }
 
     fn pass(&mut self, time: Duration) {
         self.now = self.now + time;
-        self.give(TransferSource::timeout);
+        self.give(OldHolder::timeout);
         let now = self.now;
-        let taking = self.taker.as_mut().map(|taker| taker.timeout(now)).unwrap_or_default();
+        let taking = self.new_holder.as_mut().map(|new_holder| new_holder.timeout(now)).unwrap_or_default();
         self.taking(taking);
     }
 
-    /// Each node sends its list of transfers, after its earlier messages.
+    /// Each node sends its list of moves, after its earlier messages.
     fn statuses(&mut self) {
         while self.to.iter().any(|queue| !queue.is_empty()) {
             (0..2).for_each(|to| self.deliver(to));
         }
-        let giver = self.alive[0] && self.giver.as_ref().is_some_and(|giver| !giver.is_over());
-        let taker = self.alive[1] && self.taker.as_ref().is_some_and(|taker| !taker.is_over());
+        let old_holder =
+            self.alive[0] && self.old_holder.as_ref().is_some_and(|old_holder| !old_holder.is_over());
+        let new_holder =
+            self.alive[1] && self.new_holder.as_ref().is_some_and(|new_holder| !new_holder.is_over());
         let now = self.now;
-        if !giver {
-            self.taker.iter_mut().for_each(|taker| taker.forgotten(now));
+        if !old_holder {
+            self.new_holder.iter_mut().for_each(|new_holder| new_holder.forgotten(now));
         }
-        if !taker {
-            self.give(|giver, _| giver.forgotten("it is not heard"));
+        if !new_holder {
+            self.give(|old_holder, _| old_holder.forgotten("it is not heard"));
         }
     }
 
@@ -215,8 +239,8 @@ impl Pair {
         self.live[node].clear();
         self.active[node] = false;
         match node {
-            0 => self.giver = None,
-            _ => (self.taker = None, self.forwarded.clear()).1,
+            0 => self.old_holder = None,
+            _ => (self.new_holder = None, self.forwarded.clear()).1,
         }
     }
 
@@ -263,7 +287,7 @@ fn transfer_ends_with_its_last_connection() {
     let mut handed = false;
     for _ in 0..200 {
         (0..2).for_each(|to| pair.deliver(to));
-        if pair.wanted(0).hand != Hand::None && !std::mem::replace(&mut handed, true) {
+        if pair.wanted(0).new_connections != NewConnections::Served && !std::mem::replace(&mut handed, true) {
             // One that was half open in the first list, and one that has ended.
             pair.live[0].insert(flow(9));
             pair.live[0].remove(&flow(1000));
@@ -271,31 +295,34 @@ fn transfer_ends_with_its_last_connection() {
         pair.pass(Duration::from_millis(5));
         pair.moves();
     }
-    assert_eq!((pair.active, pair.told.len()), ([false, true], 0));
+    assert_eq!((pair.active, pair.event.len()), ([false, true], 0));
     assert_eq!(pair.forwarded, pair.live[0]);
-    assert_eq!(pair.wanted(0), Wanted { loopback: true, hand: Hand::Silent, forward: false });
-    assert_eq!(pair.wanted(1), Wanted { forward: true, ..Wanted::default() });
+    assert_eq!(
+        pair.wanted(0),
+        MoveRules { loopback: true, new_connections: NewConnections::ForwardedSilently, forward: false }
+    );
+    assert_eq!(pair.wanted(1), MoveRules { forward: true, ..MoveRules::default() });
     pair.live[0].clear();
     for _ in 0..5 {
         pair.pass(POLL_INTERVAL);
         pair.statuses();
     }
     assert!(pair.forwarded.is_empty());
-    assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
+    assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
 }
 
 /// Moved, with so many connections left on the old holder.
 fn moved(flows: u16, drain_policy: DrainPolicy) -> Pair {
     let mut pair = Pair::new(flows);
-    pair.giver.as_mut().expect("it begins").set_drain_policy(drain_policy);
+    pair.old_holder.as_mut().expect("it begins").set_drain_policy(drain_policy);
     for _ in 0..200 {
         (0..2).for_each(|to| pair.deliver(to));
         pair.pass(Duration::from_millis(5));
         pair.moves();
     }
-    let left = pair.giver.as_ref().and_then(TransferSource::left).expect("it has moved");
+    let left = pair.old_holder.as_ref().and_then(OldHolder::left).expect("it has moved");
     assert_eq!((left.of, left.flows.len(), left.closed), (flows.into(), flows.into(), 0));
-    assert_eq!(pair.taker.as_ref().and_then(TransferTarget::sends_on), Some(flows.into()));
+    assert_eq!(pair.new_holder.as_ref().and_then(NewHolder::forwarded_count), Some(flows.into()));
     pair
 }
 
@@ -311,21 +338,23 @@ fn remaining_connections_are_counted_on_both_nodes_and_their_end_is_reported() {
         pair.live[0].remove(&flow(1000 + port));
     }
     look(&mut pair);
-    assert_eq!(pair.giver.as_ref().and_then(TransferSource::left).map(|left| left.flows.len()), Some(10));
-    assert_eq!(pair.taker.as_ref().and_then(TransferTarget::sends_on), Some(10));
+    assert_eq!(pair.old_holder.as_ref().and_then(OldHolder::left).map(|left| left.flows.len()), Some(10));
+    assert_eq!(pair.new_holder.as_ref().and_then(NewHolder::forwarded_count), Some(10));
     pair.live[0].clear();
     (0..5).for_each(|_| look(&mut pair));
-    assert!(pair.told.len() == 1 && pair.told[0].starts_with("Ended { of: 1000,"), "{:?}", pair.told);
-    assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
+    assert!(pair.event.len() == 1 && pair.event[0].starts_with("Ended { of: 1000,"), "{:?}", pair.event);
+    assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
 }
 
 #[test]
 fn forwarding_lasts_while_the_network_delivers_clients_to_the_old_holder() {
     let mut pair = moved(0, DrainPolicy::default());
-    for (gets_clients, hand) in [(true, Hand::Silent), (false, Hand::None)] {
-        pair.giver.as_mut().unwrap().set_gets_clients(gets_clients);
+    for (gets_clients, new_connections) in
+        [(true, NewConnections::ForwardedSilently), (false, NewConnections::Served)]
+    {
+        pair.old_holder.as_mut().unwrap().set_gets_clients(gets_clients);
         (0..20).for_each(|_| look(&mut pair));
-        assert_eq!(pair.wanted(0).hand, hand);
+        assert_eq!(pair.wanted(0).new_connections, new_connections);
     }
 }
 
@@ -336,8 +365,8 @@ fn connection_of_a_reconnected_client_is_closed() {
     look(&mut pair);
     look(&mut pair);
     assert_eq!(pair.live[0], BTreeSet::from([flow(1000), flow(1002)]));
-    assert_eq!(pair.giver.as_ref().and_then(TransferSource::left).map(|left| left.flows.len()), Some(2));
-    assert_eq!(pair.taker.as_ref().and_then(TransferTarget::sends_on), Some(2));
+    assert_eq!(pair.old_holder.as_ref().and_then(OldHolder::left).map(|left| left.flows.len()), Some(2));
+    assert_eq!(pair.new_holder.as_ref().and_then(NewHolder::forwarded_count), Some(2));
     // The message is repeated for some seconds, and the old holder may have a new connection with the same port by
     // then.
     pair.live[0].insert(flow(1001));
@@ -345,8 +374,8 @@ fn connection_of_a_reconnected_client_is_closed() {
     assert!(pair.live[0].contains(&flow(1001)));
     pair.live[0] = BTreeSet::new();
     (0..3).for_each(|_| look(&mut pair));
-    assert!(pair.told.len() == 1 && pair.told[0].starts_with("Ended { of: 3,"), "{:?}", pair.told);
-    assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
+    assert!(pair.event.len() == 1 && pair.event[0].starts_with("Ended { of: 3,"), "{:?}", pair.event);
+    assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
 }
 
 #[test]
@@ -355,18 +384,18 @@ fn deadline_closes_or_keeps_connections_and_is_reported_once() {
     let mut pair =
         moved(7, DrainPolicy { deadline, at_deadline: AtDeadline::Keep, ..DrainPolicy::default() });
     (0..30).for_each(|_| look(&mut pair));
-    assert_eq!((pair.live[0].len(), &pair.told[..]), (7, &["Overdue(7, Keep)".to_owned()][..]));
+    assert_eq!((pair.live[0].len(), &pair.event[..]), (7, &["Overdue(7, Keep)".to_owned()][..]));
     // The operator changes his mind; and the kernel refuses at first.
     let close = DrainPolicy { deadline, at_deadline: AtDeadline::Close, ..DrainPolicy::default() };
-    pair.giver.as_mut().expect("it goes on").set_drain_policy(close);
+    pair.old_holder.as_mut().expect("it goes on").set_drain_policy(close);
     pair.closes = false;
     (0..3).for_each(|_| look(&mut pair));
-    assert_eq!((pair.live[0].len(), pair.told.len()), (7, 2), "{:?}", pair.told);
+    assert_eq!((pair.live[0].len(), pair.event.len()), (7, 2), "{:?}", pair.event);
     pair.closes = true;
     (0..5).for_each(|_| look(&mut pair));
-    assert_eq!(pair.told[1], "Overdue(7, Close)");
-    assert!(pair.told[2].contains("of: 7") && pair.told[2].contains("closed: 7"), "{:?}", pair.told);
-    assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
+    assert_eq!(pair.event[1], "Overdue(7, Close)");
+    assert!(pair.event[2].contains("of: 7") && pair.event[2].contains("closed: 7"), "{:?}", pair.event);
+    assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
 }
 
 #[test]
@@ -374,42 +403,42 @@ fn connections_lost_with_the_new_holder_are_reported() {
     let mut pair = moved(3, DrainPolicy::default());
     pair.dies(1);
     pair.statuses();
-    assert_eq!(pair.told, [r#"Lost(3, "it is not heard")"#]);
+    assert_eq!(pair.event, [r#"Lost(3, "it is not heard")"#]);
 }
 
 #[test]
 fn connections_forwarded_before_a_failure_are_served_until_they_end() {
     let mut pair = Pair::new(3);
-    while pair.wanted(0).hand == Hand::None {
+    while pair.wanted(0).new_connections == NewConnections::Served {
         (0..2).for_each(|to| pair.deliver(to));
     }
     pair.live[1].insert(flow(7));
     pair.refuses[0] = true;
     pair.pass(Duration::from_millis(20));
-    assert_eq!(pair.told, ["the kernel refuses"]);
+    assert_eq!(pair.event, ["the kernel refuses"]);
     pair.statuses();
     pair.pass(POLL_INTERVAL);
-    assert_eq!(pair.wanted(0).hand, Hand::Known);
-    assert_eq!(pair.wanted(1), Wanted { loopback: true, ..Wanted::default() });
+    assert_eq!(pair.wanted(0).new_connections, NewConnections::KnownForwarded);
+    assert_eq!(pair.wanted(1), MoveRules { loopback: true, ..MoveRules::default() });
     pair.live[1].clear();
     for _ in 0..3 {
         pair.pass(POLL_INTERVAL);
         pair.statuses();
     }
-    assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
+    assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
     assert_eq!(pair.active, [true, false]);
 }
 
 #[test]
 fn a_flow_of_another_address_is_refused() {
-    let mut taker = TransferTarget::begin();
+    let mut new_holder = NewHolder::begin();
     let add = vec![Flow { service: SocketAddr::from(([192, 0, 2, 1], 22)), ..flow(1) }];
-    let said = TransferMessage::Flows { number: 1, last: true, add, remove: Vec::new() };
+    let message = MoveMessage::Flows { number: 1, last: true, add, remove: Vec::new() };
     assert!(matches!(
-        taker.receive(Time(1), said, &[VIP.into()])[..],
-        [TargetAction::SendMessage(TransferMessage::Refuse(_))]
+        new_holder.receive(Time(1), message, &[VIP.into()])[..],
+        [NewHolderAction::SendMessage(MoveMessage::Refuse(_))]
     ));
-    assert!(!taker.wanted().forward);
+    assert!(!new_holder.wanted().forward);
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -454,7 +483,7 @@ proptest! {
             prop_assert!(pair.alive != [true; 2] || pair.active[0] != pair.active[1]);
         }
         pair.settles();
-        prop_assert_eq!(pair.wanted(0), Wanted::default());
-        prop_assert_eq!(pair.wanted(1), Wanted::default());
+        prop_assert_eq!(pair.wanted(0), MoveRules::default());
+        prop_assert_eq!(pair.wanted(1), MoveRules::default());
     }
 }

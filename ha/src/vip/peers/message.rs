@@ -3,7 +3,7 @@
 
 use prost::Message as _;
 
-pub use super::move_message::Transfer;
+pub use super::move_message::WireMove;
 
 use crate::spread::report::Report;
 
@@ -36,7 +36,7 @@ pub struct PeerMessage {
     pub released: Option<Released>,
     /// A move that keeps connections.
     #[prost(message, optional, tag = "5")]
-    pub transfer: Option<Transfer>,
+    pub move_message: Option<WireMove>,
     /// An operator has moved this virtual router to a third node, which the receiver must not preempt.
     #[prost(string, optional, tag = "6")]
     pub stand_back: Option<String>,
@@ -47,7 +47,7 @@ pub struct PeerMessage {
 pub struct PeerStatus {
     /// Identifies the sender's death notice ([`cygnet_netlink::guard::DeathNotice`]); empty if it has no guard.
     #[prost(bytes = "vec", tag = "1")]
-    pub seal: Vec<u8>,
+    pub notice_hash: Vec<u8>,
     /// Whether the sender can serve.
     #[prost(bool, tag = "2")]
     pub ready: bool,
@@ -63,9 +63,9 @@ pub struct PeerStatus {
     /// Whether the sender can take an address over without breaking connections. `None` means that it cannot.
     #[prost(message, optional, tag = "6")]
     pub keeps: Option<Keeps>,
-    /// The transfers that the sender takes part in.
+    /// The moves that the sender takes part in.
     #[prost(uint64, repeated, tag = "7")]
-    pub transfers: Vec<u64>,
+    pub moves: Vec<u64>,
     /// The sender's time of day, ms since 1970 (UTC); 0 if unknown.
     #[prost(uint64, tag = "8")]
     pub utc_ms: u64,
@@ -81,12 +81,12 @@ pub struct PeerStatus {
     /// The key of the sender's heartbeats ([`crate::spread::Heartbeat`]); empty if it sends none.
     #[prost(bytes = "vec", tag = "16")]
     pub heartbeat_key: Vec<u8>,
-    /// The sender is about to fall silent for an upgrade, which its transfers outlast.
+    /// The sender is about to fall silent for an upgrade, which its moves outlast.
     #[prost(bool, tag = "20")]
     pub is_upgrading: bool,
 }
 
-/// Whether a node can take part in a transfer.
+/// Whether a node can take part in a move.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Keeps {
     /// Why the node cannot; empty if it can.
@@ -209,10 +209,10 @@ impl PeerMessage {
         Self { status: Some(status), ..Self::default() }
     }
 
-    /// Builds a transfer message.
+    /// Builds a move message.
     #[must_use]
-    pub fn transfer(transfer: Transfer) -> Self {
-        Self { transfer: Some(transfer), ..Self::default() }
+    pub fn move_message(move_message: WireMove) -> Self {
+        Self { move_message: Some(move_message), ..Self::default() }
     }
 
     /// Builds a [`Take`] message.
@@ -242,10 +242,10 @@ impl PeerMessage {
             texts.push(&status.reason);
             if status.vips.len() > VIPS_MAX
                 || status.lost.len() > LOST_MAX
-                || status.seal.len() > TEXT_MAX
+                || status.notice_hash.len() > TEXT_MAX
                 || status.macs.len() > TEXT_MAX
                 || status.heartbeat_key.len() > TEXT_MAX
-                || status.transfers.len() > 2 * VIPS_MAX
+                || status.moves.len() > 2 * VIPS_MAX
                 || status.spread.len() > VIPS_MAX
                 || !status.spread.iter().all(Report::is_bounded)
             {
@@ -262,8 +262,8 @@ impl PeerMessage {
         texts.extend(message.refused.iter().flat_map(|refused| [refused.vip.as_str(), refused.why.as_str()]));
         texts.extend(message.released.iter().flat_map(|it| [it.vip.as_str(), it.source.as_str()]));
         texts.extend(message.stand_back.as_deref());
-        if let Some(transfer) = &message.transfer {
-            texts.extend(transfer.texts());
+        if let Some(move_message) = &message.move_message {
+            texts.extend(move_message.texts());
         }
         texts.iter().all(|text| text.len() <= TEXT_MAX).then_some(message)
     }
@@ -295,13 +295,13 @@ mod tests {
             is_filtered: true,
         };
         let status = PeerStatus {
-            seal: vec![7; 32],
+            notice_hash: vec![7; 32],
             ready: true,
             reason: "listening".into(),
             vips: vec![vip],
             lost: vec!["web".into()],
             keeps: Some(Keeps { why_not: "no nf_tables".into() }),
-            transfers: vec![7, u64::MAX],
+            moves: vec![7, u64::MAX],
             utc_ms: 1_764_331_200_000,
             shortfall: Some(0),
             macs: vec![2, 0, 0, 0, 0, 1],

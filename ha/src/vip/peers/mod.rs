@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_base::vip::PeerNode;
-use cygnet_netlink::guard::Seal;
+use cygnet_netlink::guard::NoticeHash;
 use cygnet_netlink::wire::{Mac, Message};
 
 use message::PeerStatus;
@@ -108,7 +108,7 @@ impl Peers {
     /// still lacks our status.
     pub fn receive(&mut self, now: Time, from: u64, status: PeerStatus) -> bool {
         let Some(known) = self.known.get_mut(&from) else { return false };
-        let is_new = known.heard.as_ref().is_none_or(|(_, last)| last.seal != status.seal);
+        let is_new = known.heard.as_ref().is_none_or(|(_, last)| last.notice_hash != status.notice_hash);
         known.heard = Some((now, status));
         is_new
     }
@@ -118,7 +118,7 @@ impl Peers {
     #[must_use]
     pub fn may_have_held(&self, now: Time, from: u64, vip: &str, status: &PeerStatus) -> bool {
         let (Some(known), Some(new)) = (self.known.get(&from), status.router(vip)) else { return false };
-        let last = known.heard.as_ref().filter(|(_, last)| last.seal == status.seal);
+        let last = known.heard.as_ref().filter(|(_, last)| last.notice_hash == status.notice_hash);
         match last.and_then(|(_, last)| last.router(vip)) {
             Some(last) if self.is_fresh(now, from) => {
                 !new.active && (last.active || last.takeovers != new.takeovers)
@@ -135,8 +135,9 @@ impl Peers {
 
     /// Handles a death notice. Returns the node that it identifies, and the virtual routers that it may have held.
     /// The node's status is forgotten, so a replay has no effect.
-    pub fn on_death_notice(&mut self, now: Time, seal: &Seal) -> Option<(u64, Vec<Orphaned>)> {
-        let is_it = |known: &Known| known.heard.as_ref().is_some_and(|(_, status)| status.seal == seal);
+    pub fn on_death_notice(&mut self, now: Time, notice_hash: &NoticeHash) -> Option<(u64, Vec<Orphaned>)> {
+        let is_it =
+            |known: &Known| known.heard.as_ref().is_some_and(|(_, status)| status.notice_hash == notice_hash);
         let id = self.known.iter().find(|(_, known)| is_it(known)).map(|(id, _)| *id)?;
         let (_, last) = self.known.get_mut(&id)?.heard.take()?;
         let holder_gone = last.vips.into_iter().filter_map(|vip| {
@@ -241,7 +242,7 @@ impl Peers {
     ///
     /// # Errors
     /// Why there is none, in one line.
-    pub fn successor(&self, now: Time, vip: &str, to: Option<&str>) -> Result<u64, String> {
+    pub fn best_standby(&self, now: Time, vip: &str, to: Option<&str>) -> Result<u64, String> {
         let mut refusals = Vec::new();
         let mut best = None;
         for (id, known) in &self.known {
@@ -371,7 +372,7 @@ impl Peers {
         let new_holder = match (&all[..], source) {
             ([one], _) => Some(*one),
             ([_, _, ..], Some(source)) => {
-                Some(self.speaker(now, vip, source).ok_or("a router outside the cluster advertises it")?)
+                Some(self.advertiser(now, vip, source).ok_or("a router outside the cluster advertises it")?)
             }
             _ => all.into_iter().max_by_key(rank),
         };
@@ -381,7 +382,7 @@ impl Peers {
 
     /// The peer with a recent status that advertises this virtual router from `source`.
     #[must_use]
-    pub fn speaker(&self, now: Time, vip: &str, source: IpAddr) -> Option<u64> {
+    pub fn advertiser(&self, now: Time, vip: &str, source: IpAddr) -> Option<u64> {
         self.peers_with_router(now, vip).find(|id| self.source(*id, vip) == Some(source))
     }
 

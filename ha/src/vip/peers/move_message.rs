@@ -5,15 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
 
-use crate::vip::moves::{FLOWS_PER_MESSAGE, TransferMessage};
+use crate::vip::moves::{FLOWS_PER_MESSAGE, MoveMessage};
 
-/// A message of a transfer, of which exactly one part is set.
+/// A message of a move, of which exactly one part is set.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Transfer {
+pub struct WireMove {
     /// The virtual router's name in the configuration.
     #[prost(string, tag = "1")]
     pub vip: String,
-    /// The transfer: a random number of the old holder.
+    /// The move: a random number of the old holder.
     #[prost(uint64, tag = "2")]
     pub id: u64,
     /// The sender's own address on the link, as text.
@@ -98,11 +98,11 @@ pub struct Flows {
     pub remove: Vec<u8>,
 }
 
-impl Transfer {
+impl WireMove {
     /// `own`: the sender's address and MAC on the link.
     #[must_use]
-    pub fn of(vip: &str, id: u64, own: (IpAddr, Mac), said: &TransferMessage) -> Self {
-        let mut transfer = Self {
+    pub fn of(vip: &str, id: u64, own: (IpAddr, Mac), message: &MoveMessage) -> Self {
+        let mut move_message = Self {
             vip: vip.to_owned(),
             id,
             source: own.0.to_string(),
@@ -113,18 +113,18 @@ impl Transfer {
             let v6 = add.iter().chain(remove).any(|flow| flow.client.is_ipv6() || flow.service.is_ipv6());
             Flows { number, last, v6, add: packed(add, v6), remove: packed(remove, v6) }
         };
-        match said {
-            TransferMessage::Prepare => transfer.prepare = true,
-            TransferMessage::Lost => (transfer.prepare, transfer.lost) = (true, true),
-            TransferMessage::Flows { number, last, add, remove } => {
-                transfer.flows = Some(pack(*number, *last, add, remove));
+        match message {
+            MoveMessage::Prepare => move_message.prepare = true,
+            MoveMessage::Lost => (move_message.prepare, move_message.lost) = (true, true),
+            MoveMessage::Flows { number, last, add, remove } => {
+                move_message.flows = Some(pack(*number, *last, add, remove));
             }
-            TransferMessage::Ended(flows) => transfer.flows = Some(pack(0, false, &[], flows)),
-            TransferMessage::Abort => transfer.abort = true,
-            TransferMessage::Confirm(number) => transfer.confirm = Some(*number),
-            TransferMessage::Refuse(why) => transfer.refuse = Some(why.chars().take(200).collect()),
+            MoveMessage::Ended(flows) => move_message.flows = Some(pack(0, false, &[], flows)),
+            MoveMessage::Abort => move_message.abort = true,
+            MoveMessage::Confirm(number) => move_message.confirm = Some(*number),
+            MoveMessage::Refuse(why) => move_message.refuse = Some(why.chars().take(200).collect()),
         }
-        transfer
+        move_message
     }
 
     /// Adds the sender's hops, if the receiver needs them with this message.
@@ -154,19 +154,19 @@ impl Transfer {
 
     /// Decodes the message; `None` if it is invalid.
     #[must_use]
-    pub fn to_message(&self) -> Option<TransferMessage> {
+    pub fn to_message(&self) -> Option<MoveMessage> {
         if let Some(Flows { number, last, v6, add, remove }) = &self.flows {
             let (add, remove) = (unpacked(add, *v6)?, unpacked(remove, *v6)?);
             return Some(match number {
-                0 => TransferMessage::Ended(remove),
-                _ => TransferMessage::Flows { number: *number, last: *last, add, remove },
+                0 => MoveMessage::Ended(remove),
+                _ => MoveMessage::Flows { number: *number, last: *last, add, remove },
             });
         }
         match (self.prepare, self.abort, self.confirm, &self.refuse) {
-            (true, ..) => Some(if self.lost { TransferMessage::Lost } else { TransferMessage::Prepare }),
-            (_, true, ..) => Some(TransferMessage::Abort),
-            (_, _, Some(number), _) => Some(TransferMessage::Confirm(number)),
-            (.., Some(why)) => Some(TransferMessage::Refuse(why.clone())),
+            (true, ..) => Some(if self.lost { MoveMessage::Lost } else { MoveMessage::Prepare }),
+            (_, true, ..) => Some(MoveMessage::Abort),
+            (_, _, Some(number), _) => Some(MoveMessage::Confirm(number)),
+            (.., Some(why)) => Some(MoveMessage::Refuse(why.clone())),
             _ => None,
         }
     }
@@ -232,40 +232,35 @@ mod tests {
         Flow { client: SocketAddr::new(client, port), service: SocketAddr::new(service, 80) }
     }
 
-    fn survives(said: &TransferMessage) {
+    fn survives(message: &MoveMessage) {
         let own = (IpAddr::from([192, 0, 2, 1]), Mac([2, 0, 0, 0, 0, 1]));
-        let message = PeerMessage::transfer(Transfer::of("www", 7, own, said));
-        let bytes = message.encode();
+        let wire = PeerMessage::move_message(WireMove::of("www", 7, own, message));
+        let bytes = wire.encode();
         assert!(bytes.len() <= crate::consensus::frame::ELECTION_MESSAGE_MAX, "{} bytes", bytes.len());
-        let heard = PeerMessage::decode(&bytes).and_then(|message| message.transfer).expect("a transfer");
-        assert_eq!((heard.to_message().as_ref(), heard.own(), heard.id), (Some(said), Some(own), 7));
+        let heard = PeerMessage::decode(&bytes).and_then(|message| message.move_message).expect("a transfer");
+        assert_eq!((heard.to_message().as_ref(), heard.own(), heard.id), (Some(message), Some(own), 7));
     }
 
     #[test]
     fn transfer_messages_round_trip_and_the_longest_fits() {
-        for said in [
-            TransferMessage::Prepare,
-            TransferMessage::Lost,
-            TransferMessage::Abort,
-            TransferMessage::Confirm(0),
-            TransferMessage::Confirm(u64::MAX),
-            TransferMessage::Refuse("no nf_tables".to_owned()),
-            TransferMessage::Flows { number: 1, last: true, add: Vec::new(), remove: Vec::new() },
+        for message in [
+            MoveMessage::Prepare,
+            MoveMessage::Lost,
+            MoveMessage::Abort,
+            MoveMessage::Confirm(0),
+            MoveMessage::Confirm(u64::MAX),
+            MoveMessage::Refuse("no nf_tables".to_owned()),
+            MoveMessage::Flows { number: 1, last: true, add: Vec::new(), remove: Vec::new() },
         ] {
-            survives(&said);
+            survives(&message);
         }
         for v6 in [false, true] {
             let many: Vec<Flow> = (0..FLOWS_PER_MESSAGE).map(|port| flow(9, port as u16, v6)).collect();
-            survives(&TransferMessage::Flows {
-                number: 3,
-                last: false,
-                add: many.clone(),
-                remove: Vec::new(),
-            });
-            survives(&TransferMessage::Ended(many));
+            survives(&MoveMessage::Flows { number: 3, last: false, add: many.clone(), remove: Vec::new() });
+            survives(&MoveMessage::Ended(many));
         }
         // A vhid with both families.
-        survives(&TransferMessage::Ended(vec![flow(9, 1, false), flow(9, 1, true), flow(9, 2, false)]));
+        survives(&MoveMessage::Ended(vec![flow(9, 1, false), flow(9, 1, true), flow(9, 2, false)]));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 
 use super::message::RouterStatus;
 use super::*;
-use crate::vip::holder::{Ground, Link};
+use crate::vip::holder::{AdvertInterface, Link};
 use crate::vip::ranking::{Faults, Standing, rank};
 
 fn ms(count: u64) -> Time {
@@ -33,8 +33,8 @@ fn status(id: u64, standby: bool, priority: u32) -> PeerStatus {
         second_source: format!("fe80::{id}"),
         ..RouterStatus::default()
     };
-    let seal = vec![u8::try_from(id).expect("small"); 32];
-    PeerStatus { seal, ready: true, reason: String::new(), vips: vec![vip], ..PeerStatus::default() }
+    let notice_hash = vec![u8::try_from(id).expect("small"); 32];
+    PeerStatus { notice_hash, ready: true, reason: String::new(), vips: vec![vip], ..PeerStatus::default() }
 }
 
 #[test]
@@ -47,10 +47,10 @@ fn death_notice_counts_once_and_only_for_its_process() {
     assert_eq!(peers.on_death_notice(ms(1), &[2; 32]), Some((2, vec![holder_gone])));
     assert_eq!(peers.on_death_notice(ms(2), &[2; 32]), None, "a replay");
     // The next process has another hash, so the old notice does not apply to it.
-    peers.receive(ms(3), 2, PeerStatus { seal: vec![77; 32], ..status(2, false, 150) });
+    peers.receive(ms(3), 2, PeerStatus { notice_hash: vec![77; 32], ..status(2, false, 150) });
     assert_eq!(peers.on_death_notice(ms(4), &[2; 32]), None, "a replay");
     // A node without a guard has no hash, and no notice matches that.
-    peers.receive(ms(5), 2, PeerStatus { seal: Vec::new(), ..status(2, false, 150) });
+    peers.receive(ms(5), 2, PeerStatus { notice_hash: Vec::new(), ..status(2, false, 150) });
     assert_eq!(peers.on_death_notice(ms(6), &[0; 32]), None);
 }
 
@@ -60,7 +60,7 @@ fn a_peer_that_watches_gets_connections_but_is_no_successor_or_rival() {
     let mut watching = status(2, true, 150);
     watching.vips[0].watches = true;
     peers.receive(ms(0), 2, watching.clone());
-    assert!(peers.successor(ms(1), "www", None).is_err_and(|why| why.contains("only watches")));
+    assert!(peers.best_standby(ms(1), "www", None).is_err_and(|why| why.contains("only watches")));
     assert!(peers.has_watcher(ms(1), "www"));
     let keeps = Some(message::Keeps::default());
     peers.receive(ms(0), 2, PeerStatus { keeps: keeps.clone(), ..watching });
@@ -73,7 +73,7 @@ fn a_peer_that_watches_gets_connections_but_is_no_successor_or_rival() {
 #[test]
 fn restart_of_a_peer_is_detected() {
     let mut peers = nodes(2);
-    let restarted = || PeerStatus { seal: vec![77; 32], ..status(2, true, 100) };
+    let restarted = || PeerStatus { notice_hash: vec![77; 32], ..status(2, true, 100) };
     assert!(peers.receive(ms(0), 2, status(2, true, 100)));
     assert!(!peers.receive(ms(500), 2, status(2, true, 110)));
     assert!(peers.receive(ms(900), 2, restarted()));
@@ -99,20 +99,20 @@ fn survivor_of_three_knows_its_better_rival() {
 #[test]
 fn successor_must_be_a_ready_standby_with_a_recent_status() {
     let mut peers = nodes(2);
-    let why = |peers: &Peers, now, to| peers.successor(now, "www", to).expect_err("nobody");
+    let why = |peers: &Peers, now, to| peers.best_standby(now, "www", to).expect_err("nobody");
     assert_eq!(why(&peers, ms(0), Some("lb2")), "lb2 has not reported yet");
     assert_eq!(why(&peers, ms(0), Some("lb9")), "lb9 is no other node of this cluster");
     assert_eq!(why(&nodes(0), ms(0), None), "there is no other node");
     peers.receive(ms(0), 2, status(2, true, 100));
     peers.receive(ms(0), 3, status(3, true, 120));
-    assert_eq!(peers.successor(ms(0), "www", None), Ok(3));
-    assert_eq!(peers.successor(ms(0), "www", Some("lb2")), Ok(2));
+    assert_eq!(peers.best_standby(ms(0), "www", None), Ok(3));
+    assert_eq!(peers.best_standby(ms(0), "www", Some("lb2")), Ok(2));
 }
 
 #[test]
 fn unsuitable_successor_is_reported_with_the_reason() {
     let mut peers = nodes(1);
-    let why = |peers: &Peers, now| peers.successor(now, "www", None).expect_err("nobody");
+    let why = |peers: &Peers, now| peers.best_standby(now, "www", None).expect_err("nobody");
     peers.receive(
         ms(0),
         2,
@@ -124,7 +124,7 @@ fn unsuitable_successor_is_reported_with_the_reason() {
     peers.receive(ms(0), 2, PeerStatus { vips: Vec::new(), ..status(2, true, 100) });
     assert_eq!(why(&peers, ms(1)), "lb2 does not know www");
     peers.receive(ms(0), 2, status(2, true, 100));
-    assert_eq!(peers.successor(ms(2_000), "www", None), Ok(2));
+    assert_eq!(peers.best_standby(ms(2_000), "www", None), Ok(2));
     let silent = why(&peers, ms(2_001));
     assert!(
         silent.starts_with("lb2 was last heard 2001 ms ago (if it is up, `cygnet node drain --force` "),
@@ -203,7 +203,7 @@ fn standby_of(priority: u8, preempt: bool) -> Holder {
     };
     let mut holder = Holder::new(ms(0), settings, 7);
     holder.ready(ms(0), true, "");
-    holder.ground(ms(0), Ground { link: Link::Up, source: Some(source(1)), socket_error: None });
+    holder.interface(ms(0), AdvertInterface { link: Link::Up, source: Some(source(1)), socket_error: None });
     assert_eq!(holder.role(), Role::Standby);
     holder
 }

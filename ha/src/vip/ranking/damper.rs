@@ -1,4 +1,4 @@
-//! Turns a ranking into a cap on the advertised priority, and into hand-overs.
+//! Turns a ranking into a cap on the advertised priority, and into planned moves.
 //!
 //! The cap is below the priorities of all better peers. Without the status of a peer only the adverts are left, so a node
 //! that has lost services advertises that by a priority below all configured ones, which keepalived understands too:
@@ -23,7 +23,7 @@ pub const WORSE_FOR: Duration = Duration::from_secs(3);
 const CUT_OFF_FOR: Duration = Duration::from_millis(500);
 /// A standby must be no worse for this long before its cap goes, so that a flapping server does not move the address.
 pub const BETTER_FOR: Duration = Duration::from_secs(10);
-/// The delay before a failed hand-over is repeated.
+/// The delay before a failed planned move is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Lost services are counted down from here, or from the lowest configured priority if that is lower still.
@@ -63,7 +63,7 @@ pub struct Damper {
     falling_since: Option<Time>,
     rising_since: Option<Time>,
     worse_since: Option<Time>,
-    last_hand_over: Option<Time>,
+    last_move: Option<Time>,
     /// The best peer has passed a newer check than the one that has failed here, so the fault is not common to both.
     pub is_confirmed: bool,
 }
@@ -117,11 +117,11 @@ impl Damper {
     }
 
     /// The peer to which a holder must hand the address over now.
-    pub fn hand_over(&mut self, now: Time, ranking: &Ranking) -> Option<u64> {
-        if !self.yields(now, true) || self.last_hand_over.is_some_and(|last| now.since(last) < RETRY_DELAY) {
+    pub fn due_move(&mut self, now: Time, ranking: &Ranking) -> Option<u64> {
+        if !self.yields(now, true) || self.last_move.is_some_and(|last| now.since(last) < RETRY_DELAY) {
             return None;
         }
-        self.last_hand_over = Some(now);
+        self.last_move = Some(now);
         ranking.better().next().map(|(id, _)| *id)
     }
 }

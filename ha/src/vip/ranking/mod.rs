@@ -16,7 +16,7 @@ use super::Shortfall;
 pub use damper::{BETTER_FOR, Cause, Contact, Damper, RANK_LOW, WORSE_FOR};
 
 /// The kind of the event in which a holder says why it hands an address over.
-pub const HAND_OVER: &str = "hand-over";
+pub const MOVE_EVENT: &str = "hand-over";
 
 /// The faults of a node. The fields are compared in their order, and less is better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

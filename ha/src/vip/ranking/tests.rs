@@ -85,7 +85,7 @@ fn a_confirmed_fault_moves_the_address_at_once_but_only_to_a_better_node() {
     damper.is_confirmed = true;
     assert_eq!(run(&mut damper, (0, 9_000), true, beside(1, 1)), 150);
     assert_eq!(run(&mut damper, (9_100, 9_100), true, beside(1, 0)), 99);
-    assert_eq!(damper.hand_over(ms(9_100), &beside(1, 0).0), Some(2));
+    assert_eq!(damper.due_move(ms(9_100), &beside(1, 0).0), Some(2));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn handover_to_the_better_node_is_retried() {
     let mut attempts = Vec::new();
     for now in (0..10_000).step_by(100) {
         damper.update(ms(now), &ranking, true, contact);
-        attempts.extend(damper.hand_over(ms(now), &ranking).map(|to| (now, to)));
+        attempts.extend(damper.due_move(ms(now), &ranking).map(|to| (now, to)));
     }
     assert_eq!(attempts, [(3_000, 2), (8_000, 2)]);
 }
@@ -155,7 +155,7 @@ impl Segment {
             let damper = &mut self.nodes[which].0;
             damper.update(ms(now), &ranking, self.holder == which, contact);
             if self.holder == which
-                && let Some(to) = damper.hand_over(ms(now), &ranking)
+                && let Some(to) = damper.due_move(ms(now), &ranking)
             {
                 self.take(now, to as usize);
             }
@@ -186,7 +186,7 @@ proptest! {
             let last = rank(own, Vec::new());
             for now in [4_100, 9_000].map(|offset| ms(step * 10_000 + offset)) {
                 damper.update(now, &last, true, Contact { is_partial, ..ALONE });
-                prop_assert!(!damper.yields(now, false) && damper.hand_over(now, &last).is_none());
+                prop_assert!(!damper.yields(now, false) && damper.due_move(now, &last).is_none());
                 prop_assert!(damper.priority(150) > 0, "priority 0 is a resignation");
             }
         }

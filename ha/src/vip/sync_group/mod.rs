@@ -65,18 +65,18 @@ pub struct Group {
     mixed: Option<Time>,
     /// Since when a member would take over and another would not.
     waits: Option<Time>,
-    told: bool,
+    is_reported: bool,
     /// The time of the last step. Deadlines before it have fired, or are delayed by a move.
-    looked: Time,
+    last_step: Time,
 }
 
 impl Group {
     /// When [`Group::step`] wants to be called next, if nothing else happens.
     #[must_use]
     pub fn poll_timeout(&self, members: &[&Holder]) -> Option<Time> {
-        let told = self.waits.filter(|_| !self.told);
-        let due = self.mixed.into_iter().chain(told).map(|since| since + Self::split_timeout(members));
-        due.filter(|due| *due > self.looked).min()
+        let is_reported = self.waits.filter(|_| !self.is_reported);
+        let due = self.mixed.into_iter().chain(is_reported).map(|since| since + Self::split_timeout(members));
+        due.filter(|due| *due > self.last_step).min()
     }
 
     /// How long these members may have different roles.
@@ -122,7 +122,7 @@ impl Group {
     }
 
     fn update(&mut self, now: Time, members: &[&Holder]) {
-        self.looked = now;
+        self.last_step = now;
         for member in members {
             let before = self.roles.get(&member.settings().name);
             if before == Some(&Role::Active) && member.role() == Role::Standby {
@@ -141,7 +141,7 @@ impl Group {
             || self.mixed.is_some()
             || members.iter().all(|member| member.takeover_request().is_none())
         {
-            (self.waits, self.told) = (None, false);
+            (self.waits, self.is_reported) = (None, false);
         }
     }
 
@@ -174,20 +174,20 @@ impl Group {
         members: &[&Holder],
         behind: &Holder,
     ) -> Option<(usize, Step)> {
-        let (which, wish) = members
+        let (which, reason) = members
             .iter()
             .enumerate()
             .find_map(|(which, member)| Some((which, member.takeover_request()?)))?;
         let since = *self.waits.get_or_insert(now);
-        if self.told || now.since(since) < Self::split_timeout(members) {
+        if self.is_reported || now.since(since) < Self::split_timeout(members) {
             return None;
         }
-        self.told = true;
+        self.is_reported = true;
         let other = &behind.settings().name;
         Some((
             which,
             Step::Report(format!(
-                "{wish}; but its group {name} moves as one, and {other} follows another router"
+                "{reason}; but its group {name} moves as one, and {other} follows another router"
             )),
         ))
     }
@@ -206,8 +206,8 @@ fn bar(name: &str, members: &[&Holder]) -> Option<(usize, Step)> {
 
 /// The next that takes over: one whose addresses could not be added the last time comes first.
 fn consent(members: &[&Holder]) -> Option<(usize, Step)> {
-    let wishes = || members.iter().enumerate().filter(|(_, member)| member.takeover_request().is_some());
-    let next = wishes().find(|(_, member)| member.is_troubled()).or_else(|| wishes().next());
+    let requests = || members.iter().enumerate().filter(|(_, member)| member.takeover_request().is_some());
+    let next = requests().find(|(_, member)| member.is_troubled()).or_else(|| requests().next());
     next.map(|(which, _)| (which, Step::Consent))
 }
 

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::vip::election::Reason;
-use crate::vip::holder::{Action, Ground, Link, Presence, RETRY_MAX};
+use crate::vip::holder::{Action, AdvertInterface, Link, Presence, RETRY_MAX};
 
 const OWN: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 5));
 const PEER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 6));
@@ -39,15 +39,15 @@ struct Node {
     group: Group,
     now: Time,
     moving: bool,
-    told: usize,
+    is_reported: usize,
 }
 
-fn up() -> Ground {
-    Ground { link: Link::Up, source: Some(OWN), socket_error: None }
+fn up() -> AdvertInterface {
+    AdvertInterface { link: Link::Up, source: Some(OWN), socket_error: None }
 }
 
-fn down() -> Ground {
-    Ground { link: Link::Down, ..up() }
+fn down() -> AdvertInterface {
+    AdvertInterface { link: Link::Down, ..up() }
 }
 
 impl Node {
@@ -64,14 +64,14 @@ impl Node {
             Member { holder, address, present: false, refuses: false, seen: Vec::new(), changes: 0, added: 0 }
         };
         let members = (0..count).map(member).collect();
-        Self { members, group: Group::default(), now: Time::ZERO, moving: false, told: 0 }
+        Self { members, group: Group::default(), now: Time::ZERO, moving: false, is_reported: 0 }
     }
 
     /// All stand by.
     fn standby(count: u8) -> Self {
         let mut node = Self::new(count);
         for which in 0..usize::from(count) {
-            node.each(which, |holder, now| holder.ground(now, up()));
+            node.each(which, |holder, now| holder.interface(now, up()));
             node.each(which, |holder, now| holder.ready(now, true, ""));
         }
         node.settle();
@@ -138,13 +138,13 @@ impl Node {
                 Step::Consent => self.each(which, Holder::consent),
                 Step::Claim => self.each(which, Holder::claim),
                 Step::StepDown(why) => self.each(which, |holder, now| holder.step_down(now, &why)),
-                Step::Report(_) => self.told += 1,
+                Step::Report(_) => self.is_reported += 1,
             }
         }
     }
 
-    fn ground(&mut self, which: usize, ground: Ground) {
-        self.each(which, |holder, now| holder.ground(now, ground));
+    fn interface(&mut self, which: usize, interface: AdvertInterface) {
+        self.each(which, |holder, now| holder.interface(now, interface));
         self.settle();
     }
 
@@ -200,7 +200,7 @@ impl Node {
 fn a_link_that_goes_down_takes_the_whole_group_away_and_brings_it_back() {
     let mut node = Node::active(3);
     node.forget();
-    node.ground(1, down());
+    node.interface(1, down());
     assert_eq!(node.roles(), [Role::Down; 3]);
     for which in [0, 2] {
         assert_eq!(node.reason(which), "its group edge moves as one: v1: eth1 is down or has no carrier");
@@ -208,10 +208,10 @@ fn a_link_that_goes_down_takes_the_whole_group_away_and_brings_it_back() {
         assert!(!node.members[which].present);
     }
     // Another link goes down, and the first comes up again: no member rejoins.
-    node.ground(2, down());
-    node.ground(1, up());
+    node.interface(2, down());
+    node.interface(1, up());
     assert_eq!(node.roles(), [Role::Down; 3]);
-    node.ground(2, up());
+    node.interface(2, up());
     assert_eq!(node.roles(), [Role::Standby; 3]);
     node.pass(Duration::from_secs(4));
     assert_eq!(node.roles(), [Role::Active; 3]);
@@ -234,7 +234,7 @@ fn a_better_router_on_one_link_takes_all_addresses_and_they_come_back_together()
         node.receive(0, 200);
     }
     assert_eq!(node.roles(), [Role::Standby; 2]);
-    assert_eq!(node.told, 1, "that nobody holds v1 is told, once");
+    assert_eq!(node.is_reported, 1, "that nobody holds v1 is told, once");
     node.pass(Duration::from_secs(4));
     assert_eq!(node.roles(), [Role::Active; 2]);
 }
@@ -280,7 +280,7 @@ fn planned_move_of_one_member_draws_the_others_along() {
     let mut node = Node::active(2);
     node.moving = true;
     for which in 0..2 {
-        node.members[which].holder.set_successor(Some(PEER)).expect("it is active");
+        node.members[which].holder.set_new_holder(Some(PEER)).expect("it is active");
     }
     node.receive(0, 50);
     assert_eq!(node.roles(), [Role::Standby, Role::Active], "the other one's turn comes");
@@ -292,7 +292,7 @@ fn planned_move_of_one_member_draws_the_others_along() {
 
     let mut node = Node::active(2);
     node.moving = true;
-    node.members[0].holder.set_successor(Some(PEER)).expect("it is active");
+    node.members[0].holder.set_new_holder(Some(PEER)).expect("it is active");
     node.receive(0, 50);
     // The other node does not take the second one.
     node.moving = false;
@@ -338,7 +338,7 @@ fn new_member_joins_the_group_without_disturbing_it() {
 #[test]
 fn router_that_leaves_a_group_elects_alone() {
     let mut node = Node::standby(2);
-    node.ground(1, down());
+    node.interface(1, down());
     assert_eq!(node.roles(), [Role::Down; 2]);
     let mut alone = node.members.remove(0);
     alone.holder.set_group(node.now, None);
@@ -379,7 +379,7 @@ fn input() -> impl Strategy<Value = Input> {
 
 fn give(node: &mut Node, input: Input) {
     match input {
-        Input::Link(which, is_up) => node.ground(which, if is_up { up() } else { down() }),
+        Input::Link(which, is_up) => node.interface(which, if is_up { up() } else { down() }),
         Input::Ready(ready) => {
             (0..node.members.len())
                 .for_each(|which| node.each(which, |holder, now| holder.ready(now, ready, "test")));
@@ -392,7 +392,7 @@ fn give(node: &mut Node, input: Input) {
         }
         Input::Take(which) => node.each(which, |holder, now| holder.take(now, PEER).unwrap_or_default()),
         Input::Heir(which, set) => {
-            let _ = node.members[which].holder.set_successor(set.then_some(PEER));
+            let _ = node.members[which].holder.set_new_holder(set.then_some(PEER));
         }
         Input::Orphaned(which, at_once) => {
             node.each(which, |holder, now| holder.holder_gone(now, PEER, at_once, Reason::Died(PEER)));

@@ -87,14 +87,14 @@ fn run(program: &str, arguments: &str) -> String {
 
 /// The output of a node.
 #[derive(Default)]
-struct TransferMessage {
+struct MoveMessage {
     views: Vec<VipView>,
     events: Vec<String>,
 }
 
 struct Node {
     child: Child,
-    said: Arc<Mutex<TransferMessage>>,
+    said: Arc<Mutex<MoveMessage>>,
 }
 
 impl Drop for Node {
@@ -171,7 +171,7 @@ impl Lab {
             .stdout(Stdio::piped())
             .spawn()
             .expect("a node starts");
-        let said = Arc::new(Mutex::new(TransferMessage::default()));
+        let said = Arc::new(Mutex::new(MoveMessage::default()));
         let (heard, output) = (Arc::clone(&said), child.stdout.take().expect("piped"));
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {

@@ -72,7 +72,7 @@ pub(crate) fn live() {
         guard,
         events: events.clone(),
         own_fixed,
-        say: None,
+        send_message: None,
         succeeds,
         connections: Connections::default(),
     };

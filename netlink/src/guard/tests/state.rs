@@ -6,7 +6,8 @@ use proptest::prelude::*;
 
 use crate::guard::lines::{self, BYE, GuardState};
 use crate::guard::{
-    DeathNotice, HELD_MAX, NOTICE_LEN, PEERS_MAX, RESIGNATION_MAX, RESIGNATIONS_MAX, Resignation, seal_of,
+    DeathNotice, HELD_MAX, NOTICE_LEN, PEERS_MAX, RESIGNATION_MAX, RESIGNATIONS_MAX, Resignation,
+    notice_hash_of,
 };
 use crate::wire::Mac;
 
@@ -65,12 +66,15 @@ fn death_notice_line_round_trips_and_the_newest_wins() {
     let own: SocketAddr =
         "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:fffe%4294967295]:65535".parse().expect("an address");
     let (old, new) = (DeathNotice::new().expect("random"), DeathNotice::new().expect("random"));
-    assert_ne!(old.seal(), new.seal());
+    assert_ne!(old.notice_hash(), new.notice_hash());
     let many = [own; PEERS_MAX + 3];
     let text = lines::notice(&old, own, &[]) + &lines::notice(&new, own, &many);
     let heard = told(&text).notice.expect("a word");
-    assert_eq!((heard.notice.seal(), heard.own, heard.peers.len()), (new.seal(), own, PEERS_MAX));
-    assert_eq!(seal_of(&new.datagram()), Some(new.seal()));
+    assert_eq!(
+        (heard.notice.notice_hash(), heard.own, heard.peers.len()),
+        (new.notice_hash(), own, PEERS_MAX)
+    );
+    assert_eq!(notice_hash_of(&new.datagram()), Some(new.notice_hash()));
     assert!(!format!("{new:?}").contains(&new.to_hex()), "it must not come into a log");
     for nonsense in ["word", "word 00 10.0.0.1:1", &format!("word {} 10.0.0.1", new.to_hex())] {
         assert_eq!(told(&format!("{nonsense}\n")).notice, None, "{nonsense}");
@@ -83,12 +87,17 @@ fn other_datagrams_are_not_death_notices() {
     let mut other = good;
     other[0] ^= 1;
     assert_eq!(
-        [seal_of(&other), seal_of(&good[1..]), seal_of(&[]), seal_of(&good[..good.len() - 1])],
+        [
+            notice_hash_of(&other),
+            notice_hash_of(&good[1..]),
+            notice_hash_of(&[]),
+            notice_hash_of(&good[..good.len() - 1])
+        ],
         [None; 4]
     );
     other = good;
     other[NOTICE_LEN - 1] ^= 1;
-    assert_ne!(seal_of(&other), seal_of(&good));
+    assert_ne!(notice_hash_of(&other), notice_hash_of(&good));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! Established connections stay on their node when the address moves. Their packets arrive at the new holder,
 //! which forwards them to the old one ([`Steer::forward`]: a set of flows and `dup`). New connections go to
-//! the new holder before the address moves ([`Steer::hand_over`]). An old holder that keeps the address on
+//! the new holder before the address moves ([`Steer::forward_new`]). An old holder that keeps the address on
 //! its loopback must not answer ARP for it ([`Steer::suppress_arp`]). A node that may get the address before
 //! it knows the flows must not answer their packets with a reset ([`Steer::suppress_resets`]).
 //!
@@ -125,7 +125,7 @@ pub struct Neighbour {
 
 /// The treatment of new connections while an address is handed over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Handing {
+pub enum NewFlows {
     /// New connections go to the new holder.
     New,
     /// Connections that went there stay there, but new ones are ours again.
@@ -182,7 +182,7 @@ impl Steer {
         for address in [IpAddr::from([0; 4]), IpAddr::from([0; 16])] {
             let to = Neighbour { address, mac: Mac::default(), interface: LOOPBACK };
             self.forward(address, &to)?;
-            self.hand_over(address, &to, Handing::New)?;
+            self.forward_new(address, &to, NewFlows::New)?;
             self.suppress_syn_acks(address)?;
             self.suppress_resets(address)?;
             self.suppress_arp(address, address)?;
@@ -299,12 +299,12 @@ impl Steer {
         batches(asks, address, flows).try_for_each(|batch| self.commit(batch))
     }
 
-    /// Forwards new connections to the new holder. A second call changes `handing`; connections that were
+    /// Forwards new connections to the new holder. A second call changes `which`; connections that were
     /// handed over stay so.
     ///
     /// # Errors
     /// The kernel's.
-    pub fn hand_over(&mut self, address: IpAddr, to: &Neighbour, handing: Handing) -> io::Result<()> {
+    pub fn forward_new(&mut self, address: IpAddr, to: &Neighbour, which: NewFlows) -> io::Result<()> {
         let to = *to;
         let leads = IS_FORWARDING.load(Ordering::Relaxed);
         let priority = if leads { HAND_TRANSLATED_PRIORITY } else { HAND_PRIORITY };
@@ -315,7 +315,7 @@ impl Steer {
             relay_responses(batch, &name, address, &to);
             pass_by(batch, &name, address);
             new_rule(batch, family, &name, |it| _ = it.sent_by(to.mac).verdict(Verdict::Accept));
-            if handing == Handing::New {
+            if which == NewFlows::New {
                 new_rule(batch, family, &name, |it| _ = it.syn(false).change_set(SetChange::Update, &name));
             }
             new_rule(batch, family, &name, |it| {
@@ -450,11 +450,11 @@ impl Steer {
         self.remove(Part::Keep, address)
     }
 
-    /// Undoes [`Steer::hand_over`].
+    /// Undoes [`Steer::forward_new`].
     ///
     /// # Errors
     /// The kernel's.
-    pub fn stop_handing_over(&mut self, address: IpAddr) -> io::Result<()> {
+    pub fn stop_forwarding_new(&mut self, address: IpAddr) -> io::Result<()> {
         self.remove(Part::Hand, address)
     }
 

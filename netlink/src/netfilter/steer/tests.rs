@@ -38,7 +38,7 @@ fn nft_lists_the_rules_as_they_were_meant() {
         let mut steer = Steer::open().expect("nf_tables");
         assert_eq!(listed(), "", "the trial leaves nothing");
         steer.forward(address(VIP), &neighbour()).expect("forwarding");
-        steer.hand_over(address(VIP), &neighbour(), Handing::New).expect("handing over");
+        steer.forward_new(address(VIP), &neighbour(), NewFlows::New).expect("handing over");
         steer.suppress_syn_acks(address(VIP)).expect("held back");
         steer.suppress_resets(address(VIP)).expect("held back");
         steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
@@ -64,12 +64,12 @@ fn nft_lists_the_rules_as_they_were_meant() {
         ] {
             assert!(shown.contains(line), "{line}\n{shown}");
         }
-        steer.hand_over(address(VIP), &neighbour(), Handing::Known).expect("handing over");
+        steer.forward_new(address(VIP), &neighbour(), NewFlows::Known).expect("handing over");
         assert!(!listed().contains("update @hand"), "{}", listed());
         let six = address("2001:db8::100");
         let to = Neighbour { address: address("fe80::1"), ..neighbour() };
         steer.forward(six, &to).expect("forwarding");
-        steer.hand_over(six, &to, Handing::New).expect("handing over");
+        steer.forward_new(six, &to, NewFlows::New).expect("handing over");
         let shown = listed();
         assert!(
             shown.contains("@keep_2001_db8__100 counter packets 0 bytes 0 dup to fe80::1 device \"lo\" drop"),
@@ -86,7 +86,7 @@ fn parts_are_removed_one_by_one_and_the_table_with_the_last() {
         let mut steer = Steer::open().expect("nf_tables");
         for vip in [VIP, "192.0.2.101"] {
             steer.forward(address(vip), &neighbour()).expect("forwarding");
-            steer.hand_over(address(vip), &neighbour(), Handing::New).expect("handing over");
+            steer.forward_new(address(vip), &neighbour(), NewFlows::New).expect("handing over");
             steer.suppress_syn_acks(address(vip)).expect("held back");
             steer.suppress_resets(address(vip)).expect("held back");
             steer.suppress_arp(address(vip), address("192.0.2.2")).expect("quiet");
@@ -96,7 +96,7 @@ fn parts_are_removed_one_by_one_and_the_table_with_the_last() {
             assert!(!steer.is_empty());
             steer.stop_forwarding(address(vip)).expect("removed");
             steer.stop_forwarding(address(vip)).expect("nothing to remove");
-            steer.stop_handing_over(address(vip)).expect("removed");
+            steer.stop_forwarding_new(address(vip)).expect("removed");
             steer.allow_syn_acks(address(vip)).expect("removed");
             steer.allow_resets(address(vip)).expect("removed");
             assert!(listed().contains(&format!("say_{vip}")), "{}", listed());
@@ -150,7 +150,7 @@ fn a_refused_change_changes_nothing_and_says_why() {
         run("nft", "add chain ip cygnet hand_192.0.2.100");
         let there = listed();
         assert!(
-            steer.hand_over(address(VIP), &neighbour(), Handing::New).is_err(),
+            steer.forward_new(address(VIP), &neighbour(), NewFlows::New).is_err(),
             "a chain of this name is there"
         );
         assert_eq!(listed(), there);
@@ -169,12 +169,12 @@ fn every_change_is_made_also_where_another_program_has_just_flushed_all_rules() 
         let changes: [fn(&mut Steer) -> io::Result<()>; 8] = [
             |steer| steer.forward(address(VIP), &neighbour()),
             |steer| steer.remove_own_flows(address(VIP), &flows(1, false)),
-            |steer| steer.hand_over(address(VIP), &neighbour(), Handing::New),
-            |steer| steer.hand_over(address(VIP), &neighbour(), Handing::Known),
+            |steer| steer.forward_new(address(VIP), &neighbour(), NewFlows::New),
+            |steer| steer.forward_new(address(VIP), &neighbour(), NewFlows::Known),
             |steer| steer.allow_resets(address(VIP)),
             |steer| steer.allow_arp(address(VIP)),
             |steer| steer.stop_forwarding(address(VIP)),
-            |steer| steer.stop_handing_over(address(VIP)),
+            |steer| steer.stop_forwarding_new(address(VIP)),
         ];
         for (number, change) in changes.into_iter().enumerate() {
             run("nft", "flush ruleset");
@@ -191,7 +191,7 @@ fn flushed_rules_are_restored_with_their_flows() {
         let mut steer = Steer::open().expect("nf_tables");
         let one = flows(1, false);
         steer.forward(address(VIP), &neighbour()).expect("forwarding");
-        steer.hand_over(address(VIP), &neighbour(), Handing::New).expect("handing over");
+        steer.forward_new(address(VIP), &neighbour(), NewFlows::New).expect("handing over");
         steer.suppress_resets(address(VIP)).expect("held back");
         steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
         steer.add_flows(address(VIP), &one).expect("added");
@@ -305,7 +305,7 @@ fn an_old_connection_goes_on_through_the_new_holder_and_a_new_one_is_handed_over
         let mut giver = inside("a", || {
             let mut steer = Steer::open().expect("nf_tables");
             let to = Neighbour { interface: a, ..to(2) };
-            steer.hand_over(address(VIP), &to, Handing::New).expect("handing over");
+            steer.forward_new(address(VIP), &to, NewFlows::New).expect("handing over");
             steer.suppress_syn_acks(address(VIP)).expect("held back");
             steer
         });

@@ -230,8 +230,14 @@ fn open_elections(
         .then(|| Guard::spawn(Path::new("/proc/self/exe"), &["guard"]).context("cannot start the guard"))
         .transpose()?;
     let sender = log.clone();
-    let say: SendMessage = Box::new(move |to, message| sender.send_election(to, message));
-    let settings =
-        DriverSettings { guard, events: events.clone(), own_fixed, say: Some(say), succeeds, connections };
+    let send_message: SendMessage = Box::new(move |to, message| sender.send_election(to, message));
+    let settings = DriverSettings {
+        guard,
+        events: events.clone(),
+        own_fixed,
+        send_message: Some(send_message),
+        succeeds,
+        connections,
+    };
     VipHandle::start(settings).context("cannot start the elections; they need CAP_NET_ADMIN and CAP_NET_RAW")
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use cygnet_base::vip::LeftView;
 use cygnet_ha::spread::{SpreadRole, SpreadView};
-use cygnet_ha::vip::driver::{Kept, Moved};
+use cygnet_ha::vip::driver::{Moved, NotMoved};
 use cygnet_ha::vip::{Role, VipView};
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ pub struct NodeSet {
     pub moved: Vec<Moved>,
     /// The addresses that no node takes over first, with the reason. Their connections break.
     #[serde(default)]
-    pub refused: Vec<Kept>,
+    pub refused: Vec<NotMoved>,
     /// The services that become unavailable, with the reason: one line for each node that could take over.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<String>,

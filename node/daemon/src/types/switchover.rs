@@ -1,6 +1,6 @@
 //! The JSON types of `POST /v1/switchover`.
 
-use cygnet_ha::vip::driver::{Kept, Moved};
+use cygnet_ha::vip::driver::{Moved, NotMoved};
 use serde::{Deserialize, Serialize};
 
 /// `POST /v1/switchover`: moves addresses from one node to another.
@@ -36,7 +36,7 @@ pub struct SwitchedOver {
     /// The addresses that have moved, or would move.
     pub moved: Vec<Moved>,
     /// The addresses that stay, with the reasons.
-    pub refused: Vec<Kept>,
+    pub refused: Vec<NotMoved>,
     /// The services that become unavailable, with the reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<String>,

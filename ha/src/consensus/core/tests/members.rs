@@ -116,7 +116,7 @@ fn voter_with_a_lost_disk_cannot_cause_loss_of_committed_entries() {
         group.run_until(SETTLED, |group| {
             let leader = group.leader();
             if leader.is_some_and(|leader| leader != 1) {
-                group.core(leader.unwrap()).hand_over_to(Some(1));
+                group.core(leader.unwrap()).transfer_leadership_to(Some(1));
             }
             leader == Some(1) && group.settled()
         });

@@ -9,7 +9,7 @@ use crate::state::{Admin, MemberId, SetServer};
 fn lead(group: &mut Group, id: u64) {
     let leads = group.run_until(SETTLED, |group| {
         if let Some(leader) = group.leader().filter(|leader| *leader != id) {
-            group.core(leader).hand_over_to(Some(id));
+            group.core(leader).transfer_leadership_to(Some(id));
         }
         group.leader() == Some(id)
     });
@@ -26,7 +26,7 @@ fn recovered_survivor_continues_and_its_peer_discards_unshared_entries() {
         group.run_until(SETTLED, |group| group.all_at_version(1)).unwrap();
         // Node 1 leads, is alone, and appends an entry that no other node gets.
         group.run_until(SETTLED, |group| {
-            group.core(2).hand_over_to(Some(1));
+            group.core(2).transfer_leadership_to(Some(1));
             group.leader() == Some(1)
         });
         group.stop(2);

@@ -39,7 +39,7 @@ async fn another_process_of_a_node_takes_the_log_over_as_the_same_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn log_resumes_after_a_failed_handover() {
+async fn log_resumes_after_a_failed_upgrade() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     cluster.handle(1).put_config(config("one")).await.unwrap();

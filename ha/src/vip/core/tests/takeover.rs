@@ -30,10 +30,11 @@ impl Bench {
 
     /// Feeds an interface on which the first address is probed.
     fn set_mac(&mut self, mac: Mac) {
-        let election = holder::Ground { link: Link::Up, source: Some(OWN), socket_error: None };
-        let ground = Ground { election, mac, probed: [VIPS[0]].into(), ..Ground::default() };
+        let election = holder::AdvertInterface { link: Link::Up, source: Some(OWN), socket_error: None };
+        let interface =
+            InterfaceState { election, mac, probed: [VIPS[0]].into(), ..InterfaceState::default() };
         self.input(Input::OwnMacs(vec![mac]));
-        self.input(Input::Ground { router: self.id(), ground });
+        self.input(Input::Interface { router: self.id(), interface });
     }
 
     /// Runs while `responder` responds to each probe, as a proxy or not. Returns the number of probes.

@@ -1,10 +1,10 @@
-//! Transfers that outlast an upgrade.
+//! Moves that outlast an upgrade.
 
 use cygnet_base::vip::DrainPolicy;
 use cygnet_netlink::sockets::flows::Flow;
 
 use super::*;
-use crate::vip::moves::{Hand, SourceAction, TransferSource, Wanted};
+use crate::vip::moves::{MoveRules, NewConnections, OldHolder, OldHolderAction};
 
 /// A source a minute after its move, in the form that later versions must read.
 const SOURCE: &str = r#"{"outcome": {"moved": {"age": {"secs": 60, "nanos": 0}}}, "is_external": false,
@@ -18,24 +18,24 @@ fn successor() -> Bench {
         "is_tunnelled": false, "state": {SOURCE}}}}}]"#
     );
     let saved: Vec<SavedMove> = serde_json::from_str(&text).unwrap();
-    let mut bench = Bench::of(Station::new(true, Some(BTreeSet::new()), 7));
+    let mut bench = Bench::of(VipCore::new(true, Some(BTreeSet::new()), 7));
     bench.input(Input::Ready(Readiness::default()));
-    bench.input(Input::Inherit(saved.clone()));
-    bench.input(Input::Settled);
+    bench.input(Input::InheritMoves(saved.clone()));
+    bench.input(Input::PredecessorEnded);
     bench.input(Input::Cluster(vec![PeerNode { id: 2, name: "lb2".to_owned() }]));
     assert_eq!(bench.station.save_moves(bench.now), saved);
     bench
 }
 
 fn receive_status(bench: &mut Bench, is_upgrading: bool) {
-    let status = PeerStatus { transfers: vec![9], is_upgrading, ..PeerStatus::default() };
+    let status = PeerStatus { moves: vec![9], is_upgrading, ..PeerStatus::default() };
     bench.input(Input::PeerMessage { from: 2, message: Box::new(PeerMessage::status(status)) });
 }
 
-fn rules_within(bench: &mut Bench, seconds: u64) -> Option<Wanted> {
+fn rules_within(bench: &mut Bench, seconds: u64) -> Option<MoveRules> {
     bench.run(Duration::from_secs(seconds));
     bench.orders.drain(..).find_map(|order| match order {
-        Order::Rules { change: Change::Wanted(rules), .. } => Some(rules.wanted),
+        Order::Rules { change: Change::Update(rules), .. } => Some(rules.wanted),
         _ => None,
     })
 }
@@ -47,9 +47,13 @@ fn inherited_rules_are_rewritten_when_the_peer_reports_and_removed_if_it_does_no
     receive_status(&mut bench, false);
     assert_eq!(
         rules_within(&mut bench, 1),
-        Some(Wanted { loopback: true, hand: Hand::Silent, forward: false })
+        Some(MoveRules {
+            loopback: true,
+            new_connections: NewConnections::ForwardedSilently,
+            forward: false
+        })
     );
-    assert_eq!(rules_within(&mut successor(), 6), Some(Wanted::default()));
+    assert_eq!(rules_within(&mut successor(), 6), Some(MoveRules::default()));
 }
 
 #[test]
@@ -58,19 +62,19 @@ fn only_an_upgrade_excuses_a_silent_peer_and_not_for_ever() {
         let mut bench = successor();
         receive_status(&mut bench, is_upgrading);
         bench.run(Duration::from_secs(seconds));
-        assert_eq!(bench.station.leftovers(bench.now, 9).len(), kept, "after {seconds} s");
+        assert_eq!(bench.station.remaining_connections(bench.now, 9).len(), kept, "after {seconds} s");
     }
 }
 
 #[test]
 fn the_deadline_counts_from_the_move_and_not_from_the_upgrade() {
     let policy = DrainPolicy { deadline: Some(Duration::from_secs(62)), ..DrainPolicy::default() };
-    let mut source = TransferSource::restore(Time::ZERO, serde_json::from_str(SOURCE).unwrap(), policy);
+    let mut source = OldHolder::restore(Time::ZERO, serde_json::from_str(SOURCE).unwrap(), policy);
     let flows: Vec<Flow> = source.left().unwrap().flows.to_vec();
     for (seconds, closes) in [(1, false), (2, true)] {
         let now = Time::ZERO + Duration::from_secs(seconds);
         source.timeout(now);
         let actions = source.listed(now, Ok(flows.clone()));
-        assert_eq!(actions.contains(&SourceAction::Close(flows.clone())), closes);
+        assert_eq!(actions.contains(&OldHolderAction::Close(flows.clone())), closes);
     }
 }

@@ -1,4 +1,4 @@
-//! Continues transfers in the new process of an upgrade.
+//! Continues moves in the new process of an upgrade.
 //!
 //! The old process saves them as it ends, and leaves their rules in the kernel. The new one lists them in its first status,
 //! and rewrites the rules once it has the peer's. Both nodes tolerate the silence in between.
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Part;
 use crate::vip::Role;
-use crate::vip::core::{Node, Router, Station};
-use crate::vip::moves::{Hand, SavedSource, SavedTarget, TransferSource, TransferTarget, Wanted};
+use crate::vip::core::{Node, Router, VipCore};
+use crate::vip::moves::{MoveRules, NewConnections, NewHolder, OldHolder, SavedNewHolder, SavedOldHolder};
 use crate::vip::peers::move_message::Hop;
 
 /// How long a peer that has announced its upgrade may be silent: twice the usual time limit of its new process.
@@ -22,14 +22,14 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The time that the links to the peers get to return after this node's upgrade.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The transfers of one virtual router. Later versions read this form, so fields are only added.
+/// The moves of one virtual router. Later versions read this form, so fields are only added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedMove {
     /// The router's addresses. They identify it, because it may be renamed during the upgrade.
     pub addresses: Vec<IpAddr>,
     has_loopback: bool,
-    source: Option<SavedPart<SavedSource>>,
-    target: Option<SavedPart<SavedTarget>>,
+    source: Option<SavedPart<SavedOldHolder>>,
+    target: Option<SavedPart<SavedNewHolder>>,
     /// The router's priority, if it has handed over an address that a hook assigns. It preempts again only with another one.
     #[serde(default)]
     yielded_priority: Option<u8>,
@@ -137,11 +137,14 @@ impl Router {
         let transfers = &mut self.transfers;
         let policy = transfers.drain_policy;
         transfers.giver =
-            saved.source.map(|it| it.restore(now, |state| TransferSource::restore(now, state, policy)));
-        transfers.taker =
-            saved.target.map(|it| it.restore(now, |state| TransferTarget::restore(now, &state)));
+            saved.source.map(|it| it.restore(now, |state| OldHolder::restore(now, state, policy)));
+        transfers.taker = saved.target.map(|it| it.restore(now, |state| NewHolder::restore(now, &state)));
         // The old process may have ended between two changes, so any rule may exist.
-        transfers.applied = Wanted { loopback: saved.has_loopback, hand: Hand::Silent, forward: true };
+        transfers.applied = MoveRules {
+            loopback: saved.has_loopback,
+            new_connections: NewConnections::ForwardedSilently,
+            forward: true,
+        };
         transfers.unsure = true;
         self.transfers.inherited = Some(self.wanted());
     }
@@ -156,8 +159,8 @@ impl Router {
     }
 }
 
-impl Station {
-    /// The transfers for the next process, which gets them as [`crate::vip::core::Input::Inherit`].
+impl VipCore {
+    /// The moves for the next process, which gets them as [`crate::vip::core::Input::InheritMoves`].
     pub fn save_moves(&self, now: Time) -> Vec<SavedMove> {
         self.staying().filter_map(|router| router.save_move(now)).collect()
     }

@@ -26,7 +26,7 @@ fn driver(kernel: &Runtime, succeeds: Option<BTreeSet<String>>) -> Driver {
         guard: None,
         events: EventLog::default(),
         own_fixed: Vec::new(),
-        say: None,
+        send_message: None,
         succeeds,
     };
     let driver = Driver::new(settings, outputs, Urgency::Ordinary, kernel.handle().clone());

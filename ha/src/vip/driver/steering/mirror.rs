@@ -1,4 +1,4 @@
-//! Keeps the kernel's rules in line with [`crate::vip::core::Station::mirrored_addresses`].
+//! Keeps the kernel's rules in line with [`crate::vip::core::VipCore::mirrored_addresses`].
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-use cygnet_netlink::netfilter::steer::{FLOWS_MAX, Handing, Neighbour, Steer};
+use cygnet_netlink::netfilter::steer::{FLOWS_MAX, Neighbour, NewFlows, Steer};
 use cygnet_netlink::network::kernel::{Kernel, LOOPBACK};
 use cygnet_netlink::sockets::flows::{self, Flow};
 use tokio::runtime::Handle;
@@ -13,16 +13,16 @@ use super::Outcome;
 use crate::vip::core::{Change, Rules as Desired};
 use crate::vip::driver::paths::Path;
 use crate::vip::driver::routing::KeptRoutes;
-use crate::vip::moves::{Hand, Wanted};
+use crate::vip::moves::{MoveRules, NewConnections};
 
 /// Changes the rules, on a thread that may block.
 pub(super) struct RuleWorker {
     pub(super) addresses: Vec<IpAddr>,
     /// The addresses that stay on the loopback after a move, because `spread` was switched on meanwhile.
     pub(super) spread: BTreeSet<IpAddr>,
-    /// The path of each address; only for [`Change::Wanted`].
+    /// The path of each address; only for [`Change::Update`].
     pub(super) paths: BTreeMap<IpAddr, Path>,
-    /// The other node on each link; only for [`Change::Wanted`].
+    /// The other node on each link; only for [`Change::Update`].
     pub(super) peer_links: Vec<Neighbour>,
     /// The routes that the addresses need on the loopback.
     pub(super) routes: KeptRoutes,
@@ -33,7 +33,7 @@ pub(super) struct RuleWorker {
 impl RuleWorker {
     pub(super) fn make(&self, steer: &mut Steer, change: Change) -> Outcome {
         match change {
-            Change::Wanted(rules) => {
+            Change::Update(rules) => {
                 let done = self.add_rules(steer, &rules).map(|()| Vec::new());
                 let mut left = Vec::new();
                 let undone = self.remove_rules(steer, rules.before, rules.wanted, &mut left);
@@ -57,8 +57,11 @@ impl RuleWorker {
 
     /// Removes every rule of the addresses, and takes them off the loopback.
     pub(super) fn forget(&self, steer: &mut Steer) -> Outcome {
-        let (all, mut left) = (Wanted { loopback: true, hand: Hand::New, forward: true }, Vec::new());
-        let removed = self.remove_rules(steer, all, Wanted::default(), &mut left);
+        let (all, mut left) = (
+            MoveRules { loopback: true, new_connections: NewConnections::Forwarded, forward: true },
+            Vec::new(),
+        );
+        let removed = self.remove_rules(steer, all, MoveRules::default(), &mut left);
         Outcome { left, ..Outcome::of(removed.and(self.each(|address| steer.allow_resets(address)))) }
     }
 
@@ -71,11 +74,11 @@ impl RuleWorker {
     fn add_rules(&self, steer: &mut Steer, rules: &Desired) -> Result<(), String> {
         let Desired { before, wanted, .. } = *rules;
         // Keeps the forwarding rule, whose flows would otherwise be lost.
-        let there = Wanted { forward: before.forward, ..Wanted::default() };
+        let there = MoveRules { forward: before.forward, ..MoveRules::default() };
         let there = if rules.unsure { there } else { before };
         let text = |error: io::Error| error.to_string();
         let mut paths = self.paths.iter().map(|(address, path)| (*address, path));
-        if wanted != Wanted::default() {
+        if wanted != MoveRules::default() {
             for (address, _) in paths.clone() {
                 let links = self.peer_links.iter().filter(|hop| hop.address.is_ipv4() == address.is_ipv4());
                 steer.share_upstreams(address, links.copied().collect()).map_err(text)?;
@@ -106,21 +109,24 @@ impl RuleWorker {
                 steer.continue_forwarding(address, &path.giver?).map_err(text)?;
             }
         }
-        if wanted.hand == there.hand || wanted.hand == Hand::None {
+        if wanted.new_connections == there.new_connections || wanted.new_connections == NewConnections::Served
+        {
             return Ok(());
         }
         paths.try_for_each(|(address, path)| {
             let to = path.taker?;
-            let changed = match wanted.hand {
-                Hand::New => steer.hand_over(address, &to, Handing::New),
-                Hand::Silent if there.hand == Hand::New => steer.suppress_syn_acks(address),
-                Hand::Silent => steer
-                    .hand_over(address, &to, Handing::New)
-                    .and_then(|()| steer.suppress_syn_acks(address)),
-                Hand::Known => {
-                    steer.allow_syn_acks(address).and_then(|()| steer.hand_over(address, &to, Handing::Known))
+            let changed = match wanted.new_connections {
+                NewConnections::Forwarded => steer.forward_new(address, &to, NewFlows::New),
+                NewConnections::ForwardedSilently if there.new_connections == NewConnections::Forwarded => {
+                    steer.suppress_syn_acks(address)
                 }
-                Hand::None => Ok(()),
+                NewConnections::ForwardedSilently => steer
+                    .forward_new(address, &to, NewFlows::New)
+                    .and_then(|()| steer.suppress_syn_acks(address)),
+                NewConnections::KnownForwarded => steer
+                    .allow_syn_acks(address)
+                    .and_then(|()| steer.forward_new(address, &to, NewFlows::Known)),
+                NewConnections::Served => Ok(()),
             };
             changed.map_err(text)
         })
@@ -130,21 +136,23 @@ impl RuleWorker {
     fn remove_rules(
         &self,
         steer: &mut Steer,
-        before: Wanted,
-        wanted: Wanted,
+        before: MoveRules,
+        wanted: MoveRules,
         left: &mut Vec<IpAddr>,
     ) -> io::Result<()> {
         let mut undone = Ok(Vec::new());
         if !wanted.forward && before.forward {
             undone = self.each(|address| steer.stop_forwarding(address));
         }
-        if wanted.hand == Hand::None && before.hand != Hand::None {
+        if wanted.new_connections == NewConnections::Served
+            && before.new_connections != NewConnections::Served
+        {
             undone = undone.and(self.each(|address| {
                 steer.allow_syn_acks(address)?;
-                steer.stop_handing_over(address)
+                steer.stop_forwarding_new(address)
             }));
         }
-        if wanted == Wanted::default() {
+        if wanted == MoveRules::default() {
             undone = undone.and(self.each(|address| steer.share_upstreams(address, Vec::new())));
         }
         if !wanted.loopback && before.loopback {

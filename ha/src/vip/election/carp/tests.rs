@@ -33,12 +33,12 @@ fn advert(demote: u8, advbase: u8, advskew: u8) -> Advertisement {
     Advertisement { vhid: 51, advskew, authlen: AUTHLEN, demote, advbase, counter: 1, hmac: [0; 20] }
 }
 
-fn new(settings: Settings) -> Speaker {
-    Speaker::new(ProtocolSettings::Carp(settings))
+fn new(settings: Settings) -> Election {
+    Election::new(ProtocolSettings::Carp(settings))
 }
 
-fn inner(speaker: &Speaker) -> &Host {
-    let Rules::Carp(host) = &speaker.rules else { panic!("{speaker:?}") };
+fn inner(election: &Election) -> &Host {
+    let Rules::Carp(host) = &election.rules else { panic!("{election:?}") };
     host
 }
 
@@ -46,18 +46,18 @@ fn ms(count: u64) -> Time {
     Time(count * 1_000_000)
 }
 
-fn backup(settings: Settings) -> Speaker {
-    let mut speaker = new(settings);
-    assert_eq!(speaker.start(Time::ZERO), [Action::BecomeStandby(Reason::Started)]);
-    speaker
+fn backup(settings: Settings) -> Election {
+    let mut election = new(settings);
+    assert_eq!(election.start(Time::ZERO), [Action::BecomeStandby(Reason::Started)]);
+    election
 }
 
-fn master(settings: Settings) -> (Speaker, Time) {
-    let mut speaker = backup(settings);
-    let due = speaker.poll_timeout().expect("a timer");
-    speaker.timeout(due);
-    assert_eq!(speaker.role(), Role::Active);
-    (speaker, due)
+fn master(settings: Settings) -> (Election, Time) {
+    let mut election = backup(settings);
+    let due = election.poll_timeout().expect("a timer");
+    election.timeout(due);
+    assert_eq!(election.role(), Role::Active);
+    (election, due)
 }
 
 fn sent(actions: &[Action]) -> Vec<(u8, u8)> {
@@ -70,27 +70,27 @@ fn sent(actions: &[Action]) -> Vec<(u8, u8)> {
 
 #[test]
 fn advert_of_the_predecessor_that_crossed_the_takeover_is_no_claim() {
-    let mut successor = backup(settings(128));
+    let mut new_holder = backup(settings(128));
     let taken = ms(2_000);
-    successor.advert(ms(1_900), LOW, &advert(0, 1, 0).into());
-    assert_eq!(successor.take(taken, LOW)[0], Action::BecomeActive(Reason::Inherits(LOW)));
-    assert_eq!(successor.advert(taken + Duration::from_micros(400), LOW, &advert(0, 1, 0).into()), []);
-    assert_eq!(successor.role(), Role::Active);
-    successor.advert(taken + CROSSING_MAX, LOW, &advert(0, 1, 0).into());
-    assert_eq!(successor.role(), Role::Standby);
+    new_holder.advert(ms(1_900), LOW, &advert(0, 1, 0).into());
+    assert_eq!(new_holder.take(taken, LOW)[0], Action::BecomeActive(Reason::Inherits(LOW)));
+    assert_eq!(new_holder.advert(taken + Duration::from_micros(400), LOW, &advert(0, 1, 0).into()), []);
+    assert_eq!(new_holder.role(), Role::Active);
+    new_holder.advert(taken + CROSSING_MAX, LOW, &advert(0, 1, 0).into());
+    assert_eq!(new_holder.role(), Role::Standby);
 }
 
 #[test]
 fn a_backup_waits_three_times_its_own_advbase_and_its_own_skew() {
-    let mut speaker = backup(settings(128));
+    let mut election = backup(settings(128));
     let due = ms(3_500);
-    assert_eq!(speaker.poll_timeout(), Some(due));
-    assert!(speaker.timeout(due - Duration::from_nanos(1)).is_empty());
-    let actions = speaker.timeout(due);
+    assert_eq!(election.poll_timeout(), Some(due));
+    assert!(election.timeout(due - Duration::from_nanos(1)).is_empty());
+    let actions = election.timeout(due);
     let silence = Reason::Silence { last: None, waited: Duration::from_millis(3_500) };
     assert_eq!(actions[0], Action::BecomeActive(silence));
     assert_eq!(sent(&actions), [(1, 128)]);
-    assert_eq!(speaker.poll_timeout(), Some(due + Duration::from_millis(1_500)));
+    assert_eq!(election.poll_timeout(), Some(due + Duration::from_millis(1_500)));
     let mut heard = backup(settings(128));
     heard.advert(ms(1_000), HIGH, &advert(0, 2, 0).into());
     heard.advert(ms(2_000), HIGH, &advert(0, 1, 0).into());
@@ -99,27 +99,27 @@ fn a_backup_waits_three_times_its_own_advbase_and_its_own_skew() {
 
 #[test]
 fn adverts_are_signed_and_no_counter_is_used_twice() {
-    let (mut speaker, mut now) = master(settings(0));
+    let (mut election, mut now) = master(settings(0));
     let mut last = 8;
     for _ in 0..5 {
-        now = speaker.poll_timeout().expect("a timer");
-        let actions = speaker.timeout(now);
+        now = election.poll_timeout().expect("a timer");
+        let actions = election.timeout(now);
         let [Action::Send(Message::Carp(advert))] = &actions[..] else { panic!("{actions:?}") };
         assert!(advert.verify("secret", &[ADDRESS]) && !advert.verify("other", &[ADDRESS]));
         assert_eq!(advert.counter, last + 1);
         last = advert.counter;
     }
-    let bow = speaker.stop("it is stopped");
+    let bow = election.stop("it is stopped");
     let [Action::BecomeDown(_), Action::Send(Message::Carp(advert))] = &bow[..] else { panic!("{bow:?}") };
     assert!(advert.is_resignation() && advert.verify("secret", &[ADDRESS]));
-    assert_eq!((speaker.poll_timeout(), now > Time::ZERO), (None, true));
+    assert_eq!((election.poll_timeout(), now > Time::ZERO), (None, true));
 }
 
 #[test]
 fn a_worse_master_is_replaced_at_once_with_preempt_and_followed_without() {
     let worse = advert(0, 1, 200);
-    let mut speaker = backup(settings(100));
-    let actions = speaker.advert(ms(10), HIGH, &worse.into());
+    let mut election = backup(settings(100));
+    let actions = election.advert(ms(10), HIGH, &worse.into());
     assert!(
         matches!(actions[0], Action::BecomeActive(Reason::PreemptsRank { from: HIGH, .. })),
         "{actions:?}"
@@ -135,25 +135,25 @@ fn a_worse_master_is_replaced_at_once_with_preempt_and_followed_without() {
 #[test]
 fn a_backup_follows_a_worse_host_for_its_delay_and_the_grace_but_not_one_that_demotes_itself() {
     let with_delay = Settings { preempt_delay: Duration::from_secs(4), ..settings(100) };
-    let mut speaker = backup(with_delay.clone());
-    speaker.set_grace(Duration::from_secs(6));
+    let mut election = backup(with_delay.clone());
+    election.set_grace(Duration::from_secs(6));
     for second in 1..=10 {
-        assert!(speaker.advert(ms(second * 1000), HIGH, &advert(0, 1, 200).into()).is_empty());
+        assert!(election.advert(ms(second * 1000), HIGH, &advert(0, 1, 200).into()).is_empty());
     }
-    assert_eq!(speaker.advert(ms(11_000), HIGH, &advert(0, 1, 200).into()).len(), 2);
-    assert_eq!(speaker.role(), Role::Active);
-    let mut speaker = backup(with_delay);
-    assert_eq!(speaker.advert(ms(1000), HIGH, &advert(1, 1, 0).into()).len(), 2);
+    assert_eq!(election.advert(ms(11_000), HIGH, &advert(0, 1, 200).into()).len(), 2);
+    assert_eq!(election.role(), Role::Active);
+    let mut election = backup(with_delay);
+    assert_eq!(election.advert(ms(1000), HIGH, &advert(1, 1, 0).into()).len(), 2);
 }
 
 #[test]
 fn a_demoted_host_is_replaced_by_any_backup_that_does_not_stop() {
     for (preemption, role) in [(Preemption::Deferred, Role::Active), (Preemption::Never, Role::Standby)] {
         for stands_back in [false, true] {
-            let mut speaker = Speaker { stands_back, ..backup(settings(100)) };
-            speaker.limit_preemption(preemption);
-            speaker.advert(ms(10), HIGH, &advert(1, 1, 0).into());
-            assert_eq!(speaker.role(), role, "{preemption:?}, stands back: {stands_back}");
+            let mut election = Election { stands_back, ..backup(settings(100)) };
+            election.limit_preemption(preemption);
+            election.advert(ms(10), HIGH, &advert(1, 1, 0).into());
+            assert_eq!(election.role(), role, "{preemption:?}, stands back: {stands_back}");
         }
     }
 }
@@ -162,29 +162,29 @@ fn a_demoted_host_is_replaced_by_any_backup_that_does_not_stop() {
 fn a_backup_that_was_away_or_frozen_follows_a_worse_host_for_the_whole_delay_again() {
     let preempt_delay = Duration::from_secs(60);
     let worse = advert(0, 1, 200);
-    let mut speaker = backup(Settings { preempt_delay, ..settings(100) });
-    speaker.advert(ms(1_000), HIGH, &worse.into());
-    speaker.stop("its link is away");
-    speaker.start(ms(100_000));
+    let mut election = backup(Settings { preempt_delay, ..settings(100) });
+    election.advert(ms(1_000), HIGH, &worse.into());
+    election.stop("its link is away");
+    election.start(ms(100_000));
     for second in 101..161 {
-        assert_eq!(speaker.advert(ms(second * 1_000), HIGH, &worse.into()), [], "it preempts at {second} s");
+        assert_eq!(election.advert(ms(second * 1_000), HIGH, &worse.into()), [], "it preempts at {second} s");
     }
-    speaker.frozen(ms(190_000), Duration::from_secs(29));
+    election.frozen(ms(190_000), Duration::from_secs(29));
     for second in 191..251 {
-        assert_eq!(speaker.advert(ms(second * 1_000), HIGH, &worse.into()), [], "it preempts at {second} s");
+        assert_eq!(election.advert(ms(second * 1_000), HIGH, &worse.into()), [], "it preempts at {second} s");
     }
-    speaker.advert(ms(251_000), HIGH, &worse.into());
-    assert_eq!(speaker.role(), Role::Active);
+    election.advert(ms(251_000), HIGH, &worse.into());
+    assert_eq!(election.role(), Role::Active);
 }
 
 #[test]
 fn backup_does_not_wait_after_a_bow_out_or_for_a_too_slow_host() {
-    let mut speaker = backup(Settings { preempt: false, ..settings(100) });
-    let actions = speaker.advert(ms(10), LOW, &advert(0, 255, 255).into());
+    let mut election = backup(Settings { preempt: false, ..settings(100) });
+    let actions = election.advert(ms(10), LOW, &advert(0, 255, 255).into());
     assert_eq!(actions[0], Action::BecomeActive(Reason::Resigned(LOW)));
-    let mut speaker = backup(Settings { preempt: false, ..settings(100) });
-    assert!(speaker.advert(ms(10), LOW, &advert(0, 3, 0).into()).is_empty());
-    let actions = speaker.advert(ms(20), LOW, &advert(0, 4, 0).into());
+    let mut election = backup(Settings { preempt: false, ..settings(100) });
+    assert!(election.advert(ms(10), LOW, &advert(0, 3, 0).into()).is_empty());
+    let actions = election.advert(ms(20), LOW, &advert(0, 4, 0).into());
     assert!(matches!(actions[0], Action::BecomeActive(Reason::TooSlow { from: LOW, .. })), "{actions:?}");
 }
 
@@ -198,9 +198,9 @@ fn a_master_gives_way_to_a_better_one_and_between_equals_to_the_lower_address() 
         (LOW, advert(1, 1, 0), false),
         (LOW, advert(0, 2, 0), false),
     ] {
-        let (mut speaker, now) = master(settings(100));
-        let actions = speaker.advert(now + Duration::from_millis(50), source, &heard.into());
-        assert_eq!(speaker.role() == Role::Standby, gives_way, "{heard:?}");
+        let (mut election, now) = master(settings(100));
+        let actions = election.advert(now + Duration::from_millis(50), source, &heard.into());
+        assert_eq!(election.role() == Role::Standby, gives_way, "{heard:?}");
         // The loser's final advert comes after the address is gone; the winner announces.
         match gives_way {
             true => assert!(matches!(actions[..], [Action::BecomeStandby(_), Action::Send(_)])),
@@ -218,15 +218,15 @@ fn demoted_host_advertises_at_once_and_gives_way_to_any_other() {
         });
         sent.collect()
     };
-    let (mut speaker, now) = master(settings(0));
-    assert_eq!(demotions(&speaker.demote(now, true)), [1]);
-    assert_eq!(speaker.demote(now, true), []);
-    let mut recovered = speaker.clone();
+    let (mut election, now) = master(settings(0));
+    assert_eq!(demotions(&election.demote(now, true)), [1]);
+    assert_eq!(election.demote(now, true), []);
+    let mut recovered = election.clone();
     // A host with the highest advskew that is not demoted.
-    let actions = speaker.advert(now, HIGH, &advert(0, 1, 254).into());
+    let actions = election.advert(now, HIGH, &advert(0, 1, 254).into());
     assert!(matches!(actions[0], Action::BecomeStandby(Reason::Better { to: HIGH, .. })), "{actions:?}");
     assert_eq!(
-        speaker.advert(now + Duration::from_secs(1), HIGH, &advert(0, 1, 254).into()),
+        election.advert(now + Duration::from_secs(1), HIGH, &advert(0, 1, 254).into()),
         [],
         "nor preempts"
     );
@@ -240,22 +240,22 @@ fn dual_stack_vhid_is_one_election_over_both_families() {
     let (six, host): (IpAddr, IpAddr) =
         ("2001:db8::100".parse().expect("an address"), "fe80::9".parse().expect("an address"));
     let both = Settings { addresses: vec![ADDRESS, six], ..settings(128) };
-    let mut speaker = backup(both.clone());
-    speaker.advert(ms(1_000), HIGH, &advert(0, 1, 0).into());
-    speaker.advert(ms(2_000), host, &advert(0, 1, 0).into());
-    assert_eq!(speaker.poll_timeout(), Some(ms(5_500)), "IPv4 may be silent");
-    speaker.advert(ms(3_000), HIGH, &advert(0, 1, 0).into());
-    assert_eq!(speaker.poll_timeout(), Some(ms(6_500)), "so may IPv6");
-    let actions = speaker.timeout(ms(6_500));
+    let mut election = backup(both.clone());
+    election.advert(ms(1_000), HIGH, &advert(0, 1, 0).into());
+    election.advert(ms(2_000), host, &advert(0, 1, 0).into());
+    assert_eq!(election.poll_timeout(), Some(ms(5_500)), "IPv4 may be silent");
+    election.advert(ms(3_000), HIGH, &advert(0, 1, 0).into());
+    assert_eq!(election.poll_timeout(), Some(ms(6_500)), "so may IPv6");
+    let actions = election.timeout(ms(6_500));
     let signed = actions.iter().find_map(|action| match action {
         Action::Send(Message::Carp(advert)) => Some(advert.verify("secret", &[six, ADDRESS])),
         _ => None,
     });
     assert_eq!(signed, Some(true));
     // Between equals IPv4 decides: a host that advertises over IPv6 alone gets a response.
-    assert!(matches!(speaker.advert(ms(6_600), host, &advert(0, 1, 128).into())[..], [Action::Announce, _]));
-    speaker.advert(ms(6_600), LOW, &advert(0, 1, 128).into());
-    assert_eq!(speaker.role(), Role::Standby);
+    assert!(matches!(election.advert(ms(6_600), host, &advert(0, 1, 128).into())[..], [Action::Announce, _]));
+    election.advert(ms(6_600), LOW, &advert(0, 1, 128).into());
+    assert_eq!(election.role(), Role::Standby);
     let mut four_only = backup(settings(128));
     four_only.advert(ms(2_000), host, &advert(0, 1, 0).into());
     assert_eq!(four_only.poll_timeout(), Some(ms(3_500)));
@@ -263,25 +263,25 @@ fn dual_stack_vhid_is_one_election_over_both_families() {
 
 #[test]
 fn claim_flood_gets_rate_limited_responses_including_the_last() {
-    let (mut speaker, now) = master(settings(100));
+    let (mut election, now) = master(settings(100));
     let claim = advert(0, 1, 200);
-    assert_eq!(speaker.advert(now, HIGH, &claim.into()).len(), 2);
+    assert_eq!(election.advert(now, HIGH, &claim.into()).len(), 2);
     for _ in 0..100 {
-        assert!(speaker.advert(now, HIGH, &claim.into()).is_empty());
+        assert!(election.advert(now, HIGH, &claim.into()).is_empty());
     }
-    let due = speaker.poll_timeout().expect("an answer is owed");
+    let due = election.poll_timeout().expect("an answer is owed");
     assert_eq!(due, now + CLAIM_RESPONSE_SPACING);
-    assert!(matches!(speaker.timeout(due)[..], [Action::Announce, Action::Send(_)]));
+    assert!(matches!(election.timeout(due)[..], [Action::Announce, Action::Send(_)]));
 }
 
 #[test]
 fn frozen_master_listens_and_gives_way_to_any_claim() {
-    let (mut speaker, now) = master(settings(0));
+    let (mut election, now) = master(settings(0));
     let late = now + Duration::from_secs(60);
-    assert!(speaker.timeout(late).is_empty());
-    assert!(speaker.listens().is_some());
-    let mut alone = speaker.clone();
-    let actions = speaker.advert(late, HIGH, &advert(0, 1, 250).into());
+    assert!(election.timeout(late).is_empty());
+    assert!(election.listens().is_some());
+    let mut alone = election.clone();
+    let actions = election.advert(late, HIGH, &advert(0, 1, 250).into());
     assert!(matches!(actions[..], [Action::BecomeStandby(Reason::Stalled { .. }), Action::Send(_)]));
     assert_eq!(sent(&actions), [(255, 255)]);
     let actions = alone.timeout(alone.poll_timeout().expect("a timer"));
@@ -310,22 +310,22 @@ proptest! {
         for step in 0..12_000u64 {
             let now = ms(step * 10);
             for n in 0..2 {
-                let mut said = if step * 10 >= starts[n] { hosts[n].start(now) } else { Vec::new() };
-                said.extend(hosts[n].timeout(now));
+                let mut message = if step * 10 >= starts[n] { hosts[n].start(now) } else { Vec::new() };
+                message.extend(hosts[n].timeout(now));
                 for _ in 0..8 {
-                    let heard: Vec<Advertisement> = said.iter().filter_map(|action| match action {
+                    let heard: Vec<Advertisement> = message.iter().filter_map(|action| match action {
                         Action::Send(Message::Carp(advert)) => Some(*advert),
                         _ => None,
                     }).collect();
                     // Responses to responses die out; the two send in turn.
-                    said = heard.iter().flat_map(|advert| {
+                    message = heard.iter().flat_map(|advert| {
                         hosts[1 - n].advert(now, four(n as u8 + 1), &(*advert).into())
                     }).collect();
-                    let back: Vec<Advertisement> = said.iter().filter_map(|action| match action {
+                    let back: Vec<Advertisement> = message.iter().filter_map(|action| match action {
                         Action::Send(Message::Carp(advert)) => Some(*advert),
                         _ => None,
                     }).collect();
-                    said = back.iter().flat_map(|advert| hosts[n].advert(now, four(2 - n as u8), &(*advert).into())).collect();
+                    message = back.iter().flat_map(|advert| hosts[n].advert(now, four(2 - n as u8), &(*advert).into())).collect();
                 }
             }
             if step > 6_000 {
@@ -348,15 +348,18 @@ proptest! {
 
 #[test]
 fn preemption_and_password_change_in_place_and_a_worse_master_is_left_alone_from_then_on() {
-    let (mut speaker, start) = master(settings(0));
-    assert_eq!(speaker.retune(start, ProtocolSettings::Carp(Settings { preempt: false, ..settings(0) })), []);
-    let said = speaker.retune(
+    let (mut election, start) = master(settings(0));
+    assert_eq!(
+        election.retune(start, ProtocolSettings::Carp(Settings { preempt: false, ..settings(0) })),
+        []
+    );
+    let message = election.retune(
         start,
         ProtocolSettings::Carp(Settings { preempt: false, password: "other".into(), ..settings(0) }),
     );
-    let [Action::Send(Message::Carp(signed))] = &said[..] else { panic!("{said:?}") };
+    let [Action::Send(Message::Carp(signed))] = &message[..] else { panic!("{message:?}") };
     assert!(signed.verify("other", &[ADDRESS]) && !signed.verify("secret", &[ADDRESS]));
-    assert_eq!(speaker.role(), Role::Active);
+    assert_eq!(election.role(), Role::Active);
     // A member of a group that would preempt, and waits for consent.
     let mut waiting = backup(settings(0));
     waiting.require_consent(true);

@@ -14,13 +14,13 @@ use cygnet_base::time::Time;
 use cygnet_netlink::wire::vrrp::Version;
 
 use super::Settings;
-use crate::vip::election::{Rules, Speaker, State};
+use crate::vip::election::{Election, Rules, State};
 
 /// A longer interval is advertised at once, and then this many times at the old interval, so that a Backup learns it
 /// in time even if two adverts are lost.
 const ADVERTS_AT_OLD_INTERVAL: u8 = 2;
 
-impl Speaker {
+impl Election {
     /// Applies new settings; true if the adverts change.
     pub(in crate::vip::election) fn retune_vrrp(&mut self, now: Time, new: Settings) -> bool {
         let Rules::Vrrp(rules) = &mut self.rules else { return false };

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
 enum Input {
-    Ground(Ground),
+    AdvertInterface(AdvertInterface),
     Presence([Presence; 2]),
     Ready(bool),
     Advert(u8),
@@ -18,12 +18,16 @@ enum Input {
 
 fn input() -> impl Strategy<Value = Input> {
     let link = prop_oneof![4 => Just(Link::Up), 1 => Just(Link::Down), 1 => Just(Link::Missing)];
-    let ground = (link, any::<bool>()).prop_map(|(link, has_source)| {
-        Input::Ground(Ground { link, source: has_source.then_some(OWN), socket_error: None })
+    let interface = (link, any::<bool>()).prop_map(|(link, has_source)| {
+        Input::AdvertInterface(AdvertInterface {
+            link,
+            source: has_source.then_some(OWN),
+            socket_error: None,
+        })
     });
     let presence = || prop_oneof![Just(ABSENT), Just(OURS), Just(FOREIGN)];
     prop_oneof![
-        2 => ground,
+        2 => interface,
         1 => [presence(), presence()].prop_map(Input::Presence),
         1 => prop::bool::weighted(0.8).prop_map(Input::Ready),
         3 => any::<u8>().prop_map(Input::Advert),
@@ -38,11 +42,11 @@ fn input() -> impl Strategy<Value = Input> {
 /// Feeds an input to the holder, and returns its actions.
 fn given(holder: &mut Holder, now: &mut Time, input: Input, kernel: &mut [Presence; 2]) -> Vec<Action> {
     match input {
-        Input::Ground(ground) => {
-            if ground.link == Link::Missing {
+        Input::AdvertInterface(interface) => {
+            if interface.link == Link::Missing {
                 *kernel = [ABSENT; 2];
             }
-            holder.ground(*now, ground)
+            holder.interface(*now, interface)
         }
         Input::Presence(presences) => {
             *kernel = presences;
@@ -52,7 +56,7 @@ fn given(holder: &mut Holder, now: &mut Time, input: Input, kernel: &mut [Presen
         Input::Advert(priority) => holder.advert(*now, PEER, &advert(priority)),
         Input::Stop => holder.stop(*now, "bye"),
         Input::Heir(set) => {
-            let _ = holder.set_successor(set.then_some(PEER));
+            let _ = holder.set_new_holder(set.then_some(PEER));
             Vec::new()
         }
         Input::Take => holder.take(*now, PEER).unwrap_or_default(),
@@ -112,7 +116,7 @@ proptest! {
             prop_assert!(holder.adding.is_none());
             if holder.role() == Role::Active {
                 let all = kernel.iter().all(|one| one.exact);
-                prop_assert!(all || holder.lacks_address() || holder.speaker.listens().is_some());
+                prop_assert!(all || holder.lacks_address() || holder.election.listens().is_some());
             } else if holder.is_ours() {
                 let remembered = |place: &AddressSlot| !place.ours || place.remove_retry.is_some();
                 prop_assert!(

@@ -11,21 +11,22 @@ fn lost(flows: u16, to: Owner) -> Pair {
     pair.to = [VecDeque::new(), VecDeque::new()];
     pair.live[0] = (0..flows).map(|number| flow(1000 + number)).collect();
     pair.active = [to == Some(0), to == Some(1)];
-    let (giver, given) = TransferSource::begin_external(pair.now);
-    pair.giver = Some(giver);
-    assert_eq!(pair.wanted(0), Wanted { loopback: true, ..Wanted::default() }, "at once");
-    pair.given(given);
+    let (old_holder, actions) = OldHolder::begin_unplanned(pair.now);
+    pair.old_holder = Some(old_holder);
+    assert_eq!(pair.wanted(0), MoveRules { loopback: true, ..MoveRules::default() }, "at once");
+    pair.actions(actions);
     pair
 }
 
 /// Each node checks where the address is, as its driver does after every input.
 fn look(pair: &mut Pair) {
     let (now, active) = (pair.now, pair.active);
-    let given = pair.giver.as_mut().map(|giver| giver.active(now, active[0])).unwrap_or_default();
-    pair.given(given);
+    let actions =
+        pair.old_holder.as_mut().map(|old_holder| old_holder.active(now, active[0])).unwrap_or_default();
+    pair.actions(actions);
     let now = pair.now;
-    let said = pair.taker.as_mut().and_then(|taker| taker.active(now, active[1]));
-    pair.to[0].extend(said);
+    let message = pair.new_holder.as_mut().and_then(|new_holder| new_holder.active(now, active[1]));
+    pair.to[0].extend(message);
 }
 
 fn run(pair: &mut Pair, time: Duration) {
@@ -39,15 +40,15 @@ fn run(pair: &mut Pair, time: Duration) {
 
 /// The second node holds back resets.
 fn withheld(pair: &Pair, here: Duration) -> bool {
-    withholds(true, pair.active[1].then_some(here), true, pair.taker.as_ref())
+    withholds(true, pair.active[1].then_some(here), true, pair.new_holder.as_ref())
 }
 
 fn ends_with_the_last_connection(mut pair: Pair) {
     pair.live[0].clear();
-    run(&mut pair, STRAGGLERS + 2 * POLL_INTERVAL);
+    run(&mut pair, STALE_NEIGHBOUR_TIME + 2 * POLL_INTERVAL);
     pair.statuses();
-    assert!(pair.told.len() == 1 && pair.told[0].starts_with("Ended {"), "{:?}", pair.told);
-    assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
+    assert!(pair.event.len() == 1 && pair.event[0].starts_with("Ended {"), "{:?}", pair.event);
+    assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
 }
 
 #[test]
@@ -57,18 +58,25 @@ fn new_holder_learns_all_flows_and_resumes_resets() {
     let mut late = false;
     for _ in 0..100 {
         run(&mut pair, Duration::from_millis(5));
-        if pair.wanted(0).hand != Hand::None && !std::mem::replace(&mut late, true) {
+        if pair.wanted(0).new_connections != NewConnections::Served && !std::mem::replace(&mut late, true) {
             // The old holder accepted this from a client that had not learnt of the new one.
             assert!(withheld(&pair, Duration::ZERO), "another list is to come");
             pair.live[0].insert(flow(9));
         }
     }
     assert_eq!(pair.forwarded, pair.live[0]);
-    assert!(pair.told.is_empty() && !withheld(&pair, Duration::ZERO), "{:?}", pair.told);
-    assert_eq!(pair.wanted(0), Wanted { loopback: true, hand: Hand::Silent, forward: false });
-    assert_eq!(pair.wanted(1), Wanted { forward: true, ..Wanted::default() });
+    assert!(pair.event.is_empty() && !withheld(&pair, Duration::ZERO), "{:?}", pair.event);
+    assert_eq!(
+        pair.wanted(0),
+        MoveRules { loopback: true, new_connections: NewConnections::ForwardedSilently, forward: false }
+    );
+    assert_eq!(pair.wanted(1), MoveRules { forward: true, ..MoveRules::default() });
     run(&mut pair, POLL_INTERVAL);
-    assert_eq!(pair.wanted(0).hand, Hand::Known, "if it comes back, new connections are not sent away");
+    assert_eq!(
+        pair.wanted(0).new_connections,
+        NewConnections::KnownForwarded,
+        "if it comes back, new connections are not sent away"
+    );
     ends_with_the_last_connection(pair);
 }
 
@@ -76,13 +84,13 @@ fn new_holder_learns_all_flows_and_resumes_resets() {
 fn old_holder_serves_clients_until_the_new_holder_has_the_address() {
     let mut pair = lost(10, None);
     run(&mut pair, Duration::from_secs(4));
-    assert_eq!(pair.wanted(0), Wanted { loopback: true, ..Wanted::default() }, "no one is sent away");
-    assert_eq!(pair.wanted(1), Wanted { forward: true, ..Wanted::default() });
+    assert_eq!(pair.wanted(0), MoveRules { loopback: true, ..MoveRules::default() }, "no one is sent away");
+    assert_eq!(pair.wanted(1), MoveRules { forward: true, ..MoveRules::default() });
     pair.live[0].insert(flow(9));
     pair.active[1] = true;
     run(&mut pair, Duration::from_millis(200));
     assert_eq!(pair.forwarded, pair.live[0]);
-    assert!(pair.giver.as_ref().is_some_and(TransferSource::keeps) && !withheld(&pair, Duration::ZERO));
+    assert!(pair.old_holder.as_ref().is_some_and(OldHolder::keeps) && !withheld(&pair, Duration::ZERO));
     ends_with_the_last_connection(pair);
 }
 
@@ -95,8 +103,8 @@ fn an_address_that_comes_back_and_stays_leaves_all_as_it_was() {
     assert_eq!(pair.forwarded, pair.live[0], "it may go again");
     run(&mut pair, TAKE_MAX);
     pair.statuses();
-    assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
-    assert_eq!((pair.live[0].len(), pair.told.len()), (10, 0), "{:?}", pair.told);
+    assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
+    assert_eq!((pair.live[0].len(), pair.event.len()), (10, 0), "{:?}", pair.event);
 }
 
 #[test]
@@ -104,8 +112,8 @@ fn transfer_without_a_new_holder_is_aborted_and_reported() {
     let mut pair = lost(10, None);
     run(&mut pair, TAKE_MAX + POLL_INTERVAL);
     pair.statuses();
-    assert_eq!(pair.told, [r#"Lost(10, "the other node had it not within 10000 ms")"#]);
-    assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
+    assert_eq!(pair.event, [r#"Lost(10, "the other node had it not within 10000 ms")"#]);
+    assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
 }
 
 #[test]
@@ -116,7 +124,7 @@ fn resets_are_suppressed_for_at_most_a_second_and_only_if_a_peer_could_list_conn
     assert!(!withholds(true, second, true, None));
     assert!(!withholds(false, Some(Duration::ZERO), true, None), "one that was here before this program");
     assert!(
-        withholds(false, before, true, Some(&TransferTarget::begin_external(Time(1)))),
+        withholds(false, before, true, Some(&NewHolder::begin_unplanned(Time(1)))),
         "it is to learn them now"
     );
     assert!(!withholds(true, None, false, None) && !withholds(true, before, false, None));
@@ -161,7 +169,7 @@ proptest! {
             look(&mut pair);
             pair.settles();
         }
-        prop_assert_eq!(pair.wanted(0), Wanted::default());
-        prop_assert_eq!(pair.wanted(1), Wanted::default());
+        prop_assert_eq!(pair.wanted(0), MoveRules::default());
+        prop_assert_eq!(pair.wanted(1), MoveRules::default());
     }
 }

@@ -312,7 +312,7 @@ pub(super) const CAPTURES: &[Capture] = &[
         file: "carp-malformed",
         routers: SECRET,
         // B preempts for a moment whenever a worse claim is injected (17, 22, 44, 52, ...). 39, 40 and 58 are
-        // signed claims of a third station: second holder C. 68 is a forged bow-out that cannot be told from a
+        // signed claims of a third core: second holder C. 68 is a forged bow-out that cannot be told from a
         // true one; A contradicts it at 69. 79 is signed and better: C holds until it times out.
         course: &[&[
             "2 A",

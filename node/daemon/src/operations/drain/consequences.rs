@@ -109,7 +109,7 @@ fn first_path(message: &str) -> Option<&str> {
 }
 
 /// The addresses to hand over before the node gives them up, if any: a planned move breaks no connection.
-pub(crate) fn hand_over(set: &NodeSet, change: &SetNode) -> Option<SwitchOver> {
+pub(crate) fn planned_move(set: &NodeSet, change: &SetNode) -> Option<SwitchOver> {
     let SetNode { force, dry_run, ref author, .. } = *change;
     let (mut vips, author) = (set.gives_up.clone(), author.clone());
     vips.retain(|vip| !(change.watch && set.without_standby.contains(vip)));
@@ -121,7 +121,7 @@ pub(crate) fn hand_over(set: &NodeSet, change: &SetNode) -> Option<SwitchOver> {
 ///
 /// # Errors
 /// [`ErrorCode::Refused`]: connections would break, and `force` is not set.
-pub(crate) fn record_hand_over(set: &mut NodeSet, done: SwitchedOver, force: bool) -> Result<(), ApiError> {
+pub(crate) fn record_move(set: &mut NodeSet, done: SwitchedOver, force: bool) -> Result<(), ApiError> {
     if !done.refused.is_empty() && !force {
         let stays = done.refused.iter().map(|kept| format!("{}: {}", kept.vip, kept.why));
         let stays: Vec<String> = stays.collect();
@@ -198,11 +198,11 @@ mod tests {
     #[test]
     fn a_node_that_begins_to_watch_hands_over_only_if_there_is_a_standby() {
         let watch = SetNode { watch: true, ..request(Admin::Drain, false) };
-        assert!(hand_over(&consequences(&facts(), &watch).unwrap(), &watch).is_some());
+        assert!(planned_move(&consequences(&facts(), &watch).unwrap(), &watch).is_some());
         let mut alone = facts();
         alone.members[1].report.as_mut().unwrap().ready = false;
         let set = consequences(&alone, &watch).unwrap();
-        assert_eq!((hand_over(&set, &watch), set.without_standby), (None, vec!["www".to_owned()]));
+        assert_eq!((planned_move(&set, &watch), set.without_standby), (None, vec!["www".to_owned()]));
     }
 
     #[test]

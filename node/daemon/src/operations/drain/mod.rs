@@ -42,9 +42,9 @@ pub(crate) struct NodeDrain {
 pub async fn prepare(switchover: &impl SwitchoverApi, change: &SetNode) -> ApiResult<NodeSet> {
     let facts = checks::narrow(switchover.facts_before_move(change.force).await, &[]);
     let mut outcome = consequences::consequences(&facts, change)?;
-    if let Some(request) = consequences::hand_over(&outcome, change) {
+    if let Some(request) = consequences::planned_move(&outcome, change) {
         let moved = switchover.switch_over(checks::with_target(&facts, request)).await?;
-        consequences::record_hand_over(&mut outcome, moved, change.force)?;
+        consequences::record_move(&mut outcome, moved, change.force)?;
         outcome.warnings.extend(checks::warnings(&facts, &outcome.moved, false));
     }
     Ok(outcome)

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
-use cygnet_ha::vip::driver::{Leftover, VipHandle};
+use cygnet_ha::vip::driver::{RemainingConnections, VipHandle};
 use cygnet_netlink::sockets::flows::{self, Idle};
 use cygnet_traffic::proxy::OpenConnection;
 
@@ -43,8 +43,8 @@ fn index_by_client(infos: Vec<OpenConnection>) -> ConnectionsByClient {
     known
 }
 
-fn describe_drain(left: Leftover, known: &ConnectionsByClient) -> Drain {
-    let Leftover { vip, view, flows: wanted } = left;
+fn describe_drain(left: RemainingConnections, known: &ConnectionsByClient) -> Drain {
+    let RemainingConnections { vip, view, flows: wanted } = left;
     let mut addresses: Vec<_> = wanted.iter().map(|flow| flow.service.ip()).collect();
     addresses.dedup();
     addresses.sort_unstable();

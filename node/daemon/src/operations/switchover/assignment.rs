@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cygnet_base::time::milliseconds;
 use cygnet_config::model::Hook;
-use cygnet_ha::vip::driver::{HandOver, HandOverReply, Kept, VipHandle};
+use cygnet_ha::vip::driver::{MoveReply, MoveRequest, NotMoved, VipHandle};
 use cygnet_ha::vip::moves::STRAGGLERS;
 use cygnet_ha::vip::{Delivery, Role, VipView};
 use futures_util::future::join_all;
@@ -66,13 +66,13 @@ pub(super) async fn verify_targets(
     node: &NodeContext,
     vips: &VipHandle,
     peers: &Peers,
-    request: &HandOver,
+    request: &MoveRequest,
 ) -> ApiResult<()> {
     if node.running.borrow().configured.hooks.iter().all(|hook| hook.verify.is_empty()) {
         return Ok(());
     }
     let mut by_target: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for planned in vips.hand_over(HandOver { dry_run: true, ..request.clone() }).await.moved {
+    for planned in vips.move_addresses(MoveRequest { dry_run: true, ..request.clone() }).await.moved {
         by_target.entry(planned.to).or_default().push(planned.vip);
     }
     let view = node.view();
@@ -94,14 +94,14 @@ pub(super) async fn verify_targets(
 
 /// Hands addresses over, and waits for their hooks. An address whose hook has not succeeded counts as refused. Also
 /// returns warnings.
-pub(super) async fn hand_over(
+pub(super) async fn move_addresses(
     node: &NodeContext,
     vips: &VipHandle,
-    request: HandOver,
-) -> (HandOverReply, Vec<String>) {
+    request: MoveRequest,
+) -> (MoveReply, Vec<String>) {
     let before = node.view();
     let is_dry_run = request.dry_run;
-    let mut reply = vips.hand_over(request).await;
+    let mut reply = vips.move_addresses(request).await;
     let mut warnings = Vec::new();
     if is_dry_run {
         return (reply, warnings);
@@ -128,7 +128,7 @@ pub(super) async fn hand_over(
                     "{} holds it, but its hook has not ended; see `cygnet hook list` there{remedy}",
                     one.to
                 );
-                reply.refused.push(Kept { vip: one.vip, why });
+                reply.refused.push(NotMoved { vip: one.vip, why });
                 continue;
             }
             Some(HookOutcome::Failed(error)) => {
@@ -138,7 +138,7 @@ pub(super) async fn hand_over(
                         format!("it is not assigned to {}, and has not moved back: {error}{remedy}", one.to)
                     }
                 };
-                reply.refused.push(Kept { vip: one.vip, why });
+                reply.refused.push(NotMoved { vip: one.vip, why });
                 continue;
             }
         }
@@ -227,7 +227,7 @@ pub(crate) async fn leave(node: &NodeContext, rest_of_stop: Duration) -> Result<
     systemd::extend_timeout(extra_time(node) + rest_of_stop);
     let before = node.view();
     let handed_over = async {
-        let reply = vips.hand_over(HandOver::default()).await;
+        let reply = vips.move_addresses(MoveRequest::default()).await;
         vips.wait_for_views().await;
         reply
     };

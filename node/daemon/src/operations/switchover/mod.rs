@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use cygnet_base::events::Severity;
 use cygnet_ha::vip::VipView;
-use cygnet_ha::vip::driver::HandOver;
-use cygnet_ha::vip::ranking::HAND_OVER;
+use cygnet_ha::vip::driver::MoveRequest;
+use cygnet_ha::vip::ranking::MOVE_EVENT;
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::on_a_witness;
@@ -96,7 +96,7 @@ impl SwitchoverApi for Switchover {
         let node = self.node.config.name.clone();
         let NodeReport { connections, http3, .. } = self.status.report();
         let SwitchOver { to, vips: names, dry_run, force, author, .. } = request;
-        let request = HandOver { vips: names, to, dry_run };
+        let request = MoveRequest { vips: names, to, dry_run };
         if !dry_run && !force {
             assignment::verify_targets(&self.node, vips, &self.peers, &request).await?;
         }
@@ -109,7 +109,7 @@ impl SwitchoverApi for Switchover {
                 format!("by {author}"),
             );
         }
-        let (reply, mut warnings) = assignment::hand_over(&self.node, vips, request).await;
+        let (reply, mut warnings) = assignment::move_addresses(&self.node, vips, request).await;
         let (mut moved, refused) = (reply.moved, reply.refused);
         for one in moved.iter_mut().filter(|one| one.breaks.is_none() && one.connections > 0) {
             one.breaks = http3::status::breaks(&http3, &one.to);
@@ -117,7 +117,7 @@ impl SwitchoverApi for Switchover {
         for one in moved.iter().filter(|_| !dry_run) {
             let (subject, what) =
                 (Subject::Vip(&one.vip).to_string(), format!("a command has moved it to {}", one.to));
-            self.node.events.record_kind(Severity::Info, &subject, HAND_OVER, what, format!("by {author}"));
+            self.node.events.record_kind(Severity::Info, &subject, MOVE_EVENT, what, format!("by {author}"));
         }
         // A cloud permits an address as a source once the hook has assigned it.
         let without_hook = moved.iter().filter(|one| assignment::wait_limit(&self.node, &one.vip).is_none());

@@ -87,7 +87,7 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
     // No older program has to read this node's log any more.
     node.log.raise_level();
     if let Some(vips) = &node.vips {
-        vips.settle(inherited_moves).await;
+        vips.on_predecessor_ended(inherited_moves).await;
     }
     let what = format!("the new process took over from {}", state.program);
     let why = match left {

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use cygnet_base::events::{Event, Severity};
 use cygnet_ha::spread::SpreadView;
 use cygnet_ha::vip::Role;
-use cygnet_ha::vip::ranking::HAND_OVER;
+use cygnet_ha::vip::ranking::MOVE_EVENT;
 use serde::{Deserialize, Serialize};
 
 use crate::base::age::age;
@@ -217,7 +217,7 @@ fn last_move_of(events: Vec<ReportedEvent>, holder: Option<&str>) -> (Option<Mov
     let cost = events.iter().filter(near).rfind(|events| events.node == taken.node && events.kind == COST);
     // Only the former holder knows why it has handed the address over.
     let is_cause = |it: &&ReportedEvent| {
-        it.kind == HAND_OVER
+        it.kind == MOVE_EVENT
             && gave.is_some_and(|gave| gave.node == it.node)
             && had.is_some_and(|had| it.age_ms < had.age_ms)
     };

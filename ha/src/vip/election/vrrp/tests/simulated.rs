@@ -24,7 +24,7 @@ struct Flight {
 struct Link {
     now: Time,
     dice: Dice,
-    speakers: Vec<Speaker>,
+    speakers: Vec<Election>,
     flights: Vec<Flight>,
     /// Lost adverts in percent.
     loss: u64,
@@ -40,11 +40,11 @@ const DELAY_MAX_US: u64 = 2_000;
 
 impl Link {
     fn new(seed: u64, priorities: &[u8], interval_cs: u16, preempt: bool) -> Self {
-        let speaker = |(n, priority): (usize, &u8)| {
+        let election = |(n, priority): (usize, &u8)| {
             let source = four(n as u8 + 1);
             new(Settings { source, interval_cs, preempt, ..settings(*priority) })
         };
-        let speakers: Vec<_> = priorities.iter().enumerate().map(speaker).collect();
+        let speakers: Vec<_> = priorities.iter().enumerate().map(election).collect();
         let dice = Dice(seed | 1);
         Self { now: Time::ZERO, dice, speakers, flights: vec![], loss: 0, cut: false, learnt: None, sent: 0 }
     }
@@ -86,7 +86,7 @@ impl Link {
         let end = self.now + for_;
         loop {
             let flight = self.flights.iter().map(|flight| flight.due).min();
-            let timer = self.speakers.iter().filter_map(Speaker::poll_timeout).min();
+            let timer = self.speakers.iter().filter_map(Election::poll_timeout).min();
             let Some(next) = flight.into_iter().chain(timer).min().filter(|next| *next <= end) else { break };
             self.now = next.max(self.now);
             if let Some(landed) = self.flights.iter().position(|flight| flight.due <= self.now) {

@@ -1,4 +1,4 @@
-//! The virtual addresses on one node: the production station with its watcher, and a simulated driver. The kernel is
+//! The virtual addresses on one node: the production core of the elections with its watcher, and a simulated driver. The kernel is
 //! in `kernel.rs`.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -8,14 +8,14 @@ use std::time::Duration;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 use cygnet_base::vip::{PeerNode, VipSettings};
-use cygnet_ha::vip::core::{self, HandOver, Input, Order, Readiness, Router, RouterId, Sent, WireState};
+use cygnet_ha::vip::core::{self, Input, MoveRequest, Order, Readiness, Router, RouterId, Sent, WireState};
 use cygnet_ha::vip::election::vrrp::PRIORITY_RESIGNS;
 use cygnet_ha::vip::holder::Holder;
 use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::ranking::LostServices;
 use cygnet_ha::vip::watch::{WatchSettings, Watcher};
 use cygnet_ha::vip::{Role, VipView};
-use cygnet_netlink::guard::Seal;
+use cygnet_netlink::guard::NoticeHash;
 use cygnet_netlink::sockets::advert::group_of;
 use cygnet_netlink::wire::{Mac, Message, ip};
 
@@ -39,8 +39,8 @@ const LEASE_INTERVALS: u32 = 4;
 const LEASE_MIN: Duration = Duration::from_millis(200);
 
 /// The elections of one process.
-pub struct Station {
-    core: core::Station,
+pub struct Elections {
+    core: core::VipCore,
     settings: Vec<VipSettings>,
     salt: u64,
     watcher: Watcher,
@@ -88,12 +88,12 @@ pub struct TurnOutput {
     /// Describes an action that came in the wrong order.
     pub wrong: Option<String>,
     pub has_new_role: bool,
-    pub events: Vec<StationEvent>,
+    pub events: Vec<ElectionEvent>,
 }
 
 /// An event for the operator.
 #[derive(Debug)]
-pub struct StationEvent {
+pub struct ElectionEvent {
     pub severity: Severity,
     pub subject: String,
     pub kind: &'static str,
@@ -106,7 +106,7 @@ pub fn own_address(node: u64) -> IpAddr {
     IpAddr::from([192, 0, 2, u8::try_from(node).unwrap_or(u8::MAX)])
 }
 
-impl Station {
+impl Elections {
     /// `succeeds`: the routers whose addresses the old process of an upgrade holds.
     pub fn new(
         local: Time,
@@ -122,7 +122,7 @@ impl Station {
             settings.iter_mut().for_each(|settings| settings.sync_group = None);
         }
         Self {
-            core: core::Station::new(true, succeeds, salt),
+            core: core::VipCore::new(true, succeeds, salt),
             sent: vec![Sent { source: Some(own), ..Sent::default() }; settings.len()],
             watcher: Watcher::new(vec![own], settings.iter().map(WatchSettings::of).collect()),
             settings,
@@ -148,21 +148,21 @@ impl Station {
 
     /// Feeds a new process its configuration, the state of the interface, and its addresses.
     pub fn begin(&mut self, local: Time, kernel: &mut Kernel, wish: Intent) -> TurnOutput {
-        let mut said = TurnOutput::default();
-        if !self.core.is_to_succeed() {
-            kernel.meets_another(self.seal());
-            self.input(local, Input::Seal(self.seal().to_vec()));
+        let mut output = TurnOutput::default();
+        if !self.core.has_predecessor() {
+            kernel.meets_another(self.notice_hash());
+            self.input(local, Input::NoticeHash(self.notice_hash().to_vec()));
         }
         if let Some(priority) = wish.priority {
             self.settings.iter_mut().for_each(|settings| settings.priority = priority);
         }
-        self.input(local, Input::Keeps { why_not: String::new() });
+        self.input(local, Input::CanKeepConnections { why_not: String::new() });
         self.input(local, Input::Configure(self.settings.clone()));
         self.survey(local, kernel.setup);
         self.update(local, kernel);
         self.ready(local, wish.ready);
-        self.carry_out(local, kernel, &mut said);
-        said
+        self.carry_out(local, kernel, &mut output);
+        output
     }
 
     /// Feeds the state of the interface and the result of the rehearsal, if they have changed.
@@ -174,22 +174,25 @@ impl Station {
     }
 
     /// Identifies the death notice of this process.
-    fn seal(&self) -> Seal {
-        let mut seal = Seal::default();
-        seal.iter_mut().zip(self.salt.to_be_bytes()).for_each(|(seal, salt)| *seal = salt);
-        seal
+    fn notice_hash(&self) -> NoticeHash {
+        let mut notice_hash = NoticeHash::default();
+        notice_hash
+            .iter_mut()
+            .zip(self.salt.to_be_bytes())
+            .for_each(|(notice_hash, salt)| *notice_hash = salt);
+        notice_hash
     }
 
     /// The input with which the new process of an upgrade continues this one's moves.
     pub fn cede(&self, local: Time) -> Input {
-        Input::Inherit(self.core.save_moves(local))
+        Input::InheritMoves(self.core.save_moves(local))
     }
 
     /// Handles the end of the old process of an upgrade.
     pub fn settle(&mut self, local: Time, kernel: &mut Kernel) {
-        (kernel.last_word, kernel.seen) = (self.seal(), None);
-        self.input(local, Input::Settled);
-        self.input(local, Input::Seal(self.seal().to_vec()));
+        (kernel.death_notice, kernel.seen) = (self.notice_hash(), None);
+        self.input(local, Input::PredecessorEnded);
+        self.input(local, Input::NoticeHash(self.notice_hash().to_vec()));
     }
 
     /// The views that the driver publishes.
@@ -268,7 +271,7 @@ impl Station {
 
     /// Sets the peers that can hold addresses.
     pub fn meet(&mut self, local: Time, others: impl Iterator<Item = u64>) {
-        if self.core.is_to_succeed() {
+        if self.core.has_predecessor() {
             // The old process still represents the node.
             return;
         }
@@ -285,7 +288,7 @@ impl Station {
     /// Hands the first address, and its sync group, over to another node.
     pub fn switch_over(&mut self, local: Time) {
         let vips = self.settings.first().map(|settings| settings.name.clone()).into_iter().collect();
-        self.input(local, Input::HandOver { ticket: 0, what: HandOver { vips, ..HandOver::default() } });
+        self.input(local, Input::Move { ticket: 0, request: MoveRequest { vips, ..MoveRequest::default() } });
     }
 
     /// For how long connections have gone on after a move that is over since then.
@@ -320,8 +323,8 @@ impl Station {
     }
 
     /// Handles the death notice of another process.
-    pub fn on_death_notice(&mut self, local: Time, seal: Seal) {
-        self.input(local, Input::DeathNotice(seal));
+    pub fn on_death_notice(&mut self, local: Time, notice_hash: NoticeHash) {
+        self.input(local, Input::DeathNotice(notice_hash));
     }
 
     /// When the next turn is due, by the node's clock; `None` once the thread has ended.
@@ -379,9 +382,9 @@ impl Station {
 
     /// One turn, in the order of the driver: the freeze, the kernel's results, the received packets, then the timers.
     pub fn turn(&mut self, local: Time, kernel: &mut Kernel) -> TurnOutput {
-        let mut said = TurnOutput::default();
+        let mut output = TurnOutput::default();
         if self.has_ended {
-            return said;
+            return output;
         }
         let priority = self.holder().map(|holder| holder.settings().priority);
         let silent = local.since(self.told);
@@ -390,18 +393,18 @@ impl Station {
         }
         self.survey(local, kernel.setup);
         self.answer(local, kernel);
-        self.carry_out(local, kernel, &mut said);
+        self.carry_out(local, kernel, &mut output);
         if self.addresses.is_idle() && self.mutation != Some(Mutation::IgnoreKernel) && kernel.is_news() {
             self.update(local, kernel);
         }
         while let Some((mac, packet)) = self.heard.pop_front() {
             self.on_packet(local, mac, &packet);
-            self.carry_out(local, kernel, &mut said);
+            self.carry_out(local, kernel, &mut output);
         }
         while let Some((from, bytes)) = self.words.pop_front() {
             if let Some(message) = PeerMessage::decode(&bytes) {
                 self.input(local, Input::PeerMessage { from, message: Box::new(message) });
-                self.carry_out(local, kernel, &mut said);
+                self.carry_out(local, kernel, &mut output);
             }
         }
         let early = self.early().filter(|early| *early <= local).and_then(|_| self.holder()?.poll_timeout());
@@ -409,19 +412,19 @@ impl Station {
             self.input(early.map_or(local, |due| due.max(local)), Input::Time);
         }
         self.watcher.timeout(local);
-        self.carry_out(local, kernel, &mut said);
+        self.carry_out(local, kernel, &mut output);
         self.spins = if self.told == local { self.spins + 1 } else { 0 };
         if self.spins > SPINS_MAX {
-            said.wrong = Some("wants to be asked again and again".to_owned());
+            output.wrong = Some("wants to be asked again and again".to_owned());
         }
         self.told = local;
         self.has_ended = self.core.has_ended(local);
         let roles = self.core.routers().iter().map(|router| router.holder().role());
         if !roles.clone().eq(self.roles.iter().copied()) {
-            (said.has_new_role, self.roles) = (true, roles.collect());
+            (output.has_new_role, self.roles) = (true, roles.collect());
         }
-        said.stirred |= self.holder().map(|holder| holder.settings().priority) != priority;
-        said
+        output.stirred |= self.holder().map(|holder| holder.settings().priority) != priority;
+        output
     }
 
     fn on_packet(&mut self, local: Time, mac: Mac, packet: &[u8]) {
@@ -434,7 +437,7 @@ impl Station {
         }
     }
 
-    /// Feeds the kernel's results to the station.
+    /// Feeds the kernel's results to the core of the elections.
     fn answer(&mut self, local: Time, kernel: &mut Kernel) {
         let mut answers = self.addresses.answers(local, kernel, self.mutation);
         answers.extend(self.rules.answers(local, kernel, self.mutation));
@@ -446,15 +449,15 @@ impl Station {
         let presences = kernel.presence();
         for (router, presence) in self.ids().into_iter().zip(presences) {
             let (presences, found, packets) = (vec![presence], Vec::new(), kernel.received);
-            self.input(local, Input::Seen { router, presences, found, packets });
+            self.input(local, Input::Addresses { router, presences, found, packets });
         }
     }
 
-    fn carry_out(&mut self, local: Time, kernel: &mut Kernel, said: &mut TurnOutput) {
+    fn carry_out(&mut self, local: Time, kernel: &mut Kernel, output: &mut TurnOutput) {
         while let Some(order) = self.orders.pop_front() {
             match order {
                 Order::AddAddress { router, .. } | Order::RemoveAddress { router, .. } => {
-                    said.added |=
+                    output.added |=
                         matches!(order, Order::AddAddress { .. }) && !kernel.has(self.which(router));
                     self.addresses.ask(local, order, self.which(router), kernel, self.mutation);
                     self.answer(local, kernel);
@@ -470,20 +473,20 @@ impl Station {
                 }
                 Order::Announce(router) => {
                     let which = self.which(router);
-                    said.announced |= which == 0;
+                    output.announced |= which == 0;
                     if !kernel.has(which) && !kernel.is_news() {
-                        said.wrong = Some("announces an address that it has not".to_owned());
+                        output.wrong = Some("announces an address that it has not".to_owned());
                     }
                 }
-                Order::Send { router, advert, .. } => {
-                    said.packets.extend(self.packet(&advert));
+                Order::SendAdvert { router, advert, .. } => {
+                    output.packets.extend(self.packet(&advert));
                     let which = self.which(router);
                     self.sent[which] =
                         Sent { count: self.sent[which].count + 1, last: Some(local), ..self.sent[which] };
                     self.input(local, Input::Sent(router));
                 }
                 Order::Event { severity, subject, kind, what, why } => {
-                    said.events.push(StationEvent { severity, subject, kind, what, why });
+                    output.events.push(ElectionEvent { severity, subject, kind, what, why });
                 }
                 Order::ProbeAddress { router, address, .. } => {
                     kernel
@@ -493,11 +496,11 @@ impl Station {
                         .for_each(|input| self.input(local, input));
                 }
                 Order::ResetConnections => self.input(local, Input::ConnectionsReset),
-                Order::Look => self.update(local, kernel),
+                Order::RequestSnapshot => self.update(local, kernel),
                 Order::SendMessage { to, message } => {
-                    said.stirred |= message.take.is_some();
+                    output.stirred |= message.take.is_some();
                     let twice = self.mutation == Some(Mutation::GiveTwice) && message.take.is_some();
-                    said.words.push((to.filter(|_| !twice), message.encode()));
+                    output.words.push((to.filter(|_| !twice), message.encode()));
                 }
                 _ => {}
             }
