@@ -1,7 +1,7 @@
 //! Any bytes as a word about a planned move: what is understood means the same when it is said again.
 
-use cygnet_ha::vip::moves::MoveMessage;
 use cygnet_ha::vip::peers::message::{PeerMessage, WireMove};
+use cygnet_ha::vip::peers::move_message::MoveMessage;
 
 /// Reads `bytes` as a word of another node.
 pub fn move_message(bytes: &[u8]) {

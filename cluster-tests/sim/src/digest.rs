@@ -8,8 +8,7 @@ use std::fmt::{self, Arguments, Write};
 
 use cygnet_base::time::Time;
 use cygnet_ha::vip::VipView;
-use cygnet_ha::vip::core::{Change, Neighbour, Order, Rules};
-use cygnet_ha::vip::moves::MoveRules;
+use cygnet_ha::vip::core::{MoveRules, Neighbour, Order, OwnFlows, RuleChange, RulesUpdate};
 use serde::Serialize;
 
 thread_local! {
@@ -104,7 +103,9 @@ pub fn add_order(now: Time, order: &Order) {
             add(format_args!("rules {router}"));
             add_change(change);
         }
-        Order::List { router, transfer, close } => add(format_args!("list {router} {transfer} {close:?}")),
+        Order::List { router, move_id, close } => {
+            add(format_args!("list {router} {} {close:?}", move_id.unwrap_or(0)))
+        }
         Order::Close(flows) => add(format_args!("close {flows:?}")),
         Order::ResetConnections => add(format_args!("reset")),
         Order::Spread(layouts) => {
@@ -124,19 +125,22 @@ pub fn add_order(now: Time, order: &Order) {
     }
 }
 
-fn add_change(change: &Change) {
+fn add_change(change: &RuleChange) {
     match change {
-        Change::Update(Rules { before, unsure, wanted, own, giver, taker }) => {
+        RuleChange::Update(RulesUpdate { before, is_unsure, wanted, own, old_holder, new_holder }) => {
             for MoveRules { loopback, new_connections, forward } in [before, wanted] {
                 add(format_args!("{loopback} {} {forward}", *new_connections as u8));
             }
-            add(format_args!("{unsure} {own:?}"));
-            add_neighbour(giver.as_ref());
-            add_neighbour(taker.as_ref());
+            add(format_args!("{is_unsure} {own:?}"));
+            add_neighbour(old_holder.as_ref());
+            add_neighbour(new_holder.as_ref());
         }
-        Change::Flows { add: added, remove, own } => add(format_args!("{added:?} {remove:?} {own:?}")),
-        Change::Reconnected => add(format_args!("reconnected")),
-        Change::Resets { withhold } => add(format_args!("resets {withhold}")),
+        RuleChange::Flows { add: added, remove, own } => {
+            let may_be_unlisted = (*own != OwnFlows::Unchecked).then_some(*own == OwnFlows::ExcludedIfListed);
+            add(format_args!("{added:?} {remove:?} {may_be_unlisted:?}"));
+        }
+        RuleChange::Reconnected => add(format_args!("reconnected")),
+        RuleChange::Resets { withhold } => add(format_args!("resets {withhold}")),
     }
 }
 

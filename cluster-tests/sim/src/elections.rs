@@ -8,7 +8,9 @@ use std::time::Duration;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 use cygnet_base::vip::{PeerNode, VipSettings};
-use cygnet_ha::vip::core::{self, Input, MoveRequest, Order, Readiness, Router, RouterId, Sent, WireState};
+use cygnet_ha::vip::core::{
+    self, Input, MoveRequest, Order, Readiness, RouterId, Sent, VirtualRouter, WireState,
+};
 use cygnet_ha::vip::election::vrrp::PRIORITY_RESIGNS;
 use cygnet_ha::vip::holder::Holder;
 use cygnet_ha::vip::peers::message::PeerMessage;
@@ -214,7 +216,7 @@ impl Elections {
     }
 
     fn ids(&self) -> Vec<RouterId> {
-        self.core.routers().iter().map(Router::id).collect()
+        self.core.routers().iter().map(VirtualRouter::id).collect()
     }
 
     /// Feeds an input; its orders are executed in the next turn.
@@ -293,7 +295,7 @@ impl Elections {
 
     /// For how long connections have gone on after a move that is over since then.
     pub fn oldest_move(&self, local: Time) -> Duration {
-        let age = |router: &Router| {
+        let age = |router: &VirtualRouter| {
             let moved = self.core.moved(local, router, Vec::new());
             let left = moved.left.map(|left| left.since_ms);
             left.into_iter().chain(moved.sends_on.map(|sends_on| sends_on.since_ms)).max()
@@ -339,7 +341,7 @@ impl Elections {
 
     /// The first virtual router, by which the runs are judged.
     pub fn holder(&self) -> Option<&Holder> {
-        self.core.routers().first().map(Router::holder)
+        self.core.routers().first().map(VirtualRouter::holder)
     }
 
     pub fn role(&self) -> Role {
@@ -364,8 +366,8 @@ impl Elections {
             return lease;
         }
         let due = lease.min(self.core.poll_timeout());
-        let answers = self.addresses.due().into_iter().chain(self.rules.due());
-        answers.chain(self.early()).fold(due, Ord::min)
+        let results = self.addresses.due().into_iter().chain(self.rules.due());
+        results.chain(self.early()).fold(due, Ord::min)
     }
 
     /// Whether no timer acts.
@@ -392,7 +394,7 @@ impl Elections {
             self.input(local, Input::Frozen(silent));
         }
         self.survey(local, kernel.setup);
-        self.answer(local, kernel);
+        self.feed_results(local, kernel);
         self.carry_out(local, kernel, &mut output);
         if self.addresses.is_idle() && self.mutation != Some(Mutation::IgnoreKernel) && kernel.is_news() {
             self.update(local, kernel);
@@ -438,10 +440,10 @@ impl Elections {
     }
 
     /// Feeds the kernel's results to the core of the elections.
-    fn answer(&mut self, local: Time, kernel: &mut Kernel) {
-        let mut answers = self.addresses.answers(local, kernel, self.mutation);
-        answers.extend(self.rules.answers(local, kernel, self.mutation));
-        answers.into_iter().for_each(|answer| self.input(local, answer));
+    fn feed_results(&mut self, local: Time, kernel: &mut Kernel) {
+        let mut results = self.addresses.results(local, kernel, self.mutation);
+        results.extend(self.rules.results(local, kernel, self.mutation));
+        results.into_iter().for_each(|result| self.input(local, result));
     }
 
     /// Reads the kernel's addresses.
@@ -460,15 +462,15 @@ impl Elections {
                     output.added |=
                         matches!(order, Order::AddAddress { .. }) && !kernel.has(self.which(router));
                     self.addresses.ask(local, order, self.which(router), kernel, self.mutation);
-                    self.answer(local, kernel);
+                    self.feed_results(local, kernel);
                 }
                 Order::Rules { router, .. } => {
                     self.rules.ask(local, order, self.which(router), kernel, self.mutation);
-                    self.answer(local, kernel);
+                    self.feed_results(local, kernel);
                 }
-                Order::List { router, transfer, close } => {
+                Order::List { router, move_id, close } => {
                     let of = (router, self.which(router));
-                    let list = kernel::list(kernel, of, (transfer, close.is_some()), local, self.mutation);
+                    let list = kernel::list(kernel, of, (move_id, close.is_some()), local, self.mutation);
                     self.input(local, list);
                 }
                 Order::Announce(router) => {

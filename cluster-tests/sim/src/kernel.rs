@@ -5,9 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cygnet_base::time::Time;
-use cygnet_ha::vip::core::{Change, Input, Listed, Order, RouterId};
+use cygnet_ha::vip::core::{Input, Listed, MoveRules, NewConnections, Order, RouterId, RuleChange};
 use cygnet_ha::vip::holder::Presence;
-use cygnet_ha::vip::moves::{MoveRules, NewConnections};
 use cygnet_netlink::guard::NoticeHash;
 use cygnet_netlink::sockets::flows::Flow;
 
@@ -130,20 +129,20 @@ impl Kernel {
         held.flows.keys().copied().collect()
     }
 
-    fn change(&mut self, which: usize, change: &Change, mutation: Option<Mutation>) {
+    fn change(&mut self, which: usize, change: &RuleChange, mutation: Option<Mutation>) {
         let held = &mut self.held[which];
         match change {
-            Change::Update(rules) => {
+            RuleChange::Update(rules) => {
                 if rules.wanted.forward != rules.before.forward {
                     held.forwards.clear();
                 }
                 held.rules = rules.wanted;
             }
-            Change::Flows { add, remove, .. } if mutation != Some(Mutation::ForgetFlows) => {
+            RuleChange::Flows { add, remove, .. } if mutation != Some(Mutation::ForgetFlows) => {
                 held.forwards.extend(add);
                 remove.iter().for_each(|flow| _ = held.forwards.remove(flow));
             }
-            Change::Flows { .. } | Change::Reconnected | Change::Resets { .. } => {}
+            RuleChange::Flows { .. } | RuleChange::Reconnected | RuleChange::Resets { .. } => {}
         }
     }
 
@@ -151,24 +150,24 @@ impl Kernel {
     fn make(&mut self, order: &Order, which: usize, mutation: Option<Mutation>) -> Option<Input> {
         match *order {
             Order::AddAddress { router, address } => {
-                let answer = match self.refuses_to_add {
+                let result = match self.refuses_to_add {
                     true => Err("no room".to_owned()),
                     false => Ok(!self.set(address, true)),
                 };
-                Some(Input::Added { router, address, answer })
+                Some(Input::Added { router, address, result })
             }
             Order::RemoveAddress { router, address } => {
                 self.stuck = self.refuses_to_remove;
-                let answer = match self.refuses_to_remove {
+                let result = match self.refuses_to_remove {
                     true => Err("busy".to_owned()),
                     false if mutation == Some(Mutation::KeepAddress) => Ok(true),
                     false => Ok(self.set(address, false)),
                 };
-                Some(Input::Removed { router, address, answer })
+                Some(Input::Removed { router, address, result })
             }
             Order::Rules { router, ref change } => {
                 self.change(which, change, mutation);
-                Some(Input::RulesChanged { router, done: Ok(Vec::new()), undone: Ok(()) })
+                Some(Input::RulesChanged { router, added: Ok(Vec::new()), removed: Ok(()) })
             }
             _ => None,
         }
@@ -187,13 +186,13 @@ struct PendingChange {
     which: usize,
     /// When the change completes. The driver may time out before.
     made: Time,
-    answered: Time,
+    reported: Time,
 }
 
 /// The queue of one process's kernel requests, for addresses or for rules.
 #[derive(Debug, Default)]
 pub struct Lane {
-    asked: VecDeque<PendingChange>,
+    pending: VecDeque<PendingChange>,
     /// Given up, and still to be made.
     late: VecDeque<PendingChange>,
 }
@@ -201,13 +200,13 @@ pub struct Lane {
 impl Lane {
     /// Whether no request is pending.
     pub fn is_idle(&self) -> bool {
-        self.asked.is_empty()
+        self.pending.is_empty()
     }
 
     /// When something is to happen next.
     pub fn due(&self) -> Option<Time> {
-        let answered = self.asked.front().map(|asked| asked.answered);
-        answered.into_iter().chain(self.late.front().map(|late| late.made)).min()
+        let reported = self.pending.front().map(|pending| pending.reported);
+        reported.into_iter().chain(self.late.front().map(|late| late.made)).min()
     }
 
     pub fn ask(
@@ -218,20 +217,20 @@ impl Lane {
         kernel: &Kernel,
         mutation: Option<Mutation>,
     ) {
-        let begins = self.asked.back().map_or(local, |before| before.answered.max(local));
+        let begins = self.pending.back().map_or(local, |before| before.reported.max(local));
         let time_limit = match order {
             Order::AddAddress { .. } if mutation == Some(Mutation::AnswerEarly) => Duration::ZERO,
             // A change of rules is always waited for.
             Order::Rules { .. } => kernel.takes,
             _ => REQUEST_TIMEOUT,
         };
-        let (made, answered) = (begins + kernel.takes, begins + kernel.takes.min(time_limit));
-        self.asked.push_back(PendingChange { order, which, made, answered });
+        let (made, reported) = (begins + kernel.takes, begins + kernel.takes.min(time_limit));
+        self.pending.push_back(PendingChange { order, which, made, reported });
     }
 
     /// The results that are ready by now.
-    pub fn answers(&mut self, local: Time, kernel: &mut Kernel, mutation: Option<Mutation>) -> Vec<Input> {
-        let mut answers = Vec::new();
+    pub fn results(&mut self, local: Time, kernel: &mut Kernel, mutation: Option<Mutation>) -> Vec<Input> {
+        let mut results = Vec::new();
         // The end of a fault also ends its backlog.
         let is_quick = kernel.takes.is_zero();
         while let Some(late) = self.late.pop_front_if(|late| late.made <= local || is_quick) {
@@ -239,21 +238,21 @@ impl Lane {
             // No result is delivered: the next snapshot shows the change.
             kernel.seen = None;
         }
-        while let Some(asked) = self.asked.pop_front_if(|asked| asked.answered <= local || is_quick) {
-            if asked.made <= asked.answered || is_quick {
-                answers.extend(kernel.make(&asked.order, asked.which, mutation));
+        while let Some(pending) = self.pending.pop_front_if(|pending| pending.reported <= local || is_quick) {
+            if pending.made <= pending.reported || is_quick {
+                results.extend(kernel.make(&pending.order, pending.which, mutation));
                 continue;
             }
             let early = mutation == Some(Mutation::AnswerEarly);
-            let answer = if early { Ok(true) } else { Err("the request to the kernel timed out".to_owned()) };
-            answers.extend(match asked.order {
-                Order::AddAddress { router, address } => Some(Input::Added { router, address, answer }),
-                Order::RemoveAddress { router, address } => Some(Input::Removed { router, address, answer }),
+            let result = if early { Ok(true) } else { Err("the request to the kernel timed out".to_owned()) };
+            results.extend(match pending.order {
+                Order::AddAddress { router, address } => Some(Input::Added { router, address, result }),
+                Order::RemoveAddress { router, address } => Some(Input::Removed { router, address, result }),
                 _ => None,
             });
-            self.late.push_back(asked);
+            self.late.push_back(pending);
         }
-        answers
+        results
     }
 }
 
@@ -261,11 +260,11 @@ impl Lane {
 pub fn list(
     kernel: &mut Kernel,
     (router, which): (RouterId, usize),
-    (transfer, closes): (u64, bool),
+    (move_id, closes): (Option<u64>, bool),
     local: Time,
     mutation: Option<Mutation>,
 ) -> Input {
     let closed = closes.then(|| Ok(std::mem::take(&mut kernel.held[which].flows).len()));
     let list = Ok((kernel.list(which, local, mutation), 0));
-    Input::Listed { router, transfer, listed: Listed { list, closed } }
+    Input::Listed { router, move_id, listed: Listed { list, closed } }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 use cygnet_daemon::types::report::Phase;
-use cygnet_ha::consensus::limits::{EVENTS_FLUSH_TIMEOUT, HAND_OVER_TIMEOUT};
+use cygnet_ha::consensus::limits::{EVENTS_FLUSH_TIMEOUT, LEADER_TRANSFER_TIMEOUT};
 use cygnet_ha::vip::core::Input as VipInput;
 use cygnet_ha::vip::{Role, VipView};
 
@@ -213,7 +213,7 @@ impl World {
             Stage::Waits if !self.is_busy(old) || lasted >= BUSY_TIMEOUT => {
                 self.record(old, Severity::Info, "an upgrade was requested");
                 self.set_phase(old, Phase::Upgrading);
-                self.send_to_station(old, VipInput::Paused(true));
+                self.send_to_station(old, VipInput::Upgrading(true));
                 operation.dialogue = Dialogue::new(local);
                 Stage::Prepares
             }
@@ -323,7 +323,7 @@ impl World {
     }
 
     fn has_stepped_down(&mut self, id: ProcessId, lasted: Duration) -> bool {
-        self.status(id).and_then(|status| status.next_leader()).is_none() || lasted >= HAND_OVER_TIMEOUT
+        self.status(id).and_then(|status| status.next_leader()).is_none() || lasted >= LEADER_TRANSFER_TIMEOUT
     }
 
     /// Closes the log and the links of the machine's process.
@@ -424,6 +424,6 @@ impl World {
         self.note(old.node, format_args!("goes on with the old process"));
         self.record(old, Severity::Alert, "the new program does not take over");
         self.set_phase(old, Phase::Running);
-        self.send_to_station(old, VipInput::Paused(false));
+        self.send_to_station(old, VipInput::Upgrading(false));
     }
 }

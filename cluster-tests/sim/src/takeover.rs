@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use cygnet_ha::vip::Blocker;
-use cygnet_ha::vip::core::{Input, InterfaceState, Router, RouterId};
+use cygnet_ha::vip::core::{Input, InterfaceState, RouterId, VirtualRouter};
 use cygnet_ha::vip::holder::{self, Link};
 use cygnet_netlink::wire::Mac;
 
@@ -20,18 +20,19 @@ pub struct Setup {
 
 impl Setup {
     /// The inputs that the driver derives from a kernel snapshot. `own` and `mac`: of the interface.
-    pub fn inputs(self, routers: &[Router], own: IpAddr, mac: Mac) -> Vec<Input> {
+    pub fn inputs(self, routers: &[VirtualRouter], own: IpAddr, mac: Mac) -> Vec<Input> {
         let mac = self.new_mac.unwrap_or(mac);
-        let interface = |router: &Router| {
-            let election = holder::AdvertInterface { link: Link::Up, source: Some(own), socket_error: None };
+        let interface = |router: &VirtualRouter| {
+            let adverts = holder::AdvertInterface { link: Link::Up, source: Some(own), socket_error: None };
             let probed = router.settings().all_addresses().collect();
             Input::Interface {
                 router: router.id(),
-                interface: InterfaceState { election, mac, probed, ..InterfaceState::default() },
+                interface: InterfaceState { adverts, mac, probed, ..InterfaceState::default() },
             }
         };
         let blocker = || Blocker { address: None, what: "a route".to_owned(), remedy: String::new() };
-        let rehearsed = |router: &Router| (router.id(), Vec::from_iter(self.refuses_route.then(blocker)));
+        let rehearsed =
+            |router: &VirtualRouter| (router.id(), Vec::from_iter(self.refuses_route.then(blocker)));
         let results = [Input::OwnMacs(vec![mac]), Input::Rehearsed(routers.iter().map(rehearsed).collect())];
         routers.iter().map(interface).chain(results).collect()
     }

@@ -1,20 +1,24 @@
-//! Virtual addresses: the election ([`election`]), the observer ([`watch`]), the role of this node ([`holder`]), and the
-//! [`driver`] that owns sockets and clock.
+//! Virtual addresses: which node holds each, and how it moves.
 //!
-//! Settings go in, [`VipView`]s come out; both are plain data.
+//! Settings go in, and [`VipView`]s come out. The folders follow an address from the wire to the kernel. Each imports
+//! only those before it, and all but the last are pure.
 //!
-//! An advertisement takes this path:
+//! | folder | job |
+//! |---|---|
+//! | [`watch`] | validates each advertisement, and notices second holders, replays and junk |
+//! | [`election`] | runs the state machine of RFC 9568 section 6.4, or that of CARP |
+//! | [`holder`] | follows the election: adds, announces and removes the addresses of one virtual router |
+//! | [`sync_group`] | gives several virtual routers one role |
+//! | [`ranking`] | compares the faults of the nodes |
+//! | [`peers`] | defines the messages between the nodes, and keeps each peer's last status |
+//! | `shared` | defines the inputs and orders of the core, and the state that its parts share |
+//! | [`moves`] | keeps the connections of an address that moves |
+//! | `router` | connects the parts of one virtual router, and executes the holder's actions in order |
+//! | [`core`] | connects all virtual routers of the node, and plans their moves |
+//! | [`driver`] | owns the sockets, the clock and the kernel, and executes the orders of the core |
 //!
-//! 1. `cygnet_netlink::sockets::capture` receives protocol 112, and the ARP and neighbour advertisements that claim one of the addresses.
-//! 2. [`watch`] verifies the signature, tracks the holder, and names rivals, replays and junk. Only a packet that passes every
-//!    check reaches an election or moves a timer; the others are counted.
-//! 3. [`election`] runs the election of RFC 9568 section 6.4, or of CARP.
-//! 4. [`holder`] derives the node's role from it, from readiness and from the link. `group` gives a sync group one role.
-//! 5. `station` turns the roles of all routers into orders. It never waits: the result of a change in the kernel is an input.
-//! 6. [`driver`] carries the orders out. It changes addresses on a second thread, and notifies the guard before it adds one.
-//!
-//! Over their own links (`peers`) the nodes of a cluster also hand addresses over, and yield to a node that can serve more
-//! ([`ranking`]). Without those links the protocol decides alone.
+//! Without the links between the nodes, the election decides alone. ARCHITECTURE.md follows a failover and a
+//! switchover through these folders.
 
 mod assignment;
 pub mod core;
@@ -24,201 +28,17 @@ pub mod holder;
 pub mod moves;
 pub mod peers;
 pub mod ranking;
+mod role;
+mod router;
+mod shared;
 pub mod stamps;
 pub mod sync_group;
 mod takeover;
+mod view;
 pub mod watch;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
-
-use cygnet_base::vip::{LeftView, Mode, Protocol, RouteView};
-use serde::{Deserialize, Serialize};
-
 pub use assignment::{Assignment, Delivery};
-use ranking::RankingView;
+pub use role::Role;
 pub use takeover::{Blocker, Conflict, Shortfall, TakeoverView};
+pub use view::{ForwardingView, MovedView, PeerTerms, VipView};
 pub use watch::view::{AnomalyView, ClaimantView, WireView};
-
-use crate::spread::SpreadView;
-
-/// The role of this node for one virtual address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Role {
-    /// Not taking part: starting, stopped, interface missing or down (RFC 9568 "Initialize").
-    Down,
-    /// Ready to take over (RFC 9568 "Backup").
-    Standby,
-    /// Holding the address (RFC 9568 "Active").
-    Active,
-}
-
-impl Role {
-    /// The role's stable name.
-    #[must_use]
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Down => "down",
-            Self::Standby => "standby",
-            Self::Active => "active",
-        }
-    }
-
-    /// The end of a sentence about a node in this role.
-    const fn describe(self) -> &'static str {
-        match self {
-            Self::Down => "is out of the election",
-            Self::Standby => "is a standby",
-            Self::Active => "is active",
-        }
-    }
-}
-
-/// This node's view of one virtual address, for status, CLI and tests. Times are ages in milliseconds, so that the
-/// view means the same wherever it is read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VipView {
-    /// The name in the configuration.
-    pub name: String,
-    /// The virtual address; of several, the first.
-    pub address: IpAddr,
-    /// All of them in the order of the configuration, the unadvertised ones last.
-    #[serde(default)]
-    pub addresses: Vec<IpAddr>,
-    /// The interface of the advertisements, and of the addresses that are not in `interfaces`.
-    pub interface: String,
-    /// The addresses that are on another interface, with that interface.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub interfaces: BTreeMap<IpAddr, String>,
-    /// The routes that this node needs for the addresses now.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub routes: Vec<RouteView>,
-    /// Protocol, mode and identifier.
-    pub protocol: Protocol,
-    /// Hold or watch.
-    pub mode: Mode,
-    /// VRID or vhid.
-    pub id: u8,
-    /// The MAC of the virtual router, where it has one of its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub virtual_mac: Option<String>,
-    /// The router's sync group.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sync_group: Option<String>,
-    /// This node's role. In watch mode: `Active` when the address is on our interface, else `Standby`.
-    pub role: Role,
-    /// The reason for the role, in one line.
-    pub reason: String,
-    /// Time since the role began, ms.
-    pub role_age_ms: u64,
-    /// This node's priority.
-    pub priority: u8,
-    /// The source address of the active router, which may be our own; `None` if no router advertises.
-    pub holder: Option<IpAddr>,
-    /// The holder's priority (VRRP) or advskew (CARP).
-    pub holder_priority: Option<u8>,
-    /// Age of the holder's last valid advertisement, ms.
-    pub holder_heard_ms: Option<u64>,
-    /// The sources of the routers that claim the address at the same time, if there are several.
-    pub rivals: Vec<IpAddr>,
-    /// Whether the kernel has all addresses on the interface, apart from [`TakeoverView::unheld`].
-    pub address_present: bool,
-    /// Valid advertisements received since start.
-    pub adverts_heard: u64,
-    /// Advertisements sent since start.
-    pub adverts_sent: u64,
-    /// Discarded packets, by reason, in alphabetical order.
-    pub discarded: Vec<(String, u64)>,
-    /// Further observations of the watcher.
-    #[serde(default)]
-    pub wire: WireView,
-    /// The connections and rules that remain after moves.
-    #[serde(default)]
-    pub moved: MovedView,
-    /// Virtual addresses that are on this node without having been put there by this program, which does not remove
-    /// them. While another node holds the address both answer ARP or NDP for it; on the active node they stay behind
-    /// when the address moves.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub strays: Vec<holder::Stray>,
-    /// The results of the rehearsal, and the other machines that respond for the addresses.
-    #[serde(default, skip_serializing_if = "TakeoverView::is_empty")]
-    pub takeover: TakeoverView,
-    /// The nodes that serve a spread or routed address.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub spread: Option<SpreadView>,
-    /// How this node compares with the others.
-    #[serde(default, skip_serializing_if = "RankingView::is_empty")]
-    pub ranking: RankingView,
-    /// Not part of the API.
-    #[serde(skip)]
-    pub peer_terms: PeerTerms,
-    /// The signs of the end of a split: see [`driver::VipHandle::delay_reclaim`]. Not part of the API.
-    #[serde(skip)]
-    pub split_ends: u32,
-}
-
-/// The times in which other nodes hold an address, and so may reset the clients of this one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PeerTerms {
-    /// Grows whenever such a time has ended, or may have.
-    pub ended: u32,
-    /// Another node reports that it holds the address now.
-    pub is_current: bool,
-}
-
-impl VipView {
-    /// The parts that tasks wait for.
-    fn progress(&self) -> impl PartialEq {
-        (&self.name, self.role, self.address_present, self.split_ends, &self.moved, &self.spread)
-    }
-
-    /// Whether this node gets new clients of the address.
-    #[must_use]
-    pub fn gets_clients(&self) -> bool {
-        self.role == Role::Active || self.spread.as_ref().is_some_and(SpreadView::serves_here)
-    }
-
-    /// The interface of the advertisements, followed by the other interfaces that have addresses.
-    #[must_use]
-    pub fn all_interfaces(&self) -> Vec<String> {
-        let others: BTreeSet<&String> = self.interfaces.values().collect();
-        std::iter::once(&self.interface).chain(others).cloned().collect()
-    }
-}
-
-/// Connections of a virtual address that a move has left on another node than the address.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MovedView {
-    /// The address has moved unplanned, and the list of our connections is still being sent to the new holder.
-    #[serde(default)]
-    pub under_way: bool,
-    /// The connections that continue here although the address has moved.
-    pub left: Option<LeftView>,
-    /// The connections of another node whose packets this one forwards.
-    pub sends_on: Option<SendsOnView>,
-    /// The router's chains in nf_tables, as nft names them: family, table, chain.
-    pub rules: Vec<String>,
-}
-
-impl MovedView {
-    /// The number of connections that would be lost without this node; `None` if all moves are complete. A move
-    /// without connections is complete when no neighbour can have the old holder's MAC cached.
-    #[must_use]
-    pub fn connections(&self) -> Option<usize> {
-        let left = self.left.as_ref().map(|left| left.left);
-        let sends_on = self.sends_on.as_ref().map(|sends_on| sends_on.connections);
-        left.into_iter().chain(sends_on).reduce(|left, sends_on| left + sends_on)
-    }
-}
-
-/// Connections of another node whose packets this one forwards.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SendsOnView {
-    /// The node that serves the connections.
-    pub to: String,
-    /// The number of connections that it reports.
-    pub connections: usize,
-    /// Since the move was begun, ms.
-    pub since_ms: u64,
-}

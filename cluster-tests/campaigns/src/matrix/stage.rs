@@ -145,9 +145,9 @@ impl Balancer {
     pub(super) fn hand_over(&self) -> Result<()> {
         match self {
             Self::Cygnet(node) => {
-                let output = node.command(&HAND_OVER)?;
+                let output = node.command(&MOVE_EVENT)?;
                 let said = String::from_utf8_lossy(&output.stderr);
-                ensure!(output.status.success(), "cygnet {}: {said}", HAND_OVER.join(" "));
+                ensure!(output.status.success(), "cygnet {}: {said}", MOVE_EVENT.join(" "));
                 Ok(())
             }
             Self::Keepalived { vrrp, settings, .. } => {
@@ -160,4 +160,4 @@ impl Balancer {
 }
 
 /// The command that moves Cygnet's address.
-const HAND_OVER: [&str; 4] = ["switchover", "--to", "lb2", "--yes"];
+const MOVE_EVENT: [&str; 4] = ["switchover", "--to", "lb2", "--yes"];

@@ -26,7 +26,7 @@ use cygnet_daemon::features::cluster::fitness::backlogs;
 use cygnet_daemon::shared::view::{ClusterView, Observation, PeerObservation, ViewTracker};
 use cygnet_ha::spread::{Heartbeat, Layout, Location};
 use cygnet_ha::vip::Role;
-use cygnet_ha::vip::core::{Input, InterfaceState, Listed, Order, Readiness, Router, VipCore};
+use cygnet_ha::vip::core::{Input, InterfaceState, Listed, Order, Readiness, VipCore, VirtualRouter};
 use cygnet_ha::vip::holder::{self, Link, Presence};
 use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::ranking::Backlogs;
@@ -387,10 +387,11 @@ impl World {
             node,
             [Input::CanKeepConnections { why_not: "simulated".to_owned() }, Input::Configure(vec![settings])],
         );
-        let Some(router) = self.node(node).core.as_ref().and_then(|it| it.named(VIP)).map(Router::id) else {
+        let Some(router) = self.node(node).core.as_ref().and_then(|it| it.named(VIP)).map(VirtualRouter::id)
+        else {
             return;
         };
-        let election =
+        let adverts =
             holder::AdvertInterface { link: Link::Up, source: Some(own_address(node)), socket_error: None };
         let here = self.node(node).kernel.holds;
         let presences = vec![Presence { exact: here, marked: here, shorter: None }];
@@ -399,7 +400,7 @@ impl World {
         let inputs = [
             Some(Input::Interface {
                 router,
-                interface: InterfaceState { election, location, ..InterfaceState::default() },
+                interface: InterfaceState { adverts, location, ..InterfaceState::default() },
             }),
             Some(Input::Addresses { router, presences, found: Vec::new(), packets: 0 }),
             Some(self.readiness(node)),
@@ -441,17 +442,18 @@ impl World {
         let others = self.ids().into_iter().filter(|id| *id != node);
         match order {
             Order::AddAddress { router, address } => {
-                let answer = Ok(!std::mem::replace(&mut self.node(node).kernel.holds, true));
-                return Some(Input::Added { router, address, answer });
+                let result = Ok(!std::mem::replace(&mut self.node(node).kernel.holds, true));
+                return Some(Input::Added { router, address, result });
             }
             Order::RemoveAddress { router, address } => {
-                let answer = Ok(std::mem::take(&mut self.node(node).kernel.holds));
-                return Some(Input::Removed { router, address, answer });
+                let result = Ok(std::mem::take(&mut self.node(node).kernel.holds));
+                return Some(Input::Removed { router, address, result });
             }
             Order::Announce(_) => self.announcer = Some(node),
             Order::SendAdvert { advert, .. } => {
                 for to in others {
-                    let router = self.node(to).core.as_ref().and_then(|it| it.named(VIP)).map(Router::id);
+                    let router =
+                        self.node(to).core.as_ref().and_then(|it| it.named(VIP)).map(VirtualRouter::id);
                     let Some(router) = router else { continue };
                     let input = Input::Advert { router, source: own_address(node), message: advert.clone() };
                     self.within(1, 1, Event::Input { node: to, life: 0, input });
@@ -476,8 +478,8 @@ impl World {
                     Event::Apply { node, life, layout: layouts.into_iter().next().map(Box::new) },
                 );
             }
-            Order::List { router, transfer, .. } => {
-                return Some(Input::Listed { router, transfer, listed: self.list(node) });
+            Order::List { router, move_id, .. } => {
+                return Some(Input::Listed { router, move_id, listed: self.list(node) });
             }
             Order::ResetConnections => return Some(Input::ConnectionsReset),
             Order::ListSpread { vip, .. } => {

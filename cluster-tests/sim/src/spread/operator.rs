@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_base::vip::spread::SpreadHash;
-use cygnet_ha::vip::core::{Input, MoveRequest, Router};
+use cygnet_ha::vip::core::{Input, MoveRequest, VirtualRouter};
 
 use super::{Event, LAST_OPERATION, Outage, VIP, World};
 
@@ -124,10 +124,10 @@ impl World {
         });
         let has_other =
             self.nodes.iter().any(|(id, other)| *id != node && !other.is_busy && !other.is_drained);
-        // A move of an address that is not spread needs a transfer, which the other simulation covers.
+        // A move of an address that is not spread keeps its connections, which the other simulation covers.
         let is_spread = self.nodes.values().filter_map(|node| node.core.as_ref()).all(|core| {
             core.spread_view(self.now, VIP).is_some_and(|view| !view.is_ending())
-                && core.named(VIP).is_some_and(Router::has_loopback)
+                && core.named(VIP).is_some_and(VirtualRouter::has_loopback)
         });
         let is_settled = |then: Option<Time>| then.is_none_or(|then| self.now.since(then).as_secs() >= 6);
         if self.outage.is_some() || !is_settled(self.last_outage) {

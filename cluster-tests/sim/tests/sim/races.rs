@@ -2,7 +2,8 @@
 
 use cygnet_base::coverage;
 use cygnet_base::time::Time;
-use cygnet_ha::vip::moves::{MoveMessage, NewHolder};
+use cygnet_ha::vip::moves::NewHolder;
+use cygnet_ha::vip::peers::move_message::MoveMessage;
 use cygnet_sim::{Options, Violation, run, spread};
 
 fn assert_reached(only: Option<&'static str>, races: &[(u64, &str)]) {

@@ -1,177 +1,103 @@
-//! All virtual routers of this node, and what they do together; pure.
+//! The pure core of this node's virtual addresses. It connects the parts, and passes each input to the one that it concerns.
 //!
 //! ```text
-//!   adverts, words, the kernel's state, time --> Input --> Station --> Order --> driver, or simulator
-//!                                                  ^                     |
-//!                                                  +------ answers ------+
+//!   adverts, messages, the kernel's state, time --> Input --> VipCore --> Order --> driver, or simulator
+//!                                                     ^                                |
+//!                                                     +----------- results ------------+
 //! ```
 //!
-//! Nothing blocks here. A change in the kernel is an [`Order`], and its result a later [`Input`]. Until then that
-//! router holds back its following actions (`router.rs`), and all others continue.
+//! Nothing blocks here. A change in the kernel is an [`Order`], and its result is a later [`Input`]. Until then that
+//! router holds back its following actions, and all others continue.
+//!
+//! | part | job |
+//! |---|---|
+//! | `configure` | creates, changes and ends the virtual routers |
+//! | `ranker` | ranks this node for each address, and finds the addresses that a peer would serve better |
+//! | `planned_move` | begins the planned moves, and follows them to their result |
+//! | `groups` | runs the sync groups |
+//! | `spread` | runs the addresses that several nodes serve |
+//! | `status` | sends this node's status to its peers |
+//! | `watch_events` | reports what the watchers have noticed |
+//! | `stop` | takes this process through the stages of a stop |
 
-mod assignment;
-mod claims;
 mod configure;
-mod conflicts;
-mod end;
 mod groups;
-mod handover;
-mod left;
-mod peers;
-mod preferred;
+mod planned_move;
 mod ranker;
-mod rehearsal;
-mod router;
 mod spread;
 mod status;
+mod stop;
 #[cfg(test)]
 mod tests;
-mod transfer;
-mod types;
-mod unplanned;
-mod unreached;
-mod unsent;
-mod views;
+mod watch_events;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_base::coverage;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
-use cygnet_netlink::wire::Mac;
+use cygnet_base::vip::{PeerNode, VipSettings};
+use cygnet_netlink::guard::NoticeHash;
+use cygnet_netlink::wire::Message;
 
-use end::Ending;
-use handover::HandOvers;
-pub use handover::{MoveReply, MoveRequest, Moved, NotMoved};
-pub use left::RemainingConnections;
+pub use super::moves::RemainingConnections;
+pub use super::router::{Sent, VirtualRouter, WireState};
+pub use super::shared::{
+    Input, InterfaceState, Listed, MoveReply, MoveRequest, MoveRules, Moved, Neighbour, NewConnections,
+    NotMoved, Order, OwnFlows, Readiness, RouterId, RuleChange, RulesUpdate, SavedMove,
+};
+use groups::SyncGroups;
+use planned_move::Planner;
 use ranker::Ranker;
-pub use router::Router;
 use spread::Spreads;
 use status::StatusSender;
-pub use transfer::upgrade::SavedMove;
-use transfer::upgrade::Upgrade;
-pub use types::{Change, Input, InterfaceState, Listed, Neighbour, Order, Readiness, RouterId, Rules};
-pub use views::{Sent, WireState};
+use stop::Stop;
 
+use super::election::{Preemption, Reason};
 use super::peers::Peers;
-use super::peers::message::PeerMessage;
-use super::sync_group::Group;
+use super::peers::message::{PeerMessage, PeerStatus};
+use super::ranking::LostServices;
+use super::router::{FAILURES_MAX, PREEMPTION_GRACE, PROBE_SPACING, Routers};
+use super::shared::Node;
+use super::takeover::Blocker;
+use super::{MovedView, Role, VipView};
+use crate::spread::SpreadView;
 
 /// Maximum time between two updates, because the peers' status messages expire without any input.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 /// The same on a node without a virtual router, where those messages decide nothing.
 const IDLE_UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The state that all routers of this node share.
-#[derive(Default)]
-struct Node {
-    peers: Peers,
-    /// When the list of peers was first set, even to an empty one.
-    knows_peers_since: Option<Time>,
-    handovers: HandOvers,
-    readiness: Readiness,
-    /// Identifies this process, and its guard's death notice.
-    notice_hash: Vec<u8>,
-    /// The peers that the tunnel of moves reaches.
-    tunnel_peers: BTreeSet<u64>,
-    /// The MACs of this host's links.
-    own_macs: Vec<Mac>,
-    /// The earliest time for the next probe for a conflict.
-    next_probe: Time,
-    /// Why connections cannot survive a move; empty if they can.
-    why_not_kept: String,
-    /// The stage of the shutdown, once it has begun.
-    ending: Option<Ending>,
-    /// The routers that the predecessor process still holds; `None` without one.
-    succeeds: Option<BTreeSet<String>>,
-    upgrade: Upgrade,
-    /// The orders for the driver.
-    orders: Vec<Order>,
-    /// The published state of the routers (`VipView`) is out of date.
-    changed: bool,
-    seed: u64,
-}
-
-impl Node {
-    /// Why this node may hold no address at all.
-    fn why_unready(&self) -> Option<&str> {
-        match self.ending {
-            Some(_) => Some("it is being stopped"),
-            None => (!self.readiness.ready).then_some(&self.readiness.reason),
-        }
-    }
-
-    /// False during a planned move or a stop: the next holder may have announced the addresses already.
-    fn may_announce(&self) -> bool {
-        self.handovers.is_empty() && self.ending.is_none()
-    }
-
-    /// Whether the predecessor process still runs, and held this address when it began to hand over.
-    fn inherits(&self, vip: &str) -> bool {
-        self.succeeds.as_ref().is_some_and(|held| held.contains(vip))
-    }
-
-    fn order(&mut self, order: Order) {
-        self.orders.push(order);
-    }
-
-    fn emit_event(
-        &mut self,
-        severity: Severity,
-        subject: &str,
-        what: impl Into<String>,
-        why: impl Into<String>,
-    ) {
-        self.emit_event_of_kind(severity, subject, "", what, why);
-    }
-
-    fn emit_event_of_kind(
-        &mut self,
-        severity: Severity,
-        subject: &str,
-        kind: &'static str,
-        what: impl Into<String>,
-        why: impl Into<String>,
-    ) {
-        self.changed = true;
-        let (subject, what, why) = (subject.to_owned(), what.into(), why.into());
-        self.order(Order::Event { severity, subject, kind, what, why });
-    }
-
-    fn send_message(&mut self, to: Option<u64>, message: PeerMessage) {
-        self.order(Order::SendMessage { to, message: Box::new(message) });
-    }
-
-    /// A random number (splitmix64).
-    fn draw(&mut self) -> u64 {
-        self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.seed ^ (self.seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-}
-
-/// The virtual routers of one process.
-#[derive(Default)]
+/// All virtual routers of one process.
 pub struct VipCore {
-    routers: Vec<Router>,
-    groups: BTreeMap<String, Group>,
-    spreads: Spreads,
     node: Node,
+    routers: Routers,
+    groups: SyncGroups,
+    spreads: Spreads,
     ranker: Ranker,
     status: StatusSender,
-    looked: Time,
+    stop: Option<Stop>,
+    /// The earliest time for the next probe for a conflict.
+    next_probe: Time,
+    last_update: Time,
 }
 
 impl VipCore {
-    /// `speaks`: there may be peers. `succeeds`: the routers that the predecessor process still holds; `None` without
-    /// one. `seed` is a random seed.
-    pub fn new(speaks: bool, succeeds: Option<BTreeSet<String>>, seed: u64) -> Self {
-        let readiness = Readiness { reason: "starting".to_owned(), ..Readiness::default() };
-        let node = Node { readiness, succeeds, seed, changed: true, ..Node::default() };
-        let status = StatusSender { is_enabled: speaks, ..StatusSender::default() };
-        Self { status, node, ..Self::default() }
+    /// `held_by_predecessor`: the virtual routers that the old process of an upgrade holds; `None` without such a process.
+    pub fn new(may_have_peers: bool, held_by_predecessor: Option<BTreeSet<String>>, seed: u64) -> Self {
+        Self {
+            node: Node::new(held_by_predecessor, seed),
+            routers: Routers::default(),
+            groups: SyncGroups::default(),
+            spreads: Spreads::default(),
+            ranker: Ranker::default(),
+            status: StatusSender::new(may_have_peers),
+            stop: None,
+            next_probe: Time::ZERO,
+            last_update: Time::ZERO,
+        }
     }
 
     /// Handles an input. Returns the orders to execute, in order.
@@ -180,59 +106,59 @@ impl VipCore {
         match input {
             Input::Time => self.update(now),
             Input::Configure(settings) => self.configure(now, &settings),
-            Input::Ready(readiness) => self.ready(now, readiness),
+            Input::Ready(readiness) => self.set_readiness(now, readiness),
             Input::Cluster(nodes) => self.set_peers(now, &nodes),
-            Input::NoticeHash(notice_hash) => node.notice_hash = notice_hash,
+            Input::NoticeHash(hash) => self.status.set_notice_hash(hash),
             Input::Lost(lost) => self.set_lost(now, lost),
+            Input::Tunnel(peers) if peers == node.tunnel_peers => {}
             Input::Tunnel(peers) => {
-                node.changed |= node.tunnel_peers != peers;
                 node.tunnel_peers = peers;
+                node.mark_changed();
             }
             Input::OwnMacs(macs) => node.own_macs = macs,
-            Input::Rehearsed(results) => self.on_rehearsed(now, results),
-            Input::ProxyResponse(mac) => self.on_proxy_response(mac),
-            Input::CutOff(is_cut_off) => self.ranker.is_cut_off = is_cut_off,
+            Input::CutOff(is_cut_off) => self.ranker.set_cut_off(is_cut_off),
             Input::CanKeepConnections { why_not } => node.why_not_kept = why_not,
-            Input::Announce if !node.may_announce() => {}
-            Input::Announce => {
-                self.routers.iter_mut().for_each(|router| router.reclaim_neighbours(now, node));
+            Input::ClockSet => self.status.make_due(now),
+            Input::Rehearsed(results) => self.on_rehearsed(now, results),
+            Input::ProxyResponse(mac) => {
+                self.routers.iter_mut().for_each(|router| router.on_proxy_response(mac))
             }
-            Input::ClockSet => self.status.due = now,
-            Input::Frozen(time) => {
-                for router in self.routers.iter_mut().filter(|router| router.holder.is_ours()) {
-                    let actions = router.holder.frozen(now, time);
-                    router.act(now, actions, node);
-                }
+            Input::Announce if !node.may_announce() => {}
+            Input::Announce => self.routers.iter_mut().for_each(|router| router.announce(now, node)),
+            Input::Frozen(time) => self.on_frozen(now, time),
+            Input::Advert { router, source, message } => self.on_advert(now, router, source, &message),
+            Input::NotSent { router, why } => self.on_advert_not_sent(now, router, &why),
+            Input::Watched { interface, router, event } => {
+                let vip = router.and_then(|id| self.routers.by_id(id)).map(VirtualRouter::vip);
+                watch_events::report(now, &interface, vip, &event, node);
             }
             Input::PeerMessage { from, message } => self.on_message(now, from, *message),
             Input::MessageNotSent { to, message } => self.on_message_not_sent(now, to, &message),
-            Input::DeathNotice(notice_hash) => self.on_death_notice(now, &notice_hash),
-            Input::Move { ticket, request: what } => self.on_hand_over_request(now, ticket, &what),
-            Input::NotSent { router, why } => self.not_sent(now, router, &why),
+            Input::DeathNotice(hash) => self.on_death_notice(now, &hash),
+            Input::Move { ticket, request } => self.planner().on_request(now, ticket, &request),
+            Input::Upgrading(true) => self.begin_upgrade(),
+            Input::Upgrading(false) => self.abort_upgrade(now),
             Input::InheritMoves(moves) => self.inherit_moves(now, moves),
-            Input::PredecessorEnded => {
-                node.succeeds = None;
-                self.spreads.on_settled(now);
-                self.routers.iter_mut().for_each(|router| router.holder.end_upgrade());
-                self.ready(now, self.node.readiness.clone());
-            }
+            Input::PredecessorEnded => self.on_predecessor_ended(now),
             Input::SpreadApplied(result) => self.spreads.on_applied(now, &result, node),
             Input::SpreadListed { vip, listed } => self.spreads.on_listed(now, &vip, listed, node),
             Input::SpreadPackets(vip) => self.spreads.on_packets(now, &vip),
             Input::Heartbeat { from, report } => self.spreads.receive_heartbeat(now, from, &report),
             Input::Echo(node) => self.spreads.on_echo(now, node),
-            Input::Unreachable(nodes) => self.spreads.unreachable = nodes,
-            Input::Upgrading(is_paused) => self.pause(now, is_paused),
-            Input::Stop => self.stop(now),
+            Input::Unreachable(nodes) => self.spreads.set_unreachable(nodes),
+            Input::Stop => self.begin_stop(now),
             Input::ConnectionsReset => self.on_connections_reset(now),
-            Input::Advert { router, source, message } => self.advert(now, router, source, &message),
-            Input::Watched { interface, router, event } => {
-                self.on_watch_event(now, &interface, router, &event);
-            }
-            of_one => {
-                let of = of_one.router();
-                if let Some(router) = self.routers.iter_mut().find(|router| Some(router.id) == of) {
-                    router.input(now, of_one, node);
+            Input::Claimed { router, .. }
+            | Input::AddressResponse { router, .. }
+            | Input::Interface { router, .. }
+            | Input::Addresses { router, .. }
+            | Input::Added { router, .. }
+            | Input::Removed { router, .. }
+            | Input::Sent(router)
+            | Input::RulesChanged { router, .. }
+            | Input::Listed { router, .. } => {
+                if let Some(router) = self.routers.by_id_mut(router) {
+                    router.input(now, input, node);
                 }
             }
         }
@@ -240,54 +166,115 @@ impl VipCore {
     }
 
     fn take_orders(&mut self) -> Vec<Order> {
-        let mut orders = std::mem::take(&mut self.node.orders);
-        // The same address may be held on another interface, or by the successor of this holder.
-        let is_held = |address| self.routers.iter().any(|router| router.holder.holds(address));
+        let mut orders = self.node.take_orders();
+        // The same address may be held on another interface, or by the router that has replaced this one.
+        let is_held = |address| self.routers.iter().any(|router| router.holder().holds(address));
         orders.retain(|order| !matches!(order, Order::Release(address) if is_held(*address)));
         orders
     }
 
+    fn planner(&mut self) -> Planner<'_> {
+        Planner { routers: &mut self.routers, spreads: &self.spreads, node: &mut self.node }
+    }
+
+    fn for_each_router(&mut self, mut work: impl FnMut(&mut VirtualRouter, &mut Node)) {
+        self.routers.iter_mut().for_each(|router| work(router, &mut self.node));
+    }
+
+    // Timers.
+
     /// Runs all timers that are due.
     fn update(&mut self, now: Time) {
-        let previous = std::mem::replace(&mut self.looked, now);
-        self.routers.iter_mut().for_each(|router| router.timeout(now, &mut self.node));
-        self.routers.iter_mut().for_each(|router| router.report_initial_role(now, &mut self.node));
-        self.rejoin_after_pause(now);
-        self.check_reachability(now);
-        self.probe_addresses(now);
-        self.reclaim_from_peers(previous, now);
-        self.routers.retain(|router| !router.is_over());
+        let previous = std::mem::replace(&mut self.last_update, now);
+        self.for_each_router(|router, node| router.timeout(now, node));
+        self.for_each_router(|router, node| router.report_first_role(now, node));
+        self.rejoin_after_send_failures(now);
+        self.for_each_router(|router, node| router.compare_reception(now, node));
+        self.probe_for_conflicts(now);
+        self.for_each_router(|router, node| router.poll_reclaim(previous, now, node));
+        self.routers.remove_ended();
         if !self.is_releasing() {
-            self.poll_groups(now);
-            self.routers.iter_mut().for_each(|router| router.poll_transfers(now, &mut self.node));
-            self.poll_peers(now);
+            self.groups.poll(now, &mut self.routers, &mut self.node);
+            self.for_each_router(|router, node| router.poll_moves(now, node));
+            // Until it has ended, the predecessor process represents the node.
+            if !self.has_predecessor() {
+                self.plan_moves(now);
+                self.poll_spreads(now);
+                self.send_status(now);
+            }
         } else if !self.spreads.is_empty() {
             self.poll_spreads(now);
             self.send_status(now);
         }
-        self.advance_shutdown(now);
+        if let Some(stop) = &mut self.stop {
+            stop.advance(now, &mut self.routers, &mut self.spreads, &mut self.node);
+        }
+    }
+
+    /// Follows the planned moves, and begins those to a better or a preferred peer.
+    fn plan_moves(&mut self, now: Time) {
+        self.planner().poll(now);
+        for request in self.ranker.update(now, &mut self.routers, &mut self.node) {
+            self.planner().begin(now, &request, None);
+        }
+        self.for_each_router(|router, node| router.apply_rank(now, node));
+        self.planner().move_to_preferred(now);
+    }
+
+    fn poll_spreads(&mut self, now: Time) {
+        if self.spreads.is_empty() || self.has_predecessor() {
+            return;
+        }
+        let knows_members = self.node.knows_peers_since.is_some() || !self.status.may_have_peers();
+        let members = knows_members.then(|| self.node.peers.nodes());
+        if self.spreads.poll(now, members.as_deref(), &self.routers, &mut self.node) {
+            self.repeat_readiness(now);
+        }
+        self.spreads.mark_routers(&mut self.routers);
+        if !self.status.has_sent_reports_of(&self.spreads) {
+            self.status.make_due(now);
+            self.node.mark_changed();
+        }
+    }
+
+    fn send_status(&mut self, now: Time) {
+        self.status.send(now, &self.routers, self.ranker.lost(), &mut self.spreads, &mut self.node);
+    }
+
+    /// Sends the most urgent probe of all routers.
+    fn probe_for_conflicts(&mut self, now: Time) {
+        if now < self.next_probe {
+            return;
+        }
+        self.next_probe = now + PROBE_SPACING;
+        let due = self
+            .routers
+            .iter_mut()
+            .filter_map(|router| Some((router.next_probe(now, &self.node.peers)?, router)));
+        if let Some(((_, address), router)) = due.min_by_key(|((urgency, _), _)| *urgency) {
+            router.probe(now, address, &mut self.node);
+        }
     }
 
     /// When [`Input::Time`] is wanted next.
     pub fn poll_timeout(&self) -> Time {
-        let routers = self.routers.iter().filter_map(Router::poll_timeout);
-        let is_silent = self.node.succeeds.is_some() || self.is_releasing() && self.spreads.is_empty();
-        let speaks = self.status.is_enabled && !is_silent;
-        let transfers = self.routers.iter().filter_map(|router| router.transfers.poll_timeout());
+        let planned_moves = self.node.planned_moves.poll_timeout();
         coverage::mark_if("vip: a hand-over outlasts its timeout", || {
-            self.node.handovers.poll_timeout().is_some_and(|due| due <= self.looked)
+            planned_moves.is_some_and(|due| due <= self.last_update)
         });
         // A planned move outlasts its timeout if it has succeeded, and waits for the kernel.
-        let handovers = self.node.handovers.poll_timeout().filter(|due| *due > self.looked);
-        let moves = transfers.chain(self.group_timeout()).chain(handovers);
+        let planned_moves = planned_moves.filter(|due| *due > self.last_update);
+        let connections = self.routers.iter().filter_map(|router| router.connections().poll_timeout());
+        let moves = connections.chain(self.groups.poll_timeout(&self.routers)).chain(planned_moves).min();
         coverage::mark_if("vip: a timer of a move is due during a stop", || {
-            self.is_releasing() && moves.clone().any(|due| due <= self.looked)
+            self.is_releasing() && moves.is_some_and(|due| due <= self.last_update)
         });
-        routers
-            // `update` no longer runs these timers then, so one that is due would keep the thread busy.
-            .chain(moves.filter(|_| !self.is_releasing()))
-            .chain(speaks.then_some(self.status.due))
-            .fold(self.looked + self.update_interval(), Ord::min)
+        // A timer that `update` no longer runs would keep the thread busy.
+        let moves = moves.filter(|_| !self.is_releasing());
+        let is_silent = self.has_predecessor() || self.is_releasing() && self.spreads.is_empty();
+        let status = self.status.poll_timeout().filter(|_| !is_silent);
+        let routers = self.routers.iter().filter_map(VirtualRouter::poll_timeout);
+        routers.chain(moves).chain(status).fold(self.last_update + self.update_interval(), Ord::min)
     }
 
     /// The longest time between two [`Input::Time`].
@@ -301,30 +288,305 @@ impl VipCore {
 
     /// The interval at which the driver must poll while it waits for input: see [`VipCore::kept_waiting`].
     pub fn poll_interval(&self) -> Option<Duration> {
-        self.routers.iter().filter_map(|router| router.holder.poll_interval()).min()
+        self.routers.iter().filter_map(|router| router.holder().poll_interval()).min()
     }
 
     /// Handles a wake-up that was planned for `planned`. True if it was so late that this host may have caused the
     /// silence of other routers.
     pub fn kept_waiting(&mut self, now: Time, planned: Time) -> bool {
-        let mut late = false;
-        for router in &mut self.routers {
-            if now.since(planned) > router.holder.settings().interval / 2 {
-                router.holder.kept_waiting(now);
-                late = true;
+        let mut is_late = false;
+        for router in
+            self.routers.iter_mut().filter(|router| now.since(planned) > router.settings().interval / 2)
+        {
+            router.holder_mut().kept_waiting(now);
+            is_late = true;
+        }
+        is_late
+    }
+
+    fn on_frozen(&mut self, now: Time, time: Duration) {
+        for router in self.routers.iter_mut().filter(|router| router.holder().is_ours()) {
+            router.feed(now, &mut self.node, |holder| holder.frozen(now, time));
+        }
+    }
+
+    // Settings, and the ability to serve.
+
+    fn configure(&mut self, now: Time, wanted: &[VipSettings]) {
+        configure::configure(now, wanted, &mut self.routers, &mut self.node);
+        self.spreads.configure(now, wanted, &mut self.routers, &self.node);
+        self.repeat_readiness(now);
+    }
+
+    /// Notifies every holder whether this node can serve, and whom it may preempt.
+    fn set_readiness(&mut self, now: Time, readiness: Readiness) {
+        // A predecessor process of a released version that stays a standby would remove the address as stale.
+        let defers_preemption =
+            !readiness.allows_preemption() || self.ranker.lost().is_incomplete || self.has_predecessor();
+        for router in self.routers.iter_mut() {
+            router.set_assignment(readiness.assignments.get(router.name()).cloned());
+            let preemption = if self.node.is_stopping {
+                Preemption::Never
+            } else if defers_preemption || router.holder().has_failed_rehearsal() {
+                Preemption::Deferred
+            } else {
+                Preemption::Allowed
+            };
+            router.holder_mut().limit_preemption(preemption);
+            if readiness.ready && self.spreads.is_starting(router.name()) {
+                router.feed(now, &mut self.node, |holder| {
+                    holder.ready(now, false, "it is joining the other nodes")
+                });
+            } else {
+                router.feed(now, &mut self.node, |holder| {
+                    holder.ready(now, readiness.ready, &readiness.reason)
+                });
             }
         }
-        late
+        self.node.readiness = readiness;
+        self.node.mark_changed();
     }
+
+    /// Call it when another input of [`VipCore::set_readiness`] has changed.
+    fn repeat_readiness(&mut self, now: Time) {
+        self.set_readiness(now, self.node.readiness.clone());
+    }
+
+    fn set_lost(&mut self, now: Time, lost: LostServices) {
+        let affects_preemption = lost.is_incomplete != self.ranker.lost().is_incomplete;
+        self.ranker.set_lost(lost);
+        if affects_preemption {
+            self.repeat_readiness(now);
+        }
+    }
+
+    /// A node that cannot set everything up preempts no holder, and yields to a peer that serves as much and lacks less.
+    /// It still takes an address that has no holder.
+    fn on_rehearsed(&mut self, now: Time, results: Vec<(RouterId, Vec<Blocker>)>) {
+        let mut has_changed = false;
+        for (id, blockers) in results {
+            if let Some(router) = self.routers.by_id_mut(id) {
+                has_changed |= router.on_rehearsed(now, blockers, &mut self.node);
+            }
+        }
+        if has_changed {
+            self.repeat_readiness(now);
+        }
+    }
+
+    // Adverts.
+
+    fn on_advert(&mut self, now: Time, id: RouterId, source: IpAddr, advert: &Message) {
+        let lowest_priority = self.routers.lowest_priority();
+        if let Some(router) = self.routers.by_id_mut(id) {
+            router.on_advert(now, source, advert, lowest_priority, &mut self.node);
+        }
+    }
+
+    /// Makes a holder whose adverts fail give way. If no peer could take over, it keeps the address until another
+    /// router advertises it. Outside a cluster a silent backup cannot be detected, so it always gives way.
+    fn on_advert_not_sent(&mut self, now: Time, id: RouterId, why: &str) {
+        let Some(position) = self.routers.iter().position(|router| router.id() == id) else { return };
+        if self.routers[position].on_send_failure(why, &mut self.node) != FAILURES_MAX {
+            return;
+        }
+        self.node.order(Order::Reopen(id));
+        let vip = self.routers[position].vip();
+        if vip.is_active()
+            && !self.node.peers.is_empty()
+            && let Err(why) = self.routers.new_holder(now, vip.name(), None, &self.node.peers)
+        {
+            let what = "this node keeps the address although its advertisements cannot be sent";
+            vip.emit(&mut self.node, Severity::Warning, what, format!("no other node can take it: {why}"));
+        } else {
+            self.routers[position].pause(now, &mut self.node);
+        }
+    }
+
+    fn rejoin_after_send_failures(&mut self, now: Time) {
+        for position in 0..self.routers.len() {
+            if !self.routers[position].end_pause(now) {
+                continue;
+            }
+            let what = "this node will not preempt the holder until it has held the address again";
+            let why = "its advertisements could not be sent; `cygnet switchover` moves it back, or a restart";
+            self.routers[position].vip().emit(&mut self.node, Severity::Info, what, why);
+            // Otherwise the router would attract the traffic again and again, still unable to advertise.
+            self.routers.stand_back(position);
+            self.routers[position].update_participation(now, &mut self.node);
+        }
+    }
+
+    // Peers.
+
+    /// A worse holder among the peers gets time for a planned move before it is preempted.
+    fn set_peers(&mut self, now: Time, nodes: &[PeerNode]) {
+        self.node.peers.set(nodes);
+        self.node.knows_peers_since.get_or_insert(now);
+        let grace = if self.node.peers.is_empty() { Duration::ZERO } else { PREEMPTION_GRACE };
+        self.routers.iter_mut().for_each(|router| router.holder_mut().set_grace(grace));
+        self.status.make_due(now);
+    }
+
+    fn on_message(&mut self, now: Time, from: u64, message: PeerMessage) {
+        if let Some(status) = message.status {
+            self.on_peer_status(now, from, status);
+        }
+        if let Some(released) = message.released
+            && let Ok(source) = released.source.parse()
+            && let Some(router) = self.routers.named_mut(&released.vip)
+        {
+            let rival = self.node.peers.rival(now, &released.vip, from);
+            router.on_holder_gone(now, source, rival, Reason::Released(source), &mut self.node);
+        }
+        if let Some(take) = message.take
+            && let Ok(source) = take.source.parse()
+            && let Err(why) = self.on_takeover_request(now, &take.vip, source)
+        {
+            self.node.send_message(Some(from), PeerMessage::refused(&take.vip, &why));
+        }
+        if let Some(wire) = &message.move_message
+            && let Some(router) = self.routers.named_mut(&wire.vip)
+        {
+            router.on_move_message(now, from, wire, &mut self.node);
+        }
+        if let Some(router) = message.stand_back.and_then(|vip| self.routers.named_mut(&vip))
+            && router.vip().role() == Role::Standby
+        {
+            router.holder_mut().stand_back();
+            // The new holder would move the address on to this node before the next regular status.
+            self.node.mark_changed();
+        }
+        if let Some(refused) = message.refused {
+            self.node.planned_moves.on_refused(from, &refused.vip, &refused.why);
+        }
+    }
+
+    fn on_peer_status(&mut self, now: Time, from: u64, status: PeerStatus) {
+        self.for_each_router(|router, node| router.on_peer_status(now, from, &status, node));
+        self.spreads.receive(now, from, &status.spread);
+        if self.node.peers.receive(now, from, status) {
+            // The peer's new process moves nothing here until it has our status.
+            self.status.make_due(now);
+        }
+    }
+
+    /// Takes an address from its old holder, whose adverts come from `source`.
+    fn on_takeover_request(&mut self, now: Time, vip: &str, source: IpAddr) -> Result<(), String> {
+        if self.node.is_stopping {
+            return Err("it is being stopped".to_owned());
+        }
+        if !self.node.readiness.not_yet.is_empty() {
+            return Err(self.node.readiness.not_yet.clone());
+        }
+        let router = self.routers.named_mut(vip).ok_or("there is no such address here")?;
+        router.take_over(now, source, &mut self.node)
+    }
+
+    /// Handles a message that could not be queued. The machines of a move detect the loss by their sequence numbers, or by
+    /// the status messages.
+    fn on_message_not_sent(&mut self, now: Time, to: Option<u64>, message: &PeerMessage) {
+        if message.status.is_some() {
+            self.status.on_not_sent(now);
+        }
+        if let Some((to, take)) = to.zip(message.take.as_ref()) {
+            let why = format!("{} cannot be reached", self.node.peers.name(to));
+            self.node.planned_moves.on_refused(to, &take.vip, &why);
+        }
+    }
+
+    fn on_death_notice(&mut self, now: Time, hash: &NoticeHash) {
+        let Some((id, orphans)) = self.node.peers.on_death_notice(now, hash) else { return };
+        self.spreads.on_death(id);
+        let what = format!("{} has died", self.node.peers.name(id));
+        let why = "its guard reports that its process has ended, and that its addresses are gone";
+        self.node.emit_event(Severity::Warning, "vip".to_owned(), "", what, why);
+        for orphan in orphans {
+            if let Some(router) = self.routers.named_mut(&orphan.vip) {
+                router.on_holder_gone(
+                    now,
+                    orphan.source,
+                    orphan.rival,
+                    Reason::Died(orphan.source),
+                    &mut self.node,
+                );
+            }
+        }
+    }
+
+    // An upgrade, and a stop.
+
+    /// In the old process. The new one may win an election meanwhile, and add the address.
+    fn begin_upgrade(&mut self) {
+        self.node.upgrade.begin();
+        self.node.mark_changed();
+        self.routers.iter_mut().for_each(|router| router.holder_mut().begin_upgrade());
+    }
+
+    /// In the old process, which goes on.
+    fn abort_upgrade(&mut self, now: Time) {
+        self.node.upgrade.end(now);
+        self.node.mark_changed();
+        self.routers.iter_mut().for_each(|router| router.holder_mut().end_upgrade());
+        self.node.order(Order::RequestSnapshot);
+    }
+
+    /// The moves for the next process, which gets them as [`Input::InheritMoves`].
+    pub fn save_moves(&self, now: Time) -> Vec<SavedMove> {
+        self.routers.staying().filter_map(|router| router.save_moves(now)).collect()
+    }
+
+    fn inherit_moves(&mut self, now: Time, moves: Vec<SavedMove>) {
+        self.node.upgrade.end(now);
+        for saved in moves {
+            let mut routers = self.routers.staying_mut();
+            if let Some(router) =
+                routers.find(|it| saved.addresses.iter().any(|address| it.settings().has_address(*address)))
+            {
+                router.inherit_moves(now, saved);
+            }
+        }
+    }
+
+    fn on_predecessor_ended(&mut self, now: Time) {
+        self.node.upgrade.on_predecessor_ended();
+        self.spreads.on_predecessor_ended(now);
+        self.routers.iter_mut().for_each(|router| router.holder_mut().end_upgrade());
+        self.repeat_readiness(now);
+    }
+
+    /// Whether the old process of an upgrade still runs.
+    pub fn has_predecessor(&self) -> bool {
+        self.node.upgrade.has_predecessor()
+    }
+
+    fn begin_stop(&mut self, now: Time) {
+        self.node.is_stopping = true;
+        self.stop = Some(Stop::begin(now));
+        self.routers.iter_mut().for_each(|router| router.holder_mut().limit_preemption(Preemption::Never));
+        self.planner().begin(now, &MoveRequest::default(), None);
+    }
+
+    fn on_connections_reset(&mut self, now: Time) {
+        if let Some(stop) = &mut self.stop {
+            stop.on_connections_reset(now, &mut self.routers, &mut self.spreads, &mut self.node);
+        }
+    }
+
+    fn is_releasing(&self) -> bool {
+        self.stop.as_ref().is_some_and(Stop::is_releasing)
+    }
+
+    /// Whether all is done after [`Input::Stop`].
+    pub fn has_ended(&self, now: Time) -> bool {
+        self.stop.as_ref().is_some_and(|stop| stop.has_ended(now, &self.routers))
+    }
+
+    // Queries of the driver.
 
     /// Whether the views have changed since the last call.
     pub fn has_changed(&mut self) -> bool {
-        std::mem::take(&mut self.node.changed)
-    }
-
-    /// Whether the predecessor process still holds a router that is configured here.
-    pub fn has_predecessor(&self) -> bool {
-        self.node.succeeds.is_some()
+        self.node.take_changed()
     }
 
     /// The other nodes.
@@ -333,27 +595,87 @@ impl VipCore {
     }
 
     /// All virtual routers, also those that are leaving.
-    pub fn routers(&self) -> &[Router] {
+    pub fn routers(&self) -> &[VirtualRouter] {
         &self.routers
     }
 
     /// Looks a virtual router up by ID.
-    pub fn router(&self, id: RouterId) -> Option<&Router> {
-        self.routers.iter().find(|router| router.id == id)
+    pub fn router(&self, id: RouterId) -> Option<&VirtualRouter> {
+        self.routers.by_id(id)
     }
 
-    /// A virtual router of this name that is to stay.
-    pub fn named(&self, name: &str) -> Option<&Router> {
-        self.routers.iter().find(|router| router.is(name))
+    /// The configured virtual router of this name.
+    pub fn named(&self, name: &str) -> Option<&VirtualRouter> {
+        self.routers.named(name)
     }
 
-    fn named_mut(&mut self, name: &str) -> Option<(&mut Router, &mut Node)> {
-        let router = self.routers.iter_mut().find(|router| router.is(name))?;
-        Some((router, &mut self.node))
+    /// Whether moves need the tunnel, or one still uses it. Its peers are an [`Input::Tunnel`].
+    pub fn needs_tunnel(&self) -> bool {
+        !self.node.readiness.filtered.is_empty()
+            || self.node.peers.has_filtered()
+            || self.routers.iter().any(|router| router.connections().uses_tunnel())
     }
 
-    /// The routers that are to stay.
-    fn staying(&self) -> impl Iterator<Item = &Router> {
-        self.routers.iter().filter(|router| !router.leaving)
+    /// The addresses whose responses must leave through both nodes of a move, each with the other node. Anti-spoofing
+    /// admits them only from the assigned node, and that changes at an unknown moment while the hook runs.
+    pub fn mirrored_addresses(&self) -> BTreeMap<IpAddr, u64> {
+        let mut mirrored = BTreeMap::new();
+        for router in self.routers.staying() {
+            if let Some(peer) = router.connections().unassigned_tunnel_peer(router.vip()) {
+                mirrored.extend(router.settings().all_addresses().map(|address| (address, peer)));
+            }
+        }
+        mirrored
+    }
+
+    /// The spread and routed addresses that are in the kernel, or may be added.
+    pub(crate) fn spread_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.spreads.addresses()
+    }
+
+    /// The view of a virtual router, without its routes. `rules`: its chains in nf_tables.
+    #[must_use]
+    pub fn view(
+        &self,
+        now: Time,
+        router: &VirtualRouter,
+        wire: WireState,
+        sent: Sent,
+        rules: Vec<String>,
+    ) -> VipView {
+        VipView {
+            spread: self.spread_view(now, router.name()),
+            ranking: self.ranker.view(router, &self.node),
+            ..router.view(now, wire, sent, self.moved(now, router, rules), &self.node.peers)
+        }
+    }
+
+    /// The view of a router's spreading.
+    pub fn spread_view(&self, now: Time, vip: &str) -> Option<SpreadView> {
+        self.spreads.machine(vip).map(|machine| machine.view(now))
+    }
+
+    /// The view of the connections that a move or a drain has left behind.
+    pub fn moved(&self, now: Time, router: &VirtualRouter, rules: Vec<String>) -> MovedView {
+        let moved = router.connections().view(now, rules, &self.node.peers);
+        let drained = self.spreads.machine(router.name()).and_then(|machine| Some(machine.left(now)?.0));
+        MovedView { left: moved.left.or(drained), ..moved }
+    }
+
+    /// Lists the remaining connections of all addresses, with at most `limit` flows in total.
+    pub fn remaining_connections(&self, now: Time, limit: usize) -> Vec<RemainingConnections> {
+        let peers = &self.node.peers;
+        let moved = self
+            .routers
+            .iter()
+            .filter_map(|router| router.connections().remaining(now, limit, router.vip(), peers));
+        let mut all = Vec::new();
+        let mut room = limit;
+        for mut remaining in moved.chain(self.spreads.remaining_connections(now)) {
+            remaining.flows.truncate(room);
+            room -= remaining.flows.len();
+            all.push(remaining);
+        }
+        all
     }
 }

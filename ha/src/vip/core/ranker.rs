@@ -1,42 +1,31 @@
-//! Ranks this node for each address or sync group ([`crate::vip::ranking`]), and sets the priorities of its routers.
+//! Ranks this node for each address or sync group ([`crate::vip::ranking`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cygnet_base::coverage;
 use cygnet_base::events::Severity;
 use cygnet_base::names::FirstNames;
 use cygnet_base::time::Time;
-use cygnet_base::vip::{Mode, PRIORITY_OWNER, Protocol};
+use cygnet_base::vip::Mode;
 
-use super::handover::MoveRequest;
-use super::{Node, Router};
 use crate::vip::peers::message::{LOST_MAX, PeerStatus, RouterStatus};
 use crate::vip::ranking::{
-    Cause, Comparison, Damper, Faults, LostServices, MOVE_EVENT, RankedPeer, Ranking, RankingView, Standing,
-    rank,
+    Cause, Comparison, Faults, LostServices, MOVE_EVENT, RankedPeer, Ranking, RankingView, Standing, rank,
 };
-use crate::vip::{Blocker, Role, Shortfall};
+use crate::vip::router::{Rank, Routers, VirtualRouter, worst_blocker};
+use crate::vip::shared::{MoveRequest, Node};
+use crate::vip::takeover::{Blocker, Shortfall};
 
 /// The inputs of the ranking that no other part of the core needs.
 #[derive(Default)]
 pub(super) struct Ranker {
-    pub(super) lost: LostServices,
+    lost: LostServices,
     /// The interfaces of all cluster links are down.
-    pub(super) is_cut_off: bool,
-}
-
-/// The result for one router, which is the same in its whole sync group.
-#[derive(Clone, Default)]
-pub(super) struct Rank {
-    pub(super) ranking: Ranking,
-    pub(super) damper: Damper,
-    /// The fault that has last counted against this node.
-    pub(super) why: String,
+    is_cut_off: bool,
 }
 
 /// The routers whose faults count together.
 struct Unit<'u> {
-    members: Vec<&'u Router>,
+    members: Vec<&'u VirtualRouter>,
     lost: &'u BTreeSet<String>,
     blocker: Option<(&'u str, Blocker)>,
     /// The faults are those of the whole node. A released version compares only those, and the nodes would otherwise hand an
@@ -45,17 +34,29 @@ struct Unit<'u> {
 }
 
 impl Ranker {
+    pub(super) fn lost(&self) -> &LostServices {
+        &self.lost
+    }
+
+    pub(super) fn set_lost(&mut self, lost: LostServices) {
+        self.lost = lost;
+    }
+
+    pub(super) fn set_cut_off(&mut self, is_cut_off: bool) {
+        self.is_cut_off = is_cut_off;
+    }
+
     /// Ranks all routers anew, and returns the planned moves that are due.
-    pub(super) fn update(&self, now: Time, routers: &mut [Router], node: &mut Node) -> Vec<MoveRequest> {
-        let contact = node.peers.contact(now, lowest_priority(routers), self.is_cut_off);
+    pub(super) fn update(&self, now: Time, routers: &mut Routers, node: &mut Node) -> Vec<MoveRequest> {
+        let contact = node.peers.contact(now, routers.lowest_priority(), self.is_cut_off);
         let is_whole_node = node.peers.ready(now).any(|(_, it)| it.vips.iter().any(|vip| vip.lost.is_none()));
-        let node_blocker = worst_blocker(routers.iter());
+        let node_blocker = worst_blocker(routers.staying());
         let mut due: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         let mut results = Vec::new();
         for positions in units(routers) {
-            let members: Vec<&Router> = positions.iter().map(|position| &routers[*position]).collect();
+            let members: Vec<&VirtualRouter> = positions.iter().map(|position| &routers[*position]).collect();
             let leader = members[0];
-            let holds = members.iter().any(|member| member.holder.role() == Role::Active);
+            let holds = members.iter().any(|member| member.vip().is_active());
             let unit = if is_whole_node {
                 Unit { lost: &self.lost.all, blocker: node_blocker.clone(), members, is_whole_node }
             } else {
@@ -63,32 +64,32 @@ impl Ranker {
                 Unit { lost: self.lost.of(leader.name()), blocker, members, is_whole_node }
             };
             let ranking = unit.rank(node, node.peers.ready(now).filter(|_| !self.is_cut_off));
-            let mut damper = leader.rank.damper;
+            let mut damper = leader.rank().damper;
             damper.is_confirmed = ranking.better().next().is_some_and(|(id, _)| {
                 let mut passed = unit.lost.iter().filter_map(|service| self.lost.passed_by.get(service));
                 passed.any(|peers| peers.contains(&node.peers.name(*id)))
             });
             damper.update(now, &ranking, holds, contact);
-            let is_movable = holds && leader.settings().mode == Mode::Hold && node.handovers.is_empty();
+            let is_movable = holds && leader.settings().mode == Mode::Hold && node.planned_moves.is_empty();
             if is_movable && let Some(to) = damper.due_move(now, &ranking) {
                 due.entry(to).or_default().push(leader.name().to_owned());
             }
             let why =
-                unit.describe(&ranking, damper.cause(), node).unwrap_or_else(|| leader.rank.why.clone());
+                unit.describe(&ranking, damper.cause(), node).unwrap_or_else(|| leader.rank().why.clone());
             let rank = Rank { ranking, damper, why };
             report_change(leader, &rank, holds, node);
             results.push((positions, rank));
         }
         for (positions, rank) in results {
-            positions.into_iter().for_each(|position| routers[position].rank.clone_from(&rank));
+            positions.into_iter().for_each(|position| routers[position].set_rank(&rank));
         }
         due.into_iter()
             .map(|(to, vips)| MoveRequest { vips, to: Some(node.peers.name(to)), dry_run: false })
             .collect()
     }
 
-    pub(super) fn view(&self, router: &Router, node: &Node) -> RankingView {
-        let Rank { ranking, damper, why } = &router.rank;
+    pub(super) fn view(&self, router: &VirtualRouter, node: &Node) -> RankingView {
+        let Rank { ranking, damper, why } = router.rank();
         let own = ranking.own.faults;
         let peers = ranking.peers.iter().map(|(id, peer)| RankedPeer {
             node: node.peers.name(*id),
@@ -118,9 +119,9 @@ impl Unit<'_> {
             shortfall: self.blocker.as_ref().map_or(Shortfall::Nothing, |(_, blocker)| blocker.shortfall()),
         };
         // A peer that has just started does not know yet that it has lost the same services.
-        let priority = match leader.rank.damper.cause() {
-            Some(Cause::Isolation) => leader.base_priority,
-            _ => leader.rank.damper.priority(leader.base_priority),
+        let priority = match leader.rank().damper.cause() {
+            Some(Cause::Isolation) => leader.vip().configured_priority,
+            _ => leader.rank().damper.priority(leader.vip().configured_priority),
         };
         let peers = peers.filter_map(|(id, status)| Some((id, self.standing_of(id, status, &faults, node)?)));
         rank(Standing { faults, priority }, peers.collect())
@@ -186,10 +187,10 @@ impl Unit<'_> {
 }
 
 /// The positions of the routers of each sync group, and of each router without one.
-fn units(routers: &[Router]) -> impl Iterator<Item = Vec<usize>> + use<> {
+fn units(routers: &[VirtualRouter]) -> impl Iterator<Item = Vec<usize>> + use<> {
     let mut groups: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     let mut all = Vec::new();
-    for (position, router) in routers.iter().enumerate().filter(|(_, router)| !router.leaving) {
+    for (position, router) in routers.iter().enumerate().filter(|(_, router)| !router.is_leaving()) {
         match &router.settings().sync_group {
             Some(group) => groups.entry(group).or_default().push(position),
             None => all.push(vec![position]),
@@ -199,30 +200,13 @@ fn units(routers: &[Router]) -> impl Iterator<Item = Vec<usize>> + use<> {
     all.into_iter()
 }
 
-/// The lowest priority that is configured here.
-pub(super) fn lowest_priority(routers: &[Router]) -> u8 {
-    routers
-        .iter()
-        .filter(|router| !router.leaving)
-        .map(|router| router.base_priority)
-        .min()
-        .unwrap_or(u8::MAX)
-}
-
-/// The worst blocker of these routers, with the router's name.
-pub(super) fn worst_blocker<'r>(routers: impl Iterator<Item = &'r Router>) -> Option<(&'r str, Blocker)> {
-    let staying = routers.filter(|router| !router.leaving);
-    let blockers = staying.filter_map(|router| Some((router.name(), router.blocker()?)));
-    blockers.max_by_key(|(_, blocker)| blocker.shortfall())
-}
-
 /// Only a move deserves a warning. The fault itself has a condition.
-fn report_change(leader: &Router, rank: &Rank, holds: bool, node: &mut Node) {
-    let before = leader.rank.damper.cause();
+fn report_change(leader: &VirtualRouter, rank: &Rank, holds: bool, node: &mut Node) {
+    let before = leader.rank().damper.cause();
     if before == rank.damper.cause() || leader.settings().mode == Mode::Watch {
         return;
     }
-    let subject = &leader.subject;
+    let vip = leader.vip();
     match (rank.damper.cause(), rank.ranking.better().next()) {
         (Some(Cause::BetterPeer), Some((id, best))) => {
             let to = node.peers.name(*id);
@@ -231,58 +215,18 @@ fn report_change(leader: &Router, rank: &Rank, holds: bool, node: &mut Node) {
                 false => format!("this node yields to {to}, which can serve more"),
             };
             let (severity, kind) = if holds { (Severity::Warning, MOVE_EVENT) } else { (Severity::Info, "") };
-            node.emit_event_of_kind(severity, subject, kind, what, &rank.why);
+            vip.emit_kind(node, severity, kind, what, &rank.why);
         }
         (Some(_), _) => {
             let what = "this node advertises that it cannot serve, so that a node that can takes over";
-            node.emit_event(Severity::Info, subject, what, &rank.why);
+            vip.emit(node, Severity::Info, what, &rank.why);
         }
         (None, _) => {
             let what = match before {
                 Some(Cause::Isolation) => "this node no longer advertises that it cannot serve",
                 _ => "this node can hold virtual addresses again",
             };
-            node.emit_event(Severity::Info, subject, what, "no other node is known to serve better");
+            vip.emit(node, Severity::Info, what, "no other node is known to serve better");
         }
     }
-}
-
-/// Updates the advertised priority, and with CARP the demotion. A peer might then take the address at once, and break its
-/// connections. So the priority stays during a planned move, and a holder is demoted only after one has failed.
-pub(super) fn advertise_rank(now: Time, router: &mut Router, node: &mut Node) {
-    let cause = router.rank.damper.cause();
-    let holds = router.holder.role() == Role::Active;
-    let is_moving = holds && node.handovers.has_move(router.name());
-    if holds {
-        router.held_unfit = cause.is_some() || is_moving && router.held_unfit;
-    } else if std::mem::take(&mut router.held_unfit) {
-        router.holder.allow_preemption();
-    }
-    if router.settings().mode != Mode::Hold || router.base_priority == PRIORITY_OWNER {
-        return;
-    }
-    let yields = cause == Some(Cause::BetterPeer) && !router.rank.ranking.peers.is_empty();
-    router.has_failed_to_yield &= yields && holds;
-    let may_hand_over = holds && !router.has_failed_to_yield;
-    coverage::mark_if("vip: a CARP holder yields without a demotion", || {
-        yields && may_hand_over && router.settings().protocol == Protocol::Carp
-    });
-    // Hosts outside the cluster may have preemption off, and then replace only a demoted Master.
-    let is_unable_alone = cause == Some(Cause::Isolation) && node.peers.is_empty();
-    let mut actions = router.holder.demote(now, yields && !may_hand_over || is_unable_alone);
-    let before = router.settings().priority;
-    let priority = if is_moving { before } else { router.rank.damper.priority(router.base_priority) };
-    if priority != before {
-        let why = if cause.is_some() { &router.rank.why } else { "as configured" };
-        node.emit_event(
-            Severity::Info,
-            &router.subject,
-            format!("this node has priority {priority} instead of {before}"),
-            why,
-        );
-        actions.extend(router.holder.set_priority(now, priority));
-    } else if actions.is_empty() {
-        return;
-    }
-    router.act(now, actions, node);
 }

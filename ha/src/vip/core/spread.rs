@@ -9,35 +9,43 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
-use cygnet_base::vip::{Mode, VipSettings};
+use cygnet_base::vip::{Mode, PeerNode, VipSettings};
 
-use super::types::{Listed, Order};
-use super::{Node, RemainingConnections, Router, VipCore};
 use crate::spread::report::Report;
-use crate::spread::{Action, Layout, Local, Machine, SpreadView};
-use crate::vip::Role;
+use crate::spread::{Action, Layout, Local, Machine};
 use crate::vip::holder::Link;
+use crate::vip::moves::RemainingConnections;
 use crate::vip::ranking::Cause;
+use crate::vip::role::Role;
+use crate::vip::router::{Routers, VirtualRouter};
+use crate::vip::shared::{Listed, Node, Order, SpreadState};
 
 /// The interval at which an unchanged layout is ordered again, which restores what another program has removed, and
 /// retries a failed change.
 const UPKEEP_INTERVAL: Duration = Duration::from_millis(250);
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum LastOrder {
+    #[default]
+    Applied,
+    Pending,
+    Failed,
+}
+
 /// The spread and routed addresses of this node.
 #[derive(Default)]
 pub(super) struct Spreads {
     machines: BTreeMap<String, Machine>,
-    /// The layouts of the last order, and whether its result is pending.
+    /// The layouts of the last order.
     ordered: Vec<Layout>,
-    is_pending: bool,
-    has_failed: bool,
+    last_order: LastOrder,
     next_upkeep: Time,
     /// The routers that stay out of the election until their machine has joined the other nodes.
     starting: BTreeSet<String>,
     /// The number of the last reports that were sent.
     sequence: u64,
-    pub(super) is_paused: bool,
-    pub(super) unreachable: BTreeSet<u64>,
+    /// The nodes that do not respond through the tunnel.
+    unreachable: BTreeSet<u64>,
 }
 
 impl Spreads {
@@ -119,7 +127,7 @@ impl Spreads {
         self.machines.get_mut(vip).into_iter().for_each(|machine| machine.on_packets(now));
     }
 
-    pub(super) fn on_settled(&mut self, now: Time) {
+    pub(super) fn on_predecessor_ended(&mut self, now: Time) {
         self.machines.values_mut().for_each(|machine| machine.listen_from(now));
     }
 
@@ -132,18 +140,18 @@ impl Spreads {
     }
 
     pub(super) fn on_applied(&mut self, now: Time, result: &Result<(), String>, node: &mut Node) {
-        (self.is_pending, self.has_failed, self.next_upkeep) =
-            (false, result.is_err(), now + UPKEEP_INTERVAL);
+        self.last_order = if result.is_ok() { LastOrder::Applied } else { LastOrder::Failed };
+        self.next_upkeep = now + UPKEEP_INTERVAL;
         for (vip, machine) in &mut self.machines {
             let layout = self.ordered.iter().find(|layout| layout.settings.name == *vip);
-            node.run_spread_actions(vip, machine.on_applied(layout, result));
+            run_actions(vip, machine.on_applied(layout, result), node);
         }
     }
 
     pub(super) fn on_listed(&mut self, now: Time, vip: &str, listed: Listed, node: &mut Node) {
         let Some(machine) = self.machines.get_mut(vip) else { return };
         let closed = listed.closed.and_then(Result::ok).unwrap_or(0);
-        node.run_spread_actions(vip, machine.listed(now, listed.list.ok(), closed));
+        run_actions(vip, machine.listed(now, listed.list.ok(), closed), node);
     }
 
     pub(super) fn remaining_connections(&self, now: Time) -> impl Iterator<Item = RemainingConnections> {
@@ -159,163 +167,160 @@ impl Spreads {
 
     fn order_layouts(&mut self, now: Time, node: &mut Node) {
         // The previous process removes all its rules when ours appear.
-        if self.is_pending || self.machines.values().any(Machine::needs_predecessor) {
+        if self.last_order == LastOrder::Pending || self.machines.values().any(Machine::needs_predecessor) {
             return;
         }
         let layouts: Vec<Layout> = self.machines.values().filter_map(Machine::layout).collect();
-        let needs_upkeep = (!layouts.is_empty() || self.has_failed) && self.next_upkeep <= now;
+        let needs_upkeep =
+            (!layouts.is_empty() || self.last_order == LastOrder::Failed) && self.next_upkeep <= now;
         if layouts != self.ordered || needs_upkeep {
-            node.changed |= layouts != self.ordered;
-            (self.ordered, self.is_pending) = (layouts.clone(), true);
+            if layouts != self.ordered {
+                node.mark_changed();
+            }
+            self.ordered.clone_from(&layouts);
+            self.last_order = LastOrder::Pending;
             node.order(Order::Spread(layouts));
         }
     }
-}
 
-impl Node {
-    fn run_spread_actions(&mut self, vip: &str, actions: impl IntoIterator<Item = Action>) {
-        for action in actions {
-            match action {
-                Action::List { addresses, close } => {
-                    self.order(Order::ListSpread { vip: vip.to_owned(), addresses, close });
-                }
-                Action::Event { severity, what, why } => {
-                    self.emit_event(severity, &format!("vip {vip}"), what, why);
-                }
-            }
-        }
-    }
-}
-
-impl Router {
-    /// Whether the address is spread or routed, or was until recently.
-    pub(crate) fn is_spread(&self) -> bool {
-        self.spread.is_some()
+    pub(super) fn set_unreachable(&mut self, nodes: BTreeSet<u64>) {
+        self.unreachable = nodes;
     }
 
-    /// Why the other nodes' packets cannot reach this router.
-    fn link_fault(&self) -> Option<String> {
-        let (settings, interface) = (self.settings(), &self.interface);
-        let carries =
-            |name: &str| settings.all_addresses().any(|address| settings.interface_of(address) == name);
-        let others = interface.other_links.iter().map(|(name, link)| (name.as_str(), *link));
-        let mut links = std::iter::once((settings.interface.as_str(), interface.election.link)).chain(others);
-        if let Some((name, _)) =
-            links.find(|(name, link)| carries(name) && !matches!(link, Link::Up | Link::Unknown))
-        {
-            return Some(format!("{name} is down"));
-        }
-        self.reception.why().map(str::to_owned).or_else(|| interface.missing_hop.clone())
-    }
-
-    fn spread_state(&self, now: Time, node: &Node, serves: bool) -> Local {
-        let is_down = self.holder.role() == Role::Down;
-        let watches = (self.settings().mode == Mode::Watch).then(|| "it only watches".to_owned());
-        // A node that is down still has its route while it drains, so it too must yield to a holder in a split.
-        let follows = self.holder.role() == Role::Standby || is_down && watches.is_none();
-        Local {
-            holds: self.holder.role() == Role::Active && watches.is_none(),
-            advertised: self.claims.heard.filter(|_| follows).map(|(at, _)| at),
-            is_drained: watches.is_some() || node.ending.is_some() || !node.readiness.ready,
-            unready: watches
-                .or_else(|| node.why_unready().map(str::to_owned))
-                // A share returns at once: that breaks nothing, while a flapping server would leave one node with all clients.
-                .or_else(|| self.rank.damper.yields(now, serves).then(|| self.rank.why.clone()))
-                // The rules of the move send all new connections to the new holder.
-                .or_else(|| {
-                    self.transfers.has_loopback().then(|| "it has connections from a move".to_owned())
-                })
-                .or_else(|| is_down.then(|| self.holder.reason().to_owned())),
-            lost_services: u32::try_from(self.rank.ranking.own.faults.lost).unwrap_or(u32::MAX),
-            is_limited: self.rank.damper.cause() == Some(Cause::Isolation),
-            log: node.readiness.log,
-            link_fault: self.link_fault(),
-            location: self.interface.location.clone(),
-            ..Local::default()
-        }
-    }
-}
-
-impl VipCore {
     /// Starts, updates and ends the machines for new settings. Call it after the routers have them.
-    pub(super) fn configure_spreads(&mut self, now: Time, wanted: &[VipSettings]) {
-        self.spreads.rename(wanted);
-        for (vip, machine) in &mut self.spreads.machines {
+    pub(super) fn configure(
+        &mut self,
+        now: Time,
+        wanted: &[VipSettings],
+        routers: &mut Routers,
+        node: &Node,
+    ) {
+        self.rename(wanted);
+        for (vip, machine) in &mut self.machines {
             match wanted.iter().find(|settings| settings.name == *vip) {
                 Some(settings) => machine.configure(now, settings),
                 None => machine.leave(now),
             }
         }
         for settings in wanted.iter().filter(|settings| settings.mode == Mode::Hold) {
-            let (Some(spread), None) = (&settings.spread, self.spreads.machine(&settings.name)) else {
-                continue;
-            };
-            let role = self.named(&settings.name).map_or(Role::Down, |router| router.holder.role());
-            let succeeds = self.node.succeeds.is_some();
-            if role == Role::Down && !succeeds {
-                self.spreads.starting.insert(settings.name.clone());
+            let (Some(spread), None) = (&settings.spread, self.machine(&settings.name)) else { continue };
+            let role = routers.named(&settings.name).map_or(Role::Down, |router| router.vip().role());
+            let has_predecessor = node.upgrade.has_predecessor();
+            if role == Role::Down && !has_predecessor {
+                self.starting.insert(settings.name.clone());
             }
-            let machine = Machine::new(now, settings, spread, role == Role::Active, succeeds);
-            self.spreads.machines.insert(settings.name.clone(), machine);
+            let machine = Machine::new(now, settings, spread, role == Role::Active, has_predecessor);
+            self.machines.insert(settings.name.clone(), machine);
         }
-        self.mark_spread_routers();
+        self.mark_routers(routers);
     }
 
-    fn mark_spread_routers(&mut self) {
-        for router in &mut self.routers {
-            router.spread = self.spreads.machine(router.name()).map(Machine::has_rules);
+    /// Notifies each router whether its address is spread.
+    pub(super) fn mark_routers(&self, routers: &mut Routers) {
+        for router in routers.iter_mut() {
+            router.set_spread(match self.machine(router.name()) {
+                None => SpreadState::NotSpread,
+                Some(machine) if machine.has_rules() => SpreadState::Local,
+                Some(_) => SpreadState::WithoutRules,
+            });
         }
     }
 
-    /// Lets the machines decide, and orders their layouts.
-    pub(super) fn poll_spreads(&mut self, now: Time) {
-        if self.spreads.is_empty() || self.node.succeeds.is_some() {
-            return;
-        }
-        let members = (self.node.knows_peers_since.is_some() || !self.status.is_enabled)
-            .then(|| self.node.peers.nodes());
-        for (vip, machine) in &mut self.spreads.machines {
-            let router = self.routers.iter().find(|router| router.is(vip));
+    /// Lets the machines decide, and orders their layouts. `members`: the other nodes, once they are known. Returns whether
+    /// a router may join its election now.
+    pub(super) fn poll(
+        &mut self,
+        now: Time,
+        members: Option<&[PeerNode]>,
+        routers: &Routers,
+        node: &mut Node,
+    ) -> bool {
+        for (vip, machine) in &mut self.machines {
+            let router = routers.named(vip);
+            // The first table waits for the kernel's list of interfaces.
+            let knows_link = router.is_none_or(|router| router.vip().interface.adverts.link != Link::Unknown);
             let local = Local {
-                // The first table waits for the kernel's list of interfaces.
-                members: members
-                    .clone()
-                    .filter(|_| router.is_none_or(|it| it.interface.election.link != Link::Unknown)),
-                unreachable: self.spreads.unreachable.clone(),
-                is_paused: self.spreads.is_paused,
-                ..router
-                    .map(|router| router.spread_state(now, &self.node, machine.serves()))
-                    .unwrap_or_default()
+                members: members.filter(|_| knows_link).map(<[PeerNode]>::to_vec),
+                unreachable: self.unreachable.clone(),
+                is_paused: node.upgrade.is_under_way(),
+                ..router.map(|router| local_state(now, router, machine.serves(), node)).unwrap_or_default()
             };
-            self.node.run_spread_actions(vip, machine.update(now, local));
+            run_actions(vip, machine.update(now, local), node);
         }
-        self.spreads.order_layouts(now, &mut self.node);
-        let Spreads { machines, starting, is_pending, .. } = &mut self.spreads;
-        machines.retain(|_, machine| *is_pending || !machine.is_over());
-        let before = starting.len();
-        starting.retain(|vip| machines.get(vip).is_some_and(|machine| machine.is_starting(now)));
-        if starting.len() != before {
-            self.ready(now, self.node.readiness.clone());
+        self.order_layouts(now, node);
+        if self.last_order != LastOrder::Pending {
+            self.machines.retain(|_, machine| !machine.is_over());
         }
-        self.mark_spread_routers();
-        if self.status.last.spread != self.spreads.reports() {
-            (self.status.due, self.node.changed) = (now, true);
-        }
-    }
-
-    /// The view of a router's spreading.
-    pub fn spread_view(&self, now: Time, vip: &str) -> Option<SpreadView> {
-        self.spreads.machine(vip).map(|machine| machine.view(now))
+        let before = self.starting.len();
+        self.starting.retain(|vip| self.machines.get(vip).is_some_and(|machine| machine.is_starting(now)));
+        self.starting.len() != before
     }
 
     /// The addresses that the machines have in the kernel, or may add.
-    pub(crate) fn spread_addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let ordered = self.spreads.ordered.iter().map(|layout| &*layout.settings);
-        self.spreads
-            .machines
-            .values()
-            .map(Machine::settings)
-            .chain(ordered)
-            .flat_map(VipSettings::all_addresses)
+    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let ordered = self.ordered.iter().map(|layout| &*layout.settings);
+        self.machines.values().map(Machine::settings).chain(ordered).flat_map(VipSettings::all_addresses)
+    }
+}
+
+fn run_actions(vip: &str, actions: impl IntoIterator<Item = Action>, node: &mut Node) {
+    for action in actions {
+        match action {
+            Action::List { addresses, close } => {
+                node.order(Order::ListSpread { vip: vip.to_owned(), addresses, close })
+            }
+            Action::Event { severity, what, why } => {
+                node.emit_event(severity, format!("vip {vip}"), "", what, why)
+            }
+        }
+    }
+}
+
+/// The state of this node for the machine of a router. `serves`: the node has a share of the clients now.
+fn local_state(now: Time, router: &VirtualRouter, serves: bool, node: &Node) -> Local {
+    let vip = router.vip();
+    // A node that is down still has its route while it drains, so it too must yield to a holder in a split.
+    let follows = vip.role() == Role::Standby || vip.role() == Role::Down && !vip.only_watches();
+    Local {
+        holds: vip.holds(),
+        advertised: router.last_advert().filter(|_| follows),
+        is_drained: vip.only_watches() || node.why_unready().is_some(),
+        unready: why_no_share(now, router, serves, node).map(str::to_owned),
+        lost_services: u32::try_from(router.rank().ranking.own.faults.lost).unwrap_or(u32::MAX),
+        is_limited: router.rank().damper.cause() == Some(Cause::Isolation),
+        log: node.readiness.log,
+        link_fault: link_fault(router),
+        location: vip.interface.location.clone(),
+        ..Local::default()
+    }
+}
+
+fn why_no_share<'r>(now: Time, router: &'r VirtualRouter, serves: bool, node: &'r Node) -> Option<&'r str> {
+    if router.vip().only_watches() {
+        Some("it only watches")
+    } else if let Some(why) = node.why_unready() {
+        Some(why)
+    } else if router.rank().damper.yields(now, serves) {
+        // A share returns at once: that breaks nothing, while a flapping server would leave one node with all clients.
+        Some(&router.rank().why)
+    } else if router.connections().has_loopback() {
+        // The rules of the move send all new connections to the new holder.
+        Some("it has connections from a move")
+    } else {
+        (router.vip().role() == Role::Down).then(|| router.holder().reason())
+    }
+}
+
+/// Why the other nodes' packets cannot reach a router.
+fn link_fault(router: &VirtualRouter) -> Option<String> {
+    let settings = router.settings();
+    let interface = &router.vip().interface;
+    let has_address =
+        |name: &str| settings.all_addresses().any(|address| settings.interface_of(address) == name);
+    let others = interface.other_links.iter().map(|(name, link)| (name.as_str(), *link));
+    let mut links = std::iter::once((settings.interface.as_str(), interface.adverts.link)).chain(others);
+    match links.find(|(name, link)| has_address(name) && !matches!(link, Link::Up | Link::Unknown)) {
+        Some((name, _)) => Some(format!("{name} is down")),
+        None => router.why_unreached().map(str::to_owned).or_else(|| interface.missing_hop.clone()),
     }
 }

@@ -1,48 +1,78 @@
 //! Sends this node's status to its peers, on every change and periodically.
 
 use cygnet_base::time::Time;
-use cygnet_base::vip::Mode;
 
-use super::ranker::worst_blocker;
 use super::spread::Spreads;
-use super::transfer::upgrade::Upgrade;
-use super::{Node, Router};
 use crate::spread::REPORT_INTERVAL;
-use crate::vip::peers::STATUS_INTERVAL;
 use crate::vip::peers::message::{Keeps, LOST_MAX, MACS_MAX, PeerMessage, PeerStatus};
+use crate::vip::peers::{STATUS_INTERVAL, STATUS_RETRY};
 use crate::vip::ranking::LostServices;
-use crate::vip::{Role, Shortfall};
+use crate::vip::role::Role;
+use crate::vip::router::{Routers, VirtualRouter, worst_blocker};
+use crate::vip::shared::Node;
+use crate::vip::takeover::Shortfall;
 
-#[derive(Default)]
 pub(super) struct StatusSender {
-    /// Whether there may be peers.
-    pub(super) is_enabled: bool,
-    pub(super) last: PeerStatus,
+    may_have_peers: bool,
+    /// Identifies this process, and its guard's death notice.
+    notice_hash: Vec<u8>,
+    last: PeerStatus,
     /// When to send the status, even without a change.
-    pub(super) due: Time,
+    due: Time,
 }
 
 impl StatusSender {
+    pub(super) fn new(may_have_peers: bool) -> Self {
+        Self { may_have_peers, notice_hash: Vec::new(), last: PeerStatus::default(), due: Time::ZERO }
+    }
+
+    pub(super) fn may_have_peers(&self) -> bool {
+        self.may_have_peers
+    }
+
+    pub(super) fn set_notice_hash(&mut self, notice_hash: Vec<u8>) {
+        self.notice_hash = notice_hash;
+    }
+
+    /// Has the next call of [`StatusSender::send`] send the status.
+    pub(super) fn make_due(&mut self, now: Time) {
+        self.due = now;
+    }
+
+    pub(super) fn on_not_sent(&mut self, now: Time) {
+        self.due = self.due.min(now + STATUS_RETRY);
+    }
+
+    /// Whether the last status had the present reports of the spread addresses.
+    pub(super) fn has_sent_reports_of(&self, spreads: &Spreads) -> bool {
+        self.last.spread == spreads.reports()
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
+        self.may_have_peers.then_some(self.due)
+    }
+
+    /// Sends the status if it has changed, or is due.
     pub(super) fn send(
         &mut self,
         now: Time,
-        routers: &[Router],
+        routers: &Routers,
         lost: &LostServices,
         spreads: &mut Spreads,
         node: &mut Node,
     ) {
-        if !self.is_enabled || (!node.changed && self.due > now) {
+        if !self.may_have_peers || (!node.is_changed() && self.due > now) {
             return;
         }
         let status = PeerStatus {
-            notice_hash: node.notice_hash.clone(),
+            notice_hash: self.notice_hash.clone(),
             ready: node.why_unready().is_none(),
             reason: node.why_unready().unwrap_or(&node.readiness.reason).to_owned(),
-            vips: routers.iter().filter(|router| !router.leaving).map(|router| router.status(node)).collect(),
+            vips: routers.staying().map(|router| router.status(node)).collect(),
             lost: lost.all.iter().take(LOST_MAX).cloned().collect(),
             keeps: Some(Keeps { why_not: node.why_not_kept.clone() }),
-            moves: routers.iter().flat_map(|router| router.transfers.ids()).collect(),
-            is_upgrading: node.upgrade == Upgrade::UnderWay,
+            moves: routers.iter().flat_map(|router| router.connections().move_ids()).collect(),
+            is_upgrading: node.upgrade.is_under_way(),
             // The driver fills in these two when it sends the message.
             utc_ms: 0,
             heartbeat_key: Vec::new(),
@@ -61,11 +91,10 @@ impl StatusSender {
 }
 
 /// Released versions compare this value by itself. It is the worst one if they must not yield to this node.
-fn node_shortfall(routers: &[Router], node: &Node) -> Shortfall {
-    let is_down =
-        |it: &Router| !it.leaving && it.settings().mode == Mode::Hold && it.holder.role() == Role::Down;
-    if node.readiness.backlogs.is_last_resort || routers.iter().any(is_down) {
+fn node_shortfall(routers: &Routers, node: &Node) -> Shortfall {
+    let is_down = |router: &VirtualRouter| !router.vip().only_watches() && router.vip().role() == Role::Down;
+    if node.readiness.backlogs.is_last_resort || routers.staying().any(is_down) {
         return Shortfall::Addresses;
     }
-    worst_blocker(routers.iter()).map_or(Shortfall::Nothing, |(_, blocker)| blocker.shortfall())
+    worst_blocker(routers.staying()).map_or(Shortfall::Nothing, |(_, blocker)| blocker.shortfall())
 }

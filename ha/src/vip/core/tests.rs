@@ -8,12 +8,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_base::vip::{PeerNode, Protocol, VipSettings};
+use cygnet_netlink::wire::Mac;
 
-use super::router::resigns;
 use super::*;
 use crate::vip::Role;
 use crate::vip::holder::{self, Link};
 use crate::vip::peers::message::{PeerMessage, PeerStatus, RouterStatus};
+use crate::vip::router::resigns;
 
 const VIPS: [IpAddr; 2] = [
     IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 100)),
@@ -24,18 +25,22 @@ const OWN: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 /// A core with one virtual router, and its orders.
 struct Bench {
     now: Time,
-    station: VipCore,
+    core: VipCore,
     orders: Vec<Order>,
 }
 
 impl Bench {
+    fn view(&self) -> VipView {
+        self.core.view(self.now, &self.core.routers()[0], WireState::default(), Sent::default(), Vec::new())
+    }
+
     /// A standby without any other router.
     fn new() -> Self {
         Self::of(VipCore::new(false, None, 7))
     }
 
-    fn of(station: VipCore) -> Self {
-        let mut bench = Self { now: Time::ZERO, station, orders: Vec::new() };
+    fn of(core: VipCore) -> Self {
+        let mut bench = Self { now: Time::ZERO, core, orders: Vec::new() };
         let settings = VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, VIPS.to_vec());
         bench.input(Input::Configure(vec![settings]));
         bench.input(Input::Ready(Readiness { ready: true, ..Readiness::default() }));
@@ -44,29 +49,29 @@ impl Bench {
     }
 
     fn id(&self) -> RouterId {
-        self.station.routers()[0].id()
+        self.core.routers()[0].id()
     }
 
     fn role(&self) -> Role {
-        self.station.routers()[0].holder().role()
+        self.core.routers()[0].holder().role()
     }
 
     fn input(&mut self, input: Input) {
-        self.orders.extend(self.station.input(self.now, input));
+        self.orders.extend(self.core.input(self.now, input));
     }
 
     fn update_ground(&mut self, link: Link) {
-        let election = holder::AdvertInterface { link, source: Some(OWN), socket_error: None };
+        let adverts = holder::AdvertInterface { link, source: Some(OWN), socket_error: None };
         self.input(Input::Interface {
             router: self.id(),
-            interface: InterfaceState { election, ..InterfaceState::default() },
+            interface: InterfaceState { adverts, ..InterfaceState::default() },
         });
     }
 
     fn run(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
-            self.now = self.station.poll_timeout().max(self.now).min(end);
+            self.now = self.core.poll_timeout().max(self.now).min(end);
             self.input(Input::Time);
         }
     }
@@ -85,12 +90,12 @@ impl Bench {
         std::mem::take(&mut self.orders).into_iter().filter_map(message).collect()
     }
 
-    fn added(&mut self, address: IpAddr, answer: Result<bool, String>) {
-        self.input(Input::Added { router: self.id(), address, answer });
+    fn added(&mut self, address: IpAddr, result: Result<bool, String>) {
+        self.input(Input::Added { router: self.id(), address, result });
     }
 
     fn removed(&mut self, address: IpAddr) {
-        self.input(Input::Removed { router: self.id(), address, answer: Ok(true) });
+        self.input(Input::Removed { router: self.id(), address, result: Ok(true) });
     }
 }
 
@@ -135,14 +140,14 @@ fn holder_with_peer() -> Bench {
 }
 
 #[test]
-fn a_request_to_hand_over_joins_the_move_that_the_node_has_begun_itself() {
+fn a_request_to_move_joins_the_move_that_the_node_has_begun_itself() {
     let mut bench = holder_with_peer();
     let router =
         RouterStatus { name: "www".to_owned(), standby: true, priority: 90, ..RouterStatus::default() };
     let status = PeerStatus { ready: true, vips: vec![router], ..PeerStatus::default() };
     bench.input(Input::PeerMessage { from: 2, message: Box::new(PeerMessage::status(status)) });
-    bench.station.hand_over(bench.now, &MoveRequest::default(), None);
-    assert!(bench.station.node.handovers.has_move("www"));
+    bench.core.planner().begin(bench.now, &MoveRequest::default(), None);
+    assert!(bench.core.node.planned_moves.has_move("www"));
     let mut reply = |to: Option<&str>, dry_run| {
         let what = MoveRequest { vips: Vec::new(), to: to.map(str::to_owned), dry_run };
         bench.input(Input::Move { ticket: 1, request: what });
@@ -204,7 +209,7 @@ fn a_holder_that_must_prepare_delays_its_announcement_once_in_each_conflict() {
         bench.run(Duration::from_secs(after));
         bench.seen();
         bench.input(Input::Advert { router: bench.id(), source, message: message.clone() });
-        (bench.seen().join(" "), bench.station.routers()[0].split_ends())
+        (bench.seen().join(" "), bench.view().split_ends)
     };
     assert_eq!(hear_rival(&mut bench, 10), ("announce advertise".to_owned(), 0));
     bench.input(Input::Ready(Readiness { ready: true, delays_reclaim: true, ..Readiness::default() }));
@@ -236,8 +241,8 @@ fn a_node_that_yields_or_has_just_joined_counts_the_end_of_the_split_once() {
     for mut bench in [bench, in_doubt()] {
         for _ in 0..2 {
             bench.input(Input::Advert { router: bench.id(), source, message: message.clone() });
-            let router = &bench.station.routers()[0];
-            assert_eq!((router.holder.role(), router.split_ends()), (Role::Standby, 1));
+            let router = &bench.core.routers()[0];
+            assert_eq!((router.holder().role(), bench.view().split_ends), (Role::Standby, 1));
         }
     }
 }
@@ -256,7 +261,7 @@ fn the_status_of_a_silent_peer_ends_a_split_without_an_advert() {
         bench.seen().contains(&"announce".to_owned())
     };
     assert_eq!((1..6).filter(announces).collect::<Vec<_>>(), [3]);
-    assert_eq!(bench.station.routers()[0].split_ends(), 1);
+    assert_eq!(bench.view().split_ends, 1);
 }
 
 #[test]
@@ -294,7 +299,7 @@ fn a_takeover_during_an_upgrade_is_reported_and_an_inherited_role_is_not() {
 #[test]
 fn a_standby_does_not_preempt_until_its_upgrade_is_complete() {
     let mut bench = Bench::of(VipCore::new(false, Some(BTreeSet::new()), 7));
-    let declines = |bench: &Bench| bench.station.routers()[0].holder().declines_to_preempt();
+    let declines = |bench: &Bench| bench.core.routers()[0].holder().declines_to_preempt();
     assert!(declines(&bench));
     bench.input(Input::PredecessorEnded);
     assert!(!declines(&bench));
@@ -326,7 +331,7 @@ fn an_address_that_comes_too_late_is_not_announced_but_removed() {
     assert_eq!(bench.seen(), ["remove 192.0.2.100"]);
     bench.removed(VIPS[0]);
     assert!(bench.seen().is_empty(), "what was not claimed is not resigned from");
-    let router = &bench.station.routers()[0];
+    let router = &bench.core.routers()[0];
     assert!(router.is_idle() && !router.holder().is_ours());
 }
 

@@ -1,17 +1,22 @@
 //! Chooses the link over which the packets of a virtual address reach the other node of a move; pure.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use cygnet_base::vip::VipSettings;
 use cygnet_netlink::netfilter::steer::Neighbour;
-use cygnet_netlink::netfilter::tunnel::{Member, Tunnel};
+use cygnet_netlink::netfilter::tunnel::{MOVES, Member, Tunnel};
 use cygnet_netlink::network::kernel::Snapshot;
+use cygnet_netlink::wire::Mac;
 
 use super::Cluster;
+use super::context::Context;
 use super::route_plan::own_addresses_in;
 use crate::spread::TUNNEL_PORT;
 use crate::vip::core;
 use crate::vip::peers::move_message::Hop;
+use crate::vip::router::VirtualRouter;
+use crate::vip::shared::RulesUpdate;
 
 /// The next hop, or why there is none.
 pub(super) type NextHop = Result<Neighbour, &'static str>;
@@ -22,9 +27,9 @@ pub(super) struct Path {
     /// The sender of our ARP requests, in place of the virtual address.
     pub(super) own: Option<IpAddr>,
     /// The old holder.
-    pub(super) giver: NextHop,
+    pub(super) old_holder: NextHop,
     /// The new holder.
-    pub(super) taker: NextHop,
+    pub(super) new_holder: NextHop,
 }
 
 /// The other node on the link of an address, where the packets pass its reverse path filter. If it has no address
@@ -72,4 +77,59 @@ pub(super) fn arp_source(
     }
     let own = own_addresses_in(snapshot, interface, address.into()).find(|own| !settings.has_address(*own));
     Some(own.unwrap_or(Ipv4Addr::UNSPECIFIED.into()))
+}
+
+/// The paths to the other nodes of a move, for each address of a router. An address that one of the nodes cannot
+/// have is left out, so that the connections of the others still survive.
+pub(super) fn of_move(
+    router: &VirtualRouter,
+    rules: &RulesUpdate,
+    context: &Context,
+) -> BTreeMap<IpAddr, Path> {
+    let settings = router.settings();
+    let path = |address: IpAddr| {
+        let index = context.interfaces.of_address(settings, address).and_then(|seen| seen.index);
+        let to = |node: Option<&core::Neighbour>| match node {
+            Some(node) if node.is_tunnelled => {
+                let link = context.snapshot().and_then(|snapshot| snapshot.link(MOVES.name));
+                Ok(Neighbour::in_tunnel(
+                    Member::number_of(node.id),
+                    address,
+                    link.ok_or("the tunnel is not open")?.index,
+                ))
+            }
+            _ => next_hop(settings, address, node, (index, context.interface_index(router.id()))),
+        };
+        let own = match context.snapshot().zip(index) {
+            Some((snapshot, index)) => arp_source(settings, address, rules.own, snapshot, index),
+            None => rules.own,
+        };
+        let mut others = rules.old_holder.iter().chain(&rules.new_holder);
+        let is_lacking = others.any(|node| node.lacks_addresses && to(Some(node)).is_err())
+            || (rules.old_holder.is_none() && router.holder().cannot_add(address));
+        let path = Path {
+            own,
+            old_holder: to(rules.old_holder.as_ref()),
+            new_holder: to(rules.new_holder.as_ref()),
+        };
+        (!is_lacking).then_some((address, path))
+    };
+    settings.all_addresses().filter_map(path).collect()
+}
+
+/// The other node of a move on each link that has a virtual address. The servers' gateway is on one of them.
+pub(super) fn peer_links(
+    rules: &RulesUpdate,
+    paths: &BTreeMap<IpAddr, Path>,
+    context: &Context,
+) -> Vec<Neighbour> {
+    let Some(peer) = rules.old_holder.as_ref().or(rules.new_holder.as_ref()) else { return Vec::new() };
+    let own = paths.values().filter_map(|path| path.old_holder.or(path.new_holder).ok());
+    let others = context.core.routers().iter().filter_map(|router| {
+        let address = context.core.peers().source(peer.id, &router.settings().name)?;
+        let interface = context.interface_index(router.id())?;
+        (!peer.is_tunnelled).then_some(Neighbour { address, mac: Mac::default(), interface })
+    });
+    let mut seen = BTreeSet::new();
+    own.chain(others).filter(|hop| seen.insert((hop.interface, hop.address.is_ipv4()))).collect()
 }

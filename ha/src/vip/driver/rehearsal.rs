@@ -18,9 +18,9 @@ use tokio::task::spawn_blocking;
 use super::conflicts::{has_own_network, uses_neighbour_discovery};
 use super::kernel_state::presence;
 use super::route_plan::{Planned, plan};
-use super::run::Driver;
 use crate::vip::Blocker;
 use crate::vip::core::{Input, RouterId};
+use crate::vip::router::VirtualRouter;
 
 /// The pause after a rehearsal, in multiples of its duration, and its limits. This bounds the cost on a host with a
 /// large routing table, or one whose network changes constantly.
@@ -30,40 +30,44 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The input of a rehearsal.
 #[derive(Clone, Default)]
-pub(super) struct Stage {
+struct Takeovers {
     routers: Vec<(RouterId, VipSettings)>,
     snapshot: Arc<Snapshot>,
 }
 
-/// Starts the task, which rehearses the newest stage. It ends with the returned sender.
-pub(super) fn start(results: mpsc::Sender<Input>) -> watch::Sender<Stage> {
-    let (sender, mut stages) = watch::channel(Stage::default());
-    tokio::spawn(async move {
-        while stages.changed().await.is_ok() {
-            let (stage, began) = (stages.borrow_and_update().clone(), Instant::now());
-            let Ok(blockers) = spawn_blocking(move || stage.rehearse()).await else { continue };
-            let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
-            if results.send(Input::Rehearsed(blockers)).await.is_err() {
-                return;
-            }
-            tokio::time::sleep(pause).await;
-        }
-    });
-    sender
-}
+/// Requests rehearsals from a task, which ends when this is dropped.
+pub(super) struct Rehearsals(watch::Sender<Takeovers>);
 
-impl Driver {
+impl Rehearsals {
+    /// Starts the task, which rehearses only the newest request.
+    pub(super) fn start(results: mpsc::Sender<Input>) -> Self {
+        let (sender, mut requests) = watch::channel(Takeovers::default());
+        tokio::spawn(async move {
+            while requests.changed().await.is_ok() {
+                let takeovers = requests.borrow_and_update().clone();
+                let began = Instant::now();
+                let Ok(blockers) = spawn_blocking(move || takeovers.rehearse()).await else { continue };
+                let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+                if results.send(Input::Rehearsed(blockers)).await.is_err() {
+                    return;
+                }
+                tokio::time::sleep(pause).await;
+            }
+        });
+        Self(sender)
+    }
+
     /// Requests a rehearsal with the current settings.
-    pub(super) fn rehearse(&self, snapshot: &Arc<Snapshot>) {
-        let routers = self.station.routers().iter().filter(|router| !router.is_leaving());
+    pub(super) fn request(&self, routers: &[VirtualRouter], snapshot: &Arc<Snapshot>) {
+        let routers = routers.iter().filter(|router| !router.is_leaving());
         let routers: Vec<_> = routers.map(|router| (router.id(), router.settings().clone())).collect();
         if !routers.is_empty() && !snapshot.truncated {
-            self.rehearsal.send_replace(Stage { routers, snapshot: Arc::clone(snapshot) });
+            self.0.send_replace(Takeovers { routers, snapshot: Arc::clone(snapshot) });
         }
     }
 }
 
-impl Stage {
+impl Takeovers {
     fn rehearse(&self) -> Vec<(RouterId, Vec<Blocker>)> {
         let plan_of = |(_, settings): &(RouterId, VipSettings)| match self.takes_part(settings) {
             true => plan(settings, &self.snapshot, None),

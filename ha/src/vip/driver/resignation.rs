@@ -8,6 +8,7 @@
 //! advert, at most every [`SPACING`]. After a crash in between it is rejected as a replay, and the others wait for the
 //! usual three intervals.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -16,9 +17,9 @@ use cygnet_netlink::guard::Resignation;
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::trailer::Stamp;
 
+use super::context::Context;
 use super::port::{Advert, Destinations, EncodedAdvert};
-use super::run::Driver;
-use crate::vip::core::RouterId;
+use crate::vip::core::{RouterId, VipCore};
 
 /// Minimum interval between two resignations that differ only in their stamp, so that the guard's pipe is not
 /// flooded. With shorter advertisement intervals, waiting for three of them costs little.
@@ -29,9 +30,9 @@ type Registered = (Vec<IpAddr>, Message, Option<(u8, Stamp)>);
 
 /// The resignation that the guard has for one virtual router.
 #[derive(Default)]
-pub(super) struct GuardResignation {
+struct GuardResignation {
     /// The advert from which the resignations were built.
-    told: Option<Registered>,
+    advert: Option<Registered>,
     /// When they were registered.
     at: Time,
     /// One for the group, or for each peer.
@@ -47,60 +48,64 @@ impl GuardResignation {
 /// Whether two resignations are signed with the same key, and differ only in their stamp.
 fn is_all_but_stamp(one: &Option<Registered>, other: &Option<Registered>) -> bool {
     match (one, other) {
-        (Some((from, says, Some((key, _)))), Some((other_from, other_says, Some((other_key, _))))) => {
-            (from, says, key) == (other_from, other_says, other_key)
+        (Some((from, message, Some((key, _)))), Some((other_from, other_message, Some((other_key, _))))) => {
+            (from, message, key) == (other_from, other_message, other_key)
         }
         _ => false,
     }
 }
 
-impl Driver {
-    /// Updates the guard's resignation for this virtual router.
-    pub(super) fn register_resignation(&mut self, id: RouterId) {
-        let Some(router) = self.station.router(id) else { return };
-        let router_io = self.router_io.entry(id).or_default();
-        let (settings, resignation) = (router.settings(), router.holder().resignation());
-        if resignation.is_none() && router_io.guard_resignation.told.is_none() {
+/// The resignations that the guard has, for all virtual routers.
+#[derive(Default)]
+pub(super) struct Resignations(BTreeMap<RouterId, GuardResignation>);
+
+impl Resignations {
+    /// Updates the guard's resignation for a virtual router. `stamp`: one that follows the router's last advert.
+    pub(super) fn register(&mut self, id: RouterId, stamp: Option<Stamp>, context: &mut Context) {
+        let now = context.now();
+        let Some(router) = context.core.router(id) else { return };
+        let current = self.0.entry(id).or_default();
+        let message = router.holder().resignation();
+        if message.is_none() && current.advert.is_none() {
             return;
         }
-        let (recipients, name) = (Destinations::of(settings), settings.interface.clone());
-        let mac = settings.mac().filter(|_| settings.peers.is_empty());
-        let port = self.ports.get(&name);
-        let now = resignation.zip(port.and_then(|port| port.sources(&recipients)));
-        let key = settings.auth.as_ref().and_then(|auth| auth.signs_with()).cloned();
-        let signed = key.as_ref().zip(router_io.stamps.after_last());
-        if key.is_some() && signed.is_none() {
+        let settings = router.settings();
+        let key = settings.auth.as_ref().and_then(|auth| auth.signs_with());
+        let signing = key.zip(stamp);
+        if key.is_some() && signing.is_none() {
             // No advert was sent yet, so there is nothing to resign from.
             return;
         }
-        let now =
-            now.map(|(message, sources)| (sources, message, signed.map(|(key, stamp)| (key.id(), stamp))));
-        let (at, told) = (Time::ZERO + self.origin.elapsed(), &router_io.guard_resignation.told);
-        if *told == now || router_io.guard_resignation.is_recent(at) && is_all_but_stamp(told, &now) {
+        let destinations = Destinations::of(settings);
+        let port = context.interfaces.port(settings);
+        let wanted = message.zip(port.and_then(|port| port.sources(&destinations)));
+        let wanted = wanted
+            .map(|(message, sources)| (sources, message, signing.map(|(key, stamp)| (key.id(), stamp))));
+        if current.advert == wanted || current.is_recent(now) && is_all_but_stamp(&current.advert, &wanted) {
             return;
         }
-        self.withdraw_resignation(id);
-        let Some((_, message, _)) = &now else { return };
-        let advert = Advert { message, signing: signed };
-        let written = self.ports.get(&name).and_then(|port| port.encode_advert(&recipients, &advert));
-        let Some(adverts) = written else { return };
-        let resignation = |EncodedAdvert { source, destination, bytes: payload }| {
-            let interface = name.clone();
-            Resignation { interface, source, destination, payload, mac }
-        };
-        let resignations: Vec<Resignation> = adverts.into_iter().map(resignation).collect();
-        for resignation in &resignations {
-            self.guardian.resign(resignation);
+        for resignation in std::mem::take(current).resignations {
+            context.guardian.unresign(&resignation);
         }
-        self.router_io.entry(id).or_default().guard_resignation =
-            GuardResignation { told: now, at, resignations };
+        let Some((_, message, _)) = &wanted else { return };
+        let encoded = port.and_then(|port| port.encode_advert(&destinations, &Advert { message, signing }));
+        let Some(encoded) = encoded else { return };
+        let mac = settings.mac().filter(|_| settings.peers.is_empty());
+        let resignation = |EncodedAdvert { source, destination, bytes: payload }| Resignation {
+            interface: settings.interface.clone(),
+            source,
+            destination,
+            payload,
+            mac,
+        };
+        let resignations: Vec<Resignation> = encoded.into_iter().map(resignation).collect();
+        for resignation in &resignations {
+            context.guardian.resign(resignation);
+        }
+        *current = GuardResignation { advert: wanted, at: now, resignations };
     }
 
-    /// Withdraws the guard's resignation for this virtual router.
-    fn withdraw_resignation(&mut self, id: RouterId) {
-        let Some(router_io) = self.router_io.get_mut(&id) else { return };
-        for resignation in std::mem::take(&mut router_io.guard_resignation).resignations {
-            self.guardian.unresign(&resignation);
-        }
+    pub(super) fn forget_ended(&mut self, core: &VipCore) {
+        self.0.retain(|id, _| core.router(*id).is_some());
     }
 }

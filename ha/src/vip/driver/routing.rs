@@ -22,11 +22,12 @@ use cygnet_netlink::process::privilege::Privilege;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use super::addresses::KERNEL_TIMEOUT;
+use super::context::Context;
+use super::kernel::KERNEL_TIMEOUT;
 use super::route_plan::{Planned, confine, plan};
-use super::run::Driver;
+use super::virtual_macs::VirtualMacs;
 use crate::vip::Role;
-use crate::vip::core::{Router, RouterId};
+use crate::vip::core::{RouterId, VipCore, VirtualRouter};
 
 const NOT_COMPARED: Fault = Fault::warning(
     "vip",
@@ -108,9 +109,124 @@ impl Routing {
             None => pending().await,
         }
     }
+
+    /// Plans a router's routes, and notifies the guard before any of them is added.
+    fn plan_routes(&mut self, id: RouterId, macs: &VirtualMacs, context: &mut Context) -> Vec<Planned> {
+        let (Some(router), Some(snapshot)) = (context.core.router(id), context.snapshot()) else {
+            return Vec::new();
+        };
+        // A node that has lost the addresses must not send from the virtual MAC.
+        let mac_link = macs.link(id).filter(|_| router.holder().role() == Role::Active);
+        let planned = plan(router.settings(), snapshot, mac_link);
+        if !planned.is_empty() {
+            context.guardian.routes();
+            self.is_clear = false;
+        }
+        planned
+    }
+
+    /// The routes to add together with a router's addresses. A predecessor process still manages its own.
+    pub(super) fn routes_to_add(
+        &mut self,
+        id: RouterId,
+        macs: &VirtualMacs,
+        context: &mut Context,
+    ) -> Vec<Route> {
+        let routes = self.plan_routes(id, macs, context).into_iter().map(|planned| planned.route).collect();
+        if context.core.has_predecessor() { Vec::new() } else { routes }
+    }
+
+    /// The routes to add together with addresses on the loopback.
+    pub(super) fn kept_routes(&mut self, macs: &VirtualMacs, context: &mut Context) -> KeptRoutes {
+        let plans = keeping_routers(&context.core)
+            .into_iter()
+            .flat_map(|id| confine(&self.plan_routes(id, macs, context)));
+        let routes = plans.map(|planned| planned.route).collect();
+        KeptRoutes { sources: kept_sources(&context.core), routes }
+    }
+
+    /// Starts a comparison if one is due. Call it only while no address is being changed.
+    pub(super) fn poll(&mut self, macs: &VirtualMacs, context: &mut Context) {
+        let is_early = context.core.has_predecessor() || context.snapshot().is_none();
+        if is_early || self.running.is_some() {
+            return;
+        }
+        let now = context.now();
+        let routers = context.core.routers().iter();
+        let mut needs: Vec<_> =
+            keeping_routers(&context.core).into_iter().map(|id| (id, Need::Keeps)).collect();
+        needs.extend(routers.filter_map(|router| Some((router.id(), need(router)?))));
+        if needs == self.needs && !(self.is_stale && self.not_before <= now) {
+            return;
+        }
+        let mut plans = Vec::new();
+        for &(id, need) in &needs {
+            let plan = self.plan_routes(id, macs, context);
+            plans.push((id, need, if need == Need::Keeps { confine(&plan) } else { plan }));
+        }
+        self.needs = needs;
+        self.is_stale = false;
+        if self.is_clear {
+            return;
+        }
+        let mut wanted: Vec<Route> =
+            plans.iter().flat_map(|(.., plan)| plan).map(|planned| planned.route).collect();
+        self.is_clear = wanted.is_empty();
+        let sources = kept_sources(&context.core);
+        let members = context.cluster().map(|it| it.member_addresses.clone()).unwrap_or_default();
+        let task = spawn_blocking(move || {
+            let left_out = diversion::exempt(&mut wanted, &members)?;
+            let mut refused = routes::replace(&kept::without_overridden(wanted.clone())?)?;
+            let why = "it would divert the cluster link to another member";
+            refused.extend(left_out.into_iter().map(|route| (route, why.to_owned())));
+            kept::select(&sources, &wanted)?;
+            Ok(refused)
+        });
+        self.running = Some(Comparison { began: now, plans, task });
+    }
+
+    /// Handles the result of a comparison.
+    pub(super) fn on_compared(&mut self, compared: Compared, context: &Context) {
+        let Some(Comparison { began, plans, .. }) = self.running.take() else { return };
+        let now = context.now();
+        self.not_before = now + now.since(began) * PAUSE_FACTOR;
+        let compared = compared.map_err(|error| Privilege::NetAdmin.explain(&error));
+        context.events.set_fault(&NOT_COMPARED, compared.as_ref().err());
+        self.is_clear &= compared.is_ok();
+        let view = |planned: &Planned| RouteView {
+            route: planned.shown.to_string(),
+            error: match &compared {
+                Ok(refused) => {
+                    refused.iter().find(|(route, _)| *route == planned.route).map(|(_, why)| why.clone())
+                }
+                Err(error) => Some(error.clone()),
+            },
+        };
+        let before = std::mem::take(&mut self.views);
+        for (id, need, plan) in plans {
+            let mut views: Vec<RouteView> = plan.iter().map(view).collect();
+            match need {
+                Need::Holds => report_routes(id, before.get(&id).map_or(&[], Vec::as_slice), &views, context),
+                // A source address may be missing for the moment.
+                Need::Moves | Need::Keeps => views.retain(|view| view.error.is_none()),
+            }
+            self.views.insert(id, views);
+        }
+    }
+
+    /// Removes all routes at shutdown. The guard removes any that remain.
+    pub(super) async fn remove_all(&mut self, context: &mut Context) {
+        if let Some(running) = self.running.take() {
+            let _ = timeout(KERNEL_TIMEOUT, running.task).await;
+        }
+        let is_ours = context.guardian.has_routes() && !context.core.has_predecessor();
+        if is_ours && matches!(timeout(KERNEL_TIMEOUT, spawn_blocking(routes::clear)).await, Ok(Ok(Ok(())))) {
+            context.guardian.forget_routes();
+        }
+    }
 }
 
-fn need(router: &Router) -> Option<Need> {
+fn need(router: &VirtualRouter) -> Option<Need> {
     let (settings, holder) = (router.settings(), router.holder());
     if settings.prefixes.is_empty() && settings.routes.is_empty() {
         return None;
@@ -125,152 +241,43 @@ fn need(router: &Router) -> Option<Need> {
     }
 }
 
-impl Driver {
-    /// Plans a router's routes, and notifies the guard before any of them is added.
-    fn plan_routes(&mut self, id: RouterId) -> Vec<Planned> {
-        let (Some(router), Some((_, snapshot))) = (self.station.router(id), &self.snapshot) else {
-            return Vec::new();
-        };
-        // A node that has lost the addresses must not send from the virtual MAC.
-        let mac_link = self.home_link(id).filter(|_| router.holder().role() == Role::Active);
-        let planned = plan(router.settings(), snapshot, mac_link);
-        if !planned.is_empty() {
-            self.guardian.routes();
-            self.routing.is_clear = false;
-        }
-        planned
-    }
+/// The routers whose routes the connections of a move need. A member of a sync group may rely on those of another.
+fn keeping_routers(core: &VipCore) -> Vec<RouterId> {
+    let routers = core.routers();
+    let moved = routers.iter().filter(|router| router.is_kept_by_move());
+    let groups: Vec<&String> = moved.filter_map(|router| router.settings().sync_group.as_ref()).collect();
+    let keeping = routers.iter().filter(|router| {
+        router.is_kept_by_move()
+            || router.settings().sync_group.as_ref().is_some_and(|it| groups.contains(&it))
+    });
+    keeping.map(VirtualRouter::id).collect()
+}
 
-    /// The routes to add together with a router's addresses. A predecessor process still manages its own.
-    pub(super) fn routes_to_add(&mut self, id: RouterId) -> Vec<Route> {
-        let routes = self.plan_routes(id).into_iter().map(|planned| planned.route).collect();
-        if self.station.has_predecessor() { Vec::new() } else { routes }
-    }
+fn kept_sources(core: &VipCore) -> Vec<IpAddr> {
+    let routers = keeping_routers(core).into_iter().filter_map(|id| core.router(id));
+    routers.flat_map(|router| router.settings().all_addresses()).collect()
+}
 
-    /// The routers whose routes the connections of a move need. A member of a sync group may rely on those of another.
-    fn keeping_routers(&self) -> Vec<RouterId> {
-        let routers = self.station.routers();
-        let moved = routers.iter().filter(|router| router.is_kept_by_move());
-        let groups: Vec<&String> = moved.filter_map(|router| router.settings().sync_group.as_ref()).collect();
-        let keeping = routers.iter().filter(|router| {
-            router.is_kept_by_move()
-                || router.settings().sync_group.as_ref().is_some_and(|it| groups.contains(&it))
-        });
-        keeping.map(Router::id).collect()
-    }
-
-    fn kept_sources(&self) -> Vec<IpAddr> {
-        let routers = self.keeping_routers().into_iter().filter_map(|id| self.station.router(id));
-        routers.flat_map(|router| router.settings().all_addresses()).collect()
-    }
-
-    /// The routes to add together with addresses on the loopback.
-    pub(super) fn kept_routes(&mut self) -> KeptRoutes {
-        let plans = self.keeping_routers().into_iter().flat_map(|id| confine(&self.plan_routes(id)));
-        let routes = plans.map(|planned| planned.route).collect();
-        KeptRoutes { sources: self.kept_sources(), routes }
-    }
-
-    /// Starts a comparison if one is due.
-    pub(super) fn poll_routes(&mut self) {
-        let is_early = self.station.has_predecessor() || self.snapshot.is_none();
-        if is_early || self.routing.running.is_some() || self.addresses.is_busy() {
-            return;
-        }
-        let now = self.now();
-        let routers = self.station.routers().iter();
-        let mut needs: Vec<_> = self.keeping_routers().into_iter().map(|id| (id, Need::Keeps)).collect();
-        needs.extend(routers.filter_map(|router| Some((router.id(), need(router)?))));
-        if needs == self.routing.needs && !(self.routing.is_stale && self.routing.not_before <= now) {
-            return;
-        }
-        let mut plans = Vec::new();
-        for &(id, need) in &needs {
-            let plan = self.plan_routes(id);
-            plans.push((id, need, if need == Need::Keeps { confine(&plan) } else { plan }));
-        }
-        (self.routing.needs, self.routing.is_stale) = (needs, false);
-        if self.routing.is_clear {
-            return;
-        }
-        let mut wanted: Vec<Route> =
-            plans.iter().flat_map(|(.., plan)| plan).map(|planned| planned.route).collect();
-        self.routing.is_clear = wanted.is_empty();
-        let sources = self.kept_sources();
-        let cluster = self.outputs.cluster.borrow().clone();
-        let members = cluster.map(|it| it.member_addresses.clone()).unwrap_or_default();
-        let task = spawn_blocking(move || {
-            let left_out = diversion::exempt(&mut wanted, &members)?;
-            let mut refused = routes::replace(&kept::without_overridden(wanted.clone())?)?;
-            let why = "it would divert the cluster link to another member";
-            refused.extend(left_out.into_iter().map(|route| (route, why.to_owned())));
-            kept::select(&sources, &wanted)?;
-            Ok(refused)
-        });
-        self.routing.running = Some(Comparison { began: now, plans, task });
-    }
-
-    /// Handles the result of a comparison.
-    pub(super) fn on_routes_compared(&mut self, compared: Compared) {
-        let Some(Comparison { began, plans, .. }) = self.routing.running.take() else { return };
-        let now = self.now();
-        self.routing.not_before = now + now.since(began) * PAUSE_FACTOR;
-        let compared = compared.map_err(|error| Privilege::NetAdmin.explain(&error));
-        self.events.set_fault(&NOT_COMPARED, compared.as_ref().err());
-        self.routing.is_clear &= compared.is_ok();
-        let view = |planned: &Planned| RouteView {
-            route: planned.shown.to_string(),
-            error: match &compared {
-                Ok(refused) => {
-                    refused.iter().find(|(route, _)| *route == planned.route).map(|(_, why)| why.clone())
-                }
-                Err(error) => Some(error.clone()),
-            },
-        };
-        let before = std::mem::take(&mut self.routing.views);
-        for (id, need, plan) in plans {
-            let mut views: Vec<RouteView> = plan.iter().map(view).collect();
-            match need {
-                Need::Holds => self.report_routes(id, before.get(&id).map_or(&[], Vec::as_slice), &views),
-                // A source address may be missing for the moment.
-                Need::Moves | Need::Keeps => views.retain(|view| view.error.is_none()),
+/// Records an event for each route that has begun or ceased to fail.
+fn report_routes(id: RouterId, before: &[RouteView], now: &[RouteView], context: &Context) {
+    let Some(router) = context.core.router(id) else { return };
+    let subject = format!("vip {}", router.settings().name);
+    for RouteView { route, error } in now {
+        let had_failed = before.iter().any(|old| old.route == *route && old.error.is_some());
+        match (error, had_failed) {
+            (Some(why), false) => {
+                let what = format!("this node cannot add the route {route}; retrying");
+                context.events.record(Severity::Warning, &subject, what, why.as_str());
             }
-            self.routing.views.insert(id, views);
-        }
-    }
-
-    /// Records an event for each route that has begun or ceased to fail.
-    fn report_routes(&self, id: RouterId, before: &[RouteView], now: &[RouteView]) {
-        let Some(router) = self.station.router(id) else { return };
-        let subject = format!("vip {}", router.settings().name);
-        for RouteView { route, error } in now {
-            let had_failed = before.iter().any(|old| old.route == *route && old.error.is_some());
-            match (error, had_failed) {
-                (Some(why), false) => {
-                    let what = format!("this node cannot add the route {route}; retrying");
-                    self.events.record(Severity::Warning, &subject, what, why.as_str());
-                }
-                (None, true) => {
-                    self.events.record(
-                        Severity::Info,
-                        &subject,
-                        format!("this node has added the route {route}"),
-                        "",
-                    );
-                }
-                _ => {}
+            (None, true) => {
+                context.events.record(
+                    Severity::Info,
+                    &subject,
+                    format!("this node has added the route {route}"),
+                    "",
+                );
             }
-        }
-    }
-
-    /// Removes all routes at shutdown. The guard removes any that remain.
-    pub(super) async fn end_routes(&mut self) {
-        if let Some(running) = self.routing.running.take() {
-            let _ = timeout(KERNEL_TIMEOUT, running.task).await;
-        }
-        let is_ours = self.guardian.has_routes() && !self.station.has_predecessor();
-        if is_ours && matches!(timeout(KERNEL_TIMEOUT, spawn_blocking(routes::clear)).await, Ok(Ok(Ok(())))) {
-            self.guardian.forget_routes();
+            _ => {}
         }
     }
 }

@@ -1,44 +1,45 @@
-//! The loop of the thread `vip`: feeds events to the core, and executes its orders.
+//! The loop of the thread `vip`: feeds events to the core, and passes its orders to the parts of the driver.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
-use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_base::clock::utc;
-use cygnet_base::events::EventLog;
+use cygnet_base::events::Fault;
 use cygnet_base::time::Time;
-use cygnet_base::vip::VipSettings;
-use cygnet_netlink::network::kernel::{Kernel, Snapshot};
-use cygnet_netlink::network::virtual_mac::Before;
 use cygnet_netlink::process::scheduling::Urgency;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
 use super::addresses::Addresses;
-use super::advertised::SeenAddresses;
+use super::adverts::Adverts;
+use super::channels::{DriverSettings, End, Request, ThreadChannels};
+use super::context::Context;
 use super::guardian::Guardian;
-use super::kernel_state::Sources;
-use super::monitor::{self, KernelUpdate, monitor};
-use super::other_links::OtherLinks;
-use super::peer_link::Link;
-use super::port::{Frame, Port};
-use super::rehearsal::{self, Stage};
-use super::resignation::GuardResignation;
+use super::interfaces::Interfaces;
+use super::kernel::KernelClient;
+use super::lists::{self, Lists};
+use super::monitor::{KernelUpdate, Monitor};
+use super::peer_link::PeerLink;
+use super::port::Frame;
+use super::publisher::{Publisher, ViewSources};
+use super::rehearsal::Rehearsals;
+use super::resignation::Resignations;
 use super::routing::Routing;
 use super::spreading::{Heartbeats, Spreading};
 use super::steering::Steering;
-use super::virtual_macs::{Home, Removal};
-use super::{DriverSettings, End, Outputs, Request, kernel};
-use crate::vip::VipView;
-use crate::vip::core::{Input, MoveReply, Order, RouterId, SavedMove, Sent, VipCore, WireState};
-use crate::vip::stamps::Stamps;
+use super::{conflicts, leftovers, support};
+use crate::vip::core::{Input, MoveReply, Order, RouterId, SavedMove, VipCore, VirtualRouter};
+use crate::vip::peers::message::PeerMessage;
 
-/// Frames that wait for the loop, of all interfaces together: at most 2 MB.
-const FRAMES_WAITING: usize = 1024;
+const NO_SNAPSHOT: Fault = Fault::alert(
+    "vip",
+    "this node cannot query the kernel for links and addresses",
+    "it is retried; see `dmesg`",
+);
 
 /// Lists of connections that wait for the loop: one is made at a time for each part of a move.
 const LISTS_WAITING: usize = 16;
@@ -50,204 +51,183 @@ const RECEIVE_BURST: usize = 256;
 /// readable, one in which they are read.
 const YIELDS: usize = 2;
 
-/// The driver's state for one virtual router.
-#[derive(Default)]
-pub(super) struct RouterIo {
-    /// The router's index in the watcher of its interface.
-    pub(super) watched: Option<usize>,
-    pub(super) sent: Sent,
-    pub(super) announce_failed: bool,
-    /// The connections that an earlier process may have left are closed.
-    pub(super) tidied: bool,
-    /// The resignation that the guard sends if this process is killed.
-    pub(super) guard_resignation: GuardResignation,
-    /// The timestamps of the signed adverts.
-    pub(super) stamps: Stamps,
-    /// The link that carries the addresses.
-    pub(super) home: Home,
-    /// The addresses of a routed router that its election counts as added. They are on no interface of its own.
-    pub(super) routed: BTreeSet<IpAddr>,
-    /// The router's nf_tables chains, as last known.
-    rules: Vec<String>,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Running,
+    /// The handle's settings no longer count.
+    Stopping,
 }
 
-/// All of the thread's state.
+/// Connects the core with the parts of the driver.
 pub(super) struct Driver {
-    pub(super) origin: Instant,
-    pub(super) events: EventLog,
-    pub(super) outputs: Outputs,
-    pub(super) station: VipCore,
-    pub(super) router_io: BTreeMap<RouterId, RouterIo>,
-    pub(super) kernel: Kernel,
-    /// The thread that makes kernel requests.
-    pub(super) kernel_thread: Handle,
-    pub(super) monitor_control: monitor::Order,
-    pub(super) update: mpsc::Receiver<KernelUpdate>,
-    pub(super) frames: mpsc::Receiver<Frame>,
-    pub(super) frame_sender: mpsc::Sender<Frame>,
-    /// The last kernel snapshot, with its epoch.
-    pub(super) snapshot: Option<(u64, Arc<Snapshot>)>,
-    pub(super) sources: Sources,
-    pub(super) ports: BTreeMap<String, Port>,
-    pub(super) other_links: OtherLinks,
-    pub(super) addresses: Addresses,
-    pub(super) routing: Routing,
-    pub(super) rehearsal: watch::Sender<Stage>,
-    pub(super) steering: Steering,
-    pub(super) spreading: Spreading,
-    pub(super) heartbeats: Heartbeats,
+    context: Context,
+    channels: ThreadChannels,
+    frames: mpsc::Receiver<Frame>,
+    kernel_updates: mpsc::Receiver<KernelUpdate>,
     /// Lists of connections, and the results of rehearsals.
-    lists: mpsc::Receiver<Input>,
-    pub(super) guardian: Guardian,
-    pub(super) heard: SeenAddresses,
-    pub(super) link: Link,
-    /// Links with virtual MACs that are being removed.
-    pub(super) removal: Option<Removal>,
-    /// The interfaces' ARP settings before links were created on them.
-    pub(super) arp_before: Before,
-    /// The reply channels of pending planned move requests.
+    task_results: mpsc::Receiver<Input>,
+    /// The reply channels of pending planned moves, by ticket.
     replies: BTreeMap<u64, oneshot::Sender<MoveReply>>,
-    published: Time,
-    changed: bool,
-    /// Sockets have failed, and the elections on their interfaces must be notified.
-    pub(super) sockets_failed: bool,
+    adverts: Adverts,
+    resignations: Resignations,
+    addresses: Addresses,
+    routing: Routing,
+    rehearsals: Rehearsals,
+    steering: Steering,
+    lists: Lists,
+    spreading: Spreading,
+    heartbeats: Heartbeats,
+    peer_link: PeerLink,
+    publisher: Publisher,
 }
 
 impl Driver {
-    /// Must be called within the runtime of the thread. `kernel_thread`: of [`kernel::thread`].
+    /// Must be called within the runtime of the thread. `kernel_thread`: of [`super::kernel::thread`].
     pub(super) fn new(
         settings: DriverSettings,
-        outputs: Outputs,
+        channels: ThreadChannels,
         urgency: Urgency,
-        kernel_thread: Handle,
+        kernel_thread: &Handle,
     ) -> io::Result<Self> {
-        let kernel = kernel::connect(&kernel_thread)?;
-        let monitor_control = monitor::Order::default();
-        let (report, update) = mpsc::channel(1);
-        kernel_thread.spawn(monitor(monitor_control.clone(), report));
-        let (frame_sender, frames) = mpsc::channel(FRAMES_WAITING);
-        let succeeds = settings.succeeds.is_some();
-        let (list_sender, lists) = mpsc::channel(LISTS_WAITING);
-        let rehearsal = rehearsal::start(list_sender.clone());
-        let steering = Steering::open(settings.guard.is_some(), succeeds, list_sender, settings.connections);
-        let mut driver = Self {
-            origin: Instant::now(),
-            events: settings.events,
-            outputs,
-            station: VipCore::new(settings.send_message.is_some(), settings.succeeds, random()),
-            router_io: BTreeMap::new(),
+        let kernel = KernelClient::connect(kernel_thread.clone())?;
+        let (monitor, kernel_updates) = Monitor::start(kernel_thread);
+        let (interfaces, frames) = Interfaces::new(settings.own_fixed, settings.events.clone());
+        let (result_sender, task_results) = mpsc::channel(LISTS_WAITING);
+        let has_predecessor = settings.succeeds.is_some();
+        let steering = Steering::open(settings.guard.is_some(), has_predecessor);
+        let context = Context {
+            core: VipCore::new(settings.send_message.is_some(), settings.succeeds, random()),
+            interfaces,
+            monitor,
             kernel,
-            kernel_thread,
-            monitor_control,
-            update,
+            guardian: Guardian::new(settings.guard, urgency, has_predecessor),
+            events: settings.events,
+            cluster: channels.cluster.clone(),
+            origin: Instant::now(),
+        };
+        let mut driver = Self {
+            context,
+            channels,
             frames,
-            frame_sender,
-            snapshot: None,
-            sources: Sources { preferred: settings.own_fixed, ..Sources::default() },
-            ports: BTreeMap::new(),
-            other_links: OtherLinks::default(),
+            kernel_updates,
+            task_results,
+            replies: BTreeMap::new(),
+            adverts: Adverts::default(),
+            resignations: Resignations::default(),
             addresses: Addresses::default(),
             routing: Routing::default(),
-            rehearsal,
+            rehearsals: Rehearsals::start(result_sender.clone()),
             steering,
+            lists: Lists::new(settings.connections, result_sender),
             spreading: Spreading::default(),
             heartbeats: Heartbeats::new()?,
-            lists,
-            guardian: Guardian::new(settings.guard, urgency, succeeds),
-            heard: SeenAddresses::default(),
-            link: Link::new(settings.send_message),
-            removal: None,
-            arp_before: Before::new(),
-            replies: BTreeMap::new(),
-            published: Time::ZERO,
-            changed: true,
-            sockets_failed: false,
+            peer_link: PeerLink::new(settings.send_message),
+            publisher: Publisher::new(),
         };
-        let keeps = driver.steering.keeps();
-        driver.input(keeps);
+        driver.input(driver.steering.can_keep_connections());
         Ok(driver)
     }
 
     /// Runs until the stop, or until every handle is dropped.
     pub(super) async fn run(mut self) {
         // Settings from before the thread ran count as a change.
-        self.outputs.settings.mark_changed();
-        self.outputs.ready.mark_changed();
-        self.outputs.cluster.mark_changed();
-        while self.turn(false).await.is_continue() {}
-        if *self.outputs.stop.borrow() == Some(End::Cedes) {
-            self.outputs.ceded_moves.send_replace(self.station.save_moves(self.now()));
-            self.steering.finish_job().await;
-            // The guard stays for as long as the rules do: an address without them resets other nodes' connections.
-            return self.spreading.cede((self.guardian.cede(), self.outputs.has_rules)).await;
+        self.channels.settings.mark_changed();
+        self.channels.ready.mark_changed();
+        self.channels.cluster.mark_changed();
+        while self.turn(Phase::Running).await.is_continue() {}
+        let end = *self.channels.stop.borrow();
+        match end {
+            Some(End::Cede) => self.cede().await,
+            Some(End::Resign) | None => self.resign().await,
         }
+    }
+
+    /// Leaves the addresses and their rules to the new process of an upgrade.
+    async fn cede(mut self) {
+        self.channels.ceded_moves.send_replace(self.context.core.save_moves(self.context.now()));
+        self.steering.finish_job().await;
+        // The guard stays for as long as the rules do: an address without them resets other nodes' connections.
+        self.spreading.cede((self.context.guardian.cede(), self.channels.has_rules)).await;
+    }
+
+    /// Gives the addresses up, and removes all that this process has put into the kernel.
+    async fn resign(mut self) {
         // A stop may overtake the first settings, and hooks need the last role for each address.
-        if self.station.routers().is_empty() && self.outputs.settings.has_changed().unwrap_or_default() {
+        if self.context.core.routers().is_empty() && self.channels.settings.has_changed().unwrap_or_default()
+        {
             self.configure();
         }
-        let spread: Vec<_> = self.station.spread_addresses().collect();
+        let spread: Vec<_> = self.context.core.spread_addresses().collect();
         self.input(Input::Stop);
         self.input(Input::Time);
-        while !self.station.has_ended(self.now()) {
+        while !self.context.core.has_ended(self.context.now()) {
             // Does not break any more.
-            let _ = self.turn(true).await;
+            let _ = self.turn(Phase::Stopping).await;
         }
-        self.remove_unadopted(&spread).await;
-        self.guard_spread_addresses();
+        self.spreading.remove_unadopted(&spread, &self.context).await;
+        self.spreading.update_guard(&mut self.context);
         self.steering.close_tunnel().await;
-        self.end_routes().await;
-        self.end_links().await;
-        self.guardian.end();
-        self.changed = true;
-        self.publish(self.now());
+        self.routing.remove_all(&mut self.context).await;
+        self.addresses.macs_mut().remove_all(&mut self.context).await;
+        self.context.guardian.end();
+        self.publisher.mark_changed();
+        self.publish(self.context.now());
     }
 
     /// Waits for the next event, and handles it. Breaks at the stop, and when every handle is dropped.
-    async fn turn(&mut self, stops: bool) -> ControlFlow<()> {
+    async fn turn(&mut self, phase: Phase) -> ControlFlow<()> {
         // Normally another router's advert wakes the thread earlier.
-        let looks = self.station.poll_interval().map(|look| self.now() + look);
-        let planned = looks.into_iter().fold(self.deadline(), Ord::min);
-        let deadline = self.instant(planned);
+        let next_poll = self.context.core.poll_interval().map(|interval| self.context.now() + interval);
+        let planned = next_poll.into_iter().fold(self.deadline(), Ord::min);
+        let deadline = tokio::time::Instant::from_std(self.context.origin + Duration::from_nanos(planned.0));
+        let is_running = phase == Phase::Running;
         tokio::select! {
             biased;
-            _ = self.outputs.stop.changed(), if !stops => return ControlFlow::Break(()),
-            done = self.addresses.next() => {
-                let answer = self.address_changed(done);
-                self.process_inputs(self.now(), answer);
-                if self.addresses.is_busy() && self.now() < planned {
+            _ = self.channels.stop.changed(), if is_running => return ControlFlow::Break(()),
+            result = self.addresses.next() => {
+                let input = self.addresses.on_result(result, &mut self.context);
+                self.process_inputs(self.context.now(), input);
+                if self.addresses.is_busy() && self.context.now() < planned {
                     // More address changes are pending, so the timers and views are not updated after each one.
                     return ControlFlow::Continue(());
                 }
             }
-            done = self.steering.next() => self.rules_changed(done),
-            finished = self.spreading.next() => self.on_spread(finished),
-            compared = self.routing.next() => self.on_routes_compared(compared),
-            changed = self.outputs.settings.changed(), if !stops => match changed {
+            ended = self.steering.next() => {
+                let input = self.steering.on_ended(ended, &mut self.context);
+                self.inputs(input);
+            }
+            finished = self.spreading.next() => {
+                let inputs = self.spreading.on_finished(finished, &self.context);
+                self.inputs(inputs);
+            }
+            compared = self.routing.next() => self.routing.on_compared(compared, &self.context),
+            changed = self.channels.settings.changed(), if is_running => match changed {
                 Ok(()) => self.configure(),
                 Err(_) => return ControlFlow::Break(()),
             },
-            changed = self.outputs.ready.changed(), if !stops => match changed {
-                Ok(()) => self.readiness(),
+            changed = self.channels.ready.changed(), if is_running => match changed {
+                Ok(()) => self.set_readiness(),
                 Err(_) => return ControlFlow::Break(()),
             },
-            changed = self.outputs.cluster.changed(), if !stops => match changed {
+            changed = self.channels.cluster.changed(), if is_running => match changed {
                 Ok(()) => self.set_peers(),
                 Err(_) => return ControlFlow::Break(()),
             },
-            Some(update) = self.update.recv() => self.update(update),
-            Some(notice_hash) = self.link.deaths.recv() => self.input(Input::DeathNotice(notice_hash)),
-            Some((from, message)) = self.outputs.words.recv() => self.on_message(from, &message),
-            Some(asked) = self.outputs.asked.recv() => self.on_request(asked),
-            Some(listed) = self.lists.recv() => self.input(listed),
+            Some(update) = self.kernel_updates.recv() => self.on_kernel_update(update),
+            Some(notice_hash) = self.peer_link.deaths.recv() => self.input(Input::DeathNotice(notice_hash)),
+            Some((from, message)) = self.channels.messages.recv() => self.on_message(from, &message),
+            Some(request) = self.channels.requests.recv() => self.on_request(request),
+            Some(result) = self.task_results.recv() => self.input(result),
             Some(frame) = self.frames.recv() => {
-                self.report_wait(planned);
-                self.receive(frame);
+                self.context.interfaces.on_wake_up(self.context.now(), planned);
+                self.on_frame(&frame);
             }
             Some(heartbeat) = self.heartbeats.next() => self.input(heartbeat),
             () = tokio::time::sleep_until(deadline) => {}
         }
-        self.report_wait(planned);
-        if self.station.kept_waiting(self.now(), planned) {
+        let now = self.context.now();
+        self.context.interfaces.on_wake_up(now, planned);
+        if self.context.core.kept_waiting(now, planned) {
             // Adverts that arrived during a stall are handled before a timer finds the holder silent.
             self.receive_queued(self.frames.len());
         }
@@ -255,39 +235,20 @@ impl Driver {
         ControlFlow::Continue(())
     }
 
-    fn report_wait(&mut self, planned: Time) {
-        let now = self.now();
-        self.ports.values_mut().for_each(|port| port.watcher.kept_waiting(now, planned));
-    }
-
-    pub(super) fn now(&self) -> Time {
-        Time::ZERO + self.origin.elapsed()
-    }
-
-    /// A time of the cores on the runtime's clock.
-    pub(super) fn instant(&self, time: Time) -> tokio::time::Instant {
-        tokio::time::Instant::from_std(self.origin + Duration::from_nanos(time.0))
-    }
-
-    /// The next deadline of any timer.
-    fn deadline(&self) -> Time {
-        let ports = self.ports.values().filter_map(Port::poll_timeout);
-        let sockets_failed = self.sockets_failed.then_some(self.published);
-        ports
-            .chain(self.guardian.poll_timeout())
-            .chain(sockets_failed)
-            .chain([self.published + self.station.update_interval()])
-            .fold(self.station.poll_timeout(), Ord::min)
-    }
+    // Inputs and orders.
 
     /// Feeds an input to the core, and executes its orders.
-    pub(super) fn input(&mut self, input: Input) {
-        self.input_at(self.now(), input);
+    fn input(&mut self, input: Input) {
+        self.input_at(self.context.now(), input);
+    }
+
+    fn inputs(&mut self, inputs: impl IntoIterator<Item = Input>) {
+        inputs.into_iter().for_each(|input| self.input(input));
     }
 
     fn input_at(&mut self, now: Time, input: Input) {
-        // Before anything is dealt with: if the guard may have taken our addresses away, the holders must know why they are gone.
-        let frozen = self.guardian.lapsed(now).map(Input::Frozen);
+        // If the guard may have taken our addresses away, the holders must first know why they are gone.
+        let frozen = self.context.guardian.lapsed(now).map(Input::Frozen);
         self.process_inputs(now, frozen.into_iter().chain([input]));
     }
 
@@ -295,90 +256,139 @@ impl Driver {
     fn process_inputs(&mut self, now: Time, inputs: impl IntoIterator<Item = Input>) {
         let mut orders = VecDeque::new();
         for input in inputs {
-            orders.extend(self.station.input(now, input));
+            orders.extend(self.context.core.input(now, input));
         }
         loop {
-            let answer = match orders.pop_front() {
-                Some(order) => self.execute_order(order),
-                None if self.addresses.can_begin() => self.begin_change(),
+            let result = match orders.pop_front() {
+                Some(order) => self.execute(order),
+                None if self.addresses.can_begin() => {
+                    self.addresses.begin(&mut self.routing, &mut self.context)
+                }
                 None => return,
             };
-            if let Some(answer) = answer {
-                orders.extend(self.station.input(self.now(), answer));
+            if let Some(result) = result {
+                orders.extend(self.context.core.input(self.context.now(), result));
             }
         }
     }
 
     /// Executes one order. Returns its result if that is available at once.
-    fn execute_order(&mut self, order: Order) -> Option<Input> {
+    fn execute(&mut self, order: Order) -> Option<Input> {
+        let context = &mut self.context;
         match order {
             Order::AddAddress { router, address } => self.addresses.add(router, address),
             Order::RemoveAddress { router, address } => self.addresses.remove(router, address),
-            Order::Release(address) => self.guardian.release(address),
-            Order::Announce(router) => self.announce(router),
+            Order::Release(address) => context.guardian.release(address),
+            Order::Announce(router) => self.adverts.announce(router, context),
             Order::ProbeAddress { router, address, finds_proxies } => {
-                self.probe_address(router, address, finds_proxies);
+                context.interfaces.probe(context.core.router(router)?.settings(), address, finds_proxies);
             }
-            Order::SendAdvert { router, advert, claims } => return self.send(router, &advert, claims),
-            Order::RequestSnapshot => self.monitor_control.again.notify_one(),
-            Order::Reopen(router) => self.reopen(router),
-            Order::RegisterResignation(router) => self.register_resignation(router),
+            Order::SendAdvert { router, advert, claims } => {
+                return self.adverts.send(router, &advert, claims, context);
+            }
+            Order::RequestSnapshot => context.monitor.request_snapshot(),
+            Order::Reopen(router) => {
+                context.interfaces.reopen(context.now(), context.core.router(router)?.settings())
+            }
+            Order::RegisterResignation(router) => {
+                self.resignations.register(router, self.adverts.next_stamp(router), context)
+            }
             Order::Event { severity, subject, kind, what, why } => {
-                self.events.record_kind(severity, &subject, kind, what, why);
+                context.events.record_kind(severity, &subject, kind, what, why);
             }
             Order::SendMessage { to, message } => {
-                return self.link.send_message(to, message, self.heartbeats.own_key());
+                return self.peer_link.send_message(to, message, self.heartbeats.own_key());
             }
             Order::SendHeartbeat(heartbeat) => self.heartbeats.send(&heartbeat),
-            Order::Reply { ticket, reply } => {
-                // The caller may be gone.
-                let _ = self.replies.remove(&ticket).map(|asker| asker.send(reply));
+            // The caller may be gone.
+            Order::Reply { ticket, reply } => drop(self.replies.remove(&ticket)?.send(reply)),
+            Order::Rules { router, change } => {
+                let kept_routes =
+                    |context: &mut Context| self.routing.kept_routes(self.addresses.macs(), context);
+                return self.steering.change(router, change, kept_routes, context);
             }
-            Order::Rules { router, change } => return self.change_rules(router, change),
-            Order::List { router, transfer, close } => self.list(router, transfer, close),
-            Order::Close(flows) => super::steering::drop_flows(flows),
+            Order::List { router, move_id, close } => {
+                self.lists.list(context.core.router(router)?, move_id, close)
+            }
+            Order::Close(flows) => lists::close_reconnected(flows),
             // Without a handle, no caller has connections.
             Order::ResetConnections => {
-                return self.outputs.resets_due.send(true).is_err().then_some(Input::ConnectionsReset);
+                return self.channels.resets_due.send(true).is_err().then_some(Input::ConnectionsReset);
             }
-            Order::Spread(layouts) => return self.spread(layouts),
-            Order::ListSpread { vip, addresses, close } => self.list_spread(vip, addresses, close),
+            Order::Spread(layouts) => return self.spreading.apply(layouts, &mut self.heartbeats, context),
+            Order::ListSpread { vip, addresses, close } => self.lists.list_spread(vip, addresses, close),
         }
         None
     }
 
-    /// Handles a request from the handle.
-    fn on_request(&mut self, asked: Request) {
-        match asked {
-            Request::MoveRequest { what, reply } => {
+    // The handle.
+
+    fn on_request(&mut self, request: Request) {
+        match request {
+            Request::Move { what, reply } => {
                 let ticket = self.replies.last_key_value().map_or(0, |(last, _)| last + 1);
                 self.replies.insert(ticket, reply);
                 self.input(Input::Move { ticket, request: what });
             }
-            // The caller may be gone.
-            Request::Left { limit, reply } => {
-                drop(reply.send(self.station.remaining_connections(self.now(), limit)))
+            Request::RemainingConnections { limit, reply } => {
+                // The caller may be gone.
+                let _ = reply.send(self.context.core.remaining_connections(self.context.now(), limit));
             }
             Request::Arm { reply } => {
-                self.guardian.arm();
+                self.context.guardian.arm();
                 // The caller may be gone.
                 let _ = reply.send(());
             }
-            Request::Pause(is_paused) => self.input(Input::Upgrading(is_paused)),
+            Request::Upgrading(is_upgrading) => self.input(Input::Upgrading(is_upgrading)),
             Request::ConnectionsReset => self.input(Input::ConnectionsReset),
-            Request::Settle(moves) => self.settle(moves),
+            Request::PredecessorEnded(moves) => self.on_predecessor_ended(moves),
             Request::Announce => self.input(Input::Announce),
         }
+    }
+
+    fn configure(&mut self) {
+        let wanted = Arc::clone(&self.channels.settings.borrow_and_update());
+        let wanted = support::supported_settings(&wanted, &self.context.events);
+        let addresses_of =
+            |router: &VirtualRouter| (router.id(), Vec::from_iter(router.settings().all_addresses()));
+        let before: Vec<_> = self.context.core.routers().iter().map(addresses_of).collect();
+        self.input(Input::Configure(wanted));
+        for (id, mut addresses) in before {
+            let Some(router) = self.context.core.router(id) else { continue };
+            addresses.retain(|address| !router.settings().has_address(*address));
+            self.steering.forget(addresses, &self.context);
+        }
+        for router in self.context.core.routers().iter().filter(|router| router.holder().is_inheriting()) {
+            self.lists.keep_existing(router.id());
+        }
+        self.apply_snapshot();
+        self.context.monitor.request_snapshot();
+    }
+
+    fn set_readiness(&mut self) {
+        let readiness = self.channels.ready.borrow_and_update().clone();
+        self.input(Input::Ready(readiness));
+    }
+
+    fn set_peers(&mut self) {
+        if self.context.core.has_predecessor() {
+            // The predecessor process still represents the node.
+            return;
+        }
+        let Some(cluster) = self.channels.cluster.borrow_and_update().clone() else { return };
+        self.routing.invalidate();
+        let inputs = self.peer_link.set_cluster(&cluster, &mut self.context);
+        self.inputs(inputs);
     }
 
     /// Handles the end of the predecessor process. Until then this process sends no election messages: its guard has
     /// no death notice that could be sent by mistake, and the port for notices is not free yet. Nor does its guard
     /// know the addresses: if this process fails earlier, they still belong to the predecessor.
-    pub(super) fn settle(&mut self, moves: Vec<SavedMove>) {
-        if !self.station.has_predecessor() {
+    fn on_predecessor_ended(&mut self, moves: Vec<SavedMove>) {
+        if !self.context.core.has_predecessor() {
             return;
         }
-        self.guardian.arm();
+        self.context.guardian.arm();
         let moved = moves
             .iter()
             .filter(|saved| saved.has_rules())
@@ -386,115 +396,173 @@ impl Driver {
             .copied()
             .collect();
         self.input(Input::InheritMoves(moves));
-        self.open_rules(moved);
+        self.steering.on_predecessor_ended(&moved, &mut self.context);
         self.input(Input::PredecessorEnded);
         self.set_peers();
         // From now on an address that we have not added counts as stale.
-        self.monitor_control.again.notify_one();
+        self.context.monitor.request_snapshot();
     }
 
-    fn readiness(&mut self) {
-        let readiness = self.outputs.ready.borrow_and_update().clone();
-        self.input(Input::Ready(readiness));
+    // The network.
+
+    /// Handles a peer's message, and ignores a malformed one.
+    fn on_message(&mut self, from: u64, bytes: &[u8]) {
+        let Some(message) = PeerMessage::decode(bytes) else { return };
+        if let Some(status) = &message.status {
+            self.context.interfaces.on_peer_status(self.context.now(), status, &self.context.core);
+            self.heartbeats.set_key(from, &status.heartbeat_key);
+        }
+        self.input(Input::PeerMessage { from, message: Box::new(message) });
+    }
+
+    fn on_frame(&mut self, frame: &Frame) {
+        let inputs = self.context.interfaces.receive(self.context.now(), frame, &self.context.core);
+        self.inputs(inputs);
     }
 
     /// Handles up to `most` queued frames.
     fn receive_queued(&mut self, most: usize) {
         for _ in 0..most {
             let Ok(frame) = self.frames.try_recv() else { return };
-            self.receive(frame);
+            self.on_frame(&frame);
         }
+    }
+
+    // The kernel's links and addresses.
+
+    fn on_kernel_update(&mut self, update: KernelUpdate) {
+        let (epoch, snapshot) = match update {
+            KernelUpdate::Failed(error) => return self.context.events.raise(&NO_SNAPSHOT, error),
+            KernelUpdate::Snapshot { epoch, snapshot } => (epoch, snapshot),
+        };
+        self.context.events.resolve(&NO_SNAPSHOT);
+        if self.addresses.is_busy() || !self.context.monitor.is_current(epoch) {
+            // The snapshot may lack a change of ours.
+            return self.context.monitor.request_snapshot();
+        }
+        let is_cut_off = self.peer_link.is_cut_off(&snapshot);
+        self.context.monitor.set_snapshot(epoch, snapshot);
+        self.input(Input::CutOff(is_cut_off));
+        self.apply_snapshot();
+    }
+
+    /// Brings the interfaces and the core in line with the settings and the last snapshot.
+    fn apply_snapshot(&mut self) {
+        let Some(snapshot) = self.context.monitor.snapshot().cloned() else { return };
+        self.routing.invalidate();
+        self.context.interfaces.update(self.context.now(), self.context.core.routers(), &snapshot);
+        self.input(Input::OwnMacs(conflicts::own_macs(&snapshot)));
+        self.rehearsals.request(self.context.core.routers(), &snapshot);
+        self.report_interfaces();
+        self.addresses.remove_leftovers(leftovers::on_loopback(
+            &snapshot,
+            self.steering.is_busy(),
+            &self.context,
+        ));
+        let routers: Vec<RouterId> = self.context.core.routers().iter().map(VirtualRouter::id).collect();
+        for id in routers {
+            if self.addresses.is_busy() || !self.context.monitor.has_current_snapshot() {
+                self.context.monitor.request_snapshot();
+                break;
+            }
+            let input = self.addresses.look_up(id, &snapshot, &self.context);
+            self.inputs(input);
+            self.addresses.remove_leftovers(leftovers::beside_virtual_mac(id, &snapshot, &self.context));
+            if let Some(router) = self.context.core.router(id) {
+                self.lists.close_orphans(router, &snapshot);
+            }
+        }
+        self.addresses.macs_mut().remove_unwanted(&snapshot, &mut self.context);
+    }
+
+    fn report_interfaces(&mut self) {
+        let snapshot = self.context.monitor.snapshot().map(Arc::as_ref);
+        let inputs = self.context.interfaces.states(self.context.core.routers(), snapshot);
+        self.inputs(inputs);
+    }
+
+    // Timers.
+
+    /// The next deadline of any timer.
+    fn deadline(&self) -> Time {
+        let Context { core, interfaces, guardian, .. } = &self.context;
+        let published = self.publisher.published();
+        // A time in the past, so that the core learns of the change at once.
+        let socket_change = interfaces.has_socket_change().then_some(published);
+        let timers = [
+            interfaces.poll_timeout(),
+            guardian.poll_timeout(),
+            socket_change,
+            Some(published + core.update_interval()),
+        ];
+        timers.into_iter().flatten().fold(core.poll_timeout(), Ord::min)
     }
 
     /// Handles the received frames, and then the timers that are due.
     async fn run_timers(&mut self) {
-        let mut now = self.now();
+        let mut now = self.context.now();
         if self.deadline() <= now {
             for _ in 0..YIELDS {
                 tokio::task::yield_now().await;
             }
             self.receive_queued(RECEIVE_BURST);
-            self.poll_ports();
-            now = self.now();
+            let inputs = self.context.interfaces.poll(self.context.now(), &self.context.core);
+            self.inputs(inputs);
+            if self.context.interfaces.has_socket_change() {
+                self.report_interfaces();
+            }
+            now = self.context.now();
         }
-        let lost = &mut self.outputs.lost;
-        if lost.has_changed().unwrap_or(false) {
-            let lost = lost.borrow_and_update().clone();
+        if self.channels.lost.has_changed().unwrap_or(false) {
+            let lost = self.channels.lost.borrow_and_update().clone();
             self.input(Input::Lost(lost));
         }
-        if self.link.clock.set(now, utc()).is_some() {
+        if self.peer_link.clock.set(now, utc()).is_some() {
             self.input(Input::ClockSet);
         }
-        self.mirror_responses();
-        self.check_rules();
-        self.keep_tunnel();
+        self.steering.poll(&mut self.context);
         // Timers that became due since then wait until newer frames are handled.
         self.input_at(now, Input::Time);
-        self.router_io.retain(|router, _| self.station.router(*router).is_some());
-        self.poll_routes();
+        self.forget_ended_routers();
+        if !self.addresses.is_busy() {
+            self.routing.poll(self.addresses.macs(), &mut self.context);
+        }
         self.poll_guard();
         // With the core's time, so that both are due together and need one wake-up.
         self.publish(now);
     }
 
-    /// Runs after the timers, so that a process that was frozen gives way before it renews its lease.
-    fn poll_guard(&mut self) {
-        let held = self.station.routers().iter().filter(|router| router.holder().is_ours());
-        let interval = held.map(|router| router.settings().interval).max();
-        self.guard_spread_addresses();
-        self.guardian.check(self.now(), interval, &self.events);
+    fn forget_ended_routers(&mut self) {
+        let core = &self.context.core;
+        self.adverts.forget_ended(core);
+        self.resignations.forget_ended(core);
+        self.addresses.forget_ended(core);
+        self.lists.forget_ended(core);
     }
 
-    /// Publishes the views: at once after a change, otherwise periodically. Ages and counters wake no task.
+    /// Runs after the timers, so that a process that was frozen gives way before it renews its lease.
+    fn poll_guard(&mut self) {
+        let held = self.context.core.routers().iter().filter(|router| router.holder().is_ours());
+        let interval = held.map(|router| router.settings().interval).max();
+        self.spreading.update_guard(&mut self.context);
+        let now = self.context.now();
+        self.context.guardian.check(now, interval, &self.context.events);
+    }
+
     fn publish(&mut self, now: Time) {
-        self.changed |= self.station.has_changed();
-        if !self.changed && now.since(self.published) < self.station.update_interval() {
-            return;
-        }
-        let has_changed = std::mem::take(&mut self.changed);
-        self.published = now;
-        // Unsupported addresses are virtual too.
-        let configured = self.outputs.settings.borrow();
-        let mut known: BTreeSet<IpAddr> = configured.iter().flat_map(VipSettings::all_addresses).collect();
-        drop(configured);
-        for (id, router_io) in &mut self.router_io {
-            let addresses = self.station.router(*id).map(|router| router.settings().all_addresses());
-            let rules = addresses.and_then(|addresses| self.steering.rules(addresses));
-            router_io.rules = rules.unwrap_or(std::mem::take(&mut router_io.rules));
-        }
-        let routers = self.station.routers().iter().filter(|router| !router.is_leaving());
-        let views = routers.map(|router| {
-            let router_io = self.router_io.get(&router.id());
-            let watched = router_io.and_then(|router_io| router_io.watched);
-            let port = self.ports.get(&router.settings().interface).zip(watched);
-            let wire =
-                port.map(|(port, watched)| WireState::of(now, &port.watcher, watched)).unwrap_or_default();
-            let (sent, rules) =
-                router_io.map(|router_io| (router_io.sent, router_io.rules.clone())).unwrap_or_default();
-            let mut view = self.station.view(now, router, wire, sent, rules);
-            let spread = view.spread.take().map(|spread| self.spreading.complete(&view.name, spread));
-            VipView { routes: self.routing.views(router.id()), spread, ..view }
-        });
-        let views: Arc<Vec<VipView>> = Arc::new(views.collect());
-        self.outputs.views.send_if_modified(|current| {
-            let before = std::mem::replace(current, Arc::clone(&views));
-            has_changed || !before.iter().map(VipView::progress).eq(views.iter().map(VipView::progress))
-        });
-        for port in self.ports.values() {
-            self.heard.remember(port.watcher.seen_addresses());
-        }
-        let here = |address| {
-            let snapshot = self.snapshot.as_ref();
-            snapshot.is_some_and(|(_, snapshot)| snapshot.addresses.iter().any(|own| own.address == address))
+        let sources = ViewSources {
+            adverts: &self.adverts,
+            routing: &self.routing,
+            steering: &self.steering,
+            spreading: &self.spreading,
         };
-        self.heard.forget(now, here);
-        known.extend(self.heard.addresses());
-        if **self.outputs.known.load() != known {
-            self.outputs.known.store(Arc::new(known));
-        }
+        self.publisher.publish(now, &sources, &self.channels, &mut self.context);
     }
 }
 
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
+
+#[cfg(test)]
+mod tests;

@@ -120,7 +120,7 @@ impl Election {
         if !stalled.is_empty() || self.role() != Role::Standby {
             return stalled;
         }
-        let actions = self.become_active(now, Reason::Inherits(from));
+        let actions = self.become_active(now, Reason::Requested(from));
         let old_holder = PreviousHolder::new(now, from, self.interval());
         if let State::Active(active) = &mut self.state {
             active.old_holder = Some(old_holder);

@@ -262,8 +262,8 @@ impl Election {
 
     /// Joins as Active, because another process of this node is: other routers see one router that advertises without
     /// a gap.
-    pub fn succeed(&mut self, now: Time) -> Vec<Action> {
-        if self.role() == Role::Down { self.become_active(now, Reason::Succeeds) } else { Vec::new() }
+    pub fn start_as_active(&mut self, now: Time) -> Vec<Action> {
+        if self.role() == Role::Down { self.become_active(now, Reason::Upgraded) } else { Vec::new() }
     }
 
     /// Leaves the election; an Active router resigns. The address goes first, then the advert; `why` comes from the
@@ -465,7 +465,7 @@ impl Election {
             Some(late) => (Reason::Stalled { late }, self.resigns()),
             None if new_holder == Some(source) => {
                 self.stands_back = true;
-                (Reason::HandedOver(source), None)
+                (Reason::MovedTo(source), None)
             }
             None => return None,
         };

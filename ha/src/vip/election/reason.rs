@@ -93,11 +93,11 @@ pub enum Reason {
     /// The active node has reported over the cluster link that it released the address.
     Released(IpAddr),
     /// The active node hands over to this one.
-    Inherits(IpAddr),
+    Requested(IpAddr),
     /// The predecessor process on this node held the address.
-    Succeeds,
+    Upgraded,
     /// This node has handed over to another.
-    HandedOver(IpAddr),
+    MovedTo(IpAddr),
     /// The process did not run for too long.
     Stalled {
         /// How late the timer was noticed.
@@ -135,7 +135,7 @@ impl Reason {
                 | Self::Better { .. }
                 | Self::LowerAddress(_)
                 | Self::Insists(_)
-                | Self::HandedOver(_)
+                | Self::MovedTo(_)
         )
     }
 }
@@ -182,9 +182,9 @@ impl fmt::Display for Reason {
                 )
             }
             Self::Released(source) => write!(f, "{source} reports that it has let go of it"),
-            Self::Inherits(source) => write!(f, "{source} hands it over"),
-            Self::Succeeds => f.write_str("the process before this one held it, and hands over"),
-            Self::HandedOver(source) => write!(f, "handed over to {source}"),
+            Self::Requested(source) => write!(f, "{source} hands it over"),
+            Self::Upgraded => f.write_str("the process before this one held it, and hands over"),
+            Self::MovedTo(source) => write!(f, "handed over to {source}"),
             Self::Stalled { late } => {
                 write!(
                     f,

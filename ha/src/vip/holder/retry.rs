@@ -14,7 +14,7 @@ pub const RETRY_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retry {
     /// `None` while the next try is under way: should it fail, the pause after it is twice as long.
-    pub(super) due: Option<Time>,
+    due: Option<Time>,
     pause: Duration,
 }
 
@@ -22,6 +22,11 @@ impl Retry {
     pub(super) fn after(now: Time, before: Option<Self>) -> Self {
         let pause = before.map_or(RETRY_FIRST, |retry| (retry.pause * 2).min(RETRY_MAX));
         Self { due: Some(now + pause), pause }
+    }
+
+    /// When the next try is due; `None` while it is under way.
+    pub(super) fn due(self) -> Option<Time> {
+        self.due
     }
 
     /// Whether the retry is due; if so, marks it as running.

@@ -3,13 +3,15 @@
 //! The kernel answers ARP or NDP for them beside the real holder. One with our mark is removed, and a /32 or /128 is
 //! adopted when this node becomes active. Any other may belong to another program, and is only reported.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use cygnet_base::events::Severity;
-use cygnet_base::vip::{Mode, PRIORITY_OWNER};
+use cygnet_base::vip::{Mode, PRIORITY_OWNER, VipSettings};
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Holder, event};
+use super::Action;
+use super::addresses::{Addresses, shown_interfaces};
 use crate::vip::Role;
 
 /// A virtual address where the kernel has it.
@@ -31,50 +33,48 @@ impl Stray {
     }
 }
 
-impl Holder {
-    /// Sets the addresses on this node that lack this program's mark, and reports new ones. Call it before
-    /// [`Holder::presence_seen`], with the same snapshot.
-    pub fn found(&mut self, found: Vec<Stray>) -> Vec<Action> {
-        let before = std::mem::replace(&mut self.found, found);
-        let owner = self.settings.priority == PRIORITY_OWNER;
-        if self.settings.mode == Mode::Watch || owner || self.succeeds {
-            return Vec::new();
-        }
-        let news = self.strays().into_iter().filter(|stray| !before.contains(stray));
-        let tell = |stray: Stray| {
-            let what = format!("{}/{} is on {} already", stray.address, stray.prefix, stray.interface);
-            let harm = match self.role {
-                Role::Active => "it stays when the address moves, and two nodes answer for it then",
-                _ => "two nodes answer for it while another one holds it",
-            };
-            let why =
-                format!("this program has not added it, and it is left alone; {harm}: {}", stray.removal());
-            event(Severity::Warning, what, why)
-        };
-        news.map(tell).collect()
+/// The addresses of a router that are on this node without this program's mark, as of the last snapshot.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Unmarked(Vec<Stray>);
+
+impl Unmarked {
+    /// Takes a new snapshot, and returns the previous one.
+    pub(super) fn replace(&mut self, found: Vec<Stray>) -> Vec<Stray> {
+        std::mem::replace(&mut self.0, found)
     }
 
-    /// The addresses that are on this node without this program, which does not remove them. While another node holds
-    /// the address both answer ARP or NDP for it; where this node holds it they stay behind when it moves.
-    #[must_use]
-    pub fn strays(&self) -> Vec<Stray> {
-        if self.settings.mode == Mode::Watch || self.settings.priority == PRIORITY_OWNER {
+    /// Those that this program has not adopted. In watch mode and on the owner, all are in their place.
+    pub(super) fn strays(&self, settings: &VipSettings, addresses: &Addresses) -> Vec<Stray> {
+        if settings.mode == Mode::Watch || settings.priority == PRIORITY_OWNER {
             return Vec::new();
         }
         let is_adopted = |stray: &&Stray| {
             let host = if stray.address.is_ipv4() { 32 } else { 128 };
             stray.prefix == host
-                && stray.interface == self.settings.interface_of(stray.address)
-                && self.holds(stray.address)
+                && stray.interface == settings.interface_of(stray.address)
+                && addresses.holds(stray.address)
         };
-        self.found.iter().filter(|stray| !is_adopted(stray)).cloned().collect()
+        self.0.iter().filter(|stray| !is_adopted(stray)).cloned().collect()
     }
 
-    /// The interfaces on which the kernel last reported the addresses.
-    pub(super) fn interfaces_found(&self) -> String {
-        let mut names: Vec<&str> = self.found.iter().map(|found| found.interface.as_str()).collect();
-        names.sort_unstable();
-        names.dedup();
-        if names.is_empty() { self.shown_interfaces(self.settings.all_addresses()) } else { names.join(", ") }
+    /// Their interfaces, or else the configured ones, for a line of text.
+    pub(super) fn interfaces(&self, settings: &VipSettings) -> String {
+        let names: BTreeSet<&str> = self.0.iter().map(|found| found.interface.as_str()).collect();
+        if names.is_empty() {
+            shown_interfaces(settings, settings.all_addresses())
+        } else {
+            Vec::from_iter(names).join(", ")
+        }
     }
+}
+
+/// The event about a new stray address on a node in this role.
+pub(super) fn report(stray: &Stray, role: Role) -> Action {
+    let what = format!("{}/{} is on {} already", stray.address, stray.prefix, stray.interface);
+    let harm = match role {
+        Role::Active => "it stays when the address moves, and two nodes answer for it then",
+        Role::Standby | Role::Down => "two nodes answer for it while another one holds it",
+    };
+    let why = format!("this program has not added it, and it is left alone; {harm}: {}", stray.removal());
+    Action::event(Severity::Warning, what, why)
 }

@@ -51,7 +51,7 @@ fn priority_of(advert: &Message) -> u8 {
 
 fn standby() -> Holder {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
-    assert!(holder.interface(Time::ZERO, up()).is_empty());
+    assert!(holder.set_interface(Time::ZERO, up()).is_empty());
     assert!(holder.presence_seen(Time::ZERO, &[ABSENT]).is_empty());
     holder.ready(Time::ZERO, true, "");
     assert_eq!(holder.role(), Role::Standby);
@@ -97,7 +97,7 @@ fn a_holder_that_begins_to_watch_removes_its_address_then_resigns_and_can_rejoin
 #[test]
 fn unready_node_stays_out_of_the_election_with_the_reason() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
-    assert!(holder.interface(Time::ZERO, up()).is_empty());
+    assert!(holder.set_interface(Time::ZERO, up()).is_empty());
     assert_eq!(holder.role(), Role::Down);
     assert_eq!(holder.reason(), "not ready: starting");
     assert_eq!(holder.poll_timeout(), None);
@@ -189,10 +189,10 @@ fn an_address_that_leaves_the_settings_while_it_is_added_is_removed() {
 fn a_tracked_link_that_is_down_keeps_the_holder_out_of_the_election() {
     let (mut holder, now) = active();
     holder.set_other_links(vec![("eth1".to_owned(), Link::Down)]);
-    assert_eq!(brief(&holder.interface(now, up())), ["remove", "warning", "advert 0"]);
+    assert_eq!(brief(&holder.set_interface(now, up())), ["remove", "warning", "advert 0"]);
     assert_eq!((holder.role(), holder.reason()), (Role::Down, "eth1 is down or has no carrier"));
     holder.set_other_links(vec![("eth1".to_owned(), Link::Up)]);
-    holder.interface(now, up());
+    holder.set_interface(now, up());
     assert_eq!(holder.role(), Role::Standby);
 }
 
@@ -244,10 +244,10 @@ fn a_stop_removes_the_address_and_then_resigns() {
 fn link_loss_removes_the_address_and_link_return_rejoins_the_election() {
     let (mut holder, start) = active();
     let down = AdvertInterface { link: Link::Down, ..up() };
-    assert_eq!(brief(&holder.interface(start, down)), ["remove", "warning", "advert 0"]);
+    assert_eq!(brief(&holder.set_interface(start, down)), ["remove", "warning", "advert 0"]);
     assert_eq!((holder.role(), holder.reason()), (Role::Down, "eth0 is down or has no carrier"));
     holder.removed(start, VIP, Ok(true));
-    assert_eq!(brief(&holder.interface(start, up())), ["info"]);
+    assert_eq!(brief(&holder.set_interface(start, up())), ["info"]);
     assert_eq!(holder.role(), Role::Standby);
 }
 
@@ -255,7 +255,7 @@ fn link_loss_removes_the_address_and_link_return_rejoins_the_election() {
 fn vanished_interface_needs_no_address_removal() {
     let (mut holder, start) = active();
     let gone = AdvertInterface { link: Link::Missing, source: None, socket_error: None };
-    assert_eq!(brief(&holder.interface(start, gone)), ["warning", "advert 0"]);
+    assert_eq!(brief(&holder.set_interface(start, gone)), ["warning", "advert 0"]);
     assert!(!holder.is_ours());
     assert_eq!(holder.reason(), "there is no interface eth0");
 }
@@ -264,7 +264,7 @@ fn vanished_interface_needs_no_address_removal() {
 fn address_is_removed_from_a_renamed_interface() {
     let (mut holder, start) = active();
     let renamed = AdvertInterface { link: Link::Renamed, source: None, socket_error: None };
-    assert_eq!(brief(&holder.interface(start, renamed)), ["remove", "warning", "advert 0"]);
+    assert_eq!(brief(&holder.set_interface(start, renamed)), ["remove", "warning", "advert 0"]);
     assert_eq!((holder.role(), holder.reason()), (Role::Down, "eth0 has another name now"));
 }
 
@@ -331,7 +331,7 @@ fn failed_add_claims_nothing_and_retries_with_backoff() {
 fn elected_with_two() -> (Holder, Time, Vec<Action>) {
     let settings = VipSettings { addresses: vec![VIP, OTHER], ..settings(Mode::Hold) };
     let mut holder = Holder::new(Time::ZERO, settings, 7);
-    holder.interface(Time::ZERO, up());
+    holder.set_interface(Time::ZERO, up());
     holder.presence_seen(Time::ZERO, &[ABSENT, ABSENT]);
     holder.ready(Time::ZERO, true, "");
     let due = holder.poll_timeout().expect("a timer");
@@ -409,7 +409,7 @@ fn failed_removal_is_reported_once_and_retried() {
 #[test]
 fn own_stale_address_is_removed_and_a_foreign_one_is_left_alone() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
-    holder.interface(Time::ZERO, up());
+    holder.set_interface(Time::ZERO, up());
     assert_eq!(brief(&holder.presence_seen(Time::ZERO, &[OURS])), ["warning", "remove"]);
     holder.removed(Time::ZERO, VIP, Ok(true));
     let stray = |prefix, interface: &str| Stray { address: VIP, prefix, interface: interface.into() };
@@ -459,7 +459,7 @@ fn an_address_with_a_shorter_prefix_is_never_touched() {
 fn in_watch_mode_the_role_is_what_the_kernel_shows_and_nothing_is_touched() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Watch), 7);
     let no_source = AdvertInterface { link: Link::Up, source: None, socket_error: Some("x".into()) };
-    assert!(holder.interface(Time::ZERO, no_source).is_empty(), "the address may be here already");
+    assert!(holder.set_interface(Time::ZERO, no_source).is_empty(), "the address may be here already");
     assert_eq!(brief(&holder.presence_seen(Time::ZERO, &[ABSENT])), ["info"]);
     assert_eq!(holder.role(), Role::Standby);
     holder.ready(ms(1), true, "");
@@ -468,7 +468,10 @@ fn in_watch_mode_the_role_is_what_the_kernel_shows_and_nothing_is_touched() {
     assert!(holder.advert(ms(3), PEER, &advert(0)).is_empty());
     assert_eq!(brief(&holder.ready(ms(3), false, "no listener")), ["warning"]);
     assert_eq!(brief(&holder.presence_seen(ms(4), &[ABSENT])), ["info"]);
-    assert_eq!(brief(&holder.interface(ms(5), AdvertInterface { link: Link::Down, ..up() })), ["warning"]);
+    assert_eq!(
+        brief(&holder.set_interface(ms(5), AdvertInterface { link: Link::Down, ..up() })),
+        ["warning"]
+    );
     assert_eq!(holder.reason(), "eth0 is down or has no carrier");
     assert_eq!(holder.poll_timeout(), None);
 }
@@ -604,7 +607,7 @@ fn resignation_exists_only_while_all_addresses_are_held() {
     // An owner's address is its own, and stays when the process is killed.
     let owner = VipSettings { priority: 255, ..settings(Mode::Hold) };
     let mut owner = Holder::new(Time::ZERO, owner, 7);
-    owner.interface(Time::ZERO, up());
+    owner.set_interface(Time::ZERO, up());
     owner.presence_seen(Time::ZERO, &[Presence { shorter: Some(24), ..ABSENT }]);
     owner.ready(Time::ZERO, true, "");
     assert_eq!((owner.role(), owner.resignation()), (Role::Active, None));
@@ -613,13 +616,13 @@ fn resignation_exists_only_while_all_addresses_are_held() {
 #[test]
 fn a_process_that_succeeds_another_begins_as_active_once_it_can_serve_and_removes_nothing() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
-    holder.succeed();
-    assert!(holder.interface(Time::ZERO, up()).is_empty());
+    holder.inherit();
+    assert!(holder.set_interface(Time::ZERO, up()).is_empty());
     assert!(holder.presence_seen(Time::ZERO, &[OURS]).is_empty(), "it is no leftover");
-    assert_eq!((holder.role(), holder.has_predecessor()), (Role::Down, true));
+    assert_eq!((holder.role(), holder.is_inheriting()), (Role::Down, true));
     assert_eq!(brief(&holder.ready(ms(5), true, "")), ["add"]);
     assert_eq!(brief(&holder.added(ms(5), VIP, Ok(false))), ["info", "info", "announce", "advert 100"]);
-    assert_eq!((holder.role(), holder.is_ours(), holder.has_predecessor()), (Role::Active, true, false));
+    assert_eq!((holder.role(), holder.is_ours(), holder.is_inheriting()), (Role::Active, true, false));
     assert!(holder.reason().contains("the process before this one"), "{}", holder.reason());
     // From here on the successor is an ordinary holder.
     assert_eq!(brief(&holder.advert(ms(6), PEER, &advert(150))), ["info"]);
@@ -629,8 +632,8 @@ fn a_process_that_succeeds_another_begins_as_active_once_it_can_serve_and_remove
 #[test]
 fn addresses_of_a_predecessor_that_dies_early_are_removed_as_stale() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
-    holder.succeed();
-    holder.interface(Time::ZERO, up());
+    holder.inherit();
+    holder.set_interface(Time::ZERO, up());
     holder.presence_seen(Time::ZERO, &[OURS]);
     holder.end_upgrade();
     assert_eq!(brief(&holder.presence_seen(ms(1), &[OURS])), ["warning", "remove"]);
@@ -638,15 +641,15 @@ fn addresses_of_a_predecessor_that_dies_early_are_removed_as_stale() {
     assert_eq!(brief(&holder.ready(ms(1), true, "")), ["info"]);
     assert_eq!(holder.role(), Role::Standby);
     let mut watcher = Holder::new(Time::ZERO, settings(Mode::Watch), 7);
-    watcher.succeed();
-    assert!(!watcher.has_predecessor(), "another daemon holds it");
+    watcher.inherit();
+    assert!(!watcher.is_inheriting(), "another daemon holds it");
 }
 
 #[test]
 fn an_address_that_the_predecessor_takes_during_an_upgrade_is_not_removed() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
     holder.begin_upgrade();
-    holder.interface(Time::ZERO, up());
+    holder.set_interface(Time::ZERO, up());
     holder.ready(Time::ZERO, true, "");
     assert_eq!(holder.role(), Role::Standby);
     assert!(holder.presence_seen(ms(1), &[OURS]).is_empty());

@@ -27,6 +27,12 @@ pub enum Action {
     },
 }
 
+impl Action {
+    pub(super) fn event(severity: Severity, what: impl Into<String>, why: impl Into<String>) -> Self {
+        Self::Event { severity, what: what.into(), why: why.into() }
+    }
+}
+
 /// The state of the interface.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Link {

@@ -1,46 +1,56 @@
-//! A move that keeps connections: what each of the two nodes does, and what it undoes; pure.
+//! Keeps the connections of an address that moves; pure.
+//!
+//! They stay on the old holder, which keeps the address on its loopback. The new holder forwards their packets to it.
+//! A planned move takes these steps, and the address has a holder all the time:
 //!
 //! ```text
-//!   old holder (TransferSource)                          new holder (TransferTarget)
-//!   lists its flows ------- prepare, flows ----------->  forwards them; has the address on its loopback
-//!   hands new connections over  <----- each confirmed -
-//!   waits, lists again ---- the difference ----------->  forwards that too
-//!   asks it to take <------------------------ confirmed  takes the address, announces it: drops the loopback
-//!   hears its advert: the address goes to the loopback
-//!   serves its flows until they end, reports the ends ->  forgets them
-//!   closes those <------------------------------------- whose clients have begun anew here
+//!   OldHolder                                                 NewHolder
+//!   lists its flows ----------- Prepare, Flows ------------>  forwards them; has the address on its loopback
+//!   forwards new connections <------ Confirm ---------------
+//!   waits, lists again -------- Flows: the difference ----->  forwards those too
+//!                            <------ Confirm ---------------
+//!   requests the takeover ----- Take ---------------------->  adds the address, announces it, advertises
+//!   receives the advert: the address goes to its loopback
+//!   serves its flows ---------- Ended --------------------->  forwards them no more
+//!   closes those <------------- Ended ----------------------  finds clients that have reconnected here
+//!   the last flow has ended: removes the rules                removes its rules when the old holder lists the move no more
 //! ```
 //!
-//! The address always has a holder: the old one releases it when the new one has announced it, as in every planned move
-//! ([`super::holder`]). A move adds kernel rules, which follow from the state alone ([`MoveRules`]): a failure
-//! changes the state, and the driver updates the kernel. So there is nothing to undo step by step.
+//! In an unplanned move, the election or another program has taken the address, and the old holder learns that afterwards.
+//! It begins with `Lost` instead of `Prepare`, and requests no takeover. Until the new holder has the lists, it withholds
+//! the resets for connections that it does not know.
 //!
-//! Where another program moves the address, the old holder gets no warning, and the steps are the same but the first
-//! and the last:
+//! The kernel's rules follow from the state of the two machines alone ([`required_rules`]), so a failure leaves nothing to
+//! undo step by step. Each node lists its moves in every status message, and ends its own side when the other node no
+//! longer lists the move, or falls silent. So the cleanup depends on no single message.
 //!
-//! ```text
-//!   old holder (TransferSource)                          new holder (TransferTarget)
-//!   has lost the address: keeps it on its loopback       withholds resets, in case it comes here (withholds)
-//!   lists its flows ------- lost, flows -------------->  forwards them
-//!   hands new connections over  <----- each confirmed -  ... the last when it has the address
-//!   waits, lists again ---- the difference ----------->  forwards that too; resets again
-//!   serves its flows until they end, as above
-//! ```
-//!
-//! Each node lists its moves in every status message. A node ends its own part when the partner no longer lists
-//! the move, or falls silent. So cleanup does not depend on any message.
+//! | file | job |
+//! |---|---|
+//! | `old_holder`, `new_holder` | the two state machines |
+//! | `connections` | runs them for one virtual router, and turns their actions into orders |
+//! | `side` | one machine, with what is known about the other node |
+//! | `kernel_rules`, `resets` | the rules that the kernel has, and those that are ordered |
+//! | `remaining` | the events and views of the connections that stay on the old holder |
+//! | `takeover` | the takeover request, also for a move that keeps no connections |
 
+mod connections;
+mod kernel_rules;
 mod new_holder;
 mod old_holder;
-mod saved;
+mod remaining;
+mod resets;
+mod side;
+mod takeover;
 
 use std::time::Duration;
 
-use cygnet_netlink::sockets::flows::Flow;
-
+pub(crate) use connections::KeptConnections;
 pub use new_holder::{NewHolder, NewHolderAction};
 pub use old_holder::{DrainEvent, OldHolder, OldHolderAction, Remaining};
-pub use saved::{SavedNewHolder, SavedOldHolder};
+pub use remaining::RemainingConnections;
+pub(crate) use takeover::on_counted;
+
+use super::shared::MoveRules;
 
 /// New connections go to the new holder for this long before the second list is made. Handshakes in progress are
 /// complete by then.
@@ -72,78 +82,25 @@ pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// announced again after a second ([`super::holder::ANNOUNCE_AGAIN`]).
 pub const STALE_NEIGHBOUR_TIME: Duration = Duration::from_secs(3);
 
-/// Flows in one message: at 36 bytes each over IPv6, they fit the limit of an election message (32 KiB).
-pub const FLOWS_PER_MESSAGE: usize = 800;
-
 /// Maximum unconfirmed messages with flows: a quarter of the queue between the nodes' threads.
 pub const MESSAGES_IN_FLIGHT: usize = 16;
 
-/// A message between the two nodes of a move.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MoveMessage {
-    /// The old holder is about to move the address.
-    Prepare,
-    /// Another program has taken the address from the old holder.
-    Lost,
-    /// Flows that begin or end to be forwarded. Numbered from 1; `last` of a list: confirmed only when nothing of the new
-    /// holder's own is among them.
-    Flows {
-        /// The message's sequence number.
-        number: u64,
-        /// The last one of a list.
-        last: bool,
-        /// To be forwarded.
-        add: Vec<Flow>,
-        /// Ended.
-        remove: Vec<Flow>,
-    },
-    /// Flows that have ended after the move; from the new holder: because their clients have reconnected there. Not
-    /// numbered: a lost message is repeated, or its flows are removed at the end of the move.
-    Ended(Vec<Flow>),
-    /// The old holder keeps the address.
-    Abort,
-    /// The new holder has applied the message with this number; 0: it is prepared.
-    Confirm(u64),
-    /// The new holder refuses, for this reason.
-    Refuse(String),
-}
+/// The delay before a change of the rules that the kernel has refused is tried again.
+const RULES_RETRY: Duration = Duration::from_secs(1);
 
-/// The treatment of new connections at the old holder.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum NewConnections {
-    /// The old holder serves them.
-    #[default]
-    Served,
-    /// They are forwarded to the new holder.
-    Forwarded,
-    /// As `Forwarded`, and the old holder sends no response to them.
-    ForwardedSilently,
-    /// Connections that were forwarded stay with the new holder; others are served here again.
-    KnownForwarded,
-}
-
-/// The kernel state that a move needs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MoveRules {
-    /// The address on the loopback, where no neighbour learns of it.
-    pub loopback: bool,
-    /// The treatment of new connections.
-    pub new_connections: NewConnections,
-    /// Packets of the listed flows are forwarded to the old holder.
-    pub forward: bool,
-}
-
-impl MoveRules {
-    /// Merges the needs of both sides that a node may have for one address. `active`: it has the address on the link.
-    #[must_use]
-    pub fn of(active: bool, old_holder: Option<&OldHolder>, new_holder: Option<&NewHolder>) -> Self {
-        let (old_holder, new_holder) = (old_holder.map(OldHolder::wanted), new_holder.map(NewHolder::wanted));
-        let (old_holder, new_holder) = (old_holder.unwrap_or_default(), new_holder.unwrap_or_default());
-        Self {
-            loopback: !active && (old_holder.loopback || new_holder.loopback),
-            new_connections: old_holder.new_connections,
-            forward: new_holder.forward,
-        }
+/// Merges the needs of both sides that a node may have for one address. `is_active`: it has the address on the link.
+#[must_use]
+pub fn required_rules(
+    is_active: bool,
+    outgoing: Option<&OldHolder>,
+    incoming: Option<&NewHolder>,
+) -> MoveRules {
+    let outgoing = outgoing.map(OldHolder::wanted).unwrap_or_default();
+    let incoming = incoming.map(NewHolder::wanted).unwrap_or_default();
+    MoveRules {
+        loopback: !is_active && (outgoing.loopback || incoming.loopback),
+        new_connections: outgoing.new_connections,
+        forward: incoming.forward,
     }
 }
 

@@ -1,11 +1,19 @@
-//! The target of a move: the state machine of the new holder.
+//! The new holder's side of a move.
+//!
+//! ```text
+//!   Prepared --this node has the address--> Taken --the old holder has ended its side--> Ended
+//!       |                                                                                  ^
+//!       +--abort or failure--> Aborted --the connections that came here have ended---------+
+//! ```
+//! An unplanned move that fails ends at once, because no connection came here before the address.
 
 use std::net::IpAddr;
 
 use cygnet_base::time::Time;
 
-use super::saved::SavedNewHolder;
-use super::{MoveMessage, MoveRules, POLL_INTERVAL, TAKE_MAX};
+use super::{POLL_INTERVAL, TAKE_MAX};
+use crate::vip::peers::move_message::MoveMessage;
+use crate::vip::shared::{MoveRules, SavedNewHolder};
 
 /// One before new connections go to the new holder, and one after.
 const LISTS: usize = 2;

@@ -1,4 +1,14 @@
-//! The source of a move: the state machine of the old holder.
+//! The old holder's side of a move.
+//!
+//! ```text
+//!   Preparing --confirmed--> Settling --10 ms--> SendingChanges --confirmed--> TakingOver --address gone--> Kept
+//!       |                        |                     |                           |                         |   |
+//!       | failure                +---------------------+----- failure -------------+      the address is back|   | the last
+//!       v                                              v                                                     v   | flow ends
+//!     Ended <--- the peer has ended its side ------- Failed                     Ended <-- no flow left -- Back   v
+//!                                                                                                              Ended
+//! ```
+//! An unplanned move that fails ends at once, because its connections are lost.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,11 +17,11 @@ use cygnet_base::time::Time;
 use cygnet_base::vip::{AtDeadline, DrainPolicy};
 use cygnet_netlink::sockets::flows::Flow;
 
-use super::saved::{MoveEnd, SavedOldHolder};
 use super::{
-    FLOWS_PER_MESSAGE, MESSAGES_IN_FLIGHT, MoveMessage, MoveRules, NewConnections, POLL_INTERVAL,
-    PREPARE_MAX, PREPARE_RETRY, SETTLE, STALE_NEIGHBOUR_TIME, TAKE_MAX,
+    MESSAGES_IN_FLIGHT, POLL_INTERVAL, PREPARE_MAX, PREPARE_RETRY, SETTLE, STALE_NEIGHBOUR_TIME, TAKE_MAX,
 };
+use crate::vip::peers::move_message::{FLOWS_PER_MESSAGE, MoveMessage};
+use crate::vip::shared::{MoveEnd, MoveRules, NewConnections, SavedOldHolder};
 
 /// An action for the old holder's driver.
 #[derive(Clone, Debug, PartialEq, Eq)]

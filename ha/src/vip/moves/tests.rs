@@ -8,9 +8,12 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_base::vip::{AtDeadline, DrainPolicy};
+use cygnet_netlink::sockets::flows::Flow;
 use proptest::prelude::*;
 
 use super::*;
+use crate::vip::peers::move_message::MoveMessage;
+use crate::vip::shared::NewConnections;
 
 fn flow(port: u16) -> Flow {
     let at = |last, port| SocketAddr::from(([192, 0, 2, last], port));
@@ -65,8 +68,8 @@ impl Pair {
 
     fn wanted(&self, node: usize) -> MoveRules {
         match node {
-            0 => MoveRules::of(self.active[0], self.old_holder.as_ref(), None),
-            _ => MoveRules::of(self.active[1], None, self.new_holder.as_ref()),
+            0 => required_rules(self.active[0], self.old_holder.as_ref(), None),
+            _ => required_rules(self.active[1], None, self.new_holder.as_ref()),
         }
     }
 

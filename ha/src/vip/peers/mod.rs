@@ -318,7 +318,7 @@ impl Peers {
     }
 
     /// The age of a node's last status.
-    pub(super) fn age(&self, now: Time, id: u64) -> Option<Duration> {
+    pub(crate) fn age(&self, now: Time, id: u64) -> Option<Duration> {
         let (heard, _) = self.known.get(&id)?.heard.as_ref()?;
         Some(now.since(*heard))
     }
@@ -350,7 +350,7 @@ impl Peers {
 
     /// Whether a node that may have this virtual address could list its connections, should another program move it.
     #[must_use]
-    pub fn could_name(&self, now: Time, vip: &str) -> bool {
+    pub fn could_list_connections(&self, now: Time, vip: &str) -> bool {
         self.peers_with_router(now, vip).any(|id| self.keeps(id).is_ok())
     }
 

@@ -1,11 +1,42 @@
-//! The wire format of the messages about a move that keeps connections ([`crate::vip::moves`]).
+//! The messages, and their wire format, about a move that keeps connections ([`crate::vip::moves`]).
 
 use std::net::{IpAddr, SocketAddr};
 
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
 
-use crate::vip::moves::{FLOWS_PER_MESSAGE, MoveMessage};
+/// Flows in one message: at 36 bytes each over IPv6, they fit the limit of an election message (32 KiB).
+pub const FLOWS_PER_MESSAGE: usize = 800;
+
+/// A message between the two nodes of a move.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MoveMessage {
+    /// The old holder is about to move the address.
+    Prepare,
+    /// Another program has taken the address from the old holder.
+    Lost,
+    /// Flows that begin or end to be forwarded. Numbered from 1; `last` of a list: confirmed only when nothing of the new
+    /// holder's own is among them.
+    Flows {
+        /// The message's sequence number.
+        number: u64,
+        /// The last one of a list.
+        last: bool,
+        /// To be forwarded.
+        add: Vec<Flow>,
+        /// Ended.
+        remove: Vec<Flow>,
+    },
+    /// Flows that have ended after the move; from the new holder: because their clients have reconnected there. Not
+    /// numbered: a lost message is repeated, or its flows are removed at the end of the move.
+    Ended(Vec<Flow>),
+    /// The old holder keeps the address.
+    Abort,
+    /// The new holder has applied the message with this number; 0: it is prepared.
+    Confirm(u64),
+    /// The new holder refuses, for this reason.
+    Refuse(String),
+}
 
 /// A message of a move, of which exactly one part is set.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -144,13 +144,16 @@ fn new_holder_of_an_external_move_is_the_only_peer_or_the_advertising_one() {
     let keeps = Some(message::Keeps::default());
     let knows = |id| PeerStatus { keeps: keeps.clone(), ..status(id, true, 100) };
     let mut peers = nodes(2);
-    assert!(!peers.could_name(ms(0), "www"));
+    assert!(!peers.could_list_connections(ms(0), "www"));
     assert!(peers.new_holder(ms(0), "www", Some(source(2))).is_err(), "not heard yet");
     peers.receive(ms(0), 2, knows(2));
     // A witness knows no virtual router.
     peers.receive(ms(0), 3, PeerStatus { vips: Vec::new(), ..knows(3) });
     assert_eq!(peers.new_holder(ms(1), "www", None), Ok(2));
-    assert!(peers.could_name(ms(1), "www") && !peers.could_name(ms(2_001), "www"), "heard for long");
+    assert!(
+        peers.could_list_connections(ms(1), "www") && !peers.could_list_connections(ms(2_001), "www"),
+        "heard for long"
+    );
     peers.receive(ms(1), 3, knows(3));
     assert_eq!(peers.new_holder(ms(1), "www", None), Ok(3), "a guess: the best standby");
     assert_eq!(peers.new_holder(ms(1), "www", Some(source(3))), Ok(3));
@@ -161,7 +164,7 @@ fn new_holder_of_an_external_move_is_the_only_peer_or_the_advertising_one() {
     );
     let why_not = "no nf_tables".to_owned();
     peers.receive(ms(1), 2, PeerStatus { keeps: Some(message::Keeps { why_not }), ..knows(2) });
-    assert!(!peers.could_name(ms(1), "www"));
+    assert!(!peers.could_list_connections(ms(1), "www"));
 }
 
 #[test]
@@ -203,7 +206,10 @@ fn standby_of(priority: u8, preempt: bool) -> Holder {
     };
     let mut holder = Holder::new(ms(0), settings, 7);
     holder.ready(ms(0), true, "");
-    holder.interface(ms(0), AdvertInterface { link: Link::Up, source: Some(source(1)), socket_error: None });
+    holder.set_interface(
+        ms(0),
+        AdvertInterface { link: Link::Up, source: Some(source(1)), socket_error: None },
+    );
     assert_eq!(holder.role(), Role::Standby);
     holder
 }

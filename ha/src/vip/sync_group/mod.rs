@@ -207,7 +207,7 @@ fn bar(name: &str, members: &[&Holder]) -> Option<(usize, Step)> {
 /// The next that takes over: one whose addresses could not be added the last time comes first.
 fn consent(members: &[&Holder]) -> Option<(usize, Step)> {
     let requests = || members.iter().enumerate().filter(|(_, member)| member.takeover_request().is_some());
-    let next = requests().find(|(_, member)| member.is_troubled()).or_else(|| requests().next());
+    let next = requests().find(|(_, member)| member.has_failed_to_add()).or_else(|| requests().next());
     next.map(|(which, _)| (which, Step::Consent))
 }
 

@@ -71,7 +71,7 @@ impl Node {
     fn standby(count: u8) -> Self {
         let mut node = Self::new(count);
         for which in 0..usize::from(count) {
-            node.each(which, |holder, now| holder.interface(now, up()));
+            node.each(which, |holder, now| holder.set_interface(now, up()));
             node.each(which, |holder, now| holder.ready(now, true, ""));
         }
         node.settle();
@@ -143,8 +143,8 @@ impl Node {
         }
     }
 
-    fn interface(&mut self, which: usize, interface: AdvertInterface) {
-        self.each(which, |holder, now| holder.interface(now, interface));
+    fn set_interface(&mut self, which: usize, interface: AdvertInterface) {
+        self.each(which, |holder, now| holder.set_interface(now, interface));
         self.settle();
     }
 
@@ -200,7 +200,7 @@ impl Node {
 fn a_link_that_goes_down_takes_the_whole_group_away_and_brings_it_back() {
     let mut node = Node::active(3);
     node.forget();
-    node.interface(1, down());
+    node.set_interface(1, down());
     assert_eq!(node.roles(), [Role::Down; 3]);
     for which in [0, 2] {
         assert_eq!(node.reason(which), "its group edge moves as one: v1: eth1 is down or has no carrier");
@@ -208,10 +208,10 @@ fn a_link_that_goes_down_takes_the_whole_group_away_and_brings_it_back() {
         assert!(!node.members[which].present);
     }
     // Another link goes down, and the first comes up again: no member rejoins.
-    node.interface(2, down());
-    node.interface(1, up());
+    node.set_interface(2, down());
+    node.set_interface(1, up());
     assert_eq!(node.roles(), [Role::Down; 3]);
-    node.interface(2, up());
+    node.set_interface(2, up());
     assert_eq!(node.roles(), [Role::Standby; 3]);
     node.pass(Duration::from_secs(4));
     assert_eq!(node.roles(), [Role::Active; 3]);
@@ -338,7 +338,7 @@ fn new_member_joins_the_group_without_disturbing_it() {
 #[test]
 fn router_that_leaves_a_group_elects_alone() {
     let mut node = Node::standby(2);
-    node.interface(1, down());
+    node.set_interface(1, down());
     assert_eq!(node.roles(), [Role::Down; 2]);
     let mut alone = node.members.remove(0);
     alone.holder.set_group(node.now, None);
@@ -379,7 +379,7 @@ fn input() -> impl Strategy<Value = Input> {
 
 fn give(node: &mut Node, input: Input) {
     match input {
-        Input::Link(which, is_up) => node.interface(which, if is_up { up() } else { down() }),
+        Input::Link(which, is_up) => node.set_interface(which, if is_up { up() } else { down() }),
         Input::Ready(ready) => {
             (0..node.members.len())
                 .for_each(|which| node.each(which, |holder, now| holder.ready(now, ready, "test")));

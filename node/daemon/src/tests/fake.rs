@@ -58,7 +58,7 @@ use cygnet_daemon::types::servers::{ServerView, SetServer};
 use cygnet_daemon::types::switchover::{SwitchOver, SwitchedOver};
 use cygnet_daemon::types::upgrade::{Program, Upgrade, Upgraded};
 use cygnet_ha::vip::Role;
-use cygnet_ha::vip::driver::{Kept, Moved};
+use cygnet_ha::vip::driver::{Moved, NotMoved};
 use cygnet_traffic::proxy::OpenConnection;
 use cygnet_traffic::tls::Stage;
 use openssl::pkey::PKey;
@@ -99,7 +99,7 @@ pub(crate) struct World {
     /// Why the connections of a moved address break.
     pub(crate) breaks: Option<String>,
     /// Addresses that cannot be handed over.
-    pub(crate) refused: Vec<Kept>,
+    pub(crate) refused: Vec<NotMoved>,
     /// The authority that signs for nodes and for remote users.
     pub(crate) authority: Authority,
     /// The certificates that the cluster stores.

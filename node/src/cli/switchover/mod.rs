@@ -3,7 +3,7 @@
 mod plan;
 
 use clap::Args;
-use cygnet_ha::vip::driver::{Kept, Moved};
+use cygnet_ha::vip::driver::{Moved, NotMoved};
 use serde::Serialize;
 
 use super::Session;
@@ -119,7 +119,7 @@ impl Requests<'_> {
         let mut done = post(&request, session)?;
         let reported = addresses(&done);
         let gone = vips.into_iter().filter(|vip| !reported.contains(vip));
-        done.refused.extend(gone.map(|vip| Kept { vip, why: "this node does not hold it".to_owned() }));
+        done.refused.extend(gone.map(|vip| NotMoved { vip, why: "this node does not hold it".to_owned() }));
         Ok(self.warn_of_pull(done))
     }
 }
@@ -256,7 +256,7 @@ fn print_results(
     requests: &Requests<'_>,
     session: &mut Session<'_>,
 ) -> Result<(), Stop> {
-    let unheld = plan.unheld.iter().map(|vip| Kept { vip: vip.clone(), why: plan::UNHELD.to_owned() });
+    let unheld = plan.unheld.iter().map(|vip| NotMoved { vip: vip.clone(), why: plan::UNHELD.to_owned() });
     let total = SwitchedOver {
         node: results.first().map_or(&requests.facts.node, |first| &first.node).clone(),
         connections: results.iter().map(|result| result.connections).sum(),

@@ -1,7 +1,7 @@
 //! `node drain` and `connections remaining`: the guarantees for a script that stops a node.
 
 use cygnet_ha::vip::Role;
-use cygnet_ha::vip::driver::Kept;
+use cygnet_ha::vip::driver::NotMoved;
 use serde_json::Value;
 
 use super::{Served, run};
@@ -11,7 +11,7 @@ use cygnet_daemon::base::exit::Exit;
 fn stuck() -> Served {
     let served = Served::start();
     let why = "lb2 did not take it within 1000 ms".to_owned();
-    served.node.world().refused = vec![Kept { vip: "www".into(), why }];
+    served.node.world().refused = vec![NotMoved { vip: "www".into(), why }];
     served
 }
 

@@ -8,7 +8,7 @@ use cygnet_daemon::base::exit::Exit;
 use cygnet_daemon::types::drain::{Drain, LeftConnection};
 use cygnet_daemon::types::drill::DrillVerdict;
 use cygnet_daemon::types::report::{NodeReport, Unable};
-use cygnet_ha::vip::{AnomalyView, ClaimantView, Role, SendsOnView};
+use cygnet_ha::vip::{AnomalyView, ClaimantView, ForwardingView, Role};
 use serde_json::Value;
 
 use super::{Ran, Served, Terminal, run, run_on};
@@ -315,7 +315,7 @@ fn connections_left_by_a_move_are_listed_below_the_addresses() {
         let mut world = served.node.world();
         let moved = &mut world.facts.vips[0].moved;
         moved.left = Some(drain().left);
-        moved.sends_on = Some(SendsOnView { to: "lb2".into(), connections: 5, since_ms: 1_000 });
+        moved.sends_on = Some(ForwardingView { to: "lb2".into(), connections: 5, since_ms: 1_000 });
         moved.rules = vec!["ip cygnet keep_192.0.2.100".into()];
     }
     let ran = run(&served, &["vip"]);

@@ -11,6 +11,6 @@ fn a_failing_hook_lowers_the_rank_of_a_standby_and_never_that_of_the_holder() {
         let assignments = [("www".to_owned(), Assignment { delivery: Delivery::Pending, blocker })].into();
         bench.input(Input::Ready(Readiness { ready: true, assignments, ..Readiness::default() }));
         bench.input(Input::Time);
-        assert_eq!(bench.station.routers()[0].rank.ranking.own.faults.shortfall, expected);
+        assert_eq!(bench.core.routers()[0].rank().ranking.own.faults.shortfall, expected);
     }
 }

@@ -1,5 +1,7 @@
 //! Failed rehearsals, holders that lack an address, conflicts, and new MACs.
 
+use cygnet_netlink::wire::Mac;
+
 use super::*;
 use crate::vip::{Blocker, Shortfall, TakeoverView};
 
@@ -9,7 +11,7 @@ const OTHER_MAC: Mac = Mac([2, 0, 0, 0, 0, 99]);
 
 impl Bench {
     fn takeover(&self) -> TakeoverView {
-        self.station.takeover_view(&self.station.routers()[0])
+        self.view().takeover
     }
 
     /// Feeds a rehearsal in which this address, or else a route, fails.
@@ -30,9 +32,9 @@ impl Bench {
 
     /// Feeds an interface on which the first address is probed.
     fn set_mac(&mut self, mac: Mac) {
-        let election = holder::AdvertInterface { link: Link::Up, source: Some(OWN), socket_error: None };
+        let adverts = holder::AdvertInterface { link: Link::Up, source: Some(OWN), socket_error: None };
         let interface =
-            InterfaceState { election, mac, probed: [VIPS[0]].into(), ..InterfaceState::default() };
+            InterfaceState { adverts, mac, probed: [VIPS[0]].into(), ..InterfaceState::default() };
         self.input(Input::OwnMacs(vec![mac]));
         self.input(Input::Interface { router: self.id(), interface });
     }
@@ -138,7 +140,7 @@ fn a_node_yields_only_to_a_peer_that_lacks_less() {
         bench.fail_rehearsal(address);
         bench.hear_standby(theirs);
         bench.run(Duration::from_millis(200));
-        let holder = bench.station.routers()[0].holder();
+        let holder = bench.core.routers()[0].holder();
         assert_eq!(holder.settings().priority < 90, yields, "{address:?} {theirs:?}");
         assert!(holder.declines_to_preempt());
     }

@@ -4,7 +4,8 @@ use cygnet_base::vip::DrainPolicy;
 use cygnet_netlink::sockets::flows::Flow;
 
 use super::*;
-use crate::vip::moves::{MoveRules, NewConnections, OldHolder, OldHolderAction};
+use crate::vip::core::{MoveRules, NewConnections};
+use crate::vip::moves::{OldHolder, OldHolderAction};
 
 /// A source a minute after its move, in the form that later versions must read.
 const SOURCE: &str = r#"{"outcome": {"moved": {"age": {"secs": 60, "nanos": 0}}}, "is_external": false,
@@ -23,7 +24,7 @@ fn successor() -> Bench {
     bench.input(Input::InheritMoves(saved.clone()));
     bench.input(Input::PredecessorEnded);
     bench.input(Input::Cluster(vec![PeerNode { id: 2, name: "lb2".to_owned() }]));
-    assert_eq!(bench.station.save_moves(bench.now), saved);
+    assert_eq!(bench.core.save_moves(bench.now), saved);
     bench
 }
 
@@ -35,7 +36,7 @@ fn receive_status(bench: &mut Bench, is_upgrading: bool) {
 fn rules_within(bench: &mut Bench, seconds: u64) -> Option<MoveRules> {
     bench.run(Duration::from_secs(seconds));
     bench.orders.drain(..).find_map(|order| match order {
-        Order::Rules { change: Change::Update(rules), .. } => Some(rules.wanted),
+        Order::Rules { change: RuleChange::Update(rules), .. } => Some(rules.wanted),
         _ => None,
     })
 }
@@ -62,7 +63,7 @@ fn only_an_upgrade_excuses_a_silent_peer_and_not_for_ever() {
         let mut bench = successor();
         receive_status(&mut bench, is_upgrading);
         bench.run(Duration::from_secs(seconds));
-        assert_eq!(bench.station.remaining_connections(bench.now, 9).len(), kept, "after {seconds} s");
+        assert_eq!(bench.core.remaining_connections(bench.now, 9).len(), kept, "after {seconds} s");
     }
 }
 

@@ -8,11 +8,9 @@ use cygnet_base::vip::VipSettings;
 use cygnet_netlink::netfilter::spread::{BucketMap, Spread, TUNNEL};
 use cygnet_netlink::netfilter::tunnel::{Member, SPREAD, Tunnel};
 use cygnet_netlink::network::kernel::Snapshot;
-use ipnet::IpNet;
 
 use crate::spread::buckets::{NextNodes, Table};
 use crate::spread::{Layout, Location, Owners, TUNNEL_PORT};
-use crate::vip::driver::kernel_state::is_link_local;
 use crate::vip::driver::paths::arp_source;
 
 /// The next hop of each other node, for one link and family.
@@ -122,37 +120,4 @@ pub(super) fn tunnel(layouts: &[Layout]) -> Option<Tunnel> {
         port: TUNNEL_PORT,
         others: layout.peers.iter().filter_map(|(node, at)| member(*node, at)).collect(),
     })
-}
-
-/// This node's location for a virtual router, and the own address that it lacks, if any. `source`: that of its
-/// advertisements. `own`: its address on the link of a virtual address.
-pub(in crate::vip::driver) fn locate(
-    settings: &VipSettings,
-    source: Option<IpAddr>,
-    own: impl Fn(IpAddr) -> Option<IpAddr>,
-    snapshot: &Snapshot,
-) -> (Location, Option<String>) {
-    let index = snapshot.link(&settings.interface).map(|link| link.index);
-    let networks = snapshot.addresses.iter().filter(|entry| Some(entry.interface) == index && !entry.ours);
-    let networks: Vec<IpNet> =
-        networks.filter_map(|entry| IpNet::new(entry.address, entry.prefix).ok()).collect();
-    let is_on_link =
-        |peer: &IpAddr| is_link_local(*peer) || networks.iter().any(|network| network.contains(peer));
-    let is_tunnelled = settings.routed && !settings.peers.iter().all(is_on_link);
-    let (mut links, mut hops, mut missing) = (BTreeSet::new(), Vec::new(), None);
-    for address in settings.all_addresses() {
-        let interface = settings.interface_of(address);
-        match own(address) {
-            _ if !links.insert((interface, address.is_ipv4())) => {}
-            Some(own) => hops.push((address, own)),
-            None if is_tunnelled && source.is_some() => {}
-            None => {
-                let family = if address.is_ipv4() { "IPv4" } else { "link-local IPv6" };
-                missing = Some(format!("{interface} has no {family} address of its own"));
-            }
-        }
-    }
-    let link = snapshot.link(if is_tunnelled { TUNNEL } else { &settings.interface });
-    let mac = link.filter(|link| link.is_ethernet).map(|link| link.mac);
-    (Location { source, hops, is_tunnelled, mac }, missing)
 }

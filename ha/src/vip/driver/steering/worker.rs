@@ -5,64 +5,102 @@ use std::io;
 use std::net::IpAddr;
 
 use cygnet_netlink::netfilter::steer::{FLOWS_MAX, Neighbour, NewFlows, Steer};
-use cygnet_netlink::network::kernel::{Kernel, LOOPBACK};
+use cygnet_netlink::network::kernel::LOOPBACK;
 use cygnet_netlink::sockets::flows::{self, Flow};
-use tokio::runtime::Handle;
 
-use super::Outcome;
-use crate::vip::core::{Change, Rules as Desired};
+use crate::vip::core::{MoveRules, NewConnections, OwnFlows, RuleChange, RulesUpdate};
+use crate::vip::driver::context::Context;
+use crate::vip::driver::kernel::KernelClient;
 use crate::vip::driver::paths::Path;
 use crate::vip::driver::routing::KeptRoutes;
-use crate::vip::moves::{MoveRules, NewConnections};
+
+/// The result of a change.
+pub(in crate::vip::driver) struct RuleResult {
+    pub(super) added: Result<Vec<Flow>, String>,
+    pub(super) removed: Result<(), String>,
+    /// The addresses that were removed from the loopback.
+    pub(super) released: Vec<IpAddr>,
+    /// The result of [`Job::Tunnel`]: the members that reply.
+    pub(super) tunnel: Option<io::Result<BTreeSet<u16>>>,
+}
+
+impl RuleResult {
+    pub(super) fn of(added: io::Result<Vec<Flow>>) -> Self {
+        Self {
+            added: added.map_err(|error| error.to_string()),
+            removed: Ok(()),
+            released: Vec::new(),
+            tunnel: None,
+        }
+    }
+}
 
 /// Changes the rules, on a thread that may block.
 pub(super) struct RuleWorker {
     pub(super) addresses: Vec<IpAddr>,
     /// The addresses that stay on the loopback after a move, because `spread` was switched on meanwhile.
-    pub(super) spread: BTreeSet<IpAddr>,
-    /// The path of each address; only for [`Change::Update`].
+    spread: BTreeSet<IpAddr>,
+    /// The path of each address; only for [`RuleChange::Update`].
     pub(super) paths: BTreeMap<IpAddr, Path>,
-    /// The other node on each link; only for [`Change::Update`].
+    /// The other node on each link; only for [`RuleChange::Update`].
     pub(super) peer_links: Vec<Neighbour>,
     /// The routes that the addresses need on the loopback.
     pub(super) routes: KeptRoutes,
-    pub(super) kernel: Kernel,
-    pub(super) thread: Handle,
+    kernel: KernelClient,
 }
 
 impl RuleWorker {
-    pub(super) fn make(&self, steer: &mut Steer, change: Change) -> Outcome {
+    pub(super) fn new(addresses: Vec<IpAddr>, context: &Context) -> Self {
+        Self {
+            addresses,
+            spread: context.core.spread_addresses().collect(),
+            paths: BTreeMap::new(),
+            peer_links: Vec::new(),
+            routes: KeptRoutes::default(),
+            kernel: context.kernel.clone(),
+        }
+    }
+
+    pub(super) fn make(&self, steer: &mut Steer, change: RuleChange) -> RuleResult {
         match change {
-            Change::Update(rules) => {
-                let done = self.add_rules(steer, &rules).map(|()| Vec::new());
-                let mut left = Vec::new();
-                let undone = self.remove_rules(steer, rules.before, rules.wanted, &mut left);
-                Outcome { done, undone: undone.map_err(|error| error.to_string()), left, tunnel: None }
+            RuleChange::Update(rules) => {
+                let added = self.add_rules(steer, &rules).map(|()| Vec::new());
+                let mut released = Vec::new();
+                let removed = self.remove_rules(steer, rules.before, rules.wanted, &mut released);
+                RuleResult {
+                    added,
+                    removed: removed.map_err(|error| error.to_string()),
+                    released,
+                    tunnel: None,
+                }
             }
-            Change::Flows { add, remove, own } => Outcome::of(self.change_flows(steer, &add, &remove, own)),
-            Change::Reconnected => Outcome::of(self.reconnected(steer)),
-            Change::Resets { withhold: false } => {
-                Outcome::of(self.each(|address| steer.allow_resets(address)))
+            RuleChange::Flows { add, remove, own } => {
+                RuleResult::of(self.change_flows(steer, &add, &remove, own))
             }
-            Change::Resets { withhold: true } => {
-                let done = self.each(|address| steer.suppress_resets(address));
-                if done.is_err() {
+            RuleChange::Reconnected => RuleResult::of(self.reconnected(steer)),
+            RuleChange::Resets { withhold: false } => {
+                RuleResult::of(self.each(|address| steer.allow_resets(address)))
+            }
+            RuleChange::Resets { withhold: true } => {
+                let added = self.each(|address| steer.suppress_resets(address));
+                if added.is_err() {
                     // Rolls back for all addresses. A missing rule is no error.
                     let _ = self.each(|address| steer.allow_resets(address));
                 }
-                Outcome::of(done)
+                RuleResult::of(added)
             }
         }
     }
 
     /// Removes every rule of the addresses, and takes them off the loopback.
-    pub(super) fn forget(&self, steer: &mut Steer) -> Outcome {
-        let (all, mut left) = (
-            MoveRules { loopback: true, new_connections: NewConnections::Forwarded, forward: true },
-            Vec::new(),
-        );
-        let removed = self.remove_rules(steer, all, MoveRules::default(), &mut left);
-        Outcome { left, ..Outcome::of(removed.and(self.each(|address| steer.allow_resets(address)))) }
+    pub(super) fn forget(&self, steer: &mut Steer) -> RuleResult {
+        let all = MoveRules { loopback: true, new_connections: NewConnections::Forwarded, forward: true };
+        let mut released = Vec::new();
+        let removed = self.remove_rules(steer, all, MoveRules::default(), &mut released);
+        RuleResult {
+            released,
+            ..RuleResult::of(removed.and(self.each(|address| steer.allow_resets(address))))
+        }
     }
 
     /// Applies one change to each address.
@@ -71,11 +109,11 @@ impl RuleWorker {
     }
 
     /// Adds the new rules.
-    fn add_rules(&self, steer: &mut Steer, rules: &Desired) -> Result<(), String> {
-        let Desired { before, wanted, .. } = *rules;
+    fn add_rules(&self, steer: &mut Steer, rules: &RulesUpdate) -> Result<(), String> {
+        let RulesUpdate { before, wanted, .. } = *rules;
         // Keeps the forwarding rule, whose flows would otherwise be lost.
         let there = MoveRules { forward: before.forward, ..MoveRules::default() };
-        let there = if rules.unsure { there } else { before };
+        let there = if rules.is_unsure { there } else { before };
         let text = |error: io::Error| error.to_string();
         let mut paths = self.paths.iter().map(|(address, path)| (*address, path));
         if wanted != MoveRules::default() {
@@ -91,22 +129,25 @@ impl RuleWorker {
                 let own = path.own.ok_or("this node has no address on the link")?;
                 steer.suppress_arp(address, own).map_err(text)?;
             }
-            let add = |address| self.thread.block_on(self.kernel.add_address(LOOPBACK, address)).map(drop);
+            let add = |address| self.kernel.add_address(LOOPBACK, address).map(drop);
             self.paths.keys().copied().try_for_each(add).map_err(text)?;
             self.routes.add();
         }
         if wanted.loopback {
             for (address, path) in paths.clone() {
                 // The target of a move responds through the holder too, until it has the address.
-                steer.respond_through(address, path.taker.or(path.giver).ok().as_ref()).map_err(text)?;
+                steer
+                    .respond_through(address, path.new_holder.or(path.old_holder).ok().as_ref())
+                    .map_err(text)?;
             }
         }
         if starts_forwarding {
-            return paths.try_for_each(|(address, path)| steer.forward(address, &path.giver?).map_err(text));
+            return paths
+                .try_for_each(|(address, path)| steer.forward(address, &path.old_holder?).map_err(text));
         }
-        if wanted.forward && rules.unsure {
+        if wanted.forward && rules.is_unsure {
             for (address, path) in paths.clone() {
-                steer.continue_forwarding(address, &path.giver?).map_err(text)?;
+                steer.continue_forwarding(address, &path.old_holder?).map_err(text)?;
             }
         }
         if wanted.new_connections == there.new_connections || wanted.new_connections == NewConnections::Served
@@ -114,7 +155,7 @@ impl RuleWorker {
             return Ok(());
         }
         paths.try_for_each(|(address, path)| {
-            let to = path.taker?;
+            let to = path.new_holder?;
             let changed = match wanted.new_connections {
                 NewConnections::Forwarded => steer.forward_new(address, &to, NewFlows::New),
                 NewConnections::ForwardedSilently if there.new_connections == NewConnections::Forwarded => {
@@ -138,35 +179,35 @@ impl RuleWorker {
         steer: &mut Steer,
         before: MoveRules,
         wanted: MoveRules,
-        left: &mut Vec<IpAddr>,
+        released: &mut Vec<IpAddr>,
     ) -> io::Result<()> {
-        let mut undone = Ok(Vec::new());
+        let mut removed = Ok(Vec::new());
         if !wanted.forward && before.forward {
-            undone = self.each(|address| steer.stop_forwarding(address));
+            removed = self.each(|address| steer.stop_forwarding(address));
         }
         if wanted.new_connections == NewConnections::Served
             && before.new_connections != NewConnections::Served
         {
-            undone = undone.and(self.each(|address| {
+            removed = removed.and(self.each(|address| {
                 steer.allow_syn_acks(address)?;
                 steer.stop_forwarding_new(address)
             }));
         }
         if wanted == MoveRules::default() {
-            undone = undone.and(self.each(|address| steer.share_upstreams(address, Vec::new())));
+            removed = removed.and(self.each(|address| steer.share_upstreams(address, Vec::new())));
         }
         if !wanted.loopback && before.loopback {
-            undone = undone.and(self.each(|address| steer.respond_through(address, None)));
+            removed = removed.and(self.each(|address| steer.respond_through(address, None)));
             let gone = self.each(|address| {
                 if !self.spread.contains(&address) {
-                    self.thread.block_on(self.kernel.remove_address(LOOPBACK, address))?;
+                    self.kernel.remove_address(LOOPBACK, address)?;
                 }
-                left.push(address);
+                released.push(address);
                 Ok(())
             });
-            undone = undone.and(gone.and_then(|_| self.each(|address| steer.allow_arp(address))));
+            removed = removed.and(gone.and_then(|_| self.each(|address| steer.allow_arp(address))));
         }
-        undone.map(drop)
+        removed.map(drop)
     }
 
     fn change_flows(
@@ -174,17 +215,16 @@ impl RuleWorker {
         steer: &mut Steer,
         add: &[Flow],
         remove: &[Flow],
-        own: Option<bool>,
+        own: OwnFlows,
     ) -> io::Result<Vec<Flow>> {
-        // A client that came again is ours now.
-        let own = match own.map(|unasked| (unasked, all_of(&self.addresses))) {
-            None => Vec::new(),
-            Some((_, Ok(own))) => own,
-            Some((true, Err(error))) => {
+        // A client that has reconnected is ours now.
+        let own = match own {
+            OwnFlows::Unchecked => Vec::new(),
+            OwnFlows::Excluded => all_of(&self.addresses)?,
+            OwnFlows::ExcludedIfListed => all_of(&self.addresses).unwrap_or_else(|error| {
                 tracing::debug!(%error, "the other node's connections may have some of ours");
                 Vec::new()
-            }
-            Some((false, Err(error))) => return Err(error),
+            }),
         };
         self.each(|address| {
             let of = |flows: &[Flow]| -> Vec<Flow> {

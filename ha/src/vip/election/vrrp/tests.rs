@@ -351,7 +351,7 @@ fn advert_of_the_predecessor_that_crossed_the_takeover_is_no_claim() {
     let taken = ms(2_000);
     new_holder.advert(ms(1_900), LOW, &advert(150, 100).into());
     let actions = new_holder.take(taken, LOW);
-    assert_eq!(actions[0], Action::BecomeActive(Reason::Inherits(LOW)));
+    assert_eq!(actions[0], Action::BecomeActive(Reason::Requested(LOW)));
     // This advert crossed the successor's first one.
     assert_eq!(new_holder.advert(taken + Duration::from_micros(400), LOW, &advert(150, 100).into()), []);
     assert_eq!(new_holder.role(), Role::Active);

@@ -46,7 +46,7 @@ fn given(holder: &mut Holder, now: &mut Time, input: Input, kernel: &mut [Presen
             if interface.link == Link::Missing {
                 *kernel = [ABSENT; 2];
             }
-            holder.interface(*now, interface)
+            holder.set_interface(*now, interface)
         }
         Input::Presence(presences) => {
             *kernel = presences;
@@ -118,11 +118,7 @@ proptest! {
                 let all = kernel.iter().all(|one| one.exact);
                 prop_assert!(all || holder.lacks_address() || holder.election.listens().is_some());
             } else if holder.is_ours() {
-                let remembered = |place: &AddressSlot| !place.ours || place.remove_retry.is_some();
-                prop_assert!(
-                    holder.lingers() || holder.places.iter().all(remembered),
-                    "an address of ours is forgotten"
-                );
+                prop_assert!(holder.lingers() || holder.addresses.retries_all_removals(), "an address of ours is forgotten");
             }
         }
     }

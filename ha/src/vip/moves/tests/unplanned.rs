@@ -1,6 +1,7 @@
 //! Another program moves the address, and the nodes find out.
 
 use super::*;
+use crate::vip::shared::NewConnections;
 
 /// The node that has the address.
 type Owner = Option<usize>;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use cygnet_base::clock::unix_ms;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
-use cygnet_ha::vip::driver::HandOver;
-use cygnet_ha::vip::ranking::HAND_OVER;
+use cygnet_ha::vip::driver::MoveRequest;
+use cygnet_ha::vip::ranking::MOVE_EVENT;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -118,10 +118,10 @@ impl Attempts {
         }
         for Return { vip, to, why } in orders.returns {
             let what = format!("the address returns to {to}, because it could not be assigned to this node");
-            hooks.node.events.record_kind(Severity::Warning, &subject_of(&vip), HAND_OVER, what, why);
+            hooks.node.events.record_kind(Severity::Warning, &subject_of(&vip), MOVE_EVENT, what, why);
             let vips = vips.clone();
             self.background.spawn(async move {
-                vips.hand_over(HandOver { vips: vec![vip], to: Some(to), dry_run: false }).await;
+                vips.move_addresses(MoveRequest { vips: vec![vip], to: Some(to), dry_run: false }).await;
             });
         }
     }

@@ -11,8 +11,8 @@ use cygnet_base::vip::Mode;
 use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_ha::vip::Delivery;
-use cygnet_ha::vip::driver::HandOver;
-use cygnet_ha::vip::ranking::{Comparison, HAND_OVER};
+use cygnet_ha::vip::driver::MoveRequest;
+use cygnet_ha::vip::ranking::{Comparison, MOVE_EVENT};
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::forward::RulesetChanges;
 use cygnet_netlink::netfilter::probes::{
@@ -182,8 +182,8 @@ async fn undo_move(probes: &Probes) {
     };
     let what = format!("the address returns to {from}, because no client has followed it");
     let why = status::unfollowed_remedy(&probes.node.config.name);
-    probes.node.events.record_kind(Severity::Warning, &format!("{VIP}{vip}"), HAND_OVER, what, why);
-    vips.hand_over(HandOver { vips: vec![vip], to: Some(from), dry_run: false }).await;
+    probes.node.events.record_kind(Severity::Warning, &format!("{VIP}{vip}"), MOVE_EVENT, what, why);
+    vips.move_addresses(MoveRequest { vips: vec![vip], to: Some(from), dry_run: false }).await;
 }
 
 /// Sends the beacons that are due, and returns the next round.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cygnet_base::time::milliseconds;
 use cygnet_config::model::Hook;
 use cygnet_ha::vip::driver::{MoveReply, MoveRequest, NotMoved, VipHandle};
-use cygnet_ha::vip::moves::STRAGGLERS;
+use cygnet_ha::vip::moves::STALE_NEIGHBOUR_TIME;
 use cygnet_ha::vip::{Delivery, Role, VipView};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
@@ -256,7 +256,7 @@ async fn forward_until_assigned(
 ) -> Option<String> {
     let first = wait_for_hooks(node, vip, to, steps_before).await?;
     // The network follows with a delay, and a failed run has its first retry meanwhile.
-    sleep(STRAGGLERS).await;
+    sleep(STALE_NEIGHBOUR_TIME).await;
     let why = match (first, current_outcome(node, vip, to, steps_before)) {
         (HookOutcome::Succeeded | HookOutcome::Unknown, _) | (_, HookOutcome::Succeeded) => return None,
         (HookOutcome::Failed(error), _) => error,

@@ -11,7 +11,7 @@ use cygnet_base::names::FirstNames;
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_base::vip::Mode;
 use cygnet_ha::vip::driver::VipHandle;
-use cygnet_ha::vip::moves::STRAGGLERS;
+use cygnet_ha::vip::moves::STALE_NEIGHBOUR_TIME;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_netlink::process::succession::OtherProcess;
 use tokio::process::{Child, Command};
@@ -38,9 +38,9 @@ use crate::types::upgrade::{Upgrade, Upgraded};
 
 /// How long a new process may take to exit on request before it is killed, and how long to wait after that.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a move without connections may take: [`STRAGGLERS`], a check a second, and the message to the
+/// How long a move without connections may take: [`STALE_NEIGHBOUR_TIME`], a check a second, and the message to the
 /// other node.
-const MOVE_TIMEOUT: Duration = STRAGGLERS.saturating_add(Duration::from_secs(4));
+const MOVE_TIMEOUT: Duration = STALE_NEIGHBOUR_TIME.saturating_add(Duration::from_secs(4));
 /// How long an upgrade waits for commands that move addresses. It must still fit into its own API request.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(75);
 /// The time limit for releasing everything but the connections: two commands to idle tasks.

@@ -79,7 +79,7 @@ fn costs(facts: &Facts, vip: &VipView) -> Vec<(String, &'static str)> {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_ha::vip::SendsOnView;
+    use cygnet_ha::vip::ForwardingView;
 
     use super::*;
     use crate::tests::fake::{facts, vip};
@@ -98,7 +98,7 @@ mod tests {
         let reported = whats(&facts, &www);
         assert_eq!(reported, ["lb2 had 25 connections at its last report, 300ms before"]);
         assert!(whats(&facts, &VipView { name: "mail".to_owned(), ..www.clone() }).is_empty());
-        www.moved.sends_on = Some(SendsOnView { to: "lb2".to_owned(), connections: 24, since_ms: 3 });
+        www.moved.sends_on = Some(ForwardingView { to: "lb2".to_owned(), connections: 24, since_ms: 3 });
         assert_eq!(whats(&facts, &www), ["24 connections go on through lb2 until they end"]);
     }
 

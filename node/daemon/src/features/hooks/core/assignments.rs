@@ -14,7 +14,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_base::vip::Mode;
 use cygnet_config::model::Hook;
-use cygnet_ha::vip::moves::STRAGGLERS;
+use cygnet_ha::vip::moves::STALE_NEIGHBOUR_TIME;
 use cygnet_ha::vip::ranking::Comparison;
 use cygnet_ha::vip::{Assignment, Blocker, Delivery, Role, VipView};
 
@@ -214,12 +214,12 @@ impl Address {
                 self.assigned = Some((name.to_owned(), since));
                 self.returns = Backoff::default();
                 // A cloud's network follows its API with a delay.
-                now.since(since) >= STRAGGLERS
+                now.since(since) >= STALE_NEIGHBOUR_TIME
             }
             // Without a report, only the timeout shows that the first run has ended.
             Some((_, HookOutcome::Unknown)) | None => {
                 let role_age = Duration::from_millis(vip.role_age_ms);
-                runs.hooks.iter().all(|hook| role_age >= hook.timeout + STRAGGLERS)
+                runs.hooks.iter().all(|hook| role_age >= hook.timeout + STALE_NEIGHBOUR_TIME)
             }
         };
         match (is_settled, holds) {

@@ -1,0 +1,39 @@
+//! The last step of a planned move: the request to the new holder to take the address.
+
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+
+use crate::vip::peers::message::PeerMessage;
+use crate::vip::shared::{AfterCount, Listed, Node, Order, Vip};
+
+/// Requests a peer to take the address. This node keeps it until that peer's first advert arrives.
+///
+/// # Errors
+/// Why the address cannot move there.
+pub(super) fn request_takeover(now: Time, to: u64, vip: &mut Vip, node: &mut Node) -> Result<(), String> {
+    let source = node.peers.source(to, vip.name()).ok_or("the other node has no address there")?;
+    vip.holder.set_new_holder(Some(source))?;
+    node.planned_moves.on_takeover_requested(now, vip.name());
+    let own = vip.holder.source().map_or_else(String::new, |own| own.to_string());
+    node.send_message(Some(to), PeerMessage::take(vip.name(), &own));
+    Ok(())
+}
+
+/// Continues a move that forwards no connections: resets them if they must be, and then requests the takeover.
+pub(crate) fn on_counted(now: Time, Listed { list, closed }: Listed, vip: &mut Vip, node: &mut Node) {
+    let count = list.as_ref().map(|(flows, beyond)| flows.len() + beyond).map_err(Clone::clone);
+    let AfterCount { reset, takeover_by } = match closed {
+        Some(closed) => node.planned_moves.on_reset(vip.name(), closed.is_ok()),
+        None => node.planned_moves.on_counted(vip.name(), &count),
+    };
+    if let (Some(why), Ok((flows, _))) = (reset, list) {
+        let what = format!("this node resets {} connections, which cannot survive the move", flows.len());
+        vip.emit(node, Severity::Warning, what, why);
+        node.order(Order::List { router: vip.id, move_id: None, close: Some(flows) });
+    }
+    if let Some(to) = takeover_by
+        && let Err(why) = request_takeover(now, to, vip, node)
+    {
+        node.planned_moves.on_refused(to, vip.name(), &why);
+    }
+}

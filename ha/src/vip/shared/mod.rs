@@ -1,0 +1,25 @@
+//! The inputs and orders of the core, and the state that its parts share.
+//!
+//! Each part keeps its own state private. It gets the [`Node`] and, if it belongs to one virtual router, that router's [`Vip`].
+
+mod input;
+mod node;
+mod order;
+mod planned_moves;
+mod rules;
+mod saved_move;
+mod upgrade;
+mod vip;
+
+pub use input::{Input, InterfaceState, Listed, Readiness, RouterId};
+pub(crate) use node::Node;
+pub use order::Order;
+pub(crate) use planned_moves::{
+    AfterCount, ConnectionFate, OpenRequest, PlannedMove, RequestKind, TAKEOVER_TIMEOUT,
+};
+pub use planned_moves::{MoveReply, MoveRequest, Moved, NotMoved};
+pub use rules::{MoveRules, Neighbour, NewConnections, OwnFlows, RuleChange, RulesUpdate};
+pub use saved_move::SavedMove;
+pub(crate) use saved_move::{MoveEnd, SavedSide};
+pub(crate) use saved_move::{SavedNewHolder, SavedOldHolder};
+pub(crate) use vip::{SpreadState, Vip};

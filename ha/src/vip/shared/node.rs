@@ -1,0 +1,139 @@
+//! What all virtual routers know about this node and its peers, and the orders that they have given.
+
+use std::collections::BTreeSet;
+
+use cygnet_base::events::Severity;
+use cygnet_base::time::Time;
+use cygnet_netlink::wire::Mac;
+
+use super::input::Readiness;
+use super::order::Order;
+use super::planned_moves::PlannedMoves;
+use super::upgrade::Upgrade;
+use crate::spread::TUNNEL_PORT;
+use crate::vip::peers::Peers;
+use crate::vip::peers::message::PeerMessage;
+
+/// The state that all virtual routers of this node share.
+#[derive(Default)]
+pub(crate) struct Node {
+    pub(crate) peers: Peers,
+    /// When the list of peers was first set, even to an empty one.
+    pub(crate) knows_peers_since: Option<Time>,
+    pub(crate) planned_moves: PlannedMoves,
+    pub(crate) readiness: Readiness,
+    pub(crate) upgrade: Upgrade,
+    pub(crate) is_stopping: bool,
+    /// The peers that the tunnel of moves reaches.
+    pub(crate) tunnel_peers: BTreeSet<u64>,
+    /// The MACs of this host's links.
+    pub(crate) own_macs: Vec<Mac>,
+    /// Why this node cannot keep connections through a move; empty if it can.
+    pub(crate) why_not_kept: String,
+    orders: Vec<Order>,
+    /// The published views of the routers are out of date.
+    is_changed: bool,
+    random_state: u64,
+}
+
+impl Node {
+    pub(crate) fn new(held_by_predecessor: Option<BTreeSet<String>>, seed: u64) -> Self {
+        Self {
+            readiness: Readiness { reason: "starting".to_owned(), ..Readiness::default() },
+            upgrade: Upgrade::new(held_by_predecessor),
+            is_changed: true,
+            random_state: seed,
+            ..Self::default()
+        }
+    }
+
+    /// Why this node may hold no address at all.
+    pub(crate) fn why_unready(&self) -> Option<&str> {
+        if self.is_stopping {
+            return Some("it is being stopped");
+        }
+        (!self.readiness.ready).then_some(&self.readiness.reason)
+    }
+
+    /// False during a planned move or a stop: the new holder may have announced the addresses already.
+    pub(crate) fn may_announce(&self) -> bool {
+        self.planned_moves.is_empty() && !self.is_stopping
+    }
+
+    /// Whether an upgrade of either node may keep messages from reaching a peer.
+    pub(crate) fn is_interrupted_by_upgrade(&self, now: Time, peer: u64) -> bool {
+        self.upgrade.interrupts(now, &self.peers, peer)
+    }
+
+    pub(crate) fn can_keep_connections(&self) -> bool {
+        self.why_not_kept.is_empty()
+    }
+
+    /// Whether the network drops the clients' packets between this node and a peer, in either direction.
+    pub(crate) fn is_filtered(&self, vip: &str, peer: u64) -> bool {
+        let reported = self.peers.status(peer).and_then(|status| status.router(vip));
+        self.readiness.filtered.contains(vip) || reported.is_some_and(|router| router.is_filtered)
+    }
+
+    /// Why the clients' packets cannot pass between this node and a peer; `None`: they can.
+    pub(crate) fn why_no_path(&self, vip: &str, peer: u64) -> Option<String> {
+        (self.is_filtered(vip, peer) && !self.tunnel_peers.contains(&peer)).then(|| {
+            format!(
+                "the network filters source addresses, and the tunnel to {} does not work (UDP port {TUNNEL_PORT} between the nodes)",
+                self.peers.name(peer)
+            )
+        })
+    }
+
+    /// Why connections cannot go on if an address moves to that node; `None`: they can.
+    pub(crate) fn why_not_kept_with(&self, to: u64) -> Option<String> {
+        if self.can_keep_connections() { self.peers.keeps(to).err() } else { Some(self.why_not_kept.clone()) }
+    }
+
+    pub(crate) fn order(&mut self, order: Order) {
+        self.orders.push(order);
+    }
+
+    pub(crate) fn take_orders(&mut self) -> Vec<Order> {
+        std::mem::take(&mut self.orders)
+    }
+
+    /// Sends a message to one peer, or to all.
+    pub(crate) fn send_message(&mut self, to: Option<u64>, message: PeerMessage) {
+        self.order(Order::SendMessage { to, message: Box::new(message) });
+    }
+
+    /// Records an event for the operator. `kind`: a stable name, or empty.
+    pub(crate) fn emit_event(
+        &mut self,
+        severity: Severity,
+        subject: String,
+        kind: &'static str,
+        what: impl Into<String>,
+        why: impl Into<String>,
+    ) {
+        self.mark_changed();
+        self.order(Order::Event { severity, subject, kind, what: what.into(), why: why.into() });
+    }
+
+    /// Has the views published, and the status compared with the last one sent.
+    pub(crate) fn mark_changed(&mut self) {
+        self.is_changed = true;
+    }
+
+    pub(crate) fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.is_changed)
+    }
+
+    /// A random number (splitmix64).
+    pub(crate) fn random(&mut self) -> u64 {
+        self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.random_state ^ (self.random_state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+}

@@ -1,0 +1,366 @@
+//! The planned moves in progress, which an operator has requested or the node has begun itself.
+//!
+//! ```text
+//!              connections survive: `moves` prepares both kernels
+//!            +----------------------------------------------------------------+
+//!            |                                                                v
+//!   begun ---+--> counting --> resetting, if no packet can reach them --> takeover requested --> moved
+//!                                                                             |
+//!                                          refused, or no advert in time: the address stays
+//! ```
+
+use std::time::Duration;
+
+use cygnet_base::time::{Time, milliseconds};
+use serde::{Deserialize, Serialize};
+
+use crate::vip::peers::Peers;
+
+/// Timeout for a peer to take an address over; it needs some milliseconds, more on a busy machine.
+pub(crate) const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum open requests. The node's own are not refused.
+const REQUESTS_MAX: usize = 8;
+
+/// A request to move addresses to a peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveRequest {
+    /// Names in the configuration; empty: all that this node holds.
+    pub vips: Vec<String>,
+    /// The node; `None`: for each address the best one that stands by.
+    pub to: Option<String>,
+    /// Only report what would happen.
+    pub dry_run: bool,
+}
+
+/// The result of a planned move.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveReply {
+    /// The addresses that have moved (dry run: could move).
+    pub moved: Vec<Moved>,
+    /// The addresses that stay here.
+    pub refused: Vec<NotMoved>,
+}
+
+/// An address that has moved.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moved {
+    /// The name in the configuration.
+    pub vip: String,
+    /// The new holder.
+    pub to: String,
+    /// Time from the request to the new holder's first advert, ms; 0 in a dry run.
+    pub took_ms: u64,
+    /// Connections of the address at that moment.
+    #[serde(default)]
+    pub connections: usize,
+    /// Why the connections could not be counted; `connections` is meaningless then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncounted: Option<String>,
+    /// Why the connections break when their clients send next; `None`: they continue until they end.
+    #[serde(default)]
+    pub breaks: Option<String>,
+    /// The connections that break are reset at the move already.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reset: bool,
+}
+
+/// An address that has not moved.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NotMoved {
+    /// The name in the configuration.
+    pub vip: String,
+    /// Why the address has not moved.
+    pub why: String,
+}
+
+/// What a move does to the connections of its address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ConnectionFate {
+    Survive,
+    /// They break when their clients send next, for this reason.
+    Break(String),
+    /// They are reset before the move, because no packet of theirs would arrive afterwards.
+    Reset(String),
+}
+
+impl ConnectionFate {
+    fn reason(&self) -> Option<&String> {
+        match self {
+            Self::Survive => None,
+            Self::Break(why) | Self::Reset(why) => Some(why),
+        }
+    }
+}
+
+/// The count of the connections, where no list of them goes to the new holder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Count {
+    Pending,
+    Known(usize),
+    Failed(String),
+}
+
+/// One address that is to move.
+pub(crate) struct PlannedMove {
+    vip: String,
+    to: u64,
+    since: Time,
+    /// When the peer was requested to take the address.
+    takeover_requested: Option<Time>,
+    /// Why the peer refuses, or the move cannot be prepared.
+    refusal: Option<String>,
+    fate: ConnectionFate,
+    count: Count,
+}
+
+impl PlannedMove {
+    /// A move whose connections the new holder forwards.
+    pub(crate) fn with_forwarding(now: Time, vip: &str, to: u64) -> Self {
+        Self { count: Count::Known(0), ..Self::with_count(now, vip, to, ConnectionFate::Survive) }
+    }
+
+    /// A move that waits for [`PlannedMoves::on_counted`].
+    pub(crate) fn with_count(now: Time, vip: &str, to: u64, fate: ConnectionFate) -> Self {
+        Self {
+            vip: vip.to_owned(),
+            to,
+            since: now,
+            takeover_requested: None,
+            refusal: None,
+            fate,
+            count: Count::Pending,
+        }
+    }
+
+    pub(crate) fn vip(&self) -> &str {
+        &self.vip
+    }
+
+    /// The new holder.
+    pub(crate) fn to(&self) -> u64 {
+        self.to
+    }
+
+    pub(crate) fn age(&self, now: Time) -> Duration {
+        now.since(self.since)
+    }
+
+    pub(crate) fn is_counting(&self) -> bool {
+        self.count == Count::Pending
+    }
+
+    pub(crate) fn refusal(&self) -> Option<&str> {
+        self.refusal.as_deref()
+    }
+
+    /// Whether the peer should have the address by now. `preparation`: the time allowed before the takeover request.
+    pub(crate) fn is_overdue(&self, now: Time, preparation: Duration) -> bool {
+        match self.takeover_requested {
+            Some(requested) => now.since(requested) >= TAKEOVER_TIMEOUT,
+            None => self.age(now) >= preparation + TAKEOVER_TIMEOUT,
+        }
+    }
+
+    /// The result for the operator. `remaining`: the number of connections that continue here, if they do.
+    pub(crate) fn moved(&self, to: String, took: Duration, remaining: Option<usize>) -> Moved {
+        let (connections, uncounted) = match (remaining, &self.count) {
+            (Some(count), _) | (None, &Count::Known(count)) => (count, None),
+            (None, Count::Pending) => (0, None),
+            (None, Count::Failed(why)) => (0, Some(why.clone())),
+        };
+        Moved {
+            vip: self.vip.clone(),
+            to,
+            took_ms: milliseconds(took),
+            connections,
+            uncounted,
+            breaks: self.fate.reason().cloned(),
+            reset: matches!(self.fate, ConnectionFate::Reset(_)),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    DryRun,
+    ToBestStandby,
+    /// An operator has chosen the new holder, so a better standby must not preempt it.
+    ToNamedNode,
+}
+
+/// A request whose moves have not all ended.
+pub(crate) struct OpenRequest {
+    /// Identifies an operator's request; `None` if the node has started it.
+    ticket: Option<u64>,
+    kind: RequestKind,
+    moves: Vec<PlannedMove>,
+    /// The moves that have ended.
+    reply: MoveReply,
+}
+
+impl OpenRequest {
+    pub(crate) fn new(ticket: Option<u64>, request: &MoveRequest) -> Self {
+        let kind = if request.dry_run {
+            RequestKind::DryRun
+        } else if ticket.is_some() && request.to.is_some() {
+            RequestKind::ToNamedNode
+        } else {
+            RequestKind::ToBestStandby
+        };
+        Self { ticket, kind, moves: Vec::new(), reply: MoveReply::default() }
+    }
+
+    /// Adds the move of an address, or the reason why it cannot begin.
+    pub(crate) fn add(&mut self, vip: String, begun: Result<PlannedMove, String>) {
+        match begun {
+            Ok(planned) => self.moves.push(planned),
+            Err(why) => self.reply.refused.push(NotMoved { vip, why }),
+        }
+    }
+
+    /// Ends the moves for which `result_of` has a result.
+    pub(crate) fn collect_results(
+        &mut self,
+        mut result_of: impl FnMut(&PlannedMove, RequestKind) -> Option<Result<Moved, String>>,
+    ) {
+        for planned in std::mem::take(&mut self.moves) {
+            match result_of(&planned, self.kind) {
+                None => self.moves.push(planned),
+                Some(Ok(moved)) => self.reply.moved.push(moved),
+                Some(Err(why)) => self.reply.refused.push(NotMoved { vip: planned.vip, why }),
+            }
+        }
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.moves.is_empty()
+    }
+
+    /// The reply with its ticket, if an operator waits for it.
+    pub(crate) fn into_reply(self) -> Option<(u64, MoveReply)> {
+        debug_assert!(self.is_complete(), "a reply names every address of its request");
+        Some((self.ticket?, self.reply))
+    }
+}
+
+/// The next steps of a move whose connections were counted or reset.
+#[derive(Default)]
+pub(crate) struct AfterCount {
+    /// The connections must be reset first, for this reason.
+    pub(crate) reset: Option<String>,
+    /// This peer can take the address now.
+    pub(crate) takeover_by: Option<u64>,
+}
+
+/// The open requests.
+#[derive(Default)]
+pub(crate) struct PlannedMoves(Vec<OpenRequest>);
+
+impl PlannedMoves {
+    fn real_moves(&self) -> impl Iterator<Item = &PlannedMove> {
+        self.0.iter().filter(|request| request.kind != RequestKind::DryRun).flat_map(|request| &request.moves)
+    }
+
+    fn moves_of<'m>(&'m mut self, vip: &'m str) -> impl Iterator<Item = &'m mut PlannedMove> {
+        self.0.iter_mut().flat_map(|request| &mut request.moves).filter(move |planned| planned.vip == vip)
+    }
+
+    /// Whether nothing is to move.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.real_moves().next().is_none()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.len() >= REQUESTS_MAX
+    }
+
+    /// Whether a move of this virtual router is in progress.
+    pub(crate) fn has_move(&self, vip: &str) -> bool {
+        self.real_moves().any(|planned| planned.vip == vip)
+    }
+
+    /// The earliest timeout of a takeover.
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        let requested = self.real_moves().filter_map(|planned| planned.takeover_requested);
+        requested.min().map(|requested| requested + TAKEOVER_TIMEOUT)
+    }
+
+    pub(crate) fn push(&mut self, request: OpenRequest) {
+        self.0.push(request);
+    }
+
+    pub(crate) fn take_all(&mut self) -> Vec<OpenRequest> {
+        std::mem::take(&mut self.0)
+    }
+
+    /// Gives an operator's request the move that the node has begun itself, if that goes to the node `to`, or to any.
+    /// Returns whether there is such a move.
+    pub(crate) fn adopt_own_move(
+        &mut self,
+        vip: &str,
+        to: Option<&str>,
+        peers: &Peers,
+        request: &mut OpenRequest,
+    ) -> bool {
+        let mut own_requests = self.0.iter_mut().filter(|own| own.ticket.is_none());
+        let found = own_requests.find_map(|own| Some((own.moves.iter().position(|it| it.vip == vip)?, own)));
+        let Some((position, own)) = found else { return false };
+        let new_holder = peers.name(own.moves[position].to);
+        if to.is_some_and(|named| named != new_holder) {
+            return false;
+        }
+        if request.kind == RequestKind::DryRun {
+            request.reply.moved.push(own.moves[position].moved(new_holder, Duration::ZERO, None));
+        } else {
+            request.moves.push(own.moves.remove(position));
+        }
+        true
+    }
+
+    pub(crate) fn on_takeover_requested(&mut self, now: Time, vip: &str) {
+        self.moves_of(vip).for_each(|planned| planned.takeover_requested = Some(now));
+    }
+
+    /// Records that a move cannot be prepared.
+    pub(crate) fn on_failed(&mut self, vip: &str, why: &str) {
+        self.moves_of(vip).for_each(|planned| planned.refusal = Some(why.to_owned()));
+    }
+
+    /// Records that a peer does not take an address.
+    pub(crate) fn on_refused(&mut self, peer: u64, vip: &str, why: &str) {
+        for planned in self.moves_of(vip).filter(|planned| planned.to == peer) {
+            planned.refusal = Some(why.to_owned());
+        }
+    }
+
+    /// Records the number of an address's connections.
+    pub(crate) fn on_counted(&mut self, vip: &str, count: &Result<usize, String>) -> AfterCount {
+        let mut next = AfterCount::default();
+        for request in &mut self.0 {
+            for planned in request.moves.iter_mut().filter(|it| it.vip == vip && it.is_counting()) {
+                planned.count = count.clone().map_or_else(Count::Failed, Count::Known);
+                match (&planned.fate, count) {
+                    _ if request.kind == RequestKind::DryRun => {}
+                    (ConnectionFate::Reset(why), Ok(1..)) => next.reset = Some(why.clone()),
+                    _ => next.takeover_by = Some(planned.to),
+                }
+            }
+        }
+        next
+    }
+
+    /// Records the attempt to reset an address's connections. The move goes on even if that has failed.
+    pub(crate) fn on_reset(&mut self, vip: &str, has_succeeded: bool) -> AfterCount {
+        let mut next = AfterCount::default();
+        let real = self.0.iter_mut().filter(|request| request.kind != RequestKind::DryRun);
+        for planned in real.flat_map(|request| &mut request.moves).filter(|planned| planned.vip == vip) {
+            let ConnectionFate::Reset(why) = &planned.fate else { continue };
+            if !has_succeeded {
+                planned.fate = ConnectionFate::Break(why.clone());
+            }
+            next.takeover_by = Some(planned.to);
+        }
+        next
+    }
+}
