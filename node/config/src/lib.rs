@@ -5,9 +5,11 @@
 //! [`removal`] detects a change that removes suspiciously much, and [`to_toml`] prints a model. This crate does no I/O.
 
 mod change;
+mod document;
 mod edit;
 mod keys;
 mod lint;
+mod load;
 pub mod model;
 mod parse;
 mod reference;
@@ -21,6 +23,9 @@ mod values;
 mod tests;
 
 pub use change::{diff, interruptions, losses, removal};
+pub use document::directory;
+pub use document::locate::{FileKind, file_kind, locate, locate_all};
+pub use document::section::shortened;
 pub use edit::grow;
 pub use edit::print::{policy_line, to_toml};
 pub use edit::resolved::{AddressLookup, host_names, numbered_name, resolved};
@@ -34,17 +39,16 @@ pub use lint::features::{
     needs_vip_defaults, newest_key,
 };
 pub use lint::ineffective::ineffective_settings;
-pub use parse::acme::{ACME_NAMES_MAX, AUTHORITIES_MAX};
-pub use parse::auth::settings as auth_settings;
-pub use parse::auth::{KEY_FILE_BYTES_MAX, ReadFile};
-pub use parse::check::{
-    CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX,
-};
-pub use parse::cluster::{
+pub use load::cluster::{
     ACL_ENTRIES_MAX, ACLS_MAX, CONNECTIONS_MAX, DIRECT_SERVERS_MAX, IDLERS_MAX, KERNEL_SERVERS_MAX,
     LISTENS_MAX, PROXIED_RANGE_PORTS_MAX, QUEUE_MAX, RANGES_MAX, ROUTE_NAMES_MAX, ROUTES_MAX,
     SERVERS_IN_ALL_MAX, SERVERS_MAX, SERVICES_MAX, UNPROXIED_SERVICES_MAX, VIPS_MAX, WEIGHT_MAX,
     parse_cluster,
+};
+pub use parse::acme::{ACME_NAMES_MAX, AUTHORITIES_MAX};
+pub use parse::auth::{KEY_FILE_BYTES_MAX, ReadFile, settings as auth_settings};
+pub use parse::check::{
+    CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX,
 };
 pub use parse::hook::HOOKS_MAX;
 pub use parse::hostname::{expands_to_many, mistyped_addresses};
@@ -60,12 +64,9 @@ pub use parse::vip::{ADDRESSES_MAX, DEFAULT_INTERVAL, PASSWORD_BYTES_MAX, PREEMP
 pub use reference::manual::key_reference;
 pub use reference::schema::json_schema;
 pub use text::bounded::TEXT_BYTES_MAX;
-pub use text::directory;
 pub use text::encoding::text_of;
-pub use text::locate::{FileKind, file_kind, locate, locate_all};
 pub use text::problem::{PROBLEMS_MAX, Problem};
 pub use text::programs::Program;
-pub use text::section::shortened;
 pub use validate::all_servers;
 pub use validate::combined::{
     CLUSTER_FILE, NODE_FILE, check_against_node, obstacles, parse_cluster_for, unused_sections, vip_settings,
@@ -73,11 +74,10 @@ pub use validate::combined::{
 };
 pub use validate::forward::could_forward;
 pub use validate::spread::{divide_limits, spread_warnings};
-pub use values::host_patterns;
 pub use values::http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, compile_regex, list_entry};
-pub use values::name_problem;
 pub use values::patterns::regex_patterns;
 pub use values::static_files::{LINK_TARGETS_MAX, TRY_FILES_MAX};
 pub use values::{
     HOST_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX,
+    host_patterns, name_problem,
 };

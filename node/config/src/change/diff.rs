@@ -5,7 +5,6 @@ use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-
 use toml::Value;
 
 use crate::edit::secrets::Mask;
@@ -20,10 +19,10 @@ use crate::model::{
 };
 use crate::parse::check::default_check;
 use crate::parse::dsr::default_dsr;
-use crate::parse::inline_acl;
 use crate::parse::server::default_server;
 use crate::shared_files;
 use crate::values::hex::written;
+use crate::values::inline_acl;
 
 /// An object that differs between two configurations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

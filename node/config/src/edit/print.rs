@@ -17,9 +17,9 @@ use crate::model::{
 };
 use crate::parse::check::default_check;
 use crate::parse::dsr::default_dsr;
-use crate::parse::inline_acl;
 use crate::parse::server::default_server;
 use crate::values::hex::written;
+use crate::values::inline_acl;
 
 /// Prints a cluster file that parses to an equal model. There are two exceptions that no file can express: Pen's selection rules
 /// become round robin, and a weight of 0 is omitted. The `servers` of a rule are printed as the service that they stand for.

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use cygnet_base::resolved::{ResolvedAddress, ResolvedAddresses};
 
+use crate::load::cluster::{SERVERS_MAX, WEIGHT_MAX};
 use crate::model::{Algorithm, ClusterConfig, Endpoint, HostName, Server, Service};
-use crate::parse::cluster::{SERVERS_MAX, WEIGHT_MAX};
 use crate::parse::hostname::expands_to_many;
 use crate::validate::all_servers;
 

@@ -7,11 +7,11 @@ use toml::de::DeValue;
 use toml::{Spanned, Value};
 
 use crate::CLUSTER_FILE;
+use crate::document::locate::{FileKind, kind_of};
 use crate::keys::default_node;
+use crate::load::cluster::{self, is_node_file};
 use crate::model::{ClusterConfig, LIST_FILE, Member, NodeConfig};
-use crate::parse::cluster::{self, is_node_file};
 use crate::text::bounded;
-use crate::text::locate::{FileKind, kind_of};
 use crate::text::problem::{Problem, Report};
 use crate::values::relative_path;
 

@@ -12,6 +12,7 @@ use super::shape::keywords;
 use super::show::words;
 use super::tls::secret_source;
 use super::{InDiff, Key, Shape, Show, keys, put, steps, table, word};
+use crate::document::section::{shortened, wrong_type};
 use crate::edit::secrets::Mask;
 use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use crate::model::{
@@ -23,7 +24,6 @@ use crate::parse::check::{
 };
 use crate::parse::hostname::host_name;
 use crate::text::problem::Fault;
-use crate::text::section::{shortened, wrong_type};
 use crate::values::hex::{HEX, unhex, written};
 use crate::values::{boolean, choice, duration, host, host_text, integer, target, text_of};
 

@@ -6,9 +6,8 @@ use toml::de::DeValue;
 
 use super::{InDiff, Key, Shape, Show, keys, put};
 use crate::model::{Direct, DsrBinding};
-use crate::parse::inline_acl;
 use crate::text::problem::Fault;
-use crate::values::{address, integer, interface, name};
+use crate::values::{address, inline_acl, integer, interface, name};
 
 pub(crate) const DSR: &[Key<Direct>] = keys! {
     /// The IP address that clients connect to, and that every server also has.

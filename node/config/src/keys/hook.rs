@@ -7,6 +7,7 @@ use toml::de::DeValue;
 
 use super::check::password;
 use super::{InDiff, Key, Shape, Words, keys, put, table};
+use crate::document::section::{shortened, wrong_type};
 use crate::edit::secrets::Mask;
 use crate::lint::features::RELEASE_0_4_LEVEL;
 use crate::model::{Hook, Trigger};
@@ -14,7 +15,6 @@ use crate::parse::hook::{
     ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX,
 };
 use crate::text::problem::Fault;
-use crate::text::section::{shortened, wrong_type};
 use crate::values::{boolean, choice, duration, name, path, text_of};
 
 pub(crate) const HOOK: &[Key<Hook>] = keys! {

@@ -9,6 +9,7 @@ use toml::de::DeValue;
 use super::service::statuses;
 use super::show::words;
 use super::{Key, Shape, Show, edits, forward_auth, keys, put, word};
+use crate::document::section::{shortened, wrong_type};
 use crate::edit::secrets::Mask;
 use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, RELEASE_0_5_LEVEL, SITES_LEVEL};
 use crate::model::{
@@ -16,7 +17,6 @@ use crate::model::{
 };
 use crate::parse::tls::LIST_BYTES_MAX;
 use crate::text::problem::Fault;
-use crate::text::section::{shortened, wrong_type};
 use crate::values::http_values::{LOGGED_HEADERS_MAX, list};
 use crate::values::{
     boolean, duration, duration_or_never, host_values, http_values as http, integer, request_rate, template,

@@ -46,10 +46,10 @@ pub(crate) use site::{NOT_IN_SITES, SITE};
 pub(crate) use tls::{SERVER_TLS, TLS};
 pub(crate) use vip::{AUTH, AUTH_KEY, LOCAL_CHECK, VIP, VIP_ROUTE, default_vip};
 
+use crate::document::section::Section;
 use crate::edit::secrets::Mask;
 use crate::model::{DataPath, Service, Transport};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
 use crate::validate::forward;
 use crate::values;
 

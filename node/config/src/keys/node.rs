@@ -10,8 +10,8 @@ use toml::de::DeValue;
 
 use super::show::Show;
 use super::{Key, Shape, keys, put};
+use crate::load::cluster::WEIGHT_MAX;
 use crate::model::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source};
-use crate::parse::cluster::WEIGHT_MAX;
 use crate::parse::node::{
     DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, LOG_ENTRIES_MAX, LOG_ENTRIES_MIN, LOG_MIB_MAX, MIB,
     WORKERS_MAX, interfaces, priority, priority_or_owner, source, track_interfaces,

@@ -6,13 +6,12 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::{InDiff, Key, Shape, Show, keys, put};
+use crate::document::section::{shortened, wrong_type};
 use crate::edit::secrets::Mask;
 use crate::model::Page;
-use crate::parse::inline_acl;
 use crate::parse::page::{PAGE_USERS_MAX, user_name_problem};
 use crate::text::problem::Fault;
-use crate::text::section::{shortened, wrong_type};
-use crate::values::boolean;
+use crate::values::{boolean, inline_acl};
 
 pub(crate) const PAGE: &[Key<Page>] = keys! {
     /// The addresses on which each node serves the page.

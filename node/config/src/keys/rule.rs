@@ -4,6 +4,7 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::{Key, Shape, Show, edits, forward_auth, keys, names};
+use crate::document::section::{shortened, wrong_type};
 use crate::edit::secrets::Mask;
 use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use crate::model::{
@@ -11,10 +12,10 @@ use crate::model::{
     SharedFile, TryFile,
 };
 use crate::text::problem::Fault;
-use crate::text::section::{shortened, wrong_type};
-use crate::values::http_values::{self as http, LIST_ENTRIES_MAX, list};
-use crate::values::{boolean, integer, name, request_rate, text_of};
-use crate::values::{static_files, template};
+use crate::values::http_values::{LIST_ENTRIES_MAX, list};
+use crate::values::{
+    boolean, http_values as http, integer, name, request_rate, static_files, template, text_of,
+};
 use crate::{SERVERS_MAX, TEXT_BYTES_MAX};
 
 /// Maximum number of tables in `unless`.

@@ -5,12 +5,10 @@ use toml::de::DeValue;
 use super::show::words;
 use super::{InDiff, Key, Scope, Shape, Show, keys, put, table, word};
 use crate::lint::features::{RELEASE_0_4_LEVEL, SITES_LEVEL};
+use crate::load::cluster::{CONNECTIONS_MAX, WEIGHT_MAX};
 use crate::model::{Resolve, Server};
-use crate::parse::cluster::{CONNECTIONS_MAX, WEIGHT_MAX};
-use crate::parse::inline_acl;
 use crate::text::problem::Fault;
-use crate::values::server_url;
-use crate::values::{boolean, integer, name};
+use crate::values::{boolean, inline_acl, integer, name, server_url};
 
 words! {
     Resolve: "first" = Resolve::First, "all" = Resolve::All;

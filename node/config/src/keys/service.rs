@@ -9,15 +9,16 @@ use toml::de::DeValue;
 use super::show::{FOREVER, Show, words};
 use super::{InDiff, Key, Scope, Shape, keys, put, table, word};
 use crate::lint::features::{RELEASE_0_4_LEVEL, SITES_LEVEL};
+use crate::load::cluster::{CONNECTIONS_MAX, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX};
 use crate::model::{
     Acl, Algorithm, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, FastClose, Forward, HashOf, LogFormat,
     Primaries, Route, Service, StickyBy, Transport, WhenNone,
 };
-use crate::parse::cluster::{CONNECTIONS_MAX, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX};
-use crate::parse::inline_acl;
 use crate::text::problem::Fault;
 use crate::values::http_values::list;
-use crate::values::{address, boolean, client_rate, duration, duration_or_never, integer, log, name};
+use crate::values::{
+    address, boolean, client_rate, duration, duration_or_never, inline_acl, integer, log, name,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);

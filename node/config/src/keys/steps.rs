@@ -4,9 +4,9 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::check::bytes;
+use crate::document::section::{shortened, wrong_type};
 use crate::model::SendExpect;
 use crate::text::problem::Fault;
-use crate::text::section::{shortened, wrong_type};
 use crate::values::hex::written;
 
 /// Maximum number of steps. A typical login and logout take five.

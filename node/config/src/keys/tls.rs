@@ -6,11 +6,11 @@ use toml::de::DeValue;
 
 use super::show::{Show, words};
 use super::{Key, Shape, keys, word};
+use crate::document::section::{shortened, wrong_type};
 use crate::lint::features::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
 use crate::parse::tls::{HOST_VARIABLE, LIST_BYTES_MAX};
 use crate::text::problem::{Fault, did_you_mean};
-use crate::text::section::{shortened, wrong_type};
 use crate::values::{PATH_BYTES_MAX, boolean, host, local_or_shared, name_text, path};
 
 pub(crate) const TLS: &[Key<TlsListen>] = keys! {

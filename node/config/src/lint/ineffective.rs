@@ -6,7 +6,7 @@ use super::foreign_syntax;
 use crate::model::{
     Algorithm, Clients, ClusterConfig, Http, Listed, LogFormat, Selector, Service, TlsListen, TlsVersion,
 };
-use crate::parse::inline_acl;
+use crate::values::inline_acl;
 use crate::{CLUSTER_FILE, PROBLEMS_MAX, Problem, all_servers};
 
 /// A key whose effect depends on other settings of its service.

@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 
 use super::tls;
+use crate::document::section::{Section, UniqueValues};
 use crate::keys::{self, ACME};
 use crate::model::local_names::is_local;
 use crate::model::{Authority, Certificate, ClusterConfig, LETS_ENCRYPT, TlsListen};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::{Section, UniqueValues};
 
 /// Maximum number of authorities.
 pub const AUTHORITIES_MAX: usize = 4;

@@ -7,10 +7,10 @@ use cygnet_base::vip::auth::{AuthMode, AuthSettings, Freshness, KEYS_MAX, WINDOW
 use cygnet_netlink::wire::trailer::{KEY_BYTES_MAX, KEY_BYTES_MIN, Key, KeyError};
 use toml::de::DeValue;
 
+use crate::document::section::{Section, wrong_type};
 use crate::keys::{AUTH, AUTH_KEY, Words, names};
 use crate::model::{KeySource, VipAuth, VipKey};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::{Section, wrong_type};
 use crate::values::hex::{HEX, unhex};
 use crate::values::{self, PATH_BYTES_MAX};
 

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use super::cluster::SERVERS_MAX;
 use super::defaults::Defaults;
 use super::tls;
+use crate::document::section::Section;
 use crate::keys::{self, CHECK, KINDS, LOCAL_CHECK};
+use crate::load::cluster::SERVERS_MAX;
 use crate::model::{
     Check, CheckKind, DEFAULT_CHECK_TIMEOUT, DataPath, HttpMethod, LocalCheck, ProtocolCheck, Role,
     SendExpect, ServerProtocol, Service, Transport,
 };
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
 use crate::validate::all_servers;
 use crate::values;
 

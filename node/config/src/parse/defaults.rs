@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use crate::document::section::Section;
 use crate::keys::{self, CHECK, HTTP, Key, SERVER, SERVICE, SITE};
 use crate::model::{Check, CheckKind, Endpoint, Http, SendExpect, Server, Service, Site};
 use crate::text::problem::Report;
-use crate::text::section::Section;
 
 /// The tables of `[defaults]`. Their faults have been reported.
 #[derive(Default)]

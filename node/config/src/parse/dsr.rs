@@ -2,14 +2,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::cluster::{DIRECT_SERVERS_MAX, SERVERS_MAX};
+use crate::document::section::Section;
 use crate::keys::{self, DSR};
+use crate::load::cluster::{DIRECT_SERVERS_MAX, SERVERS_MAX};
 use crate::model::{Algorithm, ClusterConfig, Direct, DsrBinding, Endpoint, Service};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
 use crate::validate::{References, all_servers};
-use crate::values;
-use crate::values::{ports, server_url};
+use crate::values::{self, ports, server_url};
 
 /// Reads `[service.dsr]`, if present.
 pub(crate) fn direct(section: &Section<'_>, report: &mut Report<'_>) -> Option<Option<Direct>> {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::tls;
+use crate::document::section::{Section, UniqueValues};
 use crate::keys::{self, HOOK};
 use crate::model::{Hook, Trigger, Vip};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::{Section, UniqueValues};
 
 /// Maximum number of hooks. Each node reports its progress for every hook to the other nodes.
 pub const HOOKS_MAX: usize = 16;

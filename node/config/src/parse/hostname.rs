@@ -1,12 +1,12 @@
 //! Parses and validates the host names of servers, and `[dns]`.
 
 use crate::CLUSTER_FILE;
+use crate::document::locate::locate_all;
+use crate::document::section::Section;
 use crate::edit::resolved::host_names;
 use crate::keys::{self, DNS};
 use crate::model::{ClusterConfig, Dns, HostName, Resolve, Server};
-use crate::text::locate::locate_all;
 use crate::text::problem::{Fault, Problem, Report};
-use crate::text::section::Section;
 use crate::validate::all_servers;
 use crate::values::{host_text, quoted};
 

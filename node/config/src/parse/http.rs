@@ -1,12 +1,12 @@
 //! Parses `[service.http]`, and validates it against the rest of its service.
 
 use super::defaults::Defaults;
+use crate::document::section::Section;
 use crate::keys::{self, CONNECTION_KEYS, HTTP, UPSTREAM_KEYS, Words};
 use crate::model::{
     Algorithm, Balance, HashOf, HeaderEdit, Http, SameSite, Service, StickyBy, Template, Variable,
 };
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
 use crate::validate::all_servers;
 use crate::values;
 

@@ -1,9 +1,9 @@
 //! Decides which services and sites serve HTTP/3.
 
+use super::listeners::Listeners;
+use crate::document::section::Section;
 use crate::model::{Endpoint, Service, TlsVersion, Transport};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
-use crate::validate::listeners::Listeners;
 
 /// Switches HTTP/3 on where it is wanted and possible. An obstacle is a fault only if the service itself has the key.
 pub(crate) fn enable(

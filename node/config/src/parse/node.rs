@@ -9,12 +9,12 @@ use toml::Spanned;
 use toml::de::DeValue;
 
 use super::roles;
+use crate::document::locate::FileKind;
+use crate::document::section::{Section, UniqueValues, document, wrong_type};
 use crate::keys::{self, CLUSTER, MEMBER, NODE, NODE_VIP, STORAGE, default_node};
 use crate::model::{Member, NodeConfig, NodeVip, Source};
 use crate::text::bounded;
-use crate::text::locate::FileKind;
 use crate::text::problem::{Fault, Problem, Report};
-use crate::text::section::{Section, UniqueValues, document, wrong_type};
 use crate::values;
 
 /// Default of `state_dir`.

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use super::cluster::LISTENS_MAX;
+use super::listeners::{Listener, Listeners, Sharing};
 use super::{acme, tls};
+use crate::document::section::{Section, shortened};
 use crate::keys::{self, PAGE};
+use crate::load::cluster::LISTENS_MAX;
 use crate::model::{ClusterConfig, Endpoint, Page, TlsListen, Transport};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::{Section, shortened};
 use crate::validate::References;
-use crate::validate::listeners::{Listener, Listeners, Sharing};
 use crate::values;
 
 /// Maximum number of users of the page.

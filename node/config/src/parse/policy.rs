@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use super::rule::{check_selector, unfit_auth_service, unknown_acl};
+use crate::document::section::Section;
 use crate::keys::{self, CONDITIONS, POLICY};
 use crate::model::{HeaderEdit, Policy, Service, Template};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
 use crate::validate::References;
 
 /// Maximum number of policies of one service. A request is matched against all of them.

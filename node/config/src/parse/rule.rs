@@ -1,14 +1,13 @@
 //! Parses and validates `[[service.rule]]` and `[[site.rule]]`.
 
 use std::collections::HashMap;
-
 use std::path::PathBuf;
 
+use crate::document::section::Section;
 use crate::edit::print::policy_line;
 use crate::keys::{self, CONDITIONS, RULE};
 use crate::model::{Auth, Clients, Conditions, Listed, Policy, Rule, Selector, Service};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
 use crate::validate::References;
 use crate::values::host_patterns;
 use crate::values::http_values::groups;

@@ -2,16 +2,14 @@
 
 use std::path::PathBuf;
 
-use super::cluster::SERVERS_MAX;
 use super::defaults::Defaults;
-use super::hostname;
-use super::tls;
+use super::{hostname, tls};
+use crate::document::section::{Section, UniqueValues};
 use crate::keys::{self, POOL_ONLY, SERVER};
+use crate::load::cluster::SERVERS_MAX;
 use crate::model::{Endpoint, Server, Service};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::{Section, UniqueValues};
-use crate::values;
-use crate::values::{ports, server_url};
+use crate::values::{self, ports, server_url};
 
 /// Reads the `[[service.server]]` tables. `optional` says that the service may have none.
 pub(crate) fn servers(

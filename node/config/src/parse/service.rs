@@ -1,16 +1,15 @@
 //! Parses `[[service]]`.
 
-use super::cluster::{LISTENS_MAX, ROUTE_NAMES_MAX, ROUTES_MAX};
 use super::defaults::Defaults;
+use super::listeners::{Listener, Listeners, Sharing};
 use super::server::{servers, special_server};
 use super::{check, dsr, http, policy, rule, tls};
+use crate::document::section::{Section, UniqueValues};
 use crate::keys::{self, ROUTE, SERVICE, Words};
+use crate::load::cluster::{LISTENS_MAX, ROUTE_NAMES_MAX, ROUTES_MAX};
 use crate::model::{Algorithm, DataPath, Endpoint, Forward, LogFormat, Route, Service, TlsListen, Transport};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::{Section, UniqueValues};
-use crate::validate::listeners::{Listener, Listeners, Sharing};
-use crate::values;
-use crate::values::host_values;
+use crate::values::{self, host_values};
 
 /// Reads one service. References to other tables are validated later.
 pub(crate) fn service(

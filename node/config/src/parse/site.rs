@@ -6,17 +6,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use toml::de::DeTable;
 
 use super::defaults::Defaults;
-use super::service;
-use super::tls;
+use super::listeners::{Listener, Listeners, Sharing};
+use super::{service, tls};
+use crate::document::section::{Section, UniqueValues};
 use crate::keys::{self, NOT_IN_SITES, SERVICE, SITE};
 use crate::model::{Certificate, DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
 use crate::text::bounded;
 use crate::text::problem::{Fault, Report};
-use crate::text::section::{Section, UniqueValues};
-use crate::validate::listeners::{Listener, Listeners, Sharing};
-use crate::values;
 use crate::values::host_patterns::HostPattern;
-use crate::values::host_values;
+use crate::values::{self, host_values};
 
 /// Maximum number of names of a site: what public authorities put into one certificate, under all their profiles.
 pub const SITE_NAMES_MAX: usize = 25;

@@ -1,10 +1,10 @@
 //! Parses and validates `[service.tls]` and `[service.server.tls]`.
 
 use super::acme::sorted;
+use crate::document::section::Section;
 use crate::keys::{self, SERVER_TLS, TLS};
 use crate::model::{Certificate, TlsConnect, TlsListen};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
 
 /// Maximum number of ALPN protocols.
 pub const ALPN_MAX: usize = 16;

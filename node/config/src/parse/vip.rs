@@ -12,10 +12,10 @@ pub use cygnet_base::vip::{ADDRESSES_MAX, DEFAULT_INTERVAL};
 use super::auth::auth;
 use super::defaults::Defaults;
 use super::{check, vip_route};
+use crate::document::section::{Section, UniqueValues, wrong_type};
 use crate::keys::{self, VIP, Words, default_vip};
 use crate::model::Vip;
 use crate::text::problem::{Fault, Report};
-use crate::text::section::{Section, UniqueValues, wrong_type};
 use crate::values;
 
 /// Longest CARP password in bytes: one less than the HMAC key (ucarp's limit).

@@ -3,9 +3,9 @@
 use cygnet_base::vip::VirtualRoute;
 use ipnet::IpNet;
 
+use crate::document::section::Section;
 use crate::keys::{self, VIP_ROUTE};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
 
 /// Maximum number of routes of one virtual router.
 pub(crate) const VIP_ROUTES_MAX: usize = 256;

@@ -5,8 +5,8 @@
 use serde_json::{Map, Value, json};
 
 use super::manual::{Entry, Table, dotted, tables};
+use crate::document::locate::FileKind;
 use crate::keys::{CONDITIONS, NOT_IN_SITES, POOL_ONLY, SITE, Shape, names};
-use crate::text::locate::FileKind;
 
 /// Editors support draft 7 more widely than later ones.
 const DIALECT: &str = "http://json-schema.org/draft-07/schema#";

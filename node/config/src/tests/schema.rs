@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::manual::{cluster_contexts, insert, node_contexts};
 use super::validator::errors;
 use super::*;
-use crate::parse::cluster;
+use crate::load::cluster;
 use crate::reference::manual::{Entry, tables};
 
 /// The example of a key, and copies of it with values of other types and with each value that its entry quotes.

@@ -1,12 +1,7 @@
 //! Reads the text of a file: its encoding, its TOML and its tables, with a position and a remedy for each problem.
 
 pub(crate) mod bounded;
-pub mod directory;
 pub(crate) mod encoding;
-pub(crate) mod foreign_keys;
-pub(crate) mod locate;
-pub(crate) mod misplaced;
 pub(crate) mod problem;
 pub(crate) mod programs;
-pub(crate) mod section;
 pub(crate) mod syntax;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::directory::origin;
+use crate::document::directory::origin;
 
 /// Maximum number of problems reported for one file. A file with more is probably not a configuration at all, and the rest would
 /// only scroll the first ones away.

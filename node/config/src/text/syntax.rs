@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::problem::Fault;
 use super::programs::Program;
-use super::section::shortened;
+use crate::document::section::shortened;
 
 /// Quotation marks of word processors and web pages, which look like those of TOML.
 const TYPOGRAPHIC: &[char] = &['“', '”', '„', '‟', '‘', '’', '‚', '‛', '«', '»', '″', '′', '＂'];

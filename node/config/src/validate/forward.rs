@@ -5,14 +5,14 @@ use std::net::IpAddr;
 
 use cygnet_base::vip::Mode;
 
+use crate::document::section::Section;
 use crate::edit::print::to_toml;
+use crate::load::cluster::{KERNEL_SERVERS_MAX, parse_cluster};
 use crate::model::{
     AclEntry, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Forward, Server, Service, Transport,
     Vip,
 };
-use crate::parse::cluster::{KERNEL_SERVERS_MAX, parse_cluster};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
 use crate::validate::all_servers;
 use crate::values;
 

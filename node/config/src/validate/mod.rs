@@ -2,25 +2,23 @@
 
 pub(crate) mod combined;
 pub(crate) mod forward;
-pub(crate) mod listeners;
 pub(crate) mod same_port;
 pub(crate) mod spread;
 pub(crate) mod sync_group;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::document::section::Section;
 use crate::keys::{self, SERVICE, default_service};
+use crate::load::cluster::{ACLS_MAX, ROUTES_MAX, SERVERS_MAX, VIPS_MAX};
 use crate::model::{DataPath, Endpoint, Server, Service, StickyBy, Transport};
-use crate::parse::cluster::{ACLS_MAX, ROUTES_MAX, SERVERS_MAX, VIPS_MAX};
 use crate::parse::defaults::Defaults;
 use crate::parse::hostname::expands_to_many;
+use crate::parse::listeners::Listeners;
 use crate::parse::service::transport;
-use crate::parse::{check, dsr, http, inline_acl, policy, rule};
+use crate::parse::{check, dsr, http, policy, rule};
 use crate::text::problem::{Fault, Report, did_you_mean};
-use crate::text::section::Section;
-use crate::validate::listeners::Listeners;
-use crate::values;
-use crate::values::server_url;
+use crate::values::{self, inline_acl, server_url};
 
 /// The names that other tables can refer to. Invalid tables are included, so that their faults cause no follow-up errors.
 pub(super) struct References {

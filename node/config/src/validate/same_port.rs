@@ -1,8 +1,8 @@
 //! Validates the servers whose port is `*`.
 
+use crate::document::section::Section;
 use crate::model::{Endpoint, Server, Service};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::Section;
 use crate::validate::all_servers;
 
 /// Reports a server with `*` in a service whose clients have no port for it. `is_target`: a route or a rule leads to the service.

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use cygnet_base::vip::{Mode, PRIORITY_OWNER};
 
 use super::combined::{NODE_FILE, is_witness, priority};
+use crate::document::section::Section;
 use crate::model::{ClusterConfig, NodeConfig, Vip};
 use crate::text::problem::{Fault, Problem, Report};
-use crate::text::section::Section;
 
 const KEY: &str = "sync_group";
 

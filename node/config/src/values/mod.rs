@@ -4,6 +4,7 @@ pub(crate) mod hex;
 pub mod host_patterns;
 pub(crate) mod host_values;
 pub(crate) mod http_values;
+pub(crate) mod inline_acl;
 pub(crate) mod patterns;
 pub(crate) mod ports;
 pub(crate) mod server_url;
@@ -19,10 +20,10 @@ use std::time::Duration;
 use ipnet::IpNet;
 use toml::de::DeValue;
 
+use crate::document::section::{shortened, wrong_type};
 use crate::model::{ClientRate, Endpoint, LogTo, SharedFile};
 use crate::parse::hostname::host_name;
 use crate::text::problem::{Fault, did_you_mean};
-use crate::text::section::{shortened, wrong_type};
 
 /// Longest name of a node, virtual address, service or server, in bytes: fits a DNS label and a table column.
 pub const NAME_BYTES_MAX: usize = 63;

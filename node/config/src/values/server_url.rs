@@ -2,9 +2,9 @@
 
 use toml::de::DeValue;
 
+use crate::document::section::Section;
 use crate::model::{Endpoint, Server};
 use crate::text::problem::Fault;
-use crate::text::section::Section;
 use crate::values::{ports, quoted};
 
 /// The scheme in lower case, and the rest.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use crate::load::cluster::{PROXIED_RANGE_PORTS_MAX, RANGES_MAX};
 use crate::model::{Endpoint, Forward, PortRange, Service, Transport};
-use crate::parse::cluster::{PROXIED_RANGE_PORTS_MAX, RANGES_MAX};
 use crate::text::problem::Fault;
 
 /// The listeners that were read so far.

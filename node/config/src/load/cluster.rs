@@ -4,20 +4,19 @@ use std::collections::HashMap;
 
 use toml::de::DeTable;
 
-use super::defaults::Defaults;
-use super::hook::HOOKS_MAX;
-use super::vip::vip;
-use super::{
-    acl, acme, dsr, hook, hostname, http3, inline_acl, page, policy, rule, rule_servers, service, site,
-};
+use super::rule_servers;
+use crate::document::locate::{FileKind, kind_of};
+use crate::document::section::{Section, UniqueValues, document};
 use crate::model::{ClusterConfig, DataPath, Service, Vip};
+use crate::parse::defaults::Defaults;
+use crate::parse::hook::{self, HOOKS_MAX};
+use crate::parse::listeners::Listeners;
+use crate::parse::vip::vip;
+use crate::parse::{acl, acme, dsr, hostname, http3, page, policy, rule, service, site};
 use crate::text::bounded;
-use crate::text::locate::{FileKind, kind_of};
 use crate::text::problem::{Fault, Problem, Report};
-use crate::text::section::{Section, UniqueValues, document};
-use crate::validate;
-use crate::validate::listeners::Listeners;
-use crate::validate::{forward, spread, sync_group};
+use crate::validate::{self, forward, spread, sync_group};
+use crate::values::inline_acl;
 
 /// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
 pub const VIPS_MAX: usize = 255;

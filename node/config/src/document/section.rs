@@ -7,10 +7,11 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::locate::FileKind;
-use super::problem::{Fault, Report, position};
-use super::{locate, misplaced, syntax};
+use super::locate::{self, FileKind};
+use super::misplaced;
 use crate::parse::site;
+use crate::text::problem::{Fault, Report, position};
+use crate::text::syntax;
 
 /// Maximum number of reported syntax errors. The parser recovers, but later errors often follow from the first.
 const SYNTAX_ERRORS_MAX: usize = 10;

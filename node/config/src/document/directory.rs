@@ -9,10 +9,10 @@ use toml::de::DeTable;
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
 
-use super::bounded;
-use super::problem::{Fault, PROBLEMS_MAX, Problem, Report};
 use super::section::document;
-use crate::parse::cluster::is_node_file;
+use crate::load::cluster::is_node_file;
+use crate::text::bounded;
+use crate::text::problem::{Fault, PROBLEMS_MAX, Problem, Report};
 
 const MARKER: &str = "# file: ";
 

@@ -6,11 +6,11 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::bounded;
 use super::directory::origin;
-use super::problem::{PROBLEMS_MAX, Problem, position};
 use crate::keys::{NODE, names};
 use crate::parse::site;
+use crate::text::bounded;
+use crate::text::problem::{PROBLEMS_MAX, Problem, position};
 
 /// The two kinds of configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

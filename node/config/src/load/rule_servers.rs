@@ -1,12 +1,12 @@
 //! Turns the `servers` of a rule into a service, so that the rest of the program knows only rules that name one.
 
-use super::defaults::Defaults;
-use super::{rule, server};
+use crate::document::section::{Section, UniqueValues};
 use crate::model::{Balance, Conditions, Http, Listed, Service};
+use crate::parse::defaults::Defaults;
+use crate::parse::listeners::Listeners;
+use crate::parse::{rule, server};
 use crate::text::problem::{Fault, Report};
-use crate::text::section::{Section, UniqueValues};
 use crate::validate;
-use crate::validate::listeners::Listeners;
 use crate::values::NAME_BYTES_MAX;
 
 /// Maximum length of the part of a name that describes the rule.
