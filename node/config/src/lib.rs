@@ -8,6 +8,7 @@ mod change;
 mod document;
 mod edit;
 mod keys;
+mod limits;
 mod lint;
 mod load;
 pub mod model;
@@ -25,12 +26,19 @@ mod tests;
 pub use change::{diff, interruptions, losses, removal};
 pub use document::directory;
 pub use document::locate::{FileKind, file_kind, locate, locate_all};
-pub use document::section::shortened;
 pub use edit::grow;
-pub use edit::print::{policy_line, to_toml};
-pub use edit::resolved::{AddressLookup, host_names, numbered_name, resolved};
+pub use edit::print::to_toml;
+pub use edit::resolved::{AddressLookup, numbered_name, resolved};
 pub use edit::secrets::{lacks_secrets, without_secrets};
 pub use edit::standalone::{certain_kind, standalone_node, with_absolute_paths};
+pub use keys::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, policy_line};
+pub use limits::{
+    ACL_ENTRIES_MAX, ACLS_MAX, ACME_NAMES_MAX, CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN,
+    CHECK_PATH_MAX, CONNECTIONS_MAX, DIRECT_SERVERS_MAX, HOOKS_MAX, IDLERS_MAX, KERNEL_SERVERS_MAX,
+    LIST_BYTES_MAX, LISTENS_MAX, PAGE_USERS_MAX, PREEMPT_DELAY_MAX, PROXIED_RANGE_PORTS_MAX, QUEUE_MAX,
+    RANGES_MAX, RISE_FALL_MAX, ROUTE_NAMES_MAX, ROUTES_MAX, SERVERS_IN_ALL_MAX, SERVERS_MAX, SERVICES_MAX,
+    SITE_NAMES_MAX, UNPROXIED_SERVICES_MAX, VIPS_MAX, WEIGHT_MAX, WORKERS_MAX,
+};
 pub use lint::features::{
     RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, SITES_LEVEL, needs_acl_all, needs_captures_or_variables,
     needs_encoded_variables, needs_header_edits, needs_host_patterns, needs_keepalive_time_or_named_sentinel,
@@ -39,45 +47,31 @@ pub use lint::features::{
     needs_vip_defaults, newest_key,
 };
 pub use lint::ineffective::ineffective_settings;
-pub use load::cluster::{
-    ACL_ENTRIES_MAX, ACLS_MAX, CONNECTIONS_MAX, DIRECT_SERVERS_MAX, IDLERS_MAX, KERNEL_SERVERS_MAX,
-    LISTENS_MAX, PROXIED_RANGE_PORTS_MAX, QUEUE_MAX, RANGES_MAX, ROUTE_NAMES_MAX, ROUTES_MAX,
-    SERVERS_IN_ALL_MAX, SERVERS_MAX, SERVICES_MAX, UNPROXIED_SERVICES_MAX, VIPS_MAX, WEIGHT_MAX,
-    parse_cluster,
-};
-pub use parse::acme::{ACME_NAMES_MAX, AUTHORITIES_MAX};
+pub use lint::kernel::could_forward;
+pub use lint::mistyped_addresses::mistyped_addresses;
+pub use load::cluster::{parse_cluster, parse_cluster_for};
+pub use model::{all_servers, host_names};
+pub use parse::acme::AUTHORITIES_MAX;
 pub use parse::auth::{KEY_FILE_BYTES_MAX, ReadFile, settings as auth_settings};
-pub use parse::check::{
-    CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX,
-};
-pub use parse::hook::HOOKS_MAX;
-pub use parse::hostname::{expands_to_many, mistyped_addresses};
-pub use parse::node::{
-    DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, MEMBERS_MAX, WORKERS_MAX, parse_node,
-};
-pub use parse::page::{PAGE_USERS_MAX, user_name_problem};
+pub use parse::hostname::expands_to_many;
+pub use parse::node::{MEMBERS_MAX, parse_node};
 pub use parse::policy::POLICIES_MAX;
 pub use parse::rule::{RULES_MAX, is_narrower};
-pub use parse::site::{SITE_NAMES_MAX, needs_default_listen};
-pub use parse::tls::{ALPN_BYTES_MAX, ALPN_MAX, LIST_BYTES_MAX};
-pub use parse::vip::{ADDRESSES_MAX, DEFAULT_INTERVAL, PASSWORD_BYTES_MAX, PREEMPT_DELAY_MAX, protocol_word};
+pub use parse::site::needs_default_listen;
+pub use parse::tls::{ALPN_BYTES_MAX, ALPN_MAX};
+pub use parse::vip::{ADDRESSES_MAX, DEFAULT_INTERVAL, PASSWORD_BYTES_MAX, protocol_word};
 pub use reference::manual::key_reference;
 pub use reference::schema::json_schema;
 pub use text::bounded::TEXT_BYTES_MAX;
 pub use text::encoding::text_of;
-pub use text::problem::{PROBLEMS_MAX, Problem};
+pub use text::problem::{CLUSTER_FILE, NODE_FILE, PROBLEMS_MAX, Problem, shortened};
 pub use text::programs::Program;
-pub use validate::all_servers;
-pub use validate::combined::{
-    CLUSTER_FILE, NODE_FILE, check_against_node, obstacles, parse_cluster_for, unused_sections, vip_settings,
-    virtual_source,
-};
-pub use validate::forward::could_forward;
+pub use validate::combined::{check_against_node, obstacles, unused_sections, vip_settings, virtual_source};
 pub use validate::spread::{divide_limits, spread_warnings};
 pub use values::http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, compile_regex, list_entry};
 pub use values::patterns::regex_patterns;
 pub use values::static_files::{LINK_TARGETS_MAX, TRY_FILES_MAX};
 pub use values::{
     HOST_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX,
-    host_patterns, name_problem,
+    host_patterns, name_problem, user_name_problem,
 };

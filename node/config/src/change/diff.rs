@@ -7,19 +7,16 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-use crate::edit::secrets::Mask;
 use crate::keys::{
-    ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, PAGE, POLICY, RULE, SERVER,
-    SERVER_TLS, SERVICE, SITE, TLS, VIP, Words, default_service, default_vip,
+    ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, Mask, PAGE, POLICY, RULE,
+    SERVER, SERVER_TLS, SERVICE, SITE, TLS, VIP, Words, default_check, default_dsr, default_server,
+    default_service, default_vip,
 };
 use crate::model::{
     Acl, Authority, Check, ClusterConfig, Conditions, DataPath, Direct, Dns, Hook, Http, KeySource,
     LocalCheck, Page, Policy, Route, Rule, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip,
     VipAuth, VipKey,
 };
-use crate::parse::check::default_check;
-use crate::parse::dsr::default_dsr;
-use crate::parse::server::default_server;
 use crate::shared_files;
 use crate::values::hex::written;
 use crate::values::inline_acl;

@@ -13,7 +13,7 @@ use cygnet_netlink::network::routes::MAIN_TABLE;
 use ipnet::IpNet;
 
 use crate::model::{ClusterConfig, NodeConfig, Vip};
-use crate::validate::combined::{placement, priority};
+use crate::validate::placement::{placement, priority};
 
 /// The warnings for the operator. `older_node`: a node whose version restarts the election for any other list of addresses.
 #[must_use]

@@ -9,12 +9,13 @@ use toml::de::DeTable;
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
 
-use super::section::document;
-use crate::load::cluster::is_node_file;
-use crate::text::bounded;
-use crate::text::problem::{Fault, PROBLEMS_MAX, Problem, Report};
+pub use crate::text::origin::{files, origin};
 
-const MARKER: &str = "# file: ";
+use super::locate::is_node_file;
+use super::section::document;
+use crate::text::bounded;
+use crate::text::origin::MARKER;
+use crate::text::problem::{Fault, PROBLEMS_MAX, Problem, Report};
 
 /// One file of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,34 +93,6 @@ fn key_above_tables(text: &str) -> Option<usize> {
     let is_blank = |kind| matches!(kind, TokenKind::Whitespace | TokenKind::Comment | TokenKind::Newline);
     let first = Source::new(text).lex().find(|token| !is_blank(token.kind()))?;
     (!matches!(first.kind(), TokenKind::LeftSquareBracket | TokenKind::Eof)).then(|| first.span().start())
-}
-
-/// The name and the number of lines of each file in a joined text. Any other text has none.
-pub fn files(text: &str) -> impl Iterator<Item = (&str, usize)> {
-    let mut lines = text.lines();
-    std::iter::from_fn(move || {
-        let (name, count) = lines.next()?.strip_prefix(MARKER)?.rsplit_once(", lines: ")?;
-        let count = count.parse().ok()?;
-        // Skips the file and the empty line after it.
-        lines.nth(count)?;
-        Some((name, count))
-    })
-}
-
-/// The real file and line of a `line` in `text`, which was read from `file`. A problem of a whole directory has line 0.
-#[must_use]
-pub fn origin(file: &str, text: &str, line: usize) -> (String, usize) {
-    if !file.ends_with('/') {
-        return (file.to_owned(), line);
-    }
-    let mut marker = 1;
-    for (name, count) in files(text) {
-        if (marker + 1..=marker + count).contains(&line) {
-            return (format!("{file}{name}"), line - marker);
-        }
-        marker += count + 2;
-    }
-    (file.to_owned(), 0)
 }
 
 #[cfg(test)]

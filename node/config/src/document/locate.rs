@@ -6,11 +6,11 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::directory::origin;
 use crate::keys::{NODE, names};
-use crate::parse::site;
 use crate::text::bounded;
+use crate::text::origin::origin;
 use crate::text::problem::{PROBLEMS_MAX, Problem, position};
+use crate::values::host_values::default_name_in;
 
 /// The two kinds of configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +97,7 @@ fn element<'v, 'd>(value: &'v Spanned<DeValue<'d>>, label: Option<&str>) -> Opti
             None => elements.iter().find(|element| {
                 let Some(table) = element.get_ref().as_table() else { return false };
                 let name = table.get("name").and_then(|name| name.get_ref().as_str()).map(str::to_owned);
-                name.or_else(|| site::default_name_in(table)).as_deref() == Some(label)
+                name.or_else(|| default_name_in(table)).as_deref() == Some(label)
             }),
         },
         DeValue::Table(table) => table.get(label),
@@ -112,6 +112,13 @@ pub(crate) fn steps(path: &str) -> impl Iterator<Item = &str> {
         inside = (inside || c == '[') && c != ']';
         c == '.' && !inside
     })
+}
+
+/// Whether the document has keys of a node file, and none of the arrays of a cluster file.
+pub(crate) fn is_node_file(document: &DeTable<'_>) -> bool {
+    let is_list = |key: &&str| document.get(*key).is_some_and(|value| value.get_ref().is_array());
+    kind_of(document) == FileKind::Node
+        && !["vip", "service", "site", "acl", "hook", "acme"].iter().any(is_list)
 }
 
 #[cfg(test)]

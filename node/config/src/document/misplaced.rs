@@ -5,9 +5,8 @@ use super::locate::FileKind;
 use crate::keys::{
     ACL, ACME, AUTH, AUTH_KEY, CHECK, CLUSTER, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER,
     NODE, NODE_VIP, NOT_IN_SITES, PAGE, POLICY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE,
-    SITE, STORAGE, TLS, VIP, VIP_ROUTE, names,
+    SITE, STORAGE, TABLES, TLS, VIP, VIP_ROUTE, names,
 };
-use crate::load::cluster::TABLES;
 use crate::text::problem::did_you_mean;
 
 /// A key that more tables have, such as `name`, is no sign of the table that was meant.

@@ -5,3 +5,4 @@ mod foreign_keys;
 pub(crate) mod locate;
 mod misplaced;
 pub(crate) mod section;
+pub(crate) mod tables;

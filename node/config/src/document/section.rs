@@ -9,9 +9,9 @@ use toml::de::{DeTable, DeValue};
 
 use super::locate::{self, FileKind};
 use super::misplaced;
-use crate::parse::site;
-use crate::text::problem::{Fault, Report, position};
+use crate::text::problem::{Fault, Report, position, shortened, wrong_type};
 use crate::text::syntax;
+use crate::values::host_values::default_name_in;
 
 /// Maximum number of reported syntax errors. The parser recovers, but later errors often follow from the first.
 const SYNTAX_ERRORS_MAX: usize = 10;
@@ -183,7 +183,7 @@ impl<'d> Section<'d> {
 
     /// The name of this table, if it is a site without `name`.
     pub(crate) fn site_name(&self) -> Option<String> {
-        site::default_name_in(self.table)
+        default_name_in(self.table)
     }
 
     /// A table inside this one.
@@ -231,7 +231,7 @@ impl<'d> Section<'d> {
         for (index, element) in elements.iter().enumerate().take(max) {
             if let DeValue::Table(table) = element.get_ref() {
                 let name = table.get(label).and_then(|name| name.get_ref().as_str());
-                let of_site = || site::default_name_in(table).filter(|_| key == "site");
+                let of_site = || default_name_in(table).filter(|_| key == "site");
                 let name = name.map(shortened).or_else(of_site).unwrap_or_else(|| format!("#{}", index + 1));
                 let path = format!("{}[{name}]", self.key(key));
                 sections.push(Section { table, span: element.span(), path, file: self.file });
@@ -266,26 +266,6 @@ impl<'d> Section<'d> {
 /// Converts a path to a table header: `service[web].server` becomes `service.server`.
 fn section_head(path: &str) -> String {
     locate::steps(path).map(|part| part.split('[').next().unwrap_or(part)).collect::<Vec<_>>().join(".")
-}
-
-/// The fault "expected X, not Y".
-pub(crate) fn wrong_type(expected: &str, got: &DeValue<'_>, remedy: &str) -> Fault {
-    let got = match got.type_str() {
-        kind @ ("integer" | "array") => format!("an {kind}"),
-        kind => format!("a {kind}"),
-    };
-    Fault::new(format!("expected {expected}, not {got}"), remedy)
-}
-
-/// Makes untrusted text safe for a message: escapes control characters, and truncates long text.
-pub fn shortened(text: &str) -> String {
-    /// Maximum number of characters that a message quotes.
-    const SHOWN_MAX: usize = 64;
-    let mut shown: String = text.chars().take(SHOWN_MAX).flat_map(char::escape_debug).collect();
-    if text.chars().nth(SHOWN_MAX).is_some() {
-        shown.push('…');
-    }
-    shown
 }
 
 /// The values that must be unique within a file, each with the path of the table that uses it.

@@ -8,10 +8,9 @@ use std::path::Path;
 use toml::de::DeValue;
 use toml::{Spanned, Value};
 
+use crate::keys::{DEFAULT_API, DEFAULT_STATE_DIR};
 use crate::model::{ClusterConfig, Endpoint};
 use crate::text::bounded;
-use crate::validate::all_servers;
-use crate::{DEFAULT_API, DEFAULT_STATE_DIR};
 
 /// The settings of a generated node file.
 pub struct NewNode<'a> {
@@ -123,7 +122,7 @@ pub fn bound_to_machine(cluster: &ClusterConfig, vip: IpAddr, own: &[IpAddr]) ->
     let mut found = Vec::new();
     for service in &cluster.services {
         let subject = format!("{} {}", service.table(), service.name);
-        for address in all_servers(service).map(|server| &server.address) {
+        for address in service.all_servers().map(|server| &server.address) {
             if is_loopback(address) {
                 found.push(format!(
                     "{subject}: each node would use its own {address}; run that server on both machines, or name an \

@@ -8,16 +8,14 @@ use cygnet_base::vip::auth::{AuthMode, Freshness};
 
 use crate::keys::{
     ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, PAGE, POLICY, ROUTE, RULE, SERVER,
-    SERVER_TLS, SERVICE, SITE, TLS, VIP, Words, default_service, default_vip,
+    SERVER_TLS, SERVICE, SITE, TLS, VIP, Words, default_check, default_dsr, default_server, default_service,
+    default_vip,
 };
 use crate::model::{
     Acl, Authority, Check, CheckKind, ClusterConfig, Conditions, DataPath, Dns, Hook, Http, KeySource,
     LocalCheck, Page, Policy, Route, Rule, SendExpect, Server, Service, Site, TlsConnect, TlsListen,
     Transport, Vip, VipAuth, VipKey,
 };
-use crate::parse::check::default_check;
-use crate::parse::dsr::default_dsr;
-use crate::parse::server::default_server;
 use crate::values::hex::written;
 use crate::values::inline_acl;
 
@@ -219,28 +217,4 @@ impl Toml {
             }
         }
     }
-}
-
-/// Prints a policy in one line, for a remedy. Secrets are hidden, because the status shows remedies.
-#[must_use]
-pub fn policy_line(policy: &Policy) -> String {
-    let pairs = [masked_pairs(CONDITIONS, &policy.when), masked_pairs(POLICY, policy)].concat();
-    format!("policy = [{{ {} }}]", pairs.join(", "))
-}
-
-fn masked_pairs<M: Default>(keys: &[Key<M>], model: &M) -> Vec<String> {
-    let default = M::default();
-    let mut pairs = Vec::new();
-    for key in keys.iter().filter(|key| (key.show)(model) != (key.show)(&default)) {
-        let Some(mut value) = (key.show)(model) else { continue };
-        if let Some(mask) = key.mask {
-            value = mask.value(0, &value);
-        }
-        let shortest = match value.as_array().map(Vec::as_slice) {
-            Some([only]) => only,
-            _ => &value,
-        };
-        pairs.push(format!("{} = {shortest}", key.name));
-    }
-    pairs
 }

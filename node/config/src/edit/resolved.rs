@@ -6,10 +6,9 @@ use std::net::SocketAddr;
 
 use cygnet_base::resolved::{ResolvedAddress, ResolvedAddresses};
 
-use crate::load::cluster::{SERVERS_MAX, WEIGHT_MAX};
+use crate::limits::{SERVERS_MAX, WEIGHT_MAX};
 use crate::model::{Algorithm, ClusterConfig, Endpoint, HostName, Server, Service};
 use crate::parse::hostname::expands_to_many;
-use crate::validate::all_servers;
 
 /// Looks up the known addresses of a host name.
 pub type AddressLookup<'a> = dyn Fn(&str) -> Option<ResolvedAddresses> + 'a;
@@ -33,15 +32,8 @@ pub fn resolved(config: &ClusterConfig, places: &AddressLookup<'_>) -> ClusterCo
     config
 }
 
-/// The host names of a configuration.
-#[must_use]
-pub fn host_names(config: &ClusterConfig) -> BTreeSet<&HostName> {
-    let servers = config.services.iter().flat_map(all_servers);
-    servers.filter_map(|server| server.address.named()).collect()
-}
-
 fn has_names(service: &Service) -> bool {
-    all_servers(service).any(|server| server.address.named().is_some())
+    service.all_servers().any(|server| server.address.named().is_some())
 }
 
 /// The name of the server with this zero-based number, among those that one entry of the file expands to.

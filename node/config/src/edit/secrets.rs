@@ -2,108 +2,16 @@
 //!
 //! A masked value is still valid for its key, so that a masked text can be parsed and compared.
 
-use std::ops::Range;
-
+use toml::Value;
 use toml::de::{DeTable, DeValue};
 
+use crate::keys::{
+    ACME, AUTH_KEY, CHECK, CONDITIONS, Edits, HOOK, HTTP, Key, LOCAL_CHECK, Mask, PAGE, POLICY, RULE, VIP,
+};
 use crate::text::bounded;
-use crate::values::quoted;
-use toml::{Spanned, Value};
 
-use crate::keys::{ACME, AUTH_KEY, CHECK, CONDITIONS, HOOK, HTTP, Key, LOCAL_CHECK, PAGE, POLICY, RULE, VIP};
-
-/// Replaces a secret. It has the 8 bytes that the shortest kind of password may have.
-const HIDDEN: &str = "(hidden)";
 /// The first line of a text whose secrets were replaced.
 const NOTICE: &str = "# Secrets are hidden in this copy, so it cannot be applied.";
-
-/// The secret part of a key's value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mask {
-    /// Every string in the value.
-    Whole,
-    /// Like `Whole`, with a replacement that is long enough for a signing key.
-    SigningKey,
-    /// Like `Whole`, with a replacement in the form of a password hash.
-    PasswordHash,
-    /// A URL, which may be a secret as a whole.
-    Url,
-    /// The query of a request's path.
-    Query,
-    /// The values in a list of `Name: value`.
-    HeaderValues,
-    /// The values in a table of header names.
-    TableValues,
-    /// The header values in the conditions of `unless`.
-    Exceptions,
-    /// Everything in a command but its program.
-    Arguments,
-}
-
-impl Mask {
-    /// The replacement for a text at this position of a list; `None`: the text has no secret.
-    fn text(self, at: usize, text: &str) -> Option<String> {
-        match self {
-            Self::Whole | Self::TableValues => Some(HIDDEN.to_owned()),
-            Self::Exceptions => None,
-            Self::SigningKey => Some(HIDDEN.repeat(4)),
-            Self::PasswordHash => Some(format!("$2b$10${HIDDEN:.<53}")),
-            Self::Url => Some(format!("{}://hidden.invalid/", text.split_once("://")?.0)),
-            Self::Query => Some(format!("{}?{HIDDEN}", text.split_once('?')?.0)),
-            Self::HeaderValues => Some(format!("{}: {HIDDEN}", text.split_once(':')?.0)),
-            Self::Arguments => (at > 0).then(|| HIDDEN.to_owned()),
-        }
-    }
-
-    /// The mask for the value of a key, if this mask is for its table.
-    fn below(self, key: &str) -> Self {
-        if self == Self::Exceptions && matches!(key, "header" | "query") { Self::TableValues } else { self }
-    }
-
-    /// Masks a value of a model.
-    pub(crate) fn value(self, at: usize, value: &Value) -> Value {
-        match value {
-            Value::String(text) => self.text(at, text).map_or_else(|| value.clone(), Value::String),
-            Value::Array(all) => {
-                Value::Array(all.iter().enumerate().map(|(at, one)| self.value(at, one)).collect())
-            }
-            Value::Table(all) => Value::Table(
-                all.iter().map(|(key, one)| (key.clone(), self.below(key).value(0, one))).collect(),
-            ),
-            other => other.clone(),
-        }
-    }
-
-    /// Masks the parts of a wrong value that its error `message` quotes. The status shows the error of a failed reload.
-    pub(crate) fn hide_quotes(self, value: &DeValue<'_>, message: &mut String) {
-        match value {
-            DeValue::String(text) if matches!(self, Self::Query | Self::HeaderValues | Self::TableValues) => {
-                if let Some(masked) = self.text(0, text) {
-                    *message = message.replace(&quoted(text), &quoted(&masked));
-                }
-            }
-            DeValue::Array(all) => all.iter().for_each(|one| self.hide_quotes(one.get_ref(), message)),
-            DeValue::Table(all) => all
-                .iter()
-                .for_each(|(key, one)| self.below(key.get_ref()).hide_quotes(one.get_ref(), message)),
-            _ => {}
-        }
-    }
-
-    /// Collects the replacements for a value of a text.
-    fn edits(self, at: usize, value: &Spanned<DeValue<'_>>, edits: &mut Edits) {
-        match value.get_ref() {
-            DeValue::String(text) => edits.extend(self.text(at, text).map(|masked| (value.span(), masked))),
-            DeValue::Array(all) => all.iter().enumerate().for_each(|(at, one)| self.edits(at, one, edits)),
-            DeValue::Table(all) => {
-                all.iter().for_each(|(key, one)| self.below(key.get_ref()).edits(0, one, edits));
-            }
-            _ => {}
-        }
-    }
-}
-
-type Edits = Vec<(Range<usize>, String)>;
 
 /// A cluster file with its secrets replaced, and a first line that says so. A file without secrets is returned as it is.
 #[must_use]
@@ -166,6 +74,7 @@ fn collect(name: &str, table: &DeTable<'_>, edits: &mut Edits) {
 mod tests {
     use super::*;
     use crate::change::diff::diff;
+    use crate::keys::HIDDEN;
     use crate::model::ClusterConfig;
     use crate::parse_cluster;
 

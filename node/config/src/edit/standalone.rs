@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 use toml::de::DeValue;
 use toml::{Spanned, Value};
 
-use crate::CLUSTER_FILE;
-use crate::document::locate::{FileKind, kind_of};
+use crate::document::locate::{FileKind, is_node_file, kind_of};
 use crate::keys::default_node;
-use crate::load::cluster::{self, is_node_file};
-use crate::model::{ClusterConfig, LIST_FILE, Member, NodeConfig};
+use crate::load::cluster;
+use crate::model::{LIST_FILE, Member, NodeConfig};
 use crate::text::bounded;
-use crate::text::problem::{Problem, Report};
+use crate::text::problem::Report;
 use crate::values::relative_path;
 
 /// The name of a new standalone node's cluster. A pair that grows from it keeps the name, because its secrets are bound to it.
@@ -25,22 +24,6 @@ pub fn standalone_node(name: String, state_dir: PathBuf, api: PathBuf) -> NodeCo
     let own = Member { id: 1, name: name.clone(), address, more: Vec::new(), witness: false, voter: true };
     let cluster = CLUSTER.to_owned();
     NodeConfig { name, state_dir, api, cluster, members: vec![own], standalone: true, ..default_node() }
-}
-
-/// The settings that need a node file, if the node has none.
-pub(crate) fn unsupported(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
-    if !node.standalone {
-        return Vec::new();
-    }
-    let problem =
-        |key, what, remedy| Problem::new(CLUSTER_FILE, key, format!("{what} needs a node file"), remedy);
-    let grow =
-        "remove it, and run `cygnet cluster grow ADDRESS` on the running node (docs/start/to-a-pair.md)";
-    let vips =
-        cluster.vips.iter().map(|vip| problem(format!("vip[{}]", vip.name), "a virtual address", grow));
-    let init = "remove it, or write a node file and create a cluster (docs/start/tutorial.md)";
-    let acls = cluster.acls.iter().filter(|acl| acl.names_countries());
-    vips.chain(acls.map(|acl| problem(format!("acl[{}]", acl.name), "a country entry", init))).collect()
 }
 
 /// The kind of a file, if its tables leave no doubt.
@@ -131,8 +114,7 @@ fn strings<'v, 'd>(value: &'v Spanned<DeValue<'d>>, found: &mut Vec<&'v Spanned<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parse_cluster;
-    use crate::parse_cluster_for;
+    use crate::{Problem, parse_cluster, parse_cluster_for};
 
     /// `@` marks the start of each path.
     const PATHS: &str = r#"

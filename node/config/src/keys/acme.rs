@@ -5,17 +5,14 @@ use std::net::IpAddr;
 use toml::Value;
 use toml::de::DeValue;
 
-use super::check::password;
 use super::hook::{arguments, command_like, list};
 use super::show::words;
-use super::{InDiff, Key, Shape, Show, keys, put, table, word};
-use crate::document::section::wrong_type;
-use crate::edit::secrets::Mask;
+use super::tls::password;
+use super::{InDiff, Key, Mask, Shape, Show, keys, put, table, word};
+use crate::limits::{ACME_NAMES_MAX, URL_BYTES_MAX};
 use crate::model::{ACME_CERTIFICATE, Authority, Certificate, ExternalAccount, KeyType};
-use crate::parse::acme::{ACME_NAMES_MAX, sorted};
-use crate::parse::hook::URL_BYTES_MAX;
-use crate::text::problem::Fault;
-use crate::values::{host_text, quoted, text_of};
+use crate::text::problem::{Fault, wrong_type};
+use crate::values::{host_text, quoted, sorted, text_of};
 
 /// Longest email address, profile name or key identifier, in bytes.
 const TEXT_BYTES_MAX: usize = 254;

@@ -10,22 +10,18 @@ use toml::de::DeValue;
 use super::hook::list;
 use super::shape::keywords;
 use super::show::words;
-use super::tls::secret_source;
-use super::{InDiff, Key, Shape, Show, keys, put, steps, table, word};
-use crate::document::section::{shortened, wrong_type};
-use crate::edit::secrets::Mask;
+use super::{InDiff, Key, Mask, Shape, Show, keys, put, steps, table, word};
+use crate::keys::steps::bytes;
+use crate::keys::tls::password;
+use crate::limits::{CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
 use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use crate::model::{
-    Check, CheckKind, Endpoint, HttpCheck, HttpMethod, HttpVersion, PatroniCheck, ProtocolCheck, Role,
-    SecretSource, SendExpect, ServerProtocol, Statuses,
+    Check, CheckKind, DEFAULT_CHECK_TIMEOUT, DataPath, Endpoint, HttpCheck, HttpMethod, HttpVersion,
+    PatroniCheck, ProtocolCheck, Role, SendExpect, ServerProtocol, Statuses, Transport,
 };
-use crate::parse::check::{
-    CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX,
-};
-use crate::parse::hostname::host_name;
-use crate::text::problem::Fault;
-use crate::values::hex::{HEX, unhex, written};
-use crate::values::{boolean, choice, duration, host, host_text, integer, target, text_of};
+use crate::text::problem::{Fault, shortened, wrong_type};
+use crate::values::hex::written;
+use crate::values::{boolean, choice, duration, host, host_name, host_text, integer, target, text_of};
 
 /// Creates the default settings of one check type.
 type MakeKind = fn() -> CheckKind;
@@ -528,18 +524,6 @@ fn user(check: &mut Check) -> Result<&mut Option<String>, Fault> {
     }
 }
 
-/// Parses the location of a password. The error omits the value, in case it is the password itself.
-pub(super) fn password(value: &DeValue<'_>) -> Result<SecretSource, Fault> {
-    let wrong = |_| {
-        let what = "expected the absolute path of a file, or the name of a password that the cluster stores";
-        Fault::new(
-            what,
-            "write \"/etc/cygnet/check.password\" or \"cluster:NAME\", never the password itself",
-        )
-    };
-    secret_source(value).map_err(wrong)
-}
-
 /// The mutable settings of an HTTP check; an error for any other check type.
 fn http(check: &mut Check) -> Result<&mut HttpCheck, Fault> {
     match &mut check.kind {
@@ -657,20 +641,12 @@ fn authority(value: &DeValue<'_>) -> Result<String, Fault> {
     host(value)
 }
 
-/// Parses a string, or `hex:` followed by hexadecimal digits.
-pub(super) fn bytes(value: &DeValue<'_>) -> Result<Vec<u8>, Fault> {
-    let remedy = "write a text such as \"PING\\r\\n\", or bytes as \"hex:0a1b\"";
-    let text = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;
-    let bytes = match text.strip_prefix(HEX) {
-        None => text.as_bytes().to_vec(),
-        Some(digits) => unhex(digits).ok_or_else(|| {
-            let what = format!("\"{}\" is not made of pairs of hexadecimal digits", shortened(text));
-            Fault::new(what, remedy)
-        })?,
-    };
-    if bytes.is_empty() || bytes.len() > CHECK_BYTES_MAX {
-        let what = format!("{} bytes, not 1 to {CHECK_BYTES_MAX}", bytes.len());
-        return Err(Fault::new(what, remedy));
+/// A check of the same type with the default values.
+pub(crate) fn default_check(check: &Check, (transport, data_path): (Transport, DataPath)) -> Check {
+    let kind = KINDS.iter().find(|(word, _)| *word == check.kind.word()).map(|(_, kind)| kind());
+    Check {
+        timeout: DEFAULT_CHECK_TIMEOUT.min(check.interval),
+        closes: Check::closes_by_default(transport, data_path),
+        ..Check::new(kind.unwrap_or_else(|| check.kind.clone()))
     }
-    Ok(bytes)
 }

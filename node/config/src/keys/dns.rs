@@ -6,9 +6,8 @@ use toml::de::DeValue;
 
 use super::show::words;
 use super::{Key, Shape, keys, word};
-use crate::document::section::wrong_type;
 use crate::model::{AddressFamily, Dns};
-use crate::text::problem::Fault;
+use crate::text::problem::{Fault, wrong_type};
 use crate::values::{address, duration, target};
 
 /// The port of name servers.

@@ -62,3 +62,9 @@ fn ipv4(value: &DeValue<'_>) -> Result<Ipv4Addr, Fault> {
         }
     }
 }
+
+/// The default values, without an address or interface.
+pub(crate) fn default_dsr() -> Direct {
+    let binding = DsrBinding::Interface(String::new());
+    Direct { address: Ipv4Addr::UNSPECIFIED, port: None, binding, tarpit: None }
+}

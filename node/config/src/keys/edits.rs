@@ -4,9 +4,8 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::Shape;
-use crate::document::section::wrong_type;
 use crate::model::{Change, HeaderEdit};
-use crate::text::problem::Fault;
+use crate::text::problem::{Fault, wrong_type};
 use crate::values::boolean;
 use crate::values::http_values::{by_header, groups, list, regex};
 use crate::values::template::{replacement, template};

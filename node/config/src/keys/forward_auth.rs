@@ -4,9 +4,8 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::{Shape, Show};
-use crate::document::section::{shortened, wrong_type};
 use crate::model::{Auth, RuleAuth};
-use crate::text::problem::Fault;
+use crate::text::problem::{Fault, shortened, wrong_type};
 use crate::values::http_values::{HEADERS_MAX, VALUE_BYTES_MAX, list, token};
 use crate::values::template::location;
 use crate::values::{name, quoted, text_of};

@@ -5,16 +5,14 @@ use std::time::Duration;
 use toml::Value;
 use toml::de::DeValue;
 
-use super::check::password;
-use super::{InDiff, Key, Shape, Words, keys, put, table};
-use crate::document::section::{shortened, wrong_type};
-use crate::edit::secrets::Mask;
-use crate::lint::features::RELEASE_0_4_LEVEL;
-use crate::model::{Hook, Trigger};
-use crate::parse::hook::{
+use super::tls::password;
+use super::{InDiff, Key, Mask, Shape, Words, keys, put, table};
+use crate::limits::{
     ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX,
 };
-use crate::text::problem::Fault;
+use crate::lint::features::RELEASE_0_4_LEVEL;
+use crate::model::{Hook, Trigger};
+use crate::text::problem::{Fault, shortened, wrong_type};
 use crate::values::{boolean, choice, duration, name, path, text_of};
 
 pub(crate) const HOOK: &[Key<Hook>] = keys! {

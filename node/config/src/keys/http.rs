@@ -8,15 +8,13 @@ use toml::de::DeValue;
 
 use super::service::statuses;
 use super::show::words;
-use super::{Key, Shape, Show, edits, forward_auth, keys, put, word};
-use crate::document::section::{shortened, wrong_type};
-use crate::edit::secrets::Mask;
+use super::{Key, Mask, Shape, Show, edits, forward_auth, keys, put, word};
+use crate::limits::LIST_BYTES_MAX;
 use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, RELEASE_0_5_LEVEL, SITES_LEVEL};
 use crate::model::{
     Balance, Compress, Forwarded, Http, Lookup, Piece, Redirect, Retry, SameSite, SiteTest, Template,
 };
-use crate::parse::tls::LIST_BYTES_MAX;
-use crate::text::problem::Fault;
+use crate::text::problem::{Fault, shortened, wrong_type};
 use crate::values::http_values::{LOGGED_HEADERS_MAX, list};
 use crate::values::{
     boolean, duration, duration_or_never, host_values, http_values as http, integer, request_rate, template,

@@ -11,6 +11,7 @@ mod edits;
 mod forward_auth;
 mod hook;
 mod http;
+mod mask;
 mod node;
 mod page;
 mod policy;
@@ -29,28 +30,30 @@ use toml::Value;
 use toml::de::DeValue;
 
 pub(crate) use acme::{ACME, acme_certificate};
-pub(crate) use check::{CHECK, KINDS};
+pub(crate) use check::{CHECK, KINDS, default_check};
 pub(crate) use dns::DNS;
-pub(crate) use dsr::DSR;
+pub(crate) use dsr::{DSR, default_dsr};
 pub(crate) use hook::HOOK;
 pub(crate) use http::{CONNECTION_KEYS, HTTP, UPSTREAM_KEYS};
+#[cfg(test)]
+pub(crate) use mask::HIDDEN;
+pub(crate) use mask::{Edits, Mask};
 pub(crate) use node::{CLUSTER, MEMBER, NODE, NODE_VIP, REMOTE, ROLES, STORAGE, default_node};
+pub use node::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR};
 pub(crate) use page::PAGE;
 pub(crate) use policy::POLICY;
+pub use policy::policy_line;
 pub(crate) use rule::{CONDITIONS, RULE};
-pub(crate) use server::{POOL_ONLY, SERVER};
+pub(crate) use server::{POOL_ONLY, SERVER, default_server};
 pub(crate) use service::{ACL, ROUTE, SERVICE, default_service};
 pub(crate) use shape::Shape;
 pub(crate) use show::{Show, Words};
-pub(crate) use site::{NOT_IN_SITES, SITE};
-pub(crate) use tls::{SERVER_TLS, TLS};
-pub(crate) use vip::{AUTH, AUTH_KEY, LOCAL_CHECK, VIP, VIP_ROUTE, default_vip};
+pub(crate) use site::{NOT_IN_SITES, REFUSE, SITE};
+pub(crate) use tls::{HOST_VARIABLE, SERVER_TLS, TLS};
+pub(crate) use vip::{ANTI_REPLAY, AUTH, AUTH_KEY, LOCAL_CHECK, VIP, VIP_ROUTE, default_route, default_vip};
 
-use crate::document::section::Section;
-use crate::edit::secrets::Mask;
-use crate::model::{DataPath, Service, Transport};
-use crate::text::problem::{Fault, Report};
-use crate::validate::forward;
+use crate::model::{DataPath, Transport};
+use crate::text::problem::Fault;
 use crate::values;
 
 /// Parses a value and stores it in a model.
@@ -201,84 +204,6 @@ pub(crate) fn names<'k, M: 'k>(keys: impl IntoIterator<Item = &'k Key<M>>) -> Ve
     keys.into_iter().map(|key| key.name).collect()
 }
 
-/// Reads a table into a model, and reports unknown keys. Returns `false` if a value is invalid or a required key is missing.
-pub(crate) fn read<M>(
-    keys: &[Key<M>],
-    section: &Section<'_>,
-    report: &mut Report<'_>,
-    model: &mut M,
-) -> bool {
-    section.refuse_unknown(report, &names(keys));
-    read_values(keys, section, report, model)
-}
-
-/// Like [`read`], but leaves unknown keys to the caller.
-pub(crate) fn read_values<'k, M: 'k>(
-    keys: impl IntoIterator<Item = &'k Key<M>>,
-    section: &Section<'_>,
-    report: &mut Report<'_>,
-    model: &mut M,
-) -> bool {
-    let mut is_valid = true;
-    for key in keys {
-        let Some(read) = key.read else { continue };
-        let given = |value: &DeValue<'_>| {
-            read(model, value).map_err(|mut fault| {
-                if let Some(mask) = key.mask {
-                    mask.hide_quotes(value, &mut fault.what);
-                }
-                fault
-            })
-        };
-        is_valid &= match key.required {
-            Some(example) => section.required(report, key.name, example, given).is_some(),
-            None => section.given(report, key.name, given).is_some(),
-        };
-    }
-    is_valid
-}
-
-/// Applies the values of `[defaults]` that a service of this kind supports to a new model.
-pub(crate) fn inherit<M>(
-    keys: &[Key<M>],
-    defaults: Option<&Section<'_>>,
-    model: &mut M,
-    (transport, data_path): (Transport, DataPath),
-) {
-    // Faults were reported when the table was first read.
-    let mut quiet = Report::new("", "");
-    let applies = |key: &&Key<M>| key.scope.includes(transport, data_path);
-    for key in keys.iter().filter(|key| key.inheritable).filter(applies) {
-        if let (Some(read), Some(section)) = (key.read, defaults) {
-            section.given(&mut quiet, key.name, |value| read(model, value));
-        }
-    }
-}
-
-/// Reports the keys that this kind of service does not support. `default` is a model with the default values.
-pub(crate) fn refuse_unfit<M>(
-    keys: &[Key<M>],
-    section: &Section<'_>,
-    report: &mut Report<'_>,
-    (model, default): (&M, &M),
-    service: &Service,
-) {
-    for key in keys.iter().filter(|key| section.has(key.name)) {
-        let is_set = (key.show)(model) != (key.show)(default);
-        if key.scope == Scope::ProxiedTcp && service.transport == Transport::Udp && is_set {
-            let what = "not supported for UDP services";
-            section.fault(report, key.name, Fault::new(what, "remove it, or write transport = \"tcp\""));
-            continue;
-        }
-        match service.data_path() {
-            data_path if key.scope.includes(Transport::Tcp, data_path) => {}
-            DataPath::Direct => {
-                let what =
-                    "not supported with direct server return, which forwards frames and sees no connections";
-                section.fault(report, key.name, Fault::new(what, "remove it, or remove [service.dsr]"));
-            }
-            DataPath::Kernel if is_set => section.fault(report, key.name, forward::unfit(key.name)),
-            _ => {}
-        }
-    }
-}
+/// The tables at the top level of the cluster file.
+pub(crate) const TABLES: [&str; 9] =
+    ["vip", "service", "site", "acl", "defaults", "dns", "hook", "acme", "page"];

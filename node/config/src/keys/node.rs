@@ -1,23 +1,26 @@
 //! The keys of the node file.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::thread;
 
 use cygnet_base::limits::LogLimits;
 use cygnet_base::vip::spread::DEFAULT_WEIGHT;
+use ipnet::IpNet;
+use toml::Spanned;
 use toml::de::DeValue;
 
 use super::show::Show;
 use super::{Key, Shape, keys, put};
-use crate::load::cluster::WEIGHT_MAX;
-use crate::model::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source};
-use crate::parse::node::{
-    DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, LOG_ENTRIES_MAX, LOG_ENTRIES_MIN, LOG_MIB_MAX, MIB,
-    WORKERS_MAX, interfaces, priority, priority_or_owner, source, track_interfaces,
+use crate::limits::{
+    LOG_ENTRIES_MAX, LOG_ENTRIES_MIN, LOG_MIB_MAX, MIB, TRACKED_MAX, WEIGHT_MAX, WORKERS_MAX,
 };
-use crate::text::problem::Fault;
-use crate::values::{PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX, integer, interface, listen_inet, name, path};
+use crate::model::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source};
+use crate::text::problem::{Fault, wrong_type};
+use crate::values::{
+    self, PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX, integer, interface, listen_inet, name, path,
+};
 
 pub(crate) const NODE: &[Key<NodeConfig>] = keys! {
     /// The name of this node, unique within the cluster.
@@ -382,4 +385,109 @@ pub(crate) fn default_node() -> NodeConfig {
         members: Vec::new(),
         standalone: false,
     }
+}
+
+/// Default of `state_dir`.
+pub const DEFAULT_STATE_DIR: &str = "/var/lib/cygnet";
+
+/// Default of `api`.
+pub const DEFAULT_API: &str = "/run/cygnet/cygnet.sock";
+
+/// Default of `priority` (RFC 9568 section 5.2.4).
+pub const DEFAULT_PRIORITY: u8 = 100;
+
+/// Maximum number of source addresses of one node.
+const SOURCES_MAX: usize = 16;
+
+fn priority(value: &DeValue<'_>) -> Result<u8, Fault> {
+    integer(value, 1..=254, "priority").map_err(|fault| {
+        let remedy = match integer(value, 255..=255_u8, "priority") {
+            Ok(_) => "write 254 for the highest priority; VRRP reserves 255 for a node whose own address is the virtual one",
+            Err(_) => "write 1 to 254; higher is preferred (VRRP reserves 0 and 255)",
+        };
+        Fault::new(fault.what, remedy)
+    })
+}
+
+/// Parses the priority for one virtual address, where 255 marks its owner (RFC 9568 section 6.1).
+fn priority_or_owner(value: &DeValue<'_>) -> Result<u8, Fault> {
+    integer(value, 1..=255, "priority").map_err(|fault| {
+        let remedy = "write 1 to 254, higher is preferred; or 255 if this node owns the address";
+        Fault::new(fault.what, remedy)
+    })
+}
+
+/// Parses `interfaces`: a table from addresses and route destinations to interface names.
+fn interfaces(value: &DeValue<'_>) -> Result<BTreeMap<IpNet, String>, Fault> {
+    let remedy = "write interfaces = { \"10.1.0.100\" = \"eth1\" }, with the address in quotes";
+    let table = value.as_table().ok_or_else(|| wrong_type("a table", value, remedy))?;
+    let mut all = BTreeMap::new();
+    for (key, name) in table {
+        if name.get_ref().is_table() {
+            return Err(Fault::new("a key without quotes ends at its first dot", remedy));
+        }
+        let text = DeValue::String(key.get_ref().clone());
+        let network = values::network(&text).map_err(|fault| match values::address_with_prefix(&text) {
+            Ok(address) => Fault::new(
+                fault.what,
+                format!("write an address without its prefix length: \"{}\"", address.addr()),
+            ),
+            Err(_) => fault,
+        })?;
+        let name = interface(name.get_ref())?;
+        if name == "lo" {
+            let what = "Cygnet keeps the loopback for addresses that are moving";
+            return Err(Fault::new(
+                what,
+                "name another interface; `ip link add NAME type dummy` creates one",
+            ));
+        }
+        if all.insert(network, name).is_some() {
+            return Err(Fault::new(format!("{network} is given twice"), "remove one of the two"));
+        }
+    }
+    Ok(all)
+}
+
+/// Parses `track_interfaces`: one name, or a list.
+fn track_interfaces(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
+    let DeValue::Array(names) = value else { return interface(value).map(|name| vec![name]) };
+    if names.len() > TRACKED_MAX {
+        let what = format!("{} interfaces, and {TRACKED_MAX} is the limit", names.len());
+        return Err(Fault::new(what, "list only those that clients and servers need"));
+    }
+    names.iter().map(|name| interface(name.get_ref())).collect()
+}
+
+/// Parses `source`: `"auto"`, one address, or a list.
+fn source(value: &DeValue<'_>) -> Result<Source, Fault> {
+    match value {
+        DeValue::String(word) if word == "auto" => Ok(Source::Auto),
+        DeValue::String(_) => values::address(value)
+            .map(|address| Source::Fixed(vec![address]))
+            .map_err(|fault| Fault::new(fault.what, format!("{}, or \"auto\"", fault.remedy))),
+        DeValue::Array(elements) => sources(elements.iter()).map(Source::Fixed),
+        _ => Err(wrong_type("\"auto\", an address or a list of addresses", value, "write source = \"auto\"")),
+    }
+}
+
+fn sources<'v, 'd: 'v>(
+    elements: impl Iterator<Item = &'v Spanned<DeValue<'d>>>,
+) -> Result<Vec<IpAddr>, Fault> {
+    let mut addresses: Vec<IpAddr> = Vec::new();
+    for element in elements {
+        let address = values::address(element.get_ref())?;
+        if addresses.contains(&address) {
+            return Err(Fault::new(format!("{address} is given twice"), "remove one of the two"));
+        }
+        addresses.push(address);
+        if addresses.len() > SOURCES_MAX {
+            let what = format!("more than {SOURCES_MAX} addresses are given");
+            return Err(Fault::new(what, "list fewer; each allows about 28,000 connections to a server"));
+        }
+    }
+    if addresses.is_empty() {
+        return Err(Fault::new("the list is empty", "write source = \"auto\""));
+    }
+    Ok(addresses)
 }

@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use toml::Value;
 use toml::de::DeValue;
 
-use super::{InDiff, Key, Shape, Show, keys, put};
-use crate::document::section::{shortened, wrong_type};
-use crate::edit::secrets::Mask;
+use super::{InDiff, Key, Mask, Shape, Show, keys, put};
+use crate::limits::PAGE_USERS_MAX;
 use crate::model::Page;
-use crate::parse::page::{PAGE_USERS_MAX, user_name_problem};
-use crate::text::problem::Fault;
-use crate::values::{boolean, inline_acl};
+use crate::text::problem::{Fault, shortened, wrong_type};
+use crate::values::{boolean, inline_acl, user_name_problem};
 
 pub(crate) const PAGE: &[Key<Page>] = keys! {
     /// The addresses on which each node serves the page.

@@ -6,13 +6,13 @@ use toml::de::DeValue;
 
 use super::check::statuses;
 use super::rule::{EXCEPTIONS, exceptions};
-use super::{Key, Shape, edits, forward_auth, keys, put};
-use crate::edit::secrets::Mask;
+use super::{Mask, Shape, edits, forward_auth, keys, put};
+use crate::keys::{CONDITIONS, Key};
 use crate::lint::features::RELEASE_0_4_LEVEL;
 use crate::model::Policy;
 use crate::text::problem::Fault;
-use crate::values::http_values::{self as http, LIST_ENTRIES_MAX, list};
-use crate::values::{boolean, duration, request_rate};
+use crate::values::http_values::{LIST_ENTRIES_MAX, list};
+use crate::values::{boolean, duration, http_values as http, request_rate};
 
 pub(crate) const POLICY: &[Key<Policy>] = keys! {
     /// Exempts the requests that meet these conditions from the policy.
@@ -136,4 +136,28 @@ fn not_false<'v, 'd>(value: &'v DeValue<'d>) -> Result<&'v DeValue<'d>, Fault> {
         return Err(Fault::new("a policy cannot waive a login", remedy));
     }
     Ok(value)
+}
+
+/// Prints a policy in one line, for a remedy. Secrets are hidden, because the status shows remedies.
+#[must_use]
+pub fn policy_line(policy: &Policy) -> String {
+    let pairs = [masked_pairs(CONDITIONS, &policy.when), masked_pairs(POLICY, policy)].concat();
+    format!("policy = [{{ {} }}]", pairs.join(", "))
+}
+
+fn masked_pairs<M: Default>(keys: &[Key<M>], model: &M) -> Vec<String> {
+    let default = M::default();
+    let mut pairs = Vec::new();
+    for key in keys.iter().filter(|key| (key.show)(model) != (key.show)(&default)) {
+        let Some(mut value) = (key.show)(model) else { continue };
+        if let Some(mask) = key.mask {
+            value = mask.value(0, &value);
+        }
+        let shortest = match value.as_array().map(Vec::as_slice) {
+            Some([only]) => only,
+            _ => &value,
+        };
+        pairs.push(format!("{} = {shortest}", key.name));
+    }
+    pairs
 }

@@ -3,20 +3,19 @@
 use toml::Value;
 use toml::de::DeValue;
 
-use super::{Key, Shape, Show, edits, forward_auth, keys, names};
-use crate::document::section::{shortened, wrong_type};
-use crate::edit::secrets::Mask;
+use super::{Key, Mask, Shape, Show, edits, forward_auth, keys, names};
+use crate::limits::SERVERS_MAX;
 use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use crate::model::{
     BasicAuth, Clients, Conditions, Fallback, HeaderCondition, HeaderTest, LIST_FILE, Listed, Rule,
     SharedFile, TryFile,
 };
-use crate::text::problem::Fault;
+use crate::text::bounded::TEXT_BYTES_MAX;
+use crate::text::problem::{Fault, shortened, wrong_type};
 use crate::values::http_values::{LIST_ENTRIES_MAX, list};
 use crate::values::{
     boolean, http_values as http, integer, name, request_rate, static_files, template, text_of,
 };
-use crate::{SERVERS_MAX, TEXT_BYTES_MAX};
 
 /// Maximum number of tables in `unless`.
 const EXCEPTIONS_MAX: usize = 16;

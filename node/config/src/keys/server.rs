@@ -1,12 +1,14 @@
 //! The keys of `[[service.server]]`, `[service.emergency]` and `[service.abuse]`.
 
+use std::path::PathBuf;
+
 use toml::de::DeValue;
 
 use super::show::words;
 use super::{InDiff, Key, Scope, Shape, Show, keys, put, table, word};
+use crate::limits::{CONNECTIONS_MAX, WEIGHT_MAX};
 use crate::lint::features::{RELEASE_0_4_LEVEL, SITES_LEVEL};
-use crate::load::cluster::{CONNECTIONS_MAX, WEIGHT_MAX};
-use crate::model::{Resolve, Server};
+use crate::model::{Endpoint, Resolve, Server};
 use crate::text::problem::Fault;
 use crate::values::{boolean, inline_acl, integer, name, server_url};
 
@@ -162,4 +164,9 @@ fn weight(value: &DeValue<'_>) -> Result<u16, Fault> {
         let drain = "to take a server out of service: `cygnet server drain SERVICE SERVER`";
         Fault::new(fault.what, format!("{}; {drain}", fault.remedy))
     })
+}
+
+/// A server with the default values, and no name or address.
+pub(crate) fn default_server() -> Server {
+    Server::new("", Endpoint::Unix(PathBuf::new()))
 }

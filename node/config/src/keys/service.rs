@@ -8,8 +8,8 @@ use toml::de::DeValue;
 
 use super::show::{FOREVER, Show, words};
 use super::{InDiff, Key, Scope, Shape, keys, put, table, word};
+use crate::limits::{CONNECTIONS_MAX, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX};
 use crate::lint::features::{RELEASE_0_4_LEVEL, SITES_LEVEL};
-use crate::load::cluster::{CONNECTIONS_MAX, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX};
 use crate::model::{
     Acl, Algorithm, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, FastClose, Forward, HashOf, LogFormat,
     Primaries, Route, Service, StickyBy, Transport, WhenNone,

@@ -3,8 +3,8 @@
 use toml::de::DeValue;
 
 use super::{InDiff, Key, Shape, Show, keys};
+use crate::limits::SITE_NAMES_MAX;
 use crate::model::Site;
-use crate::parse::site::{REFUSE, SITE_NAMES_MAX};
 use crate::text::problem::Fault;
 use crate::values::host_values::host;
 use crate::values::http_values::list;
@@ -46,7 +46,7 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     ///
     ///     all_addresses = true
     all_addresses = crate::values::boolean, default: Some("`false`"), inheritable: true, in_diff: InDiff::Never,
-        since: crate::RELEASE_0_3_LEVEL;
+        since: crate::lint::features::RELEASE_0_3_LEVEL;
 
     /// The addresses on which requests without TLS are redirected to the site.
     /// Values: as for `site.listen`; `[]` for none.
@@ -77,3 +77,6 @@ fn names(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
         None => Ok(names),
     }
 }
+
+/// The value of `tls` with which a site refuses handshakes.
+pub(crate) const REFUSE: &str = "refuse";

@@ -3,11 +3,10 @@
 use toml::Value;
 use toml::de::DeValue;
 
-use super::check::bytes;
-use crate::document::section::{shortened, wrong_type};
+use crate::limits::CHECK_BYTES_MAX;
 use crate::model::SendExpect;
-use crate::text::problem::Fault;
-use crate::values::hex::written;
+use crate::text::problem::{Fault, shortened, wrong_type};
+use crate::values::hex::{HEX, unhex, written};
 
 /// Maximum number of steps. A typical login and logout take five.
 const STEPS_MAX: usize = 16;
@@ -47,4 +46,22 @@ pub(super) fn shown(steps: &[SendExpect]) -> Option<Value> {
         Value::Table(present.map(|(key, bytes)| (key.to_owned(), written(bytes).into())).collect())
     };
     (!steps.is_empty()).then(|| Value::Array(steps.iter().map(shown).collect()))
+}
+
+/// Parses a string, or `hex:` followed by hexadecimal digits.
+pub(super) fn bytes(value: &DeValue<'_>) -> Result<Vec<u8>, Fault> {
+    let remedy = "write a text such as \"PING\\r\\n\", or bytes as \"hex:0a1b\"";
+    let text = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;
+    let bytes = match text.strip_prefix(HEX) {
+        None => text.as_bytes().to_vec(),
+        Some(digits) => unhex(digits).ok_or_else(|| {
+            let what = format!("\"{}\" is not made of pairs of hexadecimal digits", shortened(text));
+            Fault::new(what, remedy)
+        })?,
+    };
+    if bytes.is_empty() || bytes.len() > CHECK_BYTES_MAX {
+        let what = format!("{} bytes, not 1 to {CHECK_BYTES_MAX}", bytes.len());
+        return Err(Fault::new(what, remedy));
+    }
+    Ok(bytes)
 }

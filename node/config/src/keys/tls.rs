@@ -6,11 +6,10 @@ use toml::de::DeValue;
 
 use super::show::{Show, words};
 use super::{Key, Shape, keys, word};
-use crate::document::section::{shortened, wrong_type};
+use crate::limits::LIST_BYTES_MAX;
 use crate::lint::features::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
-use crate::parse::tls::{HOST_VARIABLE, LIST_BYTES_MAX};
-use crate::text::problem::{Fault, did_you_mean};
+use crate::text::problem::{Fault, did_you_mean, shortened, wrong_type};
 use crate::values::{PATH_BYTES_MAX, boolean, host, local_or_shared, name_text, path};
 
 pub(crate) const TLS: &[Key<TlsListen>] = keys! {
@@ -267,4 +266,19 @@ fn ciphersuites(value: &DeValue<'_>) -> Result<String, Fault> {
 
 words! {
     TlsVersion: "1.2" = Self::Tls12, "1.3" = Self::Tls13, "1.1" = Self::Tls11, "1.0" = Self::Tls10;
+}
+
+/// The `name` that stands for the host of each request.
+pub(crate) const HOST_VARIABLE: &str = "{host}";
+
+/// Parses the location of a password. The error omits the value, in case it is the password itself.
+pub(super) fn password(value: &DeValue<'_>) -> Result<SecretSource, Fault> {
+    let wrong = |_| {
+        let what = "expected the absolute path of a file, or the name of a password that the cluster stores";
+        Fault::new(
+            what,
+            "write \"/etc/cygnet/check.password\" or \"cluster:NAME\", never the password itself",
+        )
+    };
+    secret_source(value).map_err(wrong)
 }

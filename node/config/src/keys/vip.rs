@@ -11,19 +11,17 @@ use cygnet_base::vip::{
     VirtualRoute,
 };
 use cygnet_netlink::wire::vrrp::ChecksumForm;
+use ipnet::IpNet;
 use toml::Value;
 use toml::de::DeValue;
 
 use super::hook::{arguments, command_like};
 use super::shape::keywords;
 use super::show::{Show, words};
-use super::{InDiff, Key, Shape, keys, put, table, word};
-use crate::edit::secrets::Mask;
+use super::{InDiff, Key, Mask, Shape, keys, put, table, word};
+use crate::limits::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
 use crate::lint::features::{RELEASE_0_4_LEVEL, SITES_LEVEL};
 use crate::model::{CheckKind, Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
-use crate::parse::auth::ANTI_REPLAY;
-use crate::parse::vip::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
-use crate::parse::vip_route::default_route;
 use crate::text::problem::Fault;
 use crate::values::{address, boolean, duration, integer, name, network, server};
 
@@ -541,3 +539,11 @@ words! {
     SpreadHash: "source-hash" = Self::Source, "source-port-hash" = Self::SourcePort;
     AtDeadline: "close" = Self::Close, "keep" = Self::Keep;
 }
+
+/// A route with the default values.
+pub(crate) fn default_route() -> VirtualRoute {
+    VirtualRoute::new(IpNet::default())
+}
+
+/// The values of `anti_replay`, and whether each compares timestamps with the clock.
+pub(crate) const ANTI_REPLAY: [(&str, bool); 2] = [("time", true), ("monotonic", false)];

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use crate::model::{ClusterConfig, Service};
-use crate::{CLUSTER_FILE, Problem};
+use crate::text::problem::{CLUSTER_FILE, Problem};
 
 /// Compares each service with the first one of its scope.
 pub(super) fn mismatches(cluster: &ClusterConfig) -> Vec<Problem> {

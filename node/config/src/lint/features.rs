@@ -6,18 +6,15 @@ use cygnet_base::events::ConditionKind;
 use cygnet_base::vip::families;
 use toml::de::{DeTable, DeValue};
 
-use crate::keys::{Words, acme_certificate};
+use crate::keys::{HOST_VARIABLE, REFUSE, Words, acme_certificate};
+use crate::load::cluster::parse_cluster;
 use crate::model::{AclMatch, Algorithm, ClusterConfig, LIST_FILE, Piece, Primaries, Trigger, Variable};
-use crate::parse::hostname::host_name;
 use crate::parse::rule::has_hidden_rule;
-use crate::parse::site::REFUSE;
-use crate::parse::tls::HOST_VARIABLE;
-use crate::parse_cluster;
 use crate::reference::manual::tables;
 use crate::text::bounded;
 use crate::values::host_patterns::HostPattern;
 use crate::values::template::template;
-use crate::values::{inline_acl, server_url};
+use crate::values::{host_name, inline_acl, server_url};
 
 /// A node with this feature level has everything up to level 14, such as sites and `spread`: 12 to 14 were released together.
 pub const SITES_LEVEL: u32 = 12;

@@ -6,8 +6,8 @@ use super::foreign_syntax;
 use crate::model::{
     Algorithm, Clients, ClusterConfig, Http, Listed, LogFormat, Selector, Service, TlsListen, TlsVersion,
 };
+use crate::text::problem::{CLUSTER_FILE, PROBLEMS_MAX, Problem};
 use crate::values::inline_acl;
-use crate::{CLUSTER_FILE, PROBLEMS_MAX, Problem, all_servers};
 
 /// A key whose effect depends on other settings of its service.
 struct Dependency {
@@ -38,7 +38,7 @@ pub fn ineffective_settings(cluster: &ClusterConfig) -> Vec<Problem> {
     let parents: HashSet<&String> = cluster.services.iter().flat_map(|it| &it.parent).collect();
     let written = cluster.services.iter().filter(|service| service.parent.is_none());
     for service in written.clone() {
-        let has_servers = all_servers(service).next().is_some() || parents.contains(&service.name);
+        let has_servers = service.all_servers().next().is_some() || parents.contains(&service.name);
         let servers = (has_servers, "without servers of its own");
         let accepts = (
             !service.listen.is_empty() || routed.contains(service.name.as_str()),
@@ -81,7 +81,7 @@ fn of_service(service: &Service, servers: Need) -> Vec<Dependency> {
     let default = Service::new("");
     let passive = (service.max_fails > 0, "without `max_fails`");
     let binds = service.sticky.is_some() || service.http.as_ref().is_some_and(|http| http.cookie.is_some());
-    let sends_host = all_servers(service).filter_map(|it| it.tls.as_ref()).any(|tls| tls.name_from_host);
+    let sends_host = service.all_servers().filter_map(|it| it.tls.as_ref()).any(|tls| tls.name_from_host);
     vec![
         own("accept_proxy", service.accept_proxy.is_some(), (!service.listen.is_empty(), "without `listen`")),
         own("max", service.max > 0, servers),

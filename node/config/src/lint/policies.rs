@@ -1,7 +1,7 @@
 //! Finds the policies that cannot do what they say.
 
 use crate::model::{ClusterConfig, Conditions, Listed, Policy, Service};
-use crate::{CLUSTER_FILE, Problem};
+use crate::text::problem::{CLUSTER_FILE, Problem};
 
 pub(super) fn without_effect(cluster: &ClusterConfig) -> Vec<Problem> {
     let mut problems = Vec::new();

@@ -3,7 +3,8 @@
 use std::ops::RangeInclusive;
 
 use crate::model::{Algorithm, ClusterConfig, DataPath, Endpoint, Role, Service};
-use crate::{CLUSTER_FILE, Problem, expands_to_many};
+use crate::parse::hostname::expands_to_many;
+use crate::text::problem::{CLUSTER_FILE, Problem};
 
 /// The source ports of outgoing connections, by Linux's default.
 const EPHEMERAL: RangeInclusive<u16> = 32768..=60999;

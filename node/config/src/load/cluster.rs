@@ -1,63 +1,25 @@
-//! Parses the cluster file, and defines its limits and defaults.
+//! Reads the tables of a cluster file in their order, and validates them against each other.
 
 use std::collections::HashMap;
 
-use toml::de::DeTable;
-
 use super::rule_servers;
-use crate::document::locate::{FileKind, kind_of};
+use crate::document::locate::{FileKind, is_node_file};
 use crate::document::section::{Section, UniqueValues, document};
-use crate::model::{ClusterConfig, DataPath, Service, Vip};
+use crate::keys::TABLES;
+use crate::limits::{
+    ACLS_MAX, HOOKS_MAX, SERVERS_IN_ALL_MAX, SERVICES_MAX, UNPROXIED_SERVICES_MAX, VIPS_MAX,
+};
+use crate::model::{ClusterConfig, DataPath, NodeConfig, Service, Vip};
 use crate::parse::defaults::Defaults;
-use crate::parse::hook::{self, HOOKS_MAX};
 use crate::parse::listeners::Listeners;
+use crate::parse::references::References;
 use crate::parse::vip::vip;
-use crate::parse::{acl, acme, dsr, hostname, http3, page, policy, rule, service, site};
+use crate::parse::{acl, acme, hook, hostname, http3, page, service, site};
 use crate::text::bounded;
 use crate::text::problem::{Fault, Problem, Report};
-use crate::validate::{self, forward, spread, sync_group};
+use crate::validate::combined::obstacles;
+use crate::validate::{self, dns, dsr, forward, rules, sites, spread, sync_group};
 use crate::values::inline_acl;
-
-/// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
-pub const VIPS_MAX: usize = 255;
-/// Maximum number of services and sites together.
-pub const SERVICES_MAX: usize = 20_000;
-/// Maximum number of services with kernel forwarding or direct server return. Each has rules in the kernel, or a thread.
-pub const UNPROXIED_SERVICES_MAX: usize = 256;
-/// Maximum number of servers of all services together.
-pub const SERVERS_IN_ALL_MAX: usize = 100_000;
-/// Maximum number of listening addresses of one service.
-pub const LISTENS_MAX: usize = 64;
-/// Maximum number of port ranges of all services together.
-pub const RANGES_MAX: usize = 1024;
-/// Maximum number of ports in the ranges of all proxied services together. Each port costs every worker a socket.
-pub const PROXIED_RANGE_PORTS_MAX: usize = 2048;
-/// Maximum number of servers of one service. Selecting a server may scan all of them.
-pub const SERVERS_MAX: usize = 1024;
-/// Maximum number of servers with direct server return, which selects by one byte of a hash.
-pub const DIRECT_SERVERS_MAX: usize = 256;
-/// Maximum number of servers with kernel forwarding, which ranks all servers for each bucket of its table.
-pub const KERNEL_SERVERS_MAX: usize = 256;
-/// Largest weight of a server.
-pub const WEIGHT_MAX: u16 = 256;
-/// Maximum value of a connection limit.
-pub const CONNECTIONS_MAX: u32 = 1_000_000;
-/// Maximum number of access lists.
-pub const ACLS_MAX: usize = 256;
-/// Maximum number of entries in an access list. Each client is matched against them in turn.
-pub const ACL_ENTRIES_MAX: usize = 4096;
-/// Maximum number of routes of one service.
-pub const ROUTES_MAX: usize = 256;
-/// Maximum number of names in one route.
-pub const ROUTE_NAMES_MAX: usize = 256;
-/// Maximum value of `idlers`.
-pub const IDLERS_MAX: u32 = 1000;
-/// Maximum value of `queue`.
-pub const QUEUE_MAX: u32 = 100_000;
-
-/// The tables at the top level.
-pub(crate) const TABLES: [&str; 9] =
-    ["vip", "service", "site", "acl", "defaults", "dns", "hook", "acme", "page"];
 
 /// Reads a cluster file. `file` is its name in messages.
 ///
@@ -83,13 +45,6 @@ pub(crate) fn read(text: &str, report: &mut Report<'_>) -> Option<ClusterConfig>
         return None;
     }
     Some(cluster(&Section::root(&document, FileKind::Cluster), report))
-}
-
-/// Whether the document has keys of a node file, and none of the arrays of a cluster file.
-pub(crate) fn is_node_file(document: &DeTable<'_>) -> bool {
-    let is_list = |key: &&str| document.get(*key).is_some_and(|value| value.get_ref().is_array());
-    kind_of(document) == FileKind::Node
-        && !["vip", "service", "site", "acl", "hook", "acme"].iter().any(is_list)
 }
 
 /// Reads all tables. If a fault was reported, the result is incomplete and the caller discards it.
@@ -133,20 +88,20 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     }
     // These have no tables, so they come last.
     services.extend(generated.into_iter().map(Some));
-    let named = validate::References::new(root, &sections, &sites);
-    validate::check_default_acls(&defaults, report, &named);
+    let named = References::new(root, &sections, &sites);
+    validate::service::check_default_acls(&defaults, report, &named);
     let valid: HashMap<&str, &Service> = services.iter().flatten().map(|it| (&*it.name, it)).collect();
     let is_within_limits = is_within_limits(root, report, &services);
-    let mut ports = site::SharedPorts::default();
+    let mut ports = sites::SharedPorts::default();
     for (section, service) in sections.iter().chain(&sites).zip(&services) {
         // A remedy for an unknown name compares it with all others.
         if report.is_full() || !is_within_limits {
             return ClusterConfig::default();
         }
-        validate::check(section, service.as_ref(), report, &named, &listeners);
+        validate::service::check(section, service.as_ref(), report, &named, &listeners);
         let Some(service) = service else { continue };
-        rule::check_references(section, service, report, (&named, &valid));
-        policy::check_references(section, service, report, &named, &valid);
+        rules::check_rules(section, service, report, (&named, &valid));
+        rules::check_policies(section, service, report, &named, &valid);
         ports.add(section, service, report);
     }
 
@@ -169,10 +124,10 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     cluster.page = page::page(root, report, &cluster, (&named, &listeners));
     inline_acl::add_lists(&mut cluster);
     http3::enable(&mut cluster.services, &valid, &listeners, report);
-    site::refuse_closed_ports(&cluster.services, &valid, report);
+    sites::refuse_closed_ports(&cluster.services, &valid, report);
     spread::refuse_unfit_services(&cluster, &valid, report);
     acme::assign_issuers_of_services(&mut cluster, valid, report);
-    hostname::refuse_unused(&cluster, root, report);
+    dns::refuse_unused(&cluster, root, report);
     dsr::refuse_conflicts(&cluster, &sections, report);
     forward::refuse_contradictions(&cluster, &sections, knows_vips, report);
     cluster
@@ -184,7 +139,7 @@ fn is_within_limits(root: &Section<'_>, report: &mut Report<'_>, services: &[Opt
     let unproxied = all().filter(|service| service.data_path() != DataPath::Proxy).count();
     let limits = [
         ("services, sites and rules with `servers`", services.len(), SERVICES_MAX),
-        ("servers", all().flat_map(validate::all_servers).count(), SERVERS_IN_ALL_MAX),
+        ("servers", all().flat_map(Service::all_servers).count(), SERVERS_IN_ALL_MAX),
         ("services with kernel forwarding or `dsr`", unproxied, UNPROXIED_SERVICES_MAX),
     ];
     let exceeded = limits.into_iter().find(|(_, count, limit)| count > limit);
@@ -193,4 +148,14 @@ fn is_within_limits(root: &Section<'_>, report: &mut Report<'_>, services: &[Opt
         root.fault_here(report, Fault::new(what, "split them over several clusters"));
     }
     exceeded.is_none()
+}
+
+/// Parses a cluster file, and checks that this node can run it. Every node does this before a change is committed.
+///
+/// # Errors
+/// Every problem found, in the order of the text where it has a line.
+pub fn parse_cluster_for(node: &NodeConfig, text: &str, file: &str) -> Result<ClusterConfig, Vec<Problem>> {
+    let cluster = parse_cluster(text, file)?;
+    let problems = obstacles(node, &cluster, text, file);
+    if problems.is_empty() { Ok(cluster) } else { Err(problems) }
 }

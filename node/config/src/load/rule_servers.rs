@@ -42,8 +42,8 @@ pub(crate) fn generate(
         for server in &mut service.servers {
             server.on_demand |= parent.rules[at].on_demand;
         }
-        validate::refuse_loops(section, report, listeners);
-        validate::refuse_unfit_source(section, &service, report);
+        validate::service::refuse_loops(section, report, listeners);
+        validate::service::refuse_unfit_source(section, &service, report);
         validate::same_port::refuse_unfit(section, &service, true, report);
         parent.rules[at].service = Some(service.name.clone());
         generated.push(service);

@@ -1,8 +1,11 @@
 //! Host names of servers, and the settings for resolving them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
+
+use super::{ClusterConfig, Service};
 
 /// A host name that a server has instead of an address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -84,4 +87,11 @@ pub enum Resolve {
     First,
     /// One server for each address.
     All,
+}
+
+/// The host names of a configuration.
+#[must_use]
+pub fn host_names(config: &ClusterConfig) -> BTreeSet<&HostName> {
+    let servers = config.services.iter().flat_map(Service::all_servers);
+    servers.filter_map(|server| server.address.named()).collect()
 }

@@ -41,7 +41,7 @@ pub use dsr::{Direct, DsrBinding};
 pub use edit::{Change, HeaderEdit};
 pub use forward::{DataPath, Forward};
 pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, HookKind, Trigger};
-pub use hostname::{AddressFamily, Dns, HostName, Resolve};
+pub use hostname::{AddressFamily, Dns, HostName, Resolve, host_names};
 pub use http::{
     Auth, Balance, ByteSize, Compress, Forwarded, Http, HttpFile, Redirect, Retry, SameSite, SiteTest,
 };
@@ -60,6 +60,7 @@ pub use server::{Endpoint, Server};
 pub use service::{
     Algorithm, DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT, DEFAULT_IDLE_TIMEOUT, DEFAULT_QUEUE_TIMEOUT,
     DEFAULT_UDP_IDLE_TIMEOUT, FastClose, HashOf, PenRules, Primaries, Service, StickyBy, Transport, WhenNone,
+    all_servers,
 };
 pub use shared_file::SharedFile;
 pub use site::Site;

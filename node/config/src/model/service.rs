@@ -426,3 +426,8 @@ pub enum Primaries {
     /// All primaries get clients, as with circular replication.
     Many,
 }
+
+/// The regular servers of a service, then its emergency and abuse servers.
+pub fn all_servers(service: &Service) -> impl Iterator<Item = &Server> {
+    service.all_servers()
+}

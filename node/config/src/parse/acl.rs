@@ -5,11 +5,11 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, Ipv4Net};
 
-use crate::document::section::{Section, UniqueValues, shortened};
+use crate::document::section::{Section, UniqueValues};
 use crate::keys::{ACL, names};
-use crate::load::cluster::ACL_ENTRIES_MAX;
+use crate::limits::ACL_ENTRIES_MAX;
 use crate::model::{Acl, AclEntry, AclMatch};
-use crate::text::problem::{Fault, Report};
+use crate::text::problem::{Fault, Report, shortened};
 use crate::values;
 
 /// `[[acl]]`.

@@ -4,22 +4,14 @@ use std::net::IpAddr;
 
 use super::tls;
 use crate::document::section::{Section, UniqueValues};
-use crate::keys::{self, ACME};
+use crate::document::tables;
+use crate::keys::ACME;
 use crate::model::local_names::is_local;
 use crate::model::{Authority, Certificate, ClusterConfig, LETS_ENCRYPT, TlsListen};
 use crate::text::problem::{Fault, Report};
 
 /// Maximum number of authorities.
 pub const AUTHORITIES_MAX: usize = 4;
-/// Maximum number of names in one certificate, as in the short-lived profiles of Let's Encrypt.
-pub const ACME_NAMES_MAX: usize = 25;
-
-/// Sorts a list and removes duplicates, so that the order in the file has no meaning.
-pub(crate) fn sorted<T: Ord>(mut all: Vec<T>) -> Vec<T> {
-    all.sort_unstable();
-    all.dedup();
-    all
-}
 
 /// Reads all authorities.
 pub(crate) fn authorities(root: &Section<'_>, report: &mut Report<'_>) -> Vec<Authority> {
@@ -27,7 +19,7 @@ pub(crate) fn authorities(root: &Section<'_>, report: &mut Report<'_>) -> Vec<Au
     // The tables have no names, so messages number them.
     for section in root.tables(report, "acme", "", AUTHORITIES_MAX) {
         let mut authority = Authority::default();
-        let is_valid = keys::read(ACME, &section, report, &mut authority);
+        let is_valid = tables::read(ACME, &section, report, &mut authority);
         authority.tls = tls::own_tls(&section, report).flatten();
         if is_valid {
             taken.claim(&section, report, "directory", &authority.directory);

@@ -7,15 +7,12 @@ use cygnet_base::vip::auth::{AuthMode, AuthSettings, Freshness, KEYS_MAX, WINDOW
 use cygnet_netlink::wire::trailer::{KEY_BYTES_MAX, KEY_BYTES_MIN, Key, KeyError};
 use toml::de::DeValue;
 
-use crate::document::section::{Section, wrong_type};
-use crate::keys::{AUTH, AUTH_KEY, Words, names};
+use crate::document::section::Section;
+use crate::keys::{ANTI_REPLAY, AUTH, AUTH_KEY, Words, names};
 use crate::model::{KeySource, VipAuth, VipKey};
-use crate::text::problem::{Fault, Report};
+use crate::text::problem::{Fault, Report, wrong_type};
 use crate::values::hex::{HEX, unhex};
 use crate::values::{self, PATH_BYTES_MAX};
-
-/// The values of `anti_replay`, and whether each compares timestamps with the clock.
-pub(crate) const ANTI_REPLAY: [(&str, bool); 2] = [("time", true), ("monotonic", false)];
 
 /// The remedy that says how to generate a key.
 const KEY_REMEDY: &str = "`openssl rand -hex 32` generates a key; write it after `hex:`";

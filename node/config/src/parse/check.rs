@@ -1,30 +1,16 @@
 //! Parses and validates the health checks `[service.check]` and `[vip.check]`.
 
-use std::time::Duration;
-
 use super::defaults::Defaults;
 use super::tls;
 use crate::document::section::Section;
+use crate::document::tables;
 use crate::keys::{self, CHECK, KINDS, LOCAL_CHECK};
-use crate::load::cluster::SERVERS_MAX;
 use crate::model::{
-    Check, CheckKind, DEFAULT_CHECK_TIMEOUT, DataPath, HttpMethod, LocalCheck, ProtocolCheck, Role,
-    SendExpect, ServerProtocol, Service, Transport,
+    Check, CheckKind, DataPath, HttpMethod, LocalCheck, ProtocolCheck, Role, SendExpect, ServerProtocol,
+    Transport,
 };
 use crate::text::problem::{Fault, Report};
-use crate::validate::all_servers;
 use crate::values;
-
-/// Minimum check interval. Shorter ones only add load.
-pub const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// Maximum check interval. Results that are older are useless.
-pub const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(3600);
-/// Maximum value of `rise` and `fall`.
-pub const RISE_FALL_MAX: u32 = 100;
-/// Maximum length of `send` and `expect` in bytes, so that each fits into one datagram on any network.
-pub const CHECK_BYTES_MAX: usize = 512;
-/// Longest `path` in bytes.
-pub const CHECK_PATH_MAX: usize = 1024;
 
 /// The keys of a `[vip.check]` that runs a command.
 const COMMAND_KEYS: [&str; 6] = ["command", "interval", "fast_interval", "timeout", "rise", "fall"];
@@ -53,7 +39,7 @@ pub(crate) fn local(
     let known = keys::names(CHECK).into_iter().chain(keys::names(LOCAL_CHECK));
     section.refuse_unknown(report, &known.filter(|key| *key != EXCLUDED_KEY).collect::<Vec<_>>());
     let mut local = LocalCheck::new(Check::new(CheckKind::Tcp(SendExpect::default())));
-    let mut is_valid = keys::read_values(LOCAL_CHECK, &section, report, &mut local);
+    let mut is_valid = tables::read_values(LOCAL_CHECK, &section, report, &mut local);
     if section.has("command") {
         let mut all = keys::names(LOCAL_CHECK).into_iter().chain(keys::names(CHECK));
         if let Some(key) = all.find(|key| section.has(key) && !COMMAND_KEYS.contains(key)) {
@@ -92,8 +78,8 @@ fn settings(
     let default = if transport == Transport::Udp { "udp" } else { "tcp" };
     let kind = kind.or_else(|| KINDS.iter().find(|(word, _)| *word == default).map(|(_, kind)| *kind))?;
     let mut check = Check { closes: Check::closes_by_default(transport, data_path), ..Check::new(kind()) };
-    keys::inherit(CHECK, defaults.check.as_ref(), &mut check, (transport, DataPath::Proxy));
-    let is_valid = keys::read_values(CHECK, section, report, &mut check);
+    tables::inherit(CHECK, defaults.check.as_ref(), &mut check, (transport, DataPath::Proxy));
+    let is_valid = tables::read_values(CHECK, section, report, &mut check);
     let refused = match &mut check.kind {
         CheckKind::Protocol(protocol_check) => {
             protocol_check.datagrams = transport == Transport::Udp && protocol_check.protocol.supports_udp();
@@ -211,54 +197,7 @@ fn incomplete_login(check: &Check) -> Option<(&'static str, Fault)> {
     }
 }
 
-/// A check of the same type with the default values.
-pub(crate) fn default_check(check: &Check, (transport, data_path): (Transport, DataPath)) -> Check {
-    let kind = KINDS.iter().find(|(word, _)| *word == check.kind.word()).map(|(_, kind)| kind());
-    Check {
-        timeout: DEFAULT_CHECK_TIMEOUT.min(check.interval),
-        closes: Check::closes_by_default(transport, data_path),
-        ..Check::new(kind.unwrap_or_else(|| check.kind.clone()))
-    }
-}
-
-fn missing_send() -> Fault {
+pub(crate) fn missing_send() -> Fault {
     let what = "a UDP check needs data to send";
     Fault::new(what, "add send = \"...\", or write type = \"tcp\"")
-}
-
-/// Validates the check against the service's transport and servers.
-pub(crate) fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
-    let Some(check) = &service.check else {
-        return refuse_unused_check_ports(section, report);
-    };
-    let fault = match &check.kind {
-        CheckKind::Udp(_) if service.transport == Transport::Tcp => Some(Fault::new(
-            "a UDP check does not suit a TCP service",
-            "write type = \"tcp\" or type = \"http\"",
-        )),
-        CheckKind::Udp(exchange) if exchange.send.is_empty() => Some(missing_send()),
-        _ => None,
-    };
-    if let Some(fault) = fault {
-        section.fault(report, "check", fault);
-    }
-    let unix = |server: &&crate::model::Server| server.check_port.is_some() && server.address.is_unix();
-    if let Some(server) = all_servers(service).find(unix) {
-        let what = format!("server {} is a Unix socket, which has no ports", server.name);
-        section.fault(report, "check", Fault::new(what, "remove its `check_port`"));
-    }
-}
-
-/// Reports `check_port` in a service that has no health check.
-fn refuse_unused_check_ports(section: &Section<'_>, report: &mut Report<'_>) {
-    // Faults were reported when the tables were first read.
-    let mut quiet = Report::new("", "");
-    let special_servers = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
-    let servers = section.tables(&mut quiet, "server", "name", SERVERS_MAX);
-    for server in
-        servers.into_iter().chain(special_servers.into_iter().flatten()).filter(|one| one.has("check_port"))
-    {
-        let fault = Fault::new("the service has no health check", "add [service.check], or remove it");
-        server.fault(report, "check_port", fault);
-    }
 }

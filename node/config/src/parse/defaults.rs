@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use crate::document::section::Section;
+use crate::document::tables;
 use crate::keys::{self, CHECK, HTTP, Key, SERVER, SERVICE, SITE};
 use crate::model::{Check, CheckKind, Endpoint, Http, SendExpect, Server, Service, Site};
 use crate::text::problem::Report;
@@ -44,6 +45,6 @@ fn table<'d, M>(
     let section = all.table(report, name)?;
     let keys = || keys.iter().filter(|key| key.inheritable);
     section.refuse_unknown(report, &keys::names(keys()));
-    keys::read_values(keys(), &section, report, &mut model);
+    tables::read_values(keys(), &section, report, &mut model);
     Some(section)
 }

@@ -1,27 +1,11 @@
 //! Parses and validates `[[hook]]`.
 
-use std::time::Duration;
-
 use super::tls;
 use crate::document::section::{Section, UniqueValues};
-use crate::keys::{self, HOOK};
+use crate::document::tables;
+use crate::keys::HOOK;
 use crate::model::{Hook, Trigger, Vip};
 use crate::text::problem::{Fault, Report};
-
-/// Maximum number of hooks. Each node reports its progress for every hook to the other nodes.
-pub const HOOKS_MAX: usize = 16;
-/// Maximum number of arguments of a command, including the program.
-pub(crate) const ARGUMENTS_MAX: usize = 64;
-/// Longest argument, in bytes.
-pub(crate) const ARGUMENT_BYTES_MAX: usize = 1024;
-/// Longest URL, in bytes.
-pub(crate) const URL_BYTES_MAX: usize = 2048;
-/// Maximum number of subjects in `about`.
-pub(crate) const ABOUT_MAX: usize = 256;
-/// Maximum value of `timeout`.
-pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(600);
-/// Maximum value of `retry_for`.
-pub(crate) const RETRY_FOR_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Reads one hook. `vips` is `None` if some are invalid.
 pub(crate) fn hook(
@@ -31,7 +15,7 @@ pub(crate) fn hook(
     vips: Option<&[Vip]>,
 ) -> Option<Hook> {
     let mut hook = Hook::new("");
-    let is_valid = keys::read(HOOK, section, report, &mut hook);
+    let is_valid = tables::read(HOOK, section, report, &mut hook);
     taken.claim(section, report, "name", &hook.name);
     let tls = tls::own_tls(section, report)?;
     let fault = match (section.has("command"), section.has("url")) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use crate::load::cluster::{PROXIED_RANGE_PORTS_MAX, RANGES_MAX};
+use crate::limits::{PROXIED_RANGE_PORTS_MAX, RANGES_MAX};
 use crate::model::{Endpoint, Forward, PortRange, Service, Transport};
 use crate::text::problem::Fault;
 

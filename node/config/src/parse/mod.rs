@@ -14,6 +14,7 @@ pub(crate) mod listeners;
 pub(crate) mod node;
 pub(crate) mod page;
 pub(crate) mod policy;
+pub(crate) mod references;
 pub(crate) mod roles;
 pub(crate) mod rule;
 pub(crate) mod server;

@@ -1,43 +1,23 @@
 //! Parses and validates the node file.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use cygnet_base::limits::{LogLimits, MEMBER_ADDRESSES_MAX};
-use ipnet::IpNet;
-use toml::Spanned;
 use toml::de::DeValue;
 
 use super::roles;
 use crate::document::locate::FileKind;
-use crate::document::section::{Section, UniqueValues, document, wrong_type};
+use crate::document::section::{Section, UniqueValues, document};
+use crate::document::tables;
 use crate::keys::{self, CLUSTER, MEMBER, NODE, NODE_VIP, STORAGE, default_node};
-use crate::model::{Member, NodeConfig, NodeVip, Source};
+use crate::model::{Member, NodeConfig, NodeVip};
 use crate::text::bounded;
 use crate::text::problem::{Fault, Problem, Report};
 use crate::values;
 
-/// Default of `state_dir`.
-pub const DEFAULT_STATE_DIR: &str = "/var/lib/cygnet";
-/// Default of `api`.
-pub const DEFAULT_API: &str = "/run/cygnet/cygnet.sock";
-/// Default of `priority` (RFC 9568 section 5.2.4).
-pub const DEFAULT_PRIORITY: u8 = 100;
-/// Maximum number of workers. A higher value is most likely a typo.
-pub const WORKERS_MAX: usize = 256;
 /// Maximum number of voters. Each commit waits for a majority of them.
 pub const MEMBERS_MAX: usize = 7;
-
-/// Maximum number of tracked interfaces of one virtual address.
-pub(crate) const TRACKED_MAX: usize = 64;
-
-/// Minimum of the entry counts in `[storage]`. With fewer, a busy node would write snapshots all the time.
-pub(crate) const LOG_ENTRIES_MIN: u64 = 64;
-/// Maximum of the entry counts. Each entry takes about 200 bytes of memory besides its content.
-pub(crate) const LOG_ENTRIES_MAX: u64 = 1_000_000;
-/// Maximum of the sizes in `[storage]`, in MiB. The log is also held in memory.
-pub(crate) const LOG_MIB_MAX: u64 = 256;
-pub(crate) const MIB: u64 = 1024 * 1024;
 
 /// Reads a node file. `file` is its name in messages.
 ///
@@ -58,7 +38,7 @@ pub fn parse_node(text: &str, file: &str) -> Result<NodeConfig, Vec<Problem>> {
 
 fn node(root: &Section<'_>, report: &mut Report<'_>) -> Option<NodeConfig> {
     let mut config = default_node();
-    let is_valid = keys::read(NODE, root, report, &mut config);
+    let is_valid = tables::read(NODE, root, report, &mut config);
     let (roles, remote) = (roles::roles(root, report), roles::remote(root, report));
     let storage = storage(root, report);
     let per_vip = per_vip(root, report);
@@ -89,107 +69,11 @@ fn node(root: &Section<'_>, report: &mut Report<'_>) -> Option<NodeConfig> {
     is_valid.then_some(config)
 }
 
-pub(crate) fn priority(value: &DeValue<'_>) -> Result<u8, Fault> {
-    values::integer(value, 1..=254, "priority").map_err(|fault| {
-        let remedy = match values::integer(value, 255..=255_u8, "priority") {
-            Ok(_) => "write 254 for the highest priority; VRRP reserves 255 for a node whose own address is the virtual one",
-            Err(_) => "write 1 to 254; higher is preferred (VRRP reserves 0 and 255)",
-        };
-        Fault::new(fault.what, remedy)
-    })
-}
-
-/// Parses the priority for one virtual address, where 255 marks its owner (RFC 9568 section 6.1).
-pub(crate) fn priority_or_owner(value: &DeValue<'_>) -> Result<u8, Fault> {
-    values::integer(value, 1..=255, "priority").map_err(|fault| {
-        let remedy = "write 1 to 254, higher is preferred; or 255 if this node owns the address";
-        Fault::new(fault.what, remedy)
-    })
-}
-
-/// Parses `interfaces`: a table from addresses and route destinations to interface names.
-pub(crate) fn interfaces(value: &DeValue<'_>) -> Result<BTreeMap<IpNet, String>, Fault> {
-    let remedy = "write interfaces = { \"10.1.0.100\" = \"eth1\" }, with the address in quotes";
-    let table = value.as_table().ok_or_else(|| wrong_type("a table", value, remedy))?;
-    let mut all = BTreeMap::new();
-    for (key, name) in table {
-        if name.get_ref().is_table() {
-            return Err(Fault::new("a key without quotes ends at its first dot", remedy));
-        }
-        let text = DeValue::String(key.get_ref().clone());
-        let network = values::network(&text).map_err(|fault| match values::address_with_prefix(&text) {
-            Ok(address) => Fault::new(
-                fault.what,
-                format!("write an address without its prefix length: \"{}\"", address.addr()),
-            ),
-            Err(_) => fault,
-        })?;
-        let name = values::interface(name.get_ref())?;
-        if name == "lo" {
-            let what = "Cygnet keeps the loopback for addresses that are moving";
-            return Err(Fault::new(
-                what,
-                "name another interface; `ip link add NAME type dummy` creates one",
-            ));
-        }
-        if all.insert(network, name).is_some() {
-            return Err(Fault::new(format!("{network} is given twice"), "remove one of the two"));
-        }
-    }
-    Ok(all)
-}
-
-/// Parses `track_interfaces`: one name, or a list.
-pub(crate) fn track_interfaces(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
-    let DeValue::Array(names) = value else { return values::interface(value).map(|name| vec![name]) };
-    if names.len() > TRACKED_MAX {
-        let what = format!("{} interfaces, and {TRACKED_MAX} is the limit", names.len());
-        return Err(Fault::new(what, "list only those that clients and servers need"));
-    }
-    names.iter().map(|name| values::interface(name.get_ref())).collect()
-}
-
-/// Parses `source`: `"auto"`, one address, or a list.
-pub(crate) fn source(value: &DeValue<'_>) -> Result<Source, Fault> {
-    match value {
-        DeValue::String(word) if word == "auto" => Ok(Source::Auto),
-        DeValue::String(_) => values::address(value)
-            .map(|address| Source::Fixed(vec![address]))
-            .map_err(|fault| Fault::new(fault.what, format!("{}, or \"auto\"", fault.remedy))),
-        DeValue::Array(elements) => sources(elements.iter()).map(Source::Fixed),
-        _ => Err(wrong_type("\"auto\", an address or a list of addresses", value, "write source = \"auto\"")),
-    }
-}
-
-fn sources<'v, 'd: 'v>(
-    elements: impl Iterator<Item = &'v Spanned<DeValue<'d>>>,
-) -> Result<Vec<IpAddr>, Fault> {
-    let mut addresses: Vec<IpAddr> = Vec::new();
-    for element in elements {
-        let address = values::address(element.get_ref())?;
-        if addresses.contains(&address) {
-            return Err(Fault::new(format!("{address} is given twice"), "remove one of the two"));
-        }
-        addresses.push(address);
-        if addresses.len() > SOURCES_MAX {
-            let what = format!("more than {SOURCES_MAX} addresses are given");
-            return Err(Fault::new(what, "list fewer; each allows about 28,000 connections to a server"));
-        }
-    }
-    if addresses.is_empty() {
-        return Err(Fault::new("the list is empty", "write source = \"auto\""));
-    }
-    Ok(addresses)
-}
-
-/// Maximum number of source addresses of one node.
-const SOURCES_MAX: usize = 16;
-
 /// Reads `[storage]`, whose keys are all optional.
 fn storage(root: &Section<'_>, report: &mut Report<'_>) -> Option<LogLimits> {
     let mut limits = LogLimits::default();
     let Some(section) = root.optional_table(report, "storage")? else { return Some(limits) };
-    keys::read(STORAGE, &section, report, &mut limits).then_some(limits)
+    tables::read(STORAGE, &section, report, &mut limits).then_some(limits)
 }
 
 fn per_vip(root: &Section<'_>, report: &mut Report<'_>) -> BTreeMap<String, NodeVip> {
@@ -203,7 +87,7 @@ fn per_vip(root: &Section<'_>, report: &mut Report<'_>) -> BTreeMap<String, Node
             section.fault(report, "advskew", Fault::new(what, "remove one of the two"));
         }
         let mut vip = NodeVip::default();
-        if keys::read(NODE_VIP, &section, report, &mut vip) {
+        if tables::read(NODE_VIP, &section, report, &mut vip) {
             all.insert(name, vip);
         }
     }

@@ -3,28 +3,15 @@
 use std::net::SocketAddr;
 
 use super::listeners::{Listener, Listeners, Sharing};
+use super::references::References;
 use super::{acme, tls};
-use crate::document::section::{Section, shortened};
-use crate::keys::{self, PAGE};
-use crate::load::cluster::LISTENS_MAX;
+use crate::document::section::Section;
+use crate::document::tables;
+use crate::keys::PAGE;
+use crate::limits::LISTENS_MAX;
 use crate::model::{ClusterConfig, Endpoint, Page, TlsListen, Transport};
 use crate::text::problem::{Fault, Report};
-use crate::validate::References;
 use crate::values;
-
-/// Maximum number of users of the page.
-pub const PAGE_USERS_MAX: usize = 64;
-/// Maximum length of a user's name, bytes.
-const USER_BYTES_MAX: usize = 64;
-
-/// Why HTTP Basic authentication cannot carry this name (RFC 7617 section 2).
-#[must_use]
-pub fn user_name_problem(name: &str) -> Option<String> {
-    let is_valid =
-        (1..=USER_BYTES_MAX).contains(&name.len()) && !name.contains(|c: char| c == ':' || c.is_control());
-    let rule = format!("1 to {USER_BYTES_MAX} bytes without a colon or control character");
-    (!is_valid).then(|| format!("the name \"{}\" is not {rule}", shortened(name)))
-}
 
 /// Reads the table. `cluster` has the rest of the file, and `listeners` the addresses of its services.
 pub(crate) fn page(
@@ -35,7 +22,7 @@ pub(crate) fn page(
 ) -> Option<Page> {
     let section = root.table(report, "page")?;
     let mut page = Page::default();
-    keys::read(PAGE, &section, report, &mut page);
+    tables::read(PAGE, &section, report, &mut page);
     page.listen = listen(&section, report, listeners);
     page.tls = tls(&section, report, cluster);
     if let Some(fault) = page.clients.as_ref().and_then(|list| named.acl(list)) {

@@ -1,13 +1,10 @@
 //! Parses and validates `[[service.policy]]` and `[[site.policy]]`.
 
-use std::collections::HashMap;
-
-use super::rule::{check_selector, unfit_auth_service, unknown_acl};
 use crate::document::section::Section;
+use crate::document::tables;
 use crate::keys::{self, CONDITIONS, POLICY};
-use crate::model::{HeaderEdit, Policy, Service, Template};
+use crate::model::{HeaderEdit, Policy, Template};
 use crate::text::problem::{Fault, Report};
-use crate::validate::References;
 
 /// Maximum number of policies of one service. A request is matched against all of them.
 pub const POLICIES_MAX: usize = 128;
@@ -27,8 +24,8 @@ fn policy(section: &Section<'_>, report: &mut Report<'_>) -> Option<Policy> {
     let mut policy = Policy::default();
     let problems = report.count();
     section.refuse_unknown(report, &[keys::names(CONDITIONS), keys::names(POLICY)].concat());
-    keys::read_values(CONDITIONS, section, report, &mut policy.when);
-    keys::read_values(POLICY, section, report, &mut policy);
+    tables::read_values(CONDITIONS, section, report, &mut policy.when);
+    tables::read_values(POLICY, section, report, &mut policy);
     if report.count() == problems {
         refuse_contradictions(section, &policy, report);
     }
@@ -75,27 +72,5 @@ fn refuse_contradictions(section: &Section<'_>, policy: &Policy, report: &mut Re
         let fault =
             Fault::new("{1} to {9} are groups of a rule's `path_regex`", "move the value into a rule");
         section.fault_here(report, fault);
-    }
-}
-
-/// Checks the services, access lists and hosts that the policies of a service name. `services` are the valid ones.
-pub(crate) fn check_references(
-    section: &Section<'_>,
-    service: &Service,
-    report: &mut Report<'_>,
-    named: &References,
-    services: &HashMap<&str, &Service>,
-) {
-    // Faults were reported when the tables were first read.
-    for (section, policy) in sections(section, &mut Report::new("", "")).iter().zip(&service.policies) {
-        check_selector(section, service, policy.selector(), named, report);
-        if let Some(fault) = unknown_acl(&policy.allow_clients, named) {
-            section.fault(report, "allow_clients", fault);
-        }
-        if let Some(auth) = &policy.auth
-            && let Some(fault) = unfit_auth_service(&auth.service, named, services)
-        {
-            section.fault(report, "auth", fault);
-        }
     }
 }

@@ -2,10 +2,10 @@
 
 use toml::de::DeValue;
 
-use crate::document::section::{Section, shortened, wrong_type};
+use crate::document::section::Section;
 use crate::keys::{self, REMOTE, ROLES};
 use crate::model::{ApiRoles, Grantee, Remote};
-use crate::text::problem::{Fault, Report};
+use crate::text::problem::{Fault, Report, shortened, wrong_type};
 use crate::values;
 
 /// Maximum number of names in one role. Each request scans them.

@@ -1,14 +1,10 @@
 //! Parses and validates `[[service.rule]]` and `[[site.rule]]`.
 
-use std::collections::HashMap;
-use std::path::PathBuf;
-
 use crate::document::section::Section;
-use crate::edit::print::policy_line;
-use crate::keys::{self, CONDITIONS, RULE};
-use crate::model::{Auth, Clients, Conditions, Listed, Policy, Rule, Selector, Service};
+use crate::document::tables;
+use crate::keys::{self, CONDITIONS, RULE, policy_line};
+use crate::model::{Clients, Conditions, Listed, Policy, Rule};
 use crate::text::problem::{Fault, Report};
-use crate::validate::References;
 use crate::values::host_patterns;
 use crate::values::http_values::groups;
 
@@ -44,8 +40,8 @@ pub(crate) fn rules(service: &Section<'_>, report: &mut Report<'_>) -> Option<Ve
 fn rule(section: &Section<'_>, report: &mut Report<'_>) -> Option<Rule> {
     let (mut rule, problems) = (Rule::default(), report.count());
     section.refuse_unknown(report, &[keys::names(CONDITIONS), keys::names(RULE)].concat());
-    keys::read_values(CONDITIONS, section, report, &mut rule.when);
-    keys::read_values(RULE, section, report, &mut rule);
+    tables::read_values(CONDITIONS, section, report, &mut rule.when);
+    tables::read_values(RULE, section, report, &mut rule);
     if report.count() == problems {
         refuse_contradictions(section, &rule, report);
     }
@@ -186,142 +182,9 @@ fn listed<T: PartialEq>(includes: impl Fn(&T, &T) -> bool) -> impl Fn(&Listed<T>
     }
 }
 
-/// Checks the services, access lists and hosts that the rules of a service name. `services` are the valid ones.
-pub(crate) fn check_references(
-    section: &Section<'_>,
-    service: &Service,
-    report: &mut Report<'_>,
-    (named, services): (&References, &HashMap<&str, &Service>),
-) {
-    let unfit_auth = |auth: Option<&Auth>| unfit_auth_service(&auth?.service, named, services);
-    if let Some(http) = &service.http
-        && let Some(fault) =
-            unknown_acl(&http.trusted_proxies, named).or_else(|| unfit_auth(http.auth.as_ref()))
-    {
-        section.fault(report, "http", fault);
-    }
-    // Faults were reported when the tables were first read.
-    for (section, rule) in sections(section, &mut Report::new("", "")).iter().zip(&service.rules) {
-        check_selector(section, service, rule.selector(), named, report);
-        if let Some(fault) = unfit_auth(rule.own_auth()) {
-            section.fault(report, "auth", fault);
-        }
-        if let Some(fault) = unfit_target(service, rule, named, services) {
-            section.fault(report, "service", fault);
-        }
-    }
-}
-
-/// Checks the access lists and hosts in the conditions of a rule or a policy.
-pub(super) fn check_selector(
-    section: &Section<'_>,
-    service: &Service,
-    selector: Selector<'_>,
-    named: &References,
-    report: &mut Report<'_>,
-) {
-    let Selector { when, unless, unless_clients, .. } = selector;
-    let exceptions = unless.iter().flat_map(|it| [("unless", &it.clients[..]), ("unless", &it.peer[..])]);
-    let lists =
-        [("clients", &when.clients[..]), ("peer", &when.peer[..]), ("unless_clients", unless_clients)];
-    for (key, entries) in lists.into_iter().chain(exceptions) {
-        if let Some(fault) = unknown_acl(entries, named) {
-            section.fault(report, key, fault);
-        }
-    }
-    if let Some(fault) = foreign_host(service, when) {
-        section.fault(report, "host", fault);
-    }
-}
-
-pub(super) fn unknown_acl(entries: &[Listed<Clients>], named: &References) -> Option<Fault> {
-    entries.iter().find_map(|entry| match entry {
-        Listed::Value(Clients::Acl(name)) => named.acl(name),
-        _ => None,
-    })
-}
-
 /// The remedy for a rule that routes nothing, and was written for a restriction or a header.
-fn as_policy(rule: &Rule) -> Option<String> {
+pub(crate) fn as_policy(rule: &Rule) -> Option<String> {
     let policy = Policy::of_rule(rule);
     (!rule.has_action() && policy.has_effect())
         .then(|| format!("write {} instead, which leaves the route as it is", policy_line(&policy)))
-}
-
-fn unfit_target(
-    own: &Service,
-    rule: &Rule,
-    named: &References,
-    services: &HashMap<&str, &Service>,
-) -> Option<Fault> {
-    let Some(name) = &rule.service else {
-        let has_no_servers = own.servers.is_empty() && own.emergency.is_none();
-        let what = format!("the rule needs servers, and this {} has none", own.table());
-        let remedy = "name another service with `service`, or add `servers`";
-        return (has_no_servers && (rule.forwards() || rule.health.is_some()))
-            .then(|| Fault::new(what, as_policy(rule).unwrap_or_else(|| remedy.to_owned())));
-    };
-    let Some(target) = services.get(name.as_str()) else {
-        return named.service(name);
-    };
-    if target.name == own.name {
-        Some(Fault::new("the rule names its own service", "remove the key: that is the default"))
-    } else if !target.rules.is_empty() || !target.routes.is_empty() {
-        let what = format!("{} {name} has rules or routes itself, which could cause a loop", target.table());
-        Some(Fault::new(what, "name the final service"))
-    } else if rule.health.is_none() && !target.policies.is_empty() {
-        let what = format!("{} {name} has policies, and the rule would bypass them", target.table());
-        Some(Fault::new(
-            what,
-            format!("name a service without any, and write them in {} {}", own.table(), own.name),
-        ))
-    } else if !target.balances_requests() {
-        let what = format!("service {name} does not balance by request");
-        Some(Fault::new(what, "add http = { balance = \"request\" } to it"))
-    } else if rule.health.is_none()
-        && client_verification(target).is_some_and(|it| Some(it) != client_verification(own))
-    {
-        let what =
-            format!("{} {name} verifies client certificates, and the rule would bypass that", target.table());
-        Some(Fault::new(what, format!("use the same `tls.client_*` keys in {} {}", own.table(), own.name)))
-    } else {
-        None
-    }
-}
-
-pub(super) fn unfit_auth_service(
-    name: &str,
-    named: &References,
-    services: &HashMap<&str, &Service>,
-) -> Option<Fault> {
-    let Some(target) = services.get(name) else { return named.service(name) };
-    let has_auth = target.http.as_ref().is_some_and(|http| http.auth.is_some());
-    if has_auth || !target.policies.is_empty() || !target.rules.is_empty() || !target.routes.is_empty() {
-        let what = format!(
-            "{} {name} has rules, policies, routes or `auth` itself, which could cause a loop",
-            target.table()
-        );
-        Some(Fault::new(what, "name a [[service]] that has only its servers"))
-    } else if !target.balances_requests() {
-        let what = format!("service {name} does not balance by request");
-        Some(Fault::new(what, "add http = { balance = \"request\" } to it"))
-    } else {
-        None
-    }
-}
-
-fn client_verification(service: &Service) -> Option<([&Option<PathBuf>; 3], bool)> {
-    let tls = service.tls.as_ref().filter(|tls| tls.verifies_clients())?;
-    Some((
-        [&tls.client_authorities, &tls.client_authorities_directory, &tls.client_revocations],
-        tls.client_required,
-    ))
-}
-
-/// Finds a host in the conditions of a site that no request to the site can have.
-fn foreign_host(service: &Service, when: &Conditions) -> Option<Fault> {
-    let names = &service.site.as_ref()?.names;
-    let mut hosts = when.host.iter().filter_map(Listed::value);
-    let host = hosts.find(|host| !names.iter().any(|name| host_patterns::overlap(host, name)))?;
-    Some(Fault::new(format!("the site gets no requests for {host}"), "add it to `names`, or correct it"))
 }

@@ -1,12 +1,13 @@
 //! Parses and validates the servers of a service.
 
-use std::path::PathBuf;
+use toml::de::DeValue;
 
 use super::defaults::Defaults;
 use super::{hostname, tls};
 use crate::document::section::{Section, UniqueValues};
-use crate::keys::{self, POOL_ONLY, SERVER};
-use crate::load::cluster::SERVERS_MAX;
+use crate::document::tables;
+use crate::keys::{self, POOL_ONLY, SERVER, default_server};
+use crate::limits::SERVERS_MAX;
 use crate::model::{Endpoint, Server, Service};
 use crate::text::problem::{Fault, Report};
 use crate::values::{self, ports, server_url};
@@ -36,18 +37,18 @@ pub(crate) fn servers(
     let servers: Vec<_> = sections.iter().filter_map(read).collect();
     hostname::refuse_reserved_names(&servers, report);
     let mut servers: Vec<Server> = servers.into_iter().map(|(_, server)| server).collect();
-    let tables = servers.len();
+    let declared = servers.len();
     section.each(report, "servers", SERVERS_MAX, |value| {
         let address = server_url::address(value)?;
         let mut server = Server::new(name_of(&address)?, address);
         resolve_same_port(&mut server, service);
-        keys::inherit(
+        tables::inherit(
             SERVER,
             defaults.server.as_ref(),
             &mut server,
             (service.transport, service.data_path()),
         );
-        server_url::apply_scheme(value, section, &mut server)?;
+        apply_scheme(value, section, &mut server)?;
         hostname::default_tls_name(&mut server);
         if servers.iter().any(|other| other.address == server.address) {
             let what = format!("{} is listed twice", server.shown_address());
@@ -58,7 +59,7 @@ pub(crate) fn servers(
         Ok(())
     });
     // The order of the list has no meaning, so changing it changes nothing.
-    servers[tables..].sort_by(|one, other| one.address.cmp(&other.address));
+    servers[declared..].sort_by(|one, other| one.address.cmp(&other.address));
     servers.shrink_to_fit();
     servers
 }
@@ -101,15 +102,15 @@ fn server(
 ) -> Option<Server> {
     let mut server = default_server();
     let kind = (service.transport, service.data_path());
-    keys::inherit(SERVER, defaults.server.as_ref(), &mut server, kind);
-    let is_valid = keys::read(SERVER, section, report, &mut server);
+    tables::inherit(SERVER, defaults.server.as_ref(), &mut server, kind);
+    let is_valid = tables::read(SERVER, section, report, &mut server);
     resolve_same_port(&mut server, service);
     taken.claim(section, report, "name", &server.name);
     taken.claim(section, report, "address", &server.address.to_string());
     server.tls = tls::server_tls(section, report)?;
-    section.given(report, "address", |value| server_url::apply_scheme(value, parent, &mut server));
+    section.given(report, "address", |value| apply_scheme(value, parent, &mut server));
     hostname::complete(section, report, &mut server);
-    keys::refuse_unfit(SERVER, section, report, (&server, &default_server()), service);
+    tables::refuse_unfit(SERVER, section, report, (&server, &default_server()), service);
     if is_valid && server.hard > 0 && (server.max == 0 || server.hard <= server.max) {
         let what = format!("{} is not higher than `max` ({})", server.hard, server.max);
         let remedy = "write a higher limit for sticky clients, or remove it";
@@ -117,11 +118,6 @@ fn server(
         return None;
     }
     is_valid.then_some(server)
-}
-
-/// A server with the default values, and no name or address.
-pub(crate) fn default_server() -> Server {
-    Server::new("", Endpoint::Unix(PathBuf::new()))
 }
 
 /// Reads `[service.emergency]` or `[service.abuse]`. The default name is that of the table. The address may be that of a regular
@@ -138,14 +134,36 @@ pub(crate) fn special_server(
     let keys = || SERVER.iter().filter(|key| !POOL_ONLY.contains(&key.name));
     section.refuse_unknown(report, &keys::names(keys()));
     let given = keys().filter(|key| key.name != "name" || section.has("name"));
-    let is_valid = keys::read_values(given, &section, report, &mut server);
+    let is_valid = tables::read_values(given, &section, report, &mut server);
     resolve_same_port(&mut server, service);
     taken.claim(&section, report, "name", &server.name);
     server.tls = tls::server_tls(&section, report)?;
-    section.given(report, "address", |value| server_url::apply_scheme(value, parent, &mut server));
+    section.given(report, "address", |value| apply_scheme(value, parent, &mut server));
     hostname::complete(&section, report, &mut server);
     if service.dsr.is_none() {
-        keys::refuse_unfit(SERVER, &section, report, (&server, &default_server()), service);
+        tables::refuse_unfit(SERVER, &section, report, (&server, &default_server()), service);
     }
     is_valid.then_some(Some(server))
+}
+
+/// Turns TLS on for a server of `service` whose address `value` begins with `https://`.
+fn apply_scheme(value: &DeValue<'_>, service: &Section<'_>, server: &mut Server) -> Result<(), Fault> {
+    let Some((scheme, _)) = server_url::split(value) else { return Ok(()) };
+    if scheme == "http" && server.tls.is_some() {
+        return Err(Fault::new(
+            "`http://` contradicts the server's `tls`",
+            "write `https://`, or remove `tls`",
+        ));
+    }
+    if scheme != "https" || server.tls.is_some() {
+        return Ok(());
+    }
+    // Without `http` or `tls`, the clients may speak TLS themselves, which must not be encrypted again.
+    if !service.is_site() && !service.is_rule() && !service.has("http") && !service.has("tls") {
+        let what = "`https://` is ambiguous in a service that neither reads HTTP nor terminates TLS";
+        let remedy = "write address and port alone to pass the clients' own TLS through, or add [service.http] to encrypt plain requests";
+        return Err(Fault::new(what, remedy));
+    }
+    server.tls.get_or_insert_default();
+    Ok(())
 }

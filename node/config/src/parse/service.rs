@@ -5,8 +5,9 @@ use super::listeners::{Listener, Listeners, Sharing};
 use super::server::{servers, special_server};
 use super::{check, dsr, http, policy, rule, tls};
 use crate::document::section::{Section, UniqueValues};
+use crate::document::tables;
 use crate::keys::{self, ROUTE, SERVICE, Words};
-use crate::load::cluster::{LISTENS_MAX, ROUTE_NAMES_MAX, ROUTES_MAX};
+use crate::limits::{LISTENS_MAX, ROUTE_NAMES_MAX, ROUTES_MAX};
 use crate::model::{Algorithm, DataPath, Endpoint, Forward, LogFormat, Route, Service, TlsListen, Transport};
 use crate::text::problem::{Fault, Report};
 use crate::values::{self, host_values};
@@ -22,7 +23,7 @@ pub(crate) fn service(
     let mut service = Service::new("");
     let data_path = data_path(section);
     let kind = (transport(section), data_path);
-    keys::inherit(SERVICE, defaults.service.as_ref(), &mut service, kind);
+    tables::inherit(SERVICE, defaults.service.as_ref(), &mut service, kind);
     // Outside the proxy, all nodes must select the same server without coordination.
     match (data_path, service.algorithm) {
         (DataPath::Proxy, _)
@@ -30,7 +31,7 @@ pub(crate) fn service(
         | (DataPath::Kernel, Algorithm::Priority) => {}
         _ => service.algorithm = Algorithm::SourceHash { with_port: data_path == DataPath::Kernel },
     }
-    let is_valid = keys::read(SERVICE, section, report, &mut service);
+    let is_valid = tables::read(SERVICE, section, report, &mut service);
     taken.claim(section, report, "name", &service.name);
     service.listen = listens(section, report, ("listen", Sharing::None), &service, listeners);
     let dsr = dsr::direct(section, report);

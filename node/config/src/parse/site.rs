@@ -1,26 +1,20 @@
 //! Parses `[[site]]`: a service that balances by request, and shares its ports with other sites.
 
-use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-
-use toml::de::DeTable;
 
 use super::defaults::Defaults;
 use super::listeners::{Listener, Listeners, Sharing};
 use super::{service, tls};
 use crate::document::section::{Section, UniqueValues};
-use crate::keys::{self, NOT_IN_SITES, SERVICE, SITE};
+use crate::document::tables;
+use crate::keys::{self, NOT_IN_SITES, REFUSE, SERVICE, SITE};
 use crate::model::{Certificate, DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
 use crate::text::bounded;
 use crate::text::problem::{Fault, Report};
+use crate::values;
 use crate::values::host_patterns::HostPattern;
-use crate::values::{self, host_values};
+use crate::values::host_values::default_name;
 
-/// Maximum number of names of a site: what public authorities put into one certificate, under all their profiles.
-pub const SITE_NAMES_MAX: usize = 25;
-
-/// The value of `tls` with which a site refuses handshakes.
-pub(crate) const REFUSE: &str = "refuse";
 /// The keys that have an effect in such a site.
 const KEYS_WITH_REFUSE: [&str; 6] = ["names", "name", "listen", "all_addresses", "accept_proxy", "tls"];
 
@@ -39,16 +33,16 @@ pub(crate) fn site(
 ) -> Option<Service> {
     let mut service = Service::new("");
     let mut site = Site { refuses_tls: section.text("tls") == Some(REFUSE), ..Site::default() };
-    keys::inherit(SITE, defaults.site.as_ref(), &mut site, (Transport::Tcp, DataPath::Proxy));
+    tables::inherit(SITE, defaults.site.as_ref(), &mut site, (Transport::Tcp, DataPath::Proxy));
     // Without requests, a site must not depend on the files and logs of the other defaults.
     let defaults = if site.refuses_tls { &Defaults::default() } else { defaults };
     let shared = || SERVICE.iter().filter(|key| !NOT_IN_SITES.contains(&key.name) && key.name != "name");
     let mut known = keys::names(SITE);
     known.extend(keys::names(shared()).into_iter().filter(|name| SITE.iter().all(|own| own.name != *name)));
     section.refuse_unknown(report, &known);
-    keys::inherit(SERVICE, defaults.service.as_ref(), &mut service, (Transport::Tcp, DataPath::Proxy));
-    let is_valid = keys::read_values(SITE, section, report, &mut site)
-        & keys::read_values(shared(), section, report, &mut service);
+    tables::inherit(SERVICE, defaults.service.as_ref(), &mut service, (Transport::Tcp, DataPath::Proxy));
+    let is_valid = tables::read_values(SITE, section, report, &mut site)
+        & tables::read_values(shared(), section, report, &mut service);
     let name = name(section, report, &site);
     service.name = name.clone().unwrap_or_default();
     taken.claim(section, report, "name", &service.name);
@@ -65,29 +59,12 @@ pub(crate) fn site(
     service::complete(section, report, service, tls, defaults).filter(|_| is_valid && name.is_some())
 }
 
-/// The name of a site in commands, if it has no `name`: its first host name, without the characters that a shell or URL
-/// would interpret.
-pub(crate) fn default_name(host: &str) -> String {
-    if HostPattern::of(host) == HostPattern::Any {
-        return "default".to_owned();
-    }
-    let name = host.replace('*', "_").replace(':', "-");
-    if name.starts_with('-') { format!("0{name}") } else { name }
-}
-
 /// Whether a site has no `listen` in a file without virtual addresses, which older nodes refuse.
 #[must_use]
 pub fn needs_default_listen(text: &str) -> bool {
     let Some(document) = bounded::parse(text) else { return false };
     let tables = |key: &str| document.get(key).and_then(|all| all.get_ref().as_array()).into_iter().flatten();
     tables("vip").next().is_none() && tables("site").any(|site| site.get_ref().get("listen").is_none())
-}
-
-/// The default name of the site in this table.
-pub(crate) fn default_name_in(table: &DeTable<'_>) -> Option<String> {
-    let names = table.get("names")?.get_ref();
-    let first = names.as_array().and_then(|all| all.first()).map_or(names, |first| first.get_ref());
-    host_values::host(first.as_str()?).ok().map(|host| default_name(&host))
 }
 
 fn name(section: &Section<'_>, report: &mut Report<'_>, site: &Site) -> Option<String> {
@@ -171,61 +148,5 @@ fn listen(
     service.listen = listen;
     if let Some(site) = &mut service.site {
         site.redirect_listen = redirect_listen;
-    }
-}
-
-/// Reports the addresses on which all sites refuse TLS. `sections` are those of `services`.
-pub(crate) fn refuse_closed_ports(services: &[Service], sections: &[&Section<'_>], report: &mut Report<'_>) {
-    // An invalid site may be the one that serves.
-    if !report.is_clean() || !services.iter().any(Service::refuses_tls) {
-        return;
-    }
-    let served: HashSet<&Endpoint> =
-        services.iter().filter(|it| it.tls.is_some()).flat_map(|it| &it.listen).collect();
-    for (site, section) in services.iter().zip(sections).filter(|(site, _)| site.refuses_tls()) {
-        if let Some(address) = site.listen.iter().find(|address| !served.contains(address)) {
-            let what = format!("no site serves {address}, so all its clients would be refused");
-            section.fault(
-                report,
-                "listen",
-                Fault::new(what, "write the `listen` of the sites that have certificates"),
-            );
-        }
-    }
-}
-
-/// The sites that were read so far, by their listening addresses.
-#[derive(Default)]
-pub(crate) struct SharedPorts<'c>(HashMap<&'c Endpoint, SharedPort<'c>>);
-
-struct SharedPort<'c> {
-    first: &'c Service,
-    by_host: HashMap<&'c str, &'c Service>,
-}
-
-impl<'c> SharedPorts<'c> {
-    /// Adds a site. Reports what it must not have in common with the earlier ones on its ports, and what it must.
-    pub(crate) fn add(&mut self, section: &Section<'_>, service: &'c Service, report: &mut Report<'_>) {
-        let Some(site) = &service.site else { return };
-        let mut conflict = None;
-        for address in service.listeners() {
-            let new = || SharedPort { first: service, by_host: HashMap::new() };
-            let SharedPort { first, by_host } = self.0.entry(address).or_insert_with(new);
-            for name in &site.names {
-                let other = *by_host.entry(name).or_insert(service);
-                if conflict.is_none() && !std::ptr::eq(other, service) {
-                    let what = format!("site {} has the name {name} on {address} already", other.name);
-                    conflict = Some(("names", Fault::new(what, "remove it from one of the two")));
-                }
-            }
-            if conflict.is_none() && service.accept_proxy != first.accept_proxy {
-                let what = format!(
-                    "site {} on {address} has another value, and the PROXY header comes before any host name",
-                    first.name
-                );
-                conflict = Some(("accept_proxy", Fault::new(what, "write the same in both")));
-            }
-        }
-        conflict.into_iter().for_each(|(key, fault)| section.fault(report, key, fault));
     }
 }

@@ -1,19 +1,16 @@
 //! Parses and validates `[service.tls]` and `[service.server.tls]`.
 
-use super::acme::sorted;
 use crate::document::section::Section;
-use crate::keys::{self, SERVER_TLS, TLS};
+use crate::document::tables;
+use crate::keys::{self, HOST_VARIABLE, SERVER_TLS, TLS};
 use crate::model::{Certificate, TlsConnect, TlsListen};
 use crate::text::problem::{Fault, Report};
+use crate::values::sorted;
 
 /// Maximum number of ALPN protocols.
 pub const ALPN_MAX: usize = 16;
 /// Longest name of an ALPN protocol, in bytes (RFC 7301: its length is one byte).
 pub const ALPN_BYTES_MAX: usize = 255;
-/// Maximum length of a cipher list or an HSTS value, in bytes.
-pub const LIST_BYTES_MAX: usize = 4096;
-/// The `name` that stands for the host of each request.
-pub(crate) const HOST_VARIABLE: &str = "{host}";
 
 /// `[service.tls]`.
 pub(crate) fn tls(service: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsListen>> {
@@ -39,7 +36,7 @@ fn listen(section: &Section<'_>, report: &mut Report<'_>, default: Option<Certif
     let mut tls = TlsListen::new(unnamed.clone());
     section.refuse_unknown(report, &keys::names(TLS));
     let expected = TLS.iter().filter(|key| default.is_none() || section.has(key.name));
-    let is_valid = keys::read_values(expected, section, report, &mut tls);
+    let is_valid = tables::read_values(expected, section, report, &mut tls);
     if let Some(default) = default.filter(|_| tls.certificate == unnamed) {
         tls.certificate = default;
     }
@@ -115,7 +112,7 @@ pub(crate) fn own_tls(owner: &Section<'_>, report: &mut Report<'_>) -> Option<Op
 pub(crate) fn server_tls(server: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsConnect>> {
     let Some(section) = server.optional_table(report, "tls")? else { return Some(None) };
     let mut tls = TlsConnect::default();
-    let is_valid = keys::read(SERVER_TLS, &section, report, &mut tls);
+    let is_valid = tables::read(SERVER_TLS, &section, report, &mut tls);
     if section.text("name") == Some(HOST_VARIABLE) && !tls.name_from_host {
         section.fault(
             report,

@@ -12,10 +12,11 @@ pub use cygnet_base::vip::{ADDRESSES_MAX, DEFAULT_INTERVAL};
 use super::auth::auth;
 use super::defaults::Defaults;
 use super::{check, vip_route};
-use crate::document::section::{Section, UniqueValues, wrong_type};
+use crate::document::section::{Section, UniqueValues};
+use crate::document::tables;
 use crate::keys::{self, VIP, Words, default_vip};
 use crate::model::Vip;
-use crate::text::problem::{Fault, Report};
+use crate::text::problem::{Fault, Report, wrong_type};
 use crate::values;
 
 /// Longest CARP password in bytes: one less than the HMAC key (ucarp's limit).
@@ -23,14 +24,8 @@ pub const PASSWORD_BYTES_MAX: usize = 19;
 /// Longest VRRPv2 password in bytes: the authentication field (RFC 2338 section 5.3.10).
 pub(crate) const VRRP2_PASSWORD_BYTES_MAX: usize = 8;
 
-/// Maximum value of `preempt_delay` (keepalived's limit).
-pub const PREEMPT_DELAY_MAX: Duration = Duration::from_secs(1000);
-
 /// Maximum number of unicast peers. Each advertisement is sent to every one of them.
 pub(crate) const PEERS_MAX: usize = 16;
-
-/// Maximum value of `drain_deadline`.
-pub(crate) const DRAIN_DEADLINE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 const SECOND: Duration = Duration::from_secs(1);
 /// VRRPv3 counts in hundredths of a second (RFC 9568 section 5.2.7).
@@ -60,7 +55,7 @@ pub(crate) fn vip(
     }
     section.refuse_unknown(report, &known);
     let mut vip = default_vip();
-    let is_valid = keys::read_values(VIP, section, report, &mut vip);
+    let is_valid = tables::read_values(VIP, section, report, &mut vip);
     taken.claim(section, report, "name", &vip.name);
     let advertised = addresses(section, report, taken);
     let unadvertised = unadvertised(section, report, taken, advertised.as_deref().unwrap_or_default());

@@ -1,19 +1,14 @@
 //! Parses and validates the `routes` of a `[[vip]]`.
 
 use cygnet_base::vip::VirtualRoute;
-use ipnet::IpNet;
 
 use crate::document::section::Section;
-use crate::keys::{self, VIP_ROUTE};
+use crate::document::tables;
+use crate::keys::{VIP_ROUTE, default_route};
 use crate::text::problem::{Fault, Report};
 
 /// Maximum number of routes of one virtual router.
 pub(crate) const VIP_ROUTES_MAX: usize = 256;
-
-/// A route with the default values.
-pub(crate) fn default_route() -> VirtualRoute {
-    VirtualRoute::new(IpNet::default())
-}
 
 /// Reads `routes`.
 pub(crate) fn routes(vip: &Section<'_>, report: &mut Report<'_>) -> Option<Vec<VirtualRoute>> {
@@ -21,7 +16,7 @@ pub(crate) fn routes(vip: &Section<'_>, report: &mut Report<'_>) -> Option<Vec<V
     let mut routes: Vec<VirtualRoute> = Vec::new();
     for section in vip.tables(report, "routes", "to", VIP_ROUTES_MAX) {
         let mut route = default_route();
-        if !keys::read(VIP_ROUTE, &section, report, &mut route) {
+        if !tables::read(VIP_ROUTE, &section, report, &mut route) {
             continue;
         }
         for (key, address) in [("via", route.via), ("source", route.source)] {

@@ -5,15 +5,13 @@ use std::path::PathBuf;
 use crate::keys::{
     ACL, ACME, AUTH, AUTH_KEY, CHECK, CLUSTER, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER,
     NODE, NODE_VIP, NOT_IN_SITES, PAGE, POLICY, POOL_ONLY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS,
-    SERVICE, SITE, STORAGE, Scope, Shape, TLS, VIP, VIP_ROUTE, default_node, default_vip,
+    SERVICE, SITE, STORAGE, Scope, Shape, TLS, VIP, VIP_ROUTE, default_check, default_dsr, default_node,
+    default_server, default_vip,
 };
 use crate::model::{
     Authority, Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, Page, Policy, Rule, SendExpect,
     Service, TlsConnect, TlsListen, Transport,
 };
-use crate::parse::check::default_check;
-use crate::parse::dsr::default_dsr;
-use crate::parse::server::default_server;
 
 /// The reference of the table `name`, such as `service.check`, in Markdown. `defaults`, `kernel` and `site-shared` name lists of keys.
 #[must_use]

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use crate::model::{
     BasicAuth, ClusterConfig, Conditions, HttpFile, Listed, Policy, Rule, Service, SharedFile,
 };
-use crate::validate::all_servers;
 
 /// All shared files of a configuration.
 #[must_use]
@@ -25,7 +24,7 @@ fn shareable(cluster: &ClusterConfig) -> impl Iterator<Item = &Path> {
     let outgoing = (cluster.hooks.iter().flat_map(|hook| &hook.tls))
         .chain(cluster.acme.iter().flat_map(|authority| &authority.tls))
         .chain(cluster.checks().flat_map(|(_, check)| &check.tls))
-        .chain(cluster.services.iter().flat_map(all_servers).flat_map(|server| &server.tls));
+        .chain(cluster.services.iter().flat_map(Service::all_servers).flat_map(|server| &server.tls));
     outgoing
         .flat_map(|tls| [&tls.authorities, &tls.revocations])
         .chain(

@@ -3,8 +3,9 @@ use cygnet_netlink::wire::trailer::{KEY_BYTES_MAX, KEY_BYTES_MIN};
 use humantime::format_duration;
 
 use super::*;
+use crate::limits;
 use crate::model::{DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT};
-use crate::parse::{node, vip, vip_route};
+use crate::parse::{vip, vip_route};
 use crate::reference::manual::{Entry, tables};
 
 /// A page of the reference of the keys.
@@ -229,7 +230,7 @@ fn the_manual_states_the_limits_of_the_code() {
         ("`vip.addresses`", format!("1 to {ADDRESSES_MAX} addresses")),
         ("`vip.unadvertised`", format!("at most {} addresses", vip::UNADVERTISED_MAX)),
         ("`[[vip.routes]]`", format!("at most {} routes", vip_route::VIP_ROUTES_MAX)),
-        ("`vip.NAME.track_interfaces`", format!("at most {} interface", node::TRACKED_MAX)),
+        ("`vip.NAME.track_interfaces`", format!("at most {} interface", limits::TRACKED_MAX)),
         ("`vip.peers`", format!("1 to {} addresses", vip::PEERS_MAX)),
         ("`vip.password`", format!("at most {PASSWORD_BYTES_MAX} bytes")),
         ("`[[vip.auth.keys]]`", format!("1 to {} keys", cygnet_base::vip::auth::KEYS_MAX)),

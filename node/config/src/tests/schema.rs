@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::manual::{cluster_contexts, insert, node_contexts};
 use super::validator::errors;
 use super::*;
-use crate::load::cluster;
+use crate::keys::TABLES;
 use crate::reference::manual::{Entry, tables};
 
 /// The example of a key, and copies of it with values of other types and with each value that its entry quotes.
@@ -81,7 +81,7 @@ fn the_schema_accepts_one_file_of_a_directory() {
 #[test]
 fn the_schema_has_every_table_and_describes_its_keys() {
     let schema = json_schema(FileKind::Cluster);
-    for name in cluster::TABLES {
+    for name in TABLES {
         assert!(schema["properties"][name]["description"].is_string(), "{name}");
     }
     let text = format!("{schema}{}", json_schema(FileKind::Node));

@@ -4,7 +4,7 @@ use toml::de::DeTable;
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
 
-use crate::Problem;
+use super::problem::Problem;
 
 /// Maximum size of a configuration file in bytes. The cluster file is one entry of the replicated log, and is held in memory
 /// several times.

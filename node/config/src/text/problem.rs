@@ -4,8 +4,9 @@ use std::fmt;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use toml::de::DeValue;
 
-use crate::document::directory::origin;
+use super::origin::origin;
 
 /// Maximum number of problems reported for one file. A file with more is probably not a configuration at all, and the rest would
 /// only scroll the first ones away.
@@ -162,6 +163,32 @@ pub(crate) fn did_you_mean<'c>(given: &str, candidates: &[&'c str]) -> Option<&'
         .min_by_key(|(edit_distance, _)| *edit_distance)
         .map(|(_, candidate)| candidate)
 }
+
+/// The fault "expected X, not Y".
+pub(crate) fn wrong_type(expected: &str, got: &DeValue<'_>, remedy: &str) -> Fault {
+    let got = match got.type_str() {
+        kind @ ("integer" | "array") => format!("an {kind}"),
+        kind => format!("a {kind}"),
+    };
+    Fault::new(format!("expected {expected}, not {got}"), remedy)
+}
+
+/// Makes untrusted text safe for a message: escapes control characters, and truncates long text.
+pub fn shortened(text: &str) -> String {
+    /// Maximum number of characters that a message quotes.
+    const SHOWN_MAX: usize = 64;
+    let mut shown: String = text.chars().take(SHOWN_MAX).flat_map(char::escape_debug).collect();
+    if text.chars().nth(SHOWN_MAX).is_some() {
+        shown.push('…');
+    }
+    shown
+}
+
+/// The name of the node's file in the problems of [`crate::check_against_node`].
+pub const NODE_FILE: &str = "node";
+
+/// The name of the cluster's file in the problems of [`crate::check_against_node`].
+pub const CLUSTER_FILE: &str = "cluster";
 
 #[cfg(test)]
 mod tests {

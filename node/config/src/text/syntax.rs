@@ -2,9 +2,8 @@
 
 use std::ops::Range;
 
-use super::problem::Fault;
+use super::problem::{Fault, shortened};
 use super::programs::Program;
-use crate::document::section::shortened;
 
 /// Quotation marks of word processors and web pages, which look like those of TOML.
 const TYPOGRAPHIC: &[char] = &['“', '”', '„', '‟', '‘', '’', '‚', '‛', '«', '»', '″', '′', '＂'];

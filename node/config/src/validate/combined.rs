@@ -3,22 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use cygnet_base::vip::{ADVSKEW_MAX, DrainPolicy, PRIORITY_OWNER, Protocol, VipSettings, shown};
+use cygnet_base::vip::{DrainPolicy, PRIORITY_OWNER, Protocol, VipSettings, shown};
 use ipnet::IpNet;
 
 use super::forward::is_released_early;
 use super::{spread, sync_group};
-use crate::edit::standalone;
+use crate::document::locate::locate_all;
 use crate::model::{ClusterConfig, DataPath, Endpoint, NodeConfig, Source, Transport, Vip};
-use crate::parse::auth;
-use crate::text::problem::{Problem, did_you_mean};
-use crate::validate::all_servers;
-use crate::{ReadFile, locate_all, parse_cluster};
-
-/// The name of the node's file in the problems of [`check_against_node`].
-pub const NODE_FILE: &str = "node";
-/// The name of the cluster's file in the problems of [`check_against_node`].
-pub const CLUSTER_FILE: &str = "cluster";
+use crate::parse::auth::{self, ReadFile};
+use crate::text::problem::{CLUSTER_FILE, NODE_FILE, PROBLEMS_MAX, Problem, did_you_mean};
+use crate::validate::placement::{is_witness, placement, priority};
 
 /// Validates a node file and a cluster file against each other. The problems have no line numbers, because the models have none;
 /// [`crate::locate()`] adds them. Their `file` is [`NODE_FILE`] or [`CLUSTER_FILE`].
@@ -32,7 +26,7 @@ pub fn check_against_node(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Pro
 
 /// The problems that prevent the node from running the cluster file.
 fn blocking_problems(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
-    let mut problems = standalone::unsupported(node, cluster);
+    let mut problems = unsupported_if_standalone(node, cluster);
     if !problems.is_empty() {
         return problems;
     }
@@ -58,21 +52,11 @@ fn blocking_problems(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem>
     problems
 }
 
-/// Parses a cluster file, and checks that this node can run it. Every node does this before a change is committed.
-///
-/// # Errors
-/// Every problem found, in the order of the text where it has a line.
-pub fn parse_cluster_for(node: &NodeConfig, text: &str, file: &str) -> Result<ClusterConfig, Vec<Problem>> {
-    let cluster = parse_cluster(text, file)?;
-    let problems = obstacles(node, &cluster, text, file);
-    if problems.is_empty() { Ok(cluster) } else { Err(problems) }
-}
-
 /// Why this node cannot run `cluster`, which was parsed from `text`.
 #[must_use]
 pub fn obstacles(node: &NodeConfig, cluster: &ClusterConfig, text: &str, file: &str) -> Vec<Problem> {
     let mut problems = blocking_problems(node, cluster);
-    problems.truncate(crate::PROBLEMS_MAX);
+    problems.truncate(PROBLEMS_MAX);
     locate_all(&mut problems, CLUSTER_FILE, file, text);
     problems
 }
@@ -121,7 +105,7 @@ fn virtual_members(node: &NodeConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>
 fn virtual_servers(cluster: &ClusterConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for service in &cluster.services {
-        for server in all_servers(service) {
+        for server in service.all_servers() {
             if let Some(vip) = server.address.inet().and_then(|address| virtual_addresses.get(&address.ip()))
             {
                 let what = format!(
@@ -290,29 +274,6 @@ fn missing_key(vip: &Vip, id: u8, what: String) -> Problem {
     Problem::new(CLUSTER_FILE, key, what, remedy)
 }
 
-pub(crate) fn is_witness(node: &NodeConfig) -> bool {
-    node.members.iter().any(|member| member.name == node.name && member.witness)
-}
-
-/// The settings of a virtual address that place it on this node's interfaces; `None` if it has no interface here.
-pub(crate) fn placement(node: &NodeConfig, vip: &Vip) -> Option<VipSettings> {
-    let overrides = node.per_vip.get(&vip.name).cloned().unwrap_or_default();
-    Some(VipSettings {
-        unadvertised: vip.unadvertised.clone(),
-        prefixes: vip.prefixes.clone(),
-        routes: vip.routes.clone(),
-        interfaces: overrides.interfaces,
-        track_interfaces: overrides.track_interfaces,
-        ..VipSettings::new(
-            &vip.name,
-            node.advert_interface(&vip.name)?,
-            vip.protocol,
-            vip.id,
-            vip.addresses.clone(),
-        )
-    })
-}
-
 /// Reports virtual addresses that have the same ID on one interface of this node.
 fn shared_ids(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let placed: Vec<VipSettings> = cluster.vips.iter().filter_map(|vip| placement(node, vip)).collect();
@@ -324,15 +285,6 @@ fn shared_ids(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
         Some(Problem::new(CLUSTER_FILE, format!("vip[{}].id", vip.name), what, remedy))
     };
     placed.iter().enumerate().filter_map(problem).collect()
-}
-
-/// The node's priority on VRRP's scale. An advskew is converted.
-pub(crate) fn priority(node: &NodeConfig, vip: &Vip) -> u8 {
-    let overrides = node.per_vip.get(&vip.name);
-    let advskew = overrides.and_then(|overrides| overrides.advskew);
-    let advskew =
-        advskew.filter(|_| vip.protocol == Protocol::Carp).map(|advskew| ADVSKEW_MAX.saturating_sub(advskew));
-    advskew.or_else(|| overrides.and_then(|overrides| overrides.priority)).unwrap_or(node.priority)
 }
 
 /// The election settings of each virtual address on this node; none on a witness. `read` reads the key files.
@@ -386,4 +338,20 @@ pub fn vip_settings(
         });
     }
     if problems.is_empty() { Ok(settings) } else { Err(problems) }
+}
+
+/// The settings that need a node file, if the node has none.
+fn unsupported_if_standalone(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
+    if !node.standalone {
+        return Vec::new();
+    }
+    let problem =
+        |key, what, remedy| Problem::new(CLUSTER_FILE, key, format!("{what} needs a node file"), remedy);
+    let grow =
+        "remove it, and run `cygnet cluster grow ADDRESS` on the running node (docs/start/to-a-pair.md)";
+    let vips =
+        cluster.vips.iter().map(|vip| problem(format!("vip[{}]", vip.name), "a virtual address", grow));
+    let init = "remove it, or write a node file and create a cluster (docs/start/tutorial.md)";
+    let acls = cluster.acls.iter().filter(|acl| acl.names_countries());
+    vips.chain(acls.map(|acl| problem(format!("acl[{}]", acl.name), "a country entry", init))).collect()
 }

@@ -1,4 +1,4 @@
-//! Validates services with `forward = "kernel"`, and explains why a key is not supported there.
+//! Validates services with `forward = "kernel"`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -6,46 +6,12 @@ use std::net::IpAddr;
 use cygnet_base::vip::Mode;
 
 use crate::document::section::Section;
-use crate::edit::print::to_toml;
-use crate::load::cluster::{KERNEL_SERVERS_MAX, parse_cluster};
+use crate::limits::KERNEL_SERVERS_MAX;
 use crate::model::{
-    AclEntry, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Forward, Server, Service, Transport,
-    Vip,
+    AclEntry, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Server, Service, Transport, Vip,
 };
 use crate::text::problem::{Fault, Report};
-use crate::validate::all_servers;
 use crate::values;
-
-/// The error for a key that kernel forwarding does not support, with its remedy.
-pub(crate) fn unfit(key: &str) -> Fault {
-    let (what, remedy) = match key {
-        "sticky" => (
-            "the kernel remembers no clients",
-            "write algorithm = \"source-hash\" instead: a client then has the same server each time",
-        ),
-        "connect_timeout" | "stubborn" => (
-            "the kernel tries one server for each connection, and does not wait for it",
-            "remove it; [service.check] finds servers that do not answer",
-        ),
-        "idle_timeout" => (
-            "the kernel keeps an idle connection as long as its server does",
-            "remove it, and set an idle timeout or TCP keepalive on the servers",
-        ),
-        "fast_close" | "keepalive" => ("client and server end their connection themselves", "remove it"),
-        "max" | "hard" => {
-            ("the kernel does not limit the connections of a server", "remove it, and use `weight`")
-        }
-        "acl" => {
-            ("the kernel has one access list for a service", "remove it, and use `clients` of the service")
-        }
-        "abuse" => ("the kernel refuses clients whom `clients` or `client_rate` holds off", "remove it"),
-        "http" | "http2" | "tls" | "route" | "rule" | "policy" | "proxy_protocol" | "dummy" | "idlers" => {
-            ("the kernel passes bytes on as they are", "remove it, or remove forward = \"kernel\"")
-        }
-        _ => ("the kernel has no such thing", "remove it, or remove forward = \"kernel\""),
-    };
-    Fault::new(what, remedy)
-}
 
 /// Reports values that kernel forwarding cannot implement. `vips`: whether all virtual addresses could be parsed.
 pub(crate) fn refuse_contradictions(
@@ -122,7 +88,7 @@ fn unfit_listener(cluster: &ClusterConfig, service: &Service) -> Option<Fault> {
 fn unfit_server(service: &Service) -> Option<Fault> {
     let listens =
         |is_ipv4| service.listen.iter().filter_map(Endpoint::inet).any(|at| at.is_ipv4() == is_ipv4);
-    for server in all_servers(service) {
+    for server in service.all_servers() {
         if server.address.named().is_some() {
             continue;
         }
@@ -227,7 +193,7 @@ fn unfit_direct(service: &Service) -> Option<Fault> {
         };
         !server.same_port && ports.iter().any(|listen| Some(*listen) != port)
     };
-    let server = all_servers(service).find(other)?;
+    let server = service.all_servers().find(other)?;
     let what =
         format!("server {} has another port than the service, and clients ask for that one", server.name);
     Some(Fault::new(what, "write the same port in `listen` and for each server, or `*` for the servers"))
@@ -244,22 +210,4 @@ pub(crate) fn is_released_early(cluster: &ClusterConfig, vip: &Vip) -> bool {
     services().any(|service| service.data_path() == DataPath::Kernel)
         && !services()
             .any(|service| service.data_path() == DataPath::Proxy && service.transport == Transport::Udp)
-}
-
-/// The services that this program forwards, and the kernel could without another change.
-#[must_use]
-pub fn could_forward(cluster: &ClusterConfig) -> Vec<&str> {
-    let could = |service: &&Service| {
-        let forwarded = Service { forward: Forward::Kernel, ..(*service).clone() };
-        let lists = cluster.acls.iter().filter(|acl| service.clients.as_ref() == Some(&acl.name));
-        let alone = ClusterConfig {
-            vips: cluster.vips.clone(),
-            services: vec![forwarded],
-            acls: lists.cloned().collect(),
-            ..ClusterConfig::default()
-        };
-        parse_cluster(&to_toml(&alone), "").is_ok()
-    };
-    let plain = cluster.services.iter().filter(|it| it.data_path() == DataPath::Proxy && it.http.is_none());
-    plain.filter(could).map(|service| service.name.as_str()).collect()
 }

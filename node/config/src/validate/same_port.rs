@@ -3,7 +3,6 @@
 use crate::document::section::Section;
 use crate::model::{Endpoint, Server, Service};
 use crate::text::problem::{Fault, Report};
-use crate::validate::all_servers;
 
 /// Reports a server with `*` in a service whose clients have no port for it. `is_target`: a route or a rule leads to the service.
 pub(crate) fn refuse_unfit(
@@ -12,7 +11,7 @@ pub(crate) fn refuse_unfit(
     is_target: bool,
     report: &mut Report<'_>,
 ) {
-    let mut servers = all_servers(service).filter(|server| server.same_port);
+    let mut servers = service.all_servers().filter(|server| server.same_port);
     if let Some(fault) = servers.find_map(|server| unfit(service, server, is_target)) {
         section.fault(report, if section.has("servers") { "servers" } else { "server" }, fault);
     }

@@ -7,13 +7,12 @@ use cygnet_base::vip::spread::{Ports, SPREAD_VIPS_MAX, SpreadHash, SpreadSetting
 use cygnet_base::vip::{Mode, PeerNode};
 use cygnet_netlink::netfilter::conntrack;
 
-use crate::CLUSTER_FILE;
 use crate::document::section::Section;
 use crate::model::{
     Algorithm, ClusterConfig, DataPath, Endpoint, NodeConfig, PortRange, Referrers, Service, StickyBy,
     Transport, Vip,
 };
-use crate::text::problem::{Fault, Problem, Report};
+use crate::text::problem::{CLUSTER_FILE, Fault, Problem, Report};
 
 /// The key that puts an address on all nodes.
 fn key_of(vip: &Vip) -> &'static str {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use cygnet_base::vip::{Mode, PRIORITY_OWNER};
 
-use super::combined::{NODE_FILE, is_witness, priority};
+use super::placement::{is_witness, priority};
 use crate::document::section::Section;
 use crate::model::{ClusterConfig, NodeConfig, Vip};
-use crate::text::problem::{Fault, Problem, Report};
+use crate::text::problem::{Fault, NODE_FILE, Problem, Report};
 
 const KEY: &str = "sync_group";
 

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-use toml::de::DeValue;
+use toml::de::{DeTable, DeValue};
 
-use super::host_patterns::HostPattern;
 use crate::text::problem::Fault;
+use crate::values::host_patterns::HostPattern;
 use crate::values::{HOST_BYTES_MAX, host_text, quoted, text_of};
 
 /// Parses an IP address, a host name or a pattern into the form that clients send.
@@ -55,4 +55,21 @@ pub(crate) fn cookie_domain(value: &DeValue<'_>) -> Result<String, Fault> {
 fn invalid(given: &str) -> Fault {
     let remedy = "write \"www.example.org\", \"*.example.org\" for one label, \"**.example.org\" for one or more, or \"mail.*\"";
     Fault::new(format!("{} is not a host name", quoted(given)), remedy)
+}
+
+/// The name of a site in commands, if it has no `name`: its first host name, without the characters that a shell or URL
+/// would interpret.
+pub(crate) fn default_name(host: &str) -> String {
+    if HostPattern::of(host) == HostPattern::Any {
+        return "default".to_owned();
+    }
+    let name = host.replace('*', "_").replace(':', "-");
+    if name.starts_with('-') { format!("0{name}") } else { name }
+}
+
+/// The default name of the site in this table.
+pub(crate) fn default_name_in(table: &DeTable<'_>) -> Option<String> {
+    let names = table.get("names")?.get_ref();
+    let first = names.as_array().and_then(|all| all.first()).map_or(names, |first| first.get_ref());
+    host(first.as_str()?).ok().map(|host| default_name(&host))
 }

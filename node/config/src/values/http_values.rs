@@ -10,12 +10,11 @@ use regex::bytes::{Regex, RegexBuilder};
 use toml::de::DeValue;
 
 use super::host_values::host;
-use crate::document::section::wrong_type;
 use crate::model::{
     BasicAuth, ByteSize, Clients, Compress, Fallback, HeaderCondition, HeaderTest, LIST_FILE, ListOf, Listed,
     SharedFile,
 };
-use crate::text::problem::Fault;
+use crate::text::problem::{Fault, wrong_type};
 use crate::values::{self, PATH_BYTES_MAX, name_text, path_text, quoted, text_of};
 
 /// Maximum number of entries in a condition's list. Longer lists belong in a file.

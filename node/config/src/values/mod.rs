@@ -1,5 +1,6 @@
 //! Parsers for single values, such as names, addresses and durations.
 
+pub(crate) mod foreign_variables;
 pub(crate) mod hex;
 pub mod host_patterns;
 pub(crate) mod host_values;
@@ -20,10 +21,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 use toml::de::DeValue;
 
-use crate::document::section::{shortened, wrong_type};
-use crate::model::{ClientRate, Endpoint, LogTo, SharedFile};
-use crate::parse::hostname::host_name;
-use crate::text::problem::{Fault, did_you_mean};
+use crate::model::{ClientRate, Endpoint, HostName, LogTo, SharedFile};
+use crate::text::problem::{Fault, did_you_mean, shortened, wrong_type};
 
 /// Longest name of a node, virtual address, service or server, in bytes: fits a DNS label and a table column.
 pub const NAME_BYTES_MAX: usize = 63;
@@ -501,4 +500,71 @@ pub(super) fn duration_or_never(
     range: RangeInclusive<Duration>,
 ) -> Checked<Option<Duration>> {
     if value.as_str() == Some("never") { Ok(None) } else { duration(value, range).map(Some) }
+}
+
+/// Parses `given` as a host name. Returns `None` if it does not look like one, because it may be an address.
+pub(crate) fn host_name(given: &str) -> Option<Result<HostName, Fault>> {
+    let (host, port) = match given.rsplit_once(':') {
+        Some((host, port)) => (host, Some(port)),
+        None => (given, None),
+    };
+    // No top-level domain is numeric (RFC 3696 section 2), so text that ends in a number is treated as an address.
+    let top = host.strip_suffix('.').unwrap_or(host).rsplit('.').next().unwrap_or_default();
+    let is_name = top.chars().any(char::is_alphabetic) && !host.contains([':', '/', '[', ']', '%', '*']);
+    is_name.then(|| read_host_name(given, host, port))
+}
+
+fn read_host_name(given: &str, host: &str, port: Option<&str>) -> Result<HostName, Fault> {
+    let shown = quoted(given);
+    // Convert non-ASCII names by UTS 46, as browsers do.
+    let ascii = idna::domain_to_ascii(host).unwrap_or_default();
+    let name = ascii.strip_suffix('.').unwrap_or(&ascii).to_owned();
+    host_text(&name, &name).map_err(|_| {
+        Fault::new(format!("{shown} is not a host name"), "write a DNS name such as \"db1.example.org:5432\"")
+    })?;
+    let is_service = name.starts_with('_');
+    let port = match port {
+        None if is_service => None,
+        None => {
+            let remedy = format!("write it with the port, such as \"{host}:80\"");
+            return Err(Fault::new(format!("{shown} has no port"), remedy));
+        }
+        Some(_) if is_service => {
+            let what = format!("{shown} is an SRV name, whose records provide the port");
+            return Err(Fault::new(what, format!("write \"{host}\"")));
+        }
+        Some(port) => match port.parse() {
+            Ok(port) if port > 0 => Some(port),
+            _ => {
+                let what = format!("{shown} has no port from 1 to 65535");
+                let fault = Fault::new(what, format!("write it as a number, such as \"{host}:80\""));
+                return Err(port_range(given, port).unwrap_or(fault));
+            }
+        },
+    };
+    let labels = || name.split('.').take_while(|label| label.starts_with('_')).count();
+    if is_service && (labels() != 2 || name.split('.').count() < 3) {
+        let what = format!("{shown} is neither a host name nor an SRV name");
+        return Err(Fault::new(what, "write \"_SERVICE._tcp.example.org\", or a host name with its port"));
+    }
+    Ok(HostName { name, port })
+}
+
+/// Sorts a list and removes duplicates, so that the order in the file has no meaning.
+pub(crate) fn sorted<T: Ord>(mut all: Vec<T>) -> Vec<T> {
+    all.sort_unstable();
+    all.dedup();
+    all
+}
+
+/// Maximum length of a user's name, bytes.
+const USER_BYTES_MAX: usize = 64;
+
+/// Why HTTP Basic authentication cannot carry this name (RFC 7617 section 2).
+#[must_use]
+pub fn user_name_problem(name: &str) -> Option<String> {
+    let is_valid =
+        (1..=USER_BYTES_MAX).contains(&name.len()) && !name.contains(|c: char| c == ':' || c.is_control());
+    let rule = format!("1 to {USER_BYTES_MAX} bytes without a colon or control character");
+    (!is_valid).then(|| format!("the name \"{}\" is not {rule}", shortened(name)))
 }

@@ -2,13 +2,12 @@
 
 use toml::de::DeValue;
 
-use crate::document::section::Section;
-use crate::model::{Endpoint, Server};
+use crate::model::Endpoint;
 use crate::text::problem::Fault;
 use crate::values::{ports, quoted};
 
 /// The scheme in lower case, and the rest.
-fn split<'v>(value: &'v DeValue<'_>) -> Option<(String, &'v str)> {
+pub(crate) fn split<'v>(value: &'v DeValue<'_>) -> Option<(String, &'v str)> {
     let (scheme, rest) = value.as_str()?.split_once("://")?;
     // `unix:///run/app.sock` is a socket.
     let is_scheme = scheme != "unix" && scheme.chars().all(|c| c.is_ascii_alphanumeric());
@@ -48,30 +47,4 @@ pub(crate) fn address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
     let address =
         if has_port || is_srv_name { authority.to_owned() } else { format!("{authority}:{default_port}") };
     ports::server_or_same_port(&DeValue::String(address.into()))
-}
-
-/// Turns TLS on for a server of `service` whose address `value` begins with `https://`.
-pub(crate) fn apply_scheme(
-    value: &DeValue<'_>,
-    service: &Section<'_>,
-    server: &mut Server,
-) -> Result<(), Fault> {
-    let Some((scheme, _)) = split(value) else { return Ok(()) };
-    if scheme == "http" && server.tls.is_some() {
-        return Err(Fault::new(
-            "`http://` contradicts the server's `tls`",
-            "write `https://`, or remove `tls`",
-        ));
-    }
-    if scheme != "https" || server.tls.is_some() {
-        return Ok(());
-    }
-    // Without `http` or `tls`, the clients may speak TLS themselves, which must not be encrypted again.
-    if !service.is_site() && !service.is_rule() && !service.has("http") && !service.has("tls") {
-        let what = "`https://` is ambiguous in a service that neither reads HTTP nor terminates TLS";
-        let remedy = "write address and port alone to pass the clients' own TLS through, or add [service.http] to encrypt plain requests";
-        return Err(Fault::new(what, remedy));
-    }
-    server.tls.get_or_insert_default();
-    Ok(())
 }

@@ -7,9 +7,8 @@ use toml::de::DeValue;
 
 use super::http_values::{LIST_ENTRIES_MAX, directory, list, path, token_text};
 use super::{quoted, text_of};
-use crate::document::section::wrong_type;
 use crate::model::TryFile;
-use crate::text::problem::Fault;
+use crate::text::problem::{Fault, wrong_type};
 
 /// Maximum number of names in `try_files`. Each costs system calls in every request for a missing file.
 pub const TRY_FILES_MAX: usize = 8;

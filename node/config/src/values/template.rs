@@ -2,8 +2,8 @@
 
 use toml::de::DeValue;
 
+use super::foreign_variables::{in_template, our_variable};
 use super::http_values::{VALUE_BYTES_MAX, has_dot_segment, token, token_text};
-use crate::lint::foreign_syntax::{in_template, our_variable};
 use crate::model::{Lookup, Piece, Template, Variable};
 use crate::text::problem::{Fault, did_you_mean};
 use crate::values::{quoted, text_of};
