@@ -54,3 +54,15 @@ pub const PROFILES_LEVEL: u32 = 18;
 
 /// From this level on the log orders the drains of servers.
 pub const DRAIN_ORDER_LEVEL: u32 = 18;
+
+/// A node with this feature level has everything up to level 14, such as sites and `spread`: 12 to 14 were released together.
+pub const SITES_LEVEL: u32 = 12;
+
+/// The feature level of the keys and values that came with version 0.3.0.
+pub const RELEASE_0_3_LEVEL: u32 = 17;
+
+/// The same for version 0.4.0.
+pub const RELEASE_0_4_LEVEL: u32 = 18;
+
+/// The same for version 0.5.0.
+pub const RELEASE_0_5_LEVEL: u32 = 19;

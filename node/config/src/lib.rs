@@ -40,11 +40,10 @@ pub use limits::{
     SITE_NAMES_MAX, UNPROXIED_SERVICES_MAX, VIPS_MAX, WEIGHT_MAX, WORKERS_MAX,
 };
 pub use lint::features::{
-    RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, SITES_LEVEL, needs_acl_all, needs_captures_or_variables,
-    needs_encoded_variables, needs_header_edits, needs_host_patterns, needs_keepalive_time_or_named_sentinel,
-    needs_large_limits, needs_local_certificates, needs_maintenance_rule, needs_newer_triggers,
-    needs_one_of_many, needs_port_ranges, needs_sites, needs_tls_true, needs_url_or_inline_acl,
-    needs_vip_defaults, newest_key,
+    needs_acl_all, needs_captures_or_variables, needs_encoded_variables, needs_header_edits,
+    needs_host_patterns, needs_keepalive_time_or_named_sentinel, needs_large_limits,
+    needs_local_certificates, needs_maintenance_rule, needs_newer_triggers, needs_one_of_many,
+    needs_port_ranges, needs_sites, needs_tls_true, needs_url_or_inline_acl, needs_vip_defaults, newest_key,
 };
 pub use lint::ineffective::ineffective_settings;
 pub use lint::kernel::could_forward;

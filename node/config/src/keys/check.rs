@@ -3,7 +3,7 @@
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
-use cygnet_base::levels::DEFAULTS_LEVEL;
+use cygnet_base::levels::{DEFAULTS_LEVEL, RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use toml::Value;
 use toml::de::DeValue;
 
@@ -14,7 +14,6 @@ use super::{InDiff, Key, Mask, Shape, Show, keys, put, steps, table, word};
 use crate::keys::steps::bytes;
 use crate::keys::tls::password;
 use crate::limits::{CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
-use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use crate::model::{
     Check, CheckKind, DEFAULT_CHECK_TIMEOUT, DataPath, Endpoint, HttpCheck, HttpMethod, HttpVersion,
     PatroniCheck, ProtocolCheck, Role, SendExpect, ServerProtocol, Statuses, Transport,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cygnet_base::levels::RELEASE_0_4_LEVEL;
 use toml::Value;
 use toml::de::DeValue;
 
@@ -10,7 +11,6 @@ use super::{InDiff, Key, Mask, Shape, Words, keys, put, table};
 use crate::limits::{
     ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX,
 };
-use crate::lint::features::RELEASE_0_4_LEVEL;
 use crate::model::{Hook, Trigger};
 use crate::text::problem::{Fault, shortened, wrong_type};
 use crate::values::{boolean, choice, duration, name, path, text_of};

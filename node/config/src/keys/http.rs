@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use cygnet_base::levels::DEFAULTS_LEVEL;
+use cygnet_base::levels::{
+    DEFAULTS_LEVEL, RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, RELEASE_0_5_LEVEL, SITES_LEVEL,
+};
 use toml::Value;
 use toml::de::DeValue;
 
@@ -10,7 +12,6 @@ use super::service::statuses;
 use super::show::words;
 use super::{Key, Mask, Shape, Show, edits, forward_auth, keys, put, word};
 use crate::limits::LIST_BYTES_MAX;
-use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, RELEASE_0_5_LEVEL, SITES_LEVEL};
 use crate::model::{
     Balance, Compress, Forwarded, Http, Lookup, Piece, Redirect, Retry, SameSite, SiteTest, Template,
 };

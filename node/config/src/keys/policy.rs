@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use cygnet_base::levels::RELEASE_0_4_LEVEL;
 use toml::de::DeValue;
 
 use super::check::statuses;
 use super::rule::{EXCEPTIONS, exceptions};
 use super::{Mask, Shape, edits, forward_auth, keys, put};
 use crate::keys::{CONDITIONS, Key};
-use crate::lint::features::RELEASE_0_4_LEVEL;
 use crate::model::Policy;
 use crate::text::problem::Fault;
 use crate::values::http_values::{LIST_ENTRIES_MAX, list};

@@ -1,11 +1,11 @@
 //! The keys of `[[service.rule]]` and `[[site.rule]]`.
 
+use cygnet_base::levels::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use toml::Value;
 use toml::de::DeValue;
 
 use super::{Key, Mask, Shape, Show, edits, forward_auth, keys, names};
 use crate::limits::SERVERS_MAX;
-use crate::lint::features::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use crate::model::{
     BasicAuth, Clients, Conditions, Fallback, HeaderCondition, HeaderTest, LIST_FILE, Listed, Rule,
     SharedFile, TryFile,

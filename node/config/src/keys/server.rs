@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use cygnet_base::levels::{RELEASE_0_4_LEVEL, SITES_LEVEL};
 use toml::de::DeValue;
 
 use super::show::words;
 use super::{InDiff, Key, Scope, Shape, Show, keys, put, table, word};
 use crate::limits::{CONNECTIONS_MAX, WEIGHT_MAX};
-use crate::lint::features::{RELEASE_0_4_LEVEL, SITES_LEVEL};
 use crate::model::{Endpoint, Resolve, Server};
 use crate::text::problem::Fault;
 use crate::values::{boolean, inline_acl, integer, name, server_url};

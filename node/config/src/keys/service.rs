@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use cygnet_base::levels::DEFAULTS_LEVEL;
+use cygnet_base::levels::{DEFAULTS_LEVEL, RELEASE_0_4_LEVEL, SITES_LEVEL};
 use toml::Value;
 use toml::de::DeValue;
 
 use super::show::{FOREVER, Show, words};
 use super::{InDiff, Key, Scope, Shape, keys, put, table, word};
 use crate::limits::{CONNECTIONS_MAX, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX};
-use crate::lint::features::{RELEASE_0_4_LEVEL, SITES_LEVEL};
 use crate::model::{
     Acl, Algorithm, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, FastClose, Forward, HashOf, LogFormat,
     Primaries, Route, Service, StickyBy, Transport, WhenNone,

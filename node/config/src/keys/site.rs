@@ -46,7 +46,7 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     ///
     ///     all_addresses = true
     all_addresses = crate::values::boolean, default: Some("`false`"), inheritable: true, in_diff: InDiff::Never,
-        since: crate::lint::features::RELEASE_0_3_LEVEL;
+        since: cygnet_base::levels::RELEASE_0_3_LEVEL;
 
     /// The addresses on which requests without TLS are redirected to the site.
     /// Values: as for `site.listen`; `[]` for none.

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use cygnet_base::levels::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use toml::de::DeValue;
 
 use super::show::{Show, words};
 use super::{Key, Shape, keys, word};
 use crate::limits::LIST_BYTES_MAX;
-use crate::lint::features::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
 use crate::text::problem::{Fault, did_you_mean, shortened, wrong_type};
 use crate::values::{PATH_BYTES_MAX, boolean, host, local_or_shared, name_text, path};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cygnet_base::levels::DEFAULTS_LEVEL;
+use cygnet_base::levels::{DEFAULTS_LEVEL, RELEASE_0_4_LEVEL, SITES_LEVEL};
 use cygnet_base::vip::auth::AuthMode;
 use cygnet_base::vip::spread::SpreadHash;
 use cygnet_base::vip::{
@@ -20,7 +20,6 @@ use super::shape::keywords;
 use super::show::{Show, words};
 use super::{InDiff, Key, Mask, Shape, keys, put, table, word};
 use crate::limits::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
-use crate::lint::features::{RELEASE_0_4_LEVEL, SITES_LEVEL};
 use crate::model::{CheckKind, Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
 use crate::text::problem::Fault;
 use crate::values::{address, boolean, duration, integer, name, network, server};

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use cygnet_base::events::ConditionKind;
+use cygnet_base::levels::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use cygnet_base::vip::families;
 use toml::de::{DeTable, DeValue};
 
@@ -15,18 +16,6 @@ use crate::text::bounded;
 use crate::values::host_patterns::HostPattern;
 use crate::values::template::template;
 use crate::values::{host_name, inline_acl, server_url};
-
-/// A node with this feature level has everything up to level 14, such as sites and `spread`: 12 to 14 were released together.
-pub const SITES_LEVEL: u32 = 12;
-
-/// The feature level of the keys and values that came with version 0.3.0.
-pub const RELEASE_0_3_LEVEL: u32 = 17;
-
-/// The same for version 0.4.0.
-pub const RELEASE_0_4_LEVEL: u32 = 18;
-
-/// The same for version 0.5.0.
-pub(crate) const RELEASE_0_5_LEVEL: u32 = 19;
 
 /// The tables of the top level that have a feature level, which their keys share.
 const NEW_TABLES: [(&str, u32); 3] = [("site", SITES_LEVEL), ("acme", SITES_LEVEL), ("page", SITES_LEVEL)];

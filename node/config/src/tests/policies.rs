@@ -1,5 +1,7 @@
 //! Policies, and the errors of rules that lead to them.
 
+use cygnet_base::levels::RELEASE_0_4_LEVEL;
+
 use super::sites::{assert_refused, parsed};
 use super::*;
 use crate::change::diff::diff;

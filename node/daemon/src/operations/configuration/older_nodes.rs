@@ -2,13 +2,15 @@
 //!
 //! Only the first configuration that needs a feature level is refused, so that a member that is down cannot block later changes.
 
-use cygnet_base::levels::{DEFAULTS_LEVEL, FEATURE_LEVEL, FILES_LEVEL, LARGE_LEVEL};
+use cygnet_base::levels::{
+    DEFAULTS_LEVEL, FEATURE_LEVEL, FILES_LEVEL, LARGE_LEVEL, RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL,
+    SITES_LEVEL,
+};
 use cygnet_config::{
-    RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, SITES_LEVEL, needs_acl_all, needs_captures_or_variables,
-    needs_default_listen, needs_encoded_variables, needs_header_edits, needs_host_patterns,
-    needs_keepalive_time_or_named_sentinel, needs_large_limits, needs_local_certificates,
-    needs_maintenance_rule, needs_newer_triggers, needs_one_of_many, needs_port_ranges, needs_sites,
-    needs_tls_true, needs_url_or_inline_acl, needs_vip_defaults, newest_key,
+    needs_acl_all, needs_captures_or_variables, needs_default_listen, needs_encoded_variables,
+    needs_header_edits, needs_host_patterns, needs_keepalive_time_or_named_sentinel, needs_large_limits,
+    needs_local_certificates, needs_maintenance_rule, needs_newer_triggers, needs_one_of_many,
+    needs_port_ranges, needs_sites, needs_tls_true, needs_url_or_inline_acl, needs_vip_defaults, newest_key,
 };
 
 use crate::base::api::ApiResult;
