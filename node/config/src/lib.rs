@@ -39,16 +39,10 @@ pub use limits::{
     RANGES_MAX, RISE_FALL_MAX, ROUTE_NAMES_MAX, ROUTES_MAX, SERVERS_IN_ALL_MAX, SERVERS_MAX, SERVICES_MAX,
     SITE_NAMES_MAX, UNPROXIED_SERVICES_MAX, VIPS_MAX, WEIGHT_MAX, WORKERS_MAX,
 };
-pub use lint::features::{
-    needs_acl_all, needs_captures_or_variables, needs_encoded_variables, needs_header_edits,
-    needs_host_patterns, needs_keepalive_time_or_named_sentinel, needs_large_limits,
-    needs_local_certificates, needs_maintenance_rule, needs_newer_triggers, needs_one_of_many,
-    needs_port_ranges, needs_sites, needs_tls_true, needs_url_or_inline_acl, needs_vip_defaults, newest_key,
-};
 pub use lint::ineffective::ineffective_settings;
 pub use lint::kernel::could_forward;
 pub use lint::mistyped_addresses::mistyped_addresses;
-pub use load::cluster::{parse_cluster, parse_cluster_for};
+pub use load::cluster::{newest_requirement, parse_cluster, parse_cluster_for};
 pub use model::{all_servers, host_names};
 pub use parse::acme::AUTHORITIES_MAX;
 pub use parse::auth::{KEY_FILE_BYTES_MAX, ReadFile, settings as auth_settings};
@@ -56,13 +50,13 @@ pub use parse::hostname::expands_to_many;
 pub use parse::node::{MEMBERS_MAX, parse_node};
 pub use parse::policy::POLICIES_MAX;
 pub use parse::rule::{RULES_MAX, is_narrower};
-pub use parse::site::needs_default_listen;
 pub use parse::tls::{ALPN_BYTES_MAX, ALPN_MAX};
 pub use parse::vip::{ADDRESSES_MAX, DEFAULT_INTERVAL, PASSWORD_BYTES_MAX, protocol_word};
 pub use reference::manual::key_reference;
 pub use reference::schema::json_schema;
 pub use text::bounded::TEXT_BYTES_MAX;
 pub use text::encoding::text_of;
+pub use text::features::Requirement;
 pub use text::problem::{CLUSTER_FILE, NODE_FILE, PROBLEMS_MAX, Problem, shortened};
 pub use text::programs::Program;
 pub use validate::combined::{check_against_node, obstacles, unused_sections, vip_settings, virtual_source};

@@ -18,7 +18,8 @@ use crate::model::{
     Check, CheckKind, DEFAULT_CHECK_TIMEOUT, DataPath, Endpoint, HttpCheck, HttpMethod, HttpVersion,
     PatroniCheck, ProtocolCheck, Role, SendExpect, ServerProtocol, Statuses, Transport,
 };
-use crate::text::problem::{Fault, shortened, wrong_type};
+use crate::text::features::Feature;
+use crate::text::problem::{Fault, Report, shortened, wrong_type};
 use crate::values::hex::written;
 use crate::values::{boolean, choice, duration, host, host_name, host_text, integer, target, text_of};
 
@@ -297,7 +298,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     sentinels,
         read: Some(|check, v| put(&mut protocol_check_of(check, ServerProtocol::Redis)?.sentinels, v, sentinels)),
         show: |check| protocol_settings(check)?.sentinels.show(), since: DEFAULTS_LEVEL,
-        shape: Some(Shape::List(&Shape::Text));
+        shape: Some(Shape::List(&Shape::Text)), newer_values: Some(record_named_sentinels);
 
     /// The name under which the `sentinels` monitor the servers, as in `sentinel monitor`.
     /// Values: 1 to 255 bytes.
@@ -647,5 +648,12 @@ pub(crate) fn default_check(check: &Check, (transport, data_path): (Transport, D
         timeout: DEFAULT_CHECK_TIMEOUT.min(check.interval),
         closes: Check::closes_by_default(transport, data_path),
         ..Check::new(kind.unwrap_or_else(|| check.kind.clone()))
+    }
+}
+
+fn record_named_sentinels(value: &DeValue<'_>, report: &mut Report<'_>) {
+    let mut sentinels = value.as_array().into_iter().flatten().filter_map(|one| one.get_ref().as_str());
+    if sentinels.any(|sentinel| host_name(sentinel).is_some()) {
+        report.needs(Feature::KeepaliveTimeOrNamedSentinel);
     }
 }

@@ -243,7 +243,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     request_headers = { "X-Real-IP" = "{client}", "Proxy" = false }
     request_headers, read: Some(|http, v| edits::of_request(v).map(|own| edits::merge(&mut http.request_headers, own))),
         show: |http| edits::show(&http.request_headers), mask: Some(Mask::TableValues), since: SITES_LEVEL,
-        shape: Some(edits::SHAPE), inheritable: true;
+        shape: Some(edits::SHAPE), inheritable: true, newer_values: Some(edits::record_newer);
 
     /// Changes the headers of each response.
     /// Values: as for `request_headers`.
@@ -254,7 +254,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     response_headers = { "Server" = false }
     response_headers, read: Some(|http, v| edits::of_response(v).map(|own| edits::merge(&mut http.response_headers, own))),
         show: |http| edits::show(&http.response_headers), since: SITES_LEVEL, shape: Some(edits::SHAPE),
-        inheritable: true;
+        inheritable: true, newer_values: Some(edits::record_newer);
 
     /// Adds the usual security headers to responses that lack them.
     /// Values: `true` or `false`.
@@ -405,7 +405,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     hash_header = "X-User"
     hash_header, read: Some(|http, v| put(&mut http.hash_header, v, template::hashed)),
-        show: |http| show_hashed(http.hash_header.as_ref()?), since: SITES_LEVEL;
+        show: |http| show_hashed(http.hash_header.as_ref()?), since: SITES_LEVEL,
+        newer_values: Some(template::record_braces_or_query);
 
     /// The request headers that the access log records (docs/reference/access-log.md).
     /// Values: a list of at most 16 header names.

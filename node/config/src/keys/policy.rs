@@ -6,7 +6,7 @@ use cygnet_base::levels::RELEASE_0_4_LEVEL;
 use toml::de::DeValue;
 
 use super::check::statuses;
-use super::rule::{EXCEPTIONS, exceptions};
+use super::rule::{EXCEPTIONS, exceptions, record_exceptions};
 use super::{Mask, Shape, edits, forward_auth, keys, put};
 use crate::keys::{CONDITIONS, Key};
 use crate::model::Policy;
@@ -19,7 +19,8 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     /// Values: as for `service.rule.unless`.
     ///
     ///     unless = { path = "/health" }
-    unless = exceptions, mask: Some(Mask::Exceptions), shape: Some(EXCEPTIONS), since: RELEASE_0_4_LEVEL;
+    unless = exceptions, mask: Some(Mask::Exceptions), shape: Some(EXCEPTIONS), since: RELEASE_0_4_LEVEL,
+        newer_values: Some(record_exceptions);
 
     /// Exempts these clients from the policy.
     /// Values: as for `service.rule.clients`.
@@ -92,7 +93,7 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     ///     request_headers = { Cookie = false }
     request_headers, read: Some(|policy, v| put(&mut policy.request_headers, v, edits::of_request)),
         show: |policy| edits::show(&policy.request_headers), mask: Some(Mask::TableValues),
-        shape: Some(edits::SHAPE), since: RELEASE_0_4_LEVEL;
+        shape: Some(edits::SHAPE), since: RELEASE_0_4_LEVEL, newer_values: Some(edits::record_newer);
 
     /// Changes response headers, after the service, the rule and earlier policies.
     /// Values: as for `service.http.request_headers`.
@@ -100,7 +101,7 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     ///     response_headers = { "Cache-Control" = "no-store" }
     response_headers, read: Some(|policy, v| put(&mut policy.response_headers, v, edits::of_response)),
         show: |policy| edits::show(&policy.response_headers), shape: Some(edits::SHAPE),
-        since: RELEASE_0_4_LEVEL;
+        since: RELEASE_0_4_LEVEL, newer_values: Some(edits::record_newer);
 
     /// Limits `response_headers` to the responses with these statuses.
     /// Values: codes from 200 to 599, and ranges of them.

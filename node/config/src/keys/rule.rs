@@ -11,10 +11,11 @@ use crate::model::{
     SharedFile, TryFile,
 };
 use crate::text::bounded::TEXT_BYTES_MAX;
-use crate::text::problem::{Fault, shortened, wrong_type};
+use crate::text::problem::{Fault, Report, shortened, wrong_type};
+use crate::values::host_values::record_patterns;
 use crate::values::http_values::{LIST_ENTRIES_MAX, list};
 use crate::values::{
-    boolean, http_values as http, integer, name, request_rate, static_files, template, text_of,
+    boolean, elements, http_values as http, integer, name, request_rate, static_files, template, text_of,
 };
 
 /// Maximum number of tables in `unless`.
@@ -28,7 +29,7 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     /// Values: host names, patterns as in `site.names`, IP addresses, `"shared:PATH"` or `"file:/PATH"`.
     ///
     ///     host = "example.org"
-    host = http::hosts, shape: Some(Shape::TEXTS);
+    host = http::hosts, shape: Some(Shape::TEXTS), newer_values: Some(record_patterns);
 
     /// Matches a path and everything below it.
     /// Values: paths, `"shared:PATH"` or `"file:/PATH"`.
@@ -103,7 +104,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Values: a table with the conditions above, all of which must hold; or a list of up to 16 such tables, of which one must.
     ///
     ///     unless = { method = ["GET", "HEAD"] }
-    unless = exceptions, mask: Some(Mask::Exceptions), shape: Some(EXCEPTIONS);
+    unless = exceptions, mask: Some(Mask::Exceptions), shape: Some(EXCEPTIONS), newer_values: Some(record_exceptions);
 
     /// Exempts these clients from the rule.
     /// Values: as for `clients`.
@@ -150,7 +151,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// comes before the client's.
     ///
     ///     rewrite = "/"
-    rewrite = template::rewrite;
+    rewrite = template::rewrite, newer_values: Some(template::record_braces_or_query);
 
     /// Serves the files in a directory (docs/web/files.md).
     /// Values: the absolute path of a directory that each node has.
@@ -197,7 +198,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Values: a URL or an absolute path, which may have variables (docs/reference/rules.md).
     ///
     ///     redirect = "https://www.example.org{uri}"
-    redirect = template::location;
+    redirect = template::location, newer_values: Some(template::record_variables);
 
     /// The status of the redirect.
     /// Values: 301, 302, 303, 307 or 308.
@@ -242,14 +243,15 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///     request_headers = { "X-Forwarded-Prefix" = "/api" }
     request_headers, read: Some(|rule, v| super::put(&mut rule.request_headers, v, edits::of_request)),
         show: |rule| edits::show(&rule.request_headers), mask: Some(Mask::TableValues),
-        shape: Some(edits::SHAPE);
+        shape: Some(edits::SHAPE), newer_values: Some(edits::record_newer);
 
     /// Changes response headers, after the changes of the service.
     /// Values: as for `service.http.request_headers`.
     ///
     ///     response_headers = { "Cache-Control" = "no-store" }
     response_headers, read: Some(|rule, v| super::put(&mut rule.response_headers, v, edits::of_response)),
-        show: |rule| edits::show(&rule.response_headers), shape: Some(edits::SHAPE);
+        show: |rule| edits::show(&rule.response_headers), shape: Some(edits::SHAPE),
+        newer_values: Some(edits::record_newer);
 
     /// Limits the rate of each client's requests that match this rule, in addition to the limit of the service.
     /// Values: as for `service.http.request_rate`.
@@ -393,6 +395,16 @@ impl Show for BasicAuth {
         match self {
             Self::Off => false.show(),
             Self::File(path) => path.show(),
+        }
+    }
+}
+
+pub(super) fn record_exceptions(value: &DeValue<'_>, report: &mut Report<'_>) {
+    for exception in elements(value).filter_map(DeValue::as_table) {
+        for key in CONDITIONS {
+            if let Some(value) = exception.get(key.name) {
+                key.record_needs(value.get_ref(), report);
+            }
         }
     }
 }

@@ -37,7 +37,8 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     ///
     ///     address = "10.1.0.11:8080"
     address, read: Some(|server, v| put(&mut server.address, v, server_url::address)),
-        show: |server| server.shown_address().show(), required: Some("\"10.1.0.11:8080\""), in_diff: InDiff::Always;
+        show: |server| server.shown_address().show(), required: Some("\"10.1.0.11:8080\""), in_diff: InDiff::Always,
+        newer_values: Some(server_url::record_urls);
 
     /// Selects whether a host name with several addresses yields one server, or one server for each address.
     /// Values: `"first"` or `"all"`.

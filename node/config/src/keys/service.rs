@@ -13,10 +13,12 @@ use crate::model::{
     Acl, Algorithm, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, FastClose, Forward, HashOf, LogFormat,
     Primaries, Route, Service, StickyBy, Transport, WhenNone,
 };
-use crate::text::problem::Fault;
+use crate::text::features::Feature;
+use crate::text::problem::{Fault, Report};
+use crate::values::host_values::record_patterns;
 use crate::values::http_values::list;
 use crate::values::{
-    address, boolean, client_rate, duration, duration_or_never, inline_acl, integer, log, name,
+    address, boolean, client_rate, duration, duration_or_never, inline_acl, integer, log, name, server_url,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -87,7 +89,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     algorithm = "least-connections"
     algorithm = word::<Algorithm>, in_diff: InDiff::Always, inheritable: true,
         default: Some(r#"`"round-robin"`; `"source-port-hash"` with kernel forwarding; `"source-hash"` with `[service.dsr]`"#),
-        shape: Some(Shape::of::<Algorithm>());
+        shape: Some(Shape::of::<Algorithm>()), newer_values: Some(record_request_hash);
 
     /// Enables session persistence: a client that returns within this time after the end of its last connection gets the same server.
     /// Values: 1 s to 30 days, or `"forever"` (until the table of clients is full).
@@ -295,7 +297,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     keepalive = "1m"
     keepalive, read: Some(keepalive),
         show: |service| service.keepalive_time.show().or_else(|| service.keepalive.show()), scope: Scope::ProxiedTcp, inheritable: true,
-        shape: Some(Shape::AnyOf(&[Shape::Text, Shape::Boolean]));
+        shape: Some(Shape::AnyOf(&[Shape::Text, Shape::Boolean])), newer_values: Some(record_keepalive_time);
 
     /// Uses the client's own IP address as the source address of the connection to the server.
     /// Values: `true` or `false`.
@@ -501,7 +503,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Each server is named after its address, such as `10.1.0.11-8080`. `[defaults.server]` applies.
     ///
     ///     servers = ["10.1.0.11:8080", "10.1.0.12:8080"]
-    servers, since: SITES_LEVEL;
+    servers, since: SITES_LEVEL, newer_values: Some(server_url::record_urls);
 
     /// Defines a backend server of the service.
     ///
@@ -540,7 +542,8 @@ pub(crate) const ROUTE: &[Key<Route>] = keys! {
     /// Values: a list of 1 to 256 host names, or patterns as in `site.names`.
     ///
     ///     names = ["mail.example.org", "*.mail.example.org"]
-    names, show: |route| route.names.show(), default: Some("none; required without `alpn`");
+    names, show: |route| route.names.show(), default: Some("none; required without `alpn`"),
+        newer_values: Some(record_patterns);
 
     /// The application protocols (ALPN) of which the client must offer at least one.
     /// Values: a list of at most 16 protocol names, which are case-sensitive.
@@ -639,4 +642,16 @@ words! {
     FastClose: "off" = Self::Off, "up" = Self::Up, "down" = Self::Down, "both" = Self::Both;
     Primaries: "one" = Self::One, "one-of-many" = Self::OneOfMany, "many" = Self::Many;
     WhenNone: "try" = Self::Try, "refuse" = Self::Refuse;
+}
+
+fn record_request_hash(value: &DeValue<'_>, report: &mut Report<'_>) {
+    if matches!(word::<Algorithm>(value), Ok(Algorithm::RequestHash(_))) {
+        report.needs(Feature::SiteValues);
+    }
+}
+
+fn record_keepalive_time(value: &DeValue<'_>, report: &mut Report<'_>) {
+    if value.is_str() {
+        report.needs(Feature::KeepaliveTimeOrNamedSentinel);
+    }
 }

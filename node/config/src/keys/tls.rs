@@ -9,7 +9,8 @@ use super::show::{Show, words};
 use super::{Key, Shape, keys, word};
 use crate::limits::LIST_BYTES_MAX;
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
-use crate::text::problem::{Fault, did_you_mean, shortened, wrong_type};
+use crate::text::features::Feature;
+use crate::text::problem::{Fault, Report, did_you_mean, shortened, wrong_type};
 use crate::values::{PATH_BYTES_MAX, boolean, host, local_or_shared, name_text, path};
 
 pub(crate) const TLS: &[Key<TlsListen>] = keys! {
@@ -21,7 +22,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// `names`, this is the default certificate for clients whose server name is not in that directory.
     ///
     ///     certificate = "cluster:shop"
-    certificate = certificate, required: Some("\"/etc/cygnet/web.crt\"");
+    certificate = certificate, required: Some("\"/etc/cygnet/web.crt\""), newer_values: Some(record_acme);
 
     /// The private key of the certificate.
     /// Values: the absolute path of a PEM file.
@@ -281,4 +282,10 @@ pub(super) fn password(value: &DeValue<'_>) -> Result<SecretSource, Fault> {
         )
     };
     secret_source(value).map_err(wrong)
+}
+
+fn record_acme(value: &DeValue<'_>, report: &mut Report<'_>) {
+    if value.as_str().and_then(super::acme_certificate).is_some() {
+        report.needs(Feature::SiteValues);
+    }
 }

@@ -21,7 +21,8 @@ use super::show::{Show, words};
 use super::{InDiff, Key, Mask, Shape, keys, put, table, word};
 use crate::limits::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
 use crate::model::{CheckKind, Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
-use crate::text::problem::Fault;
+use crate::text::features::Feature;
+use crate::text::problem::{Fault, Report};
 use crate::values::{address, boolean, duration, integer, name, network, server};
 
 pub(crate) const VIP: &[Key<Vip>] = keys! {
@@ -41,7 +42,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     address,
         show: |vip| if let [one] = &vip.written(&vip.addresses)[..] { one.show() } else { None },
         required: Some("\"192.0.2.100\""), default: Some("none; required unless `addresses` is set"),
-        in_diff: InDiff::Never;
+        in_diff: InDiff::Never, newer_values: Some(record_prefix);
 
     /// Several virtual IP addresses that share one election and move together, as an alternative to `address`.
     /// Values: a list of 1 to 255 addresses of one family, each as in `address`; CARP allows both families.
@@ -64,7 +65,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     addresses = ["192.0.2.100", "192.0.2.101"]
     addresses,
         show: |vip| if vip.addresses.len() > 1 { vip.written(&vip.addresses).show() } else { None },
-        in_diff: InDiff::Never;
+        in_diff: InDiff::Never, newer_values: Some(record_prefixes);
 
     /// Further addresses that move with the others but are in no advertisement, like keepalived's `virtual_ipaddress_excluded`.
     /// Values: a list of at most 512 addresses of either family, each as in `address`.
@@ -546,3 +547,15 @@ pub(crate) fn default_route() -> VirtualRoute {
 
 /// The values of `anti_replay`, and whether each compares timestamps with the clock.
 pub(crate) const ANTI_REPLAY: [(&str, bool); 2] = [("time", true), ("monotonic", false)];
+
+fn record_prefix(value: &DeValue<'_>, report: &mut Report<'_>) {
+    if value.as_str().is_some_and(|text| text.contains('/')) {
+        report.needs(Feature::SiteValues);
+    }
+}
+
+fn record_prefixes(value: &DeValue<'_>, report: &mut Report<'_>) {
+    for address in value.as_array().into_iter().flatten() {
+        record_prefix(address.get_ref(), report);
+    }
+}

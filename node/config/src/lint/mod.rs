@@ -1,7 +1,6 @@
-//! Finds what is valid, but has no effect, was meant for another program, or needs newer nodes.
+//! Finds what is valid, but has no effect, is mistyped, was meant for another program, or could run in the kernel.
 
 mod cookie_scopes;
-pub(crate) mod features;
 pub(crate) mod foreign_syntax;
 pub(crate) mod ineffective;
 pub(crate) mod kernel;

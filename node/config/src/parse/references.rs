@@ -69,8 +69,12 @@ impl References {
         Some(unknown("vip", name, self.vips.iter(), "add it as [[vip]], or write interface = \"eth0\""))
     }
 
+    pub(crate) fn declares_acl(&self, name: &str) -> bool {
+        self.acls.iter().any(|known| known == name)
+    }
+
     pub(crate) fn acl(&self, name: &str) -> Option<Fault> {
-        if self.acls.iter().any(|known| known == name) || inline_acl::from_name(name).is_some() {
+        if self.declares_acl(name) || inline_acl::from_name(name).is_some() {
             return None;
         }
         Some(unknown("access list", name, self.acls.iter(), "add it as [[acl]] with name and entries"))

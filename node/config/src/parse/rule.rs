@@ -4,6 +4,7 @@ use crate::document::section::Section;
 use crate::document::tables;
 use crate::keys::{self, CONDITIONS, RULE, policy_line};
 use crate::model::{Clients, Conditions, Listed, Policy, Rule};
+use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report};
 use crate::values::host_patterns;
 use crate::values::http_values::groups;
@@ -21,6 +22,10 @@ pub(crate) fn rules(service: &Section<'_>, report: &mut Report<'_>) -> Option<Ve
     let sections = sections(service, report);
     let rules: Vec<Option<Rule>> = sections.iter().map(|section| rule(section, report)).collect();
     for (at, (section, rule)) in sections.iter().zip(&rules).enumerate() {
+        let mut maintenance = rules[..at].iter().flatten().filter(|earlier| is_maintenance(earlier));
+        if rule.as_ref().is_some_and(|rule| maintenance.any(|earlier| hides((earlier, rule)))) {
+            report.needs(Feature::MaintenanceRule);
+        }
         let hides = |earlier: &Option<Rule>| {
             earlier.as_ref().filter(|it| !is_maintenance(it)).zip(rule.as_ref()).is_some_and(hides)
         };
@@ -42,6 +47,9 @@ fn rule(section: &Section<'_>, report: &mut Report<'_>) -> Option<Rule> {
     section.refuse_unknown(report, &[keys::names(CONDITIONS), keys::names(RULE)].concat());
     tables::read_values(CONDITIONS, section, report, &mut rule.when);
     tables::read_values(RULE, section, report, &mut rule);
+    if section.has("rewrite") && !section.has("path") && !section.has("path_is") {
+        report.needs(Feature::CapturesOrVariables);
+    }
     if report.count() == problems {
         refuse_contradictions(section, &rule, report);
     }
@@ -125,11 +133,6 @@ fn refuse_unmatched(section: &Section<'_>, rule: &Rule, report: &mut Report<'_>)
 fn is_maintenance(rule: &Rule) -> bool {
     rule.respond == Some(503)
         || (matches!(rule.status, Some(302 | 303 | 307)) && rule.when == Conditions::default())
-}
-
-/// Whether a rule matches all requests of a later one, as only a rule for maintenance may.
-pub(crate) fn has_hidden_rule(rules: &[Rule]) -> bool {
-    rules.iter().enumerate().any(|(at, later)| rules[..at].iter().any(|earlier| hides((earlier, later))))
 }
 
 /// Whether the earlier rule matches every request that the later one is written for. When in doubt, it does not.

@@ -9,7 +9,7 @@ use crate::document::section::{Section, UniqueValues};
 use crate::document::tables;
 use crate::keys::{self, NOT_IN_SITES, REFUSE, SERVICE, SITE};
 use crate::model::{Certificate, DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
-use crate::text::bounded;
+use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report};
 use crate::values;
 use crate::values::host_patterns::HostPattern;
@@ -53,18 +53,13 @@ pub(crate) fn site(
         }
     }
     let tls = tls(section, report, &site);
+    if vips.is_some_and(<[_]>::is_empty) && !section.has("listen") {
+        report.needs(Feature::DefaultListen);
+    }
     let vips = if site.all_addresses { Some(&[][..]) } else { vips };
     service.site = Some(site);
     listen(section, report, &mut service, listeners, vips);
     service::complete(section, report, service, tls, defaults).filter(|_| is_valid && name.is_some())
-}
-
-/// Whether a site has no `listen` in a file without virtual addresses, which older nodes refuse.
-#[must_use]
-pub fn needs_default_listen(text: &str) -> bool {
-    let Some(document) = bounded::parse(text) else { return false };
-    let tables = |key: &str| document.get(key).and_then(|all| all.get_ref().as_array()).into_iter().flatten();
-    tables("vip").next().is_none() && tables("site").any(|site| site.get_ref().get("listen").is_none())
 }
 
 fn name(section: &Section<'_>, report: &mut Report<'_>, site: &Site) -> Option<String> {

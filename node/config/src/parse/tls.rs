@@ -4,6 +4,7 @@ use crate::document::section::Section;
 use crate::document::tables;
 use crate::keys::{self, HOST_VARIABLE, SERVER_TLS, TLS};
 use crate::model::{Certificate, TlsConnect, TlsListen};
+use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report};
 use crate::values::sorted;
 
@@ -113,7 +114,11 @@ pub(crate) fn server_tls(server: &Section<'_>, report: &mut Report<'_>) -> Optio
     let Some(section) = server.optional_table(report, "tls")? else { return Some(None) };
     let mut tls = TlsConnect::default();
     let is_valid = tables::read(SERVER_TLS, &section, report, &mut tls);
-    if section.text("name") == Some(HOST_VARIABLE) && !tls.name_from_host {
+    let follows_host = section.text("name") == Some(HOST_VARIABLE);
+    if follows_host {
+        report.needs(Feature::HostPatterns);
+    }
+    if follows_host && !tls.name_from_host {
         section.fault(
             report,
             "name_from_host",

@@ -19,7 +19,14 @@ struct Candidate<'d> {
 /// Whether the text names a shared file.
 #[must_use]
 pub fn is_used(text: &str) -> bool {
-    rewrite(text, |_| Some(String::new())) != text
+    text.contains(SharedFile::PREFIX) && bounded::parse(text).is_some_and(|document| is_used_in(&document))
+}
+
+/// Like [`is_used`], for a parsed document.
+pub(crate) fn is_used_in(document: &DeTable<'_>) -> bool {
+    let mut candidates = Vec::new();
+    search_table("", document, &mut candidates);
+    candidates.iter().any(|candidate| SharedFile::parse(candidate.value).is_some())
 }
 
 /// Replaces each shared file for which `replace` returns another value.

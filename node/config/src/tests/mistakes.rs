@@ -13,10 +13,10 @@ fn protocol_and_mode_may_be_omitted_but_not_for_older_nodes() {
     let without_mode = with(CLUSTER, "mode = \"hold\"\n", "");
     for text in [&without_protocol, &without_mode] {
         assert_eq!(parse_cluster(text, "c").unwrap(), spelled);
-        assert!(needs_vip_defaults(text));
+        assert!(uses(text, Feature::VipDefaults));
     }
-    assert!(!needs_vip_defaults(CLUSTER) && !needs_vip_defaults(""));
-    assert!(needs_vip_defaults("vip = [{ protocol = 'carp', mode = 'watch' }, { mode = 'hold' }]"));
+    assert!(!uses(CLUSTER, Feature::VipDefaults) && !uses("", Feature::VipDefaults));
+    assert!(uses("vip = [{ protocol = 'carp', mode = 'watch' }, { mode = 'hold' }]", Feature::VipDefaults));
     let problems = cluster_problems(&with(&without_protocol, "id = 51", "id = 51\npassword = 'x'"));
     assert!(
         problems.ends_with("has no password; remove it, or write protocol = \"vrrp2\" or \"carp\""),

@@ -98,6 +98,6 @@ fn a_rule_for_maintenance_may_hide_the_others() {
     ] {
         let text = site(&format!("rule = [{{ {first} }}, {{ path = '/a/b', rewrite = '/' }}]"));
         parsed(&text);
-        assert_eq!(needs_maintenance_rule(&text), hides, "{first}");
+        assert_eq!(uses(&text, Feature::MaintenanceRule), hides, "{first}");
     }
 }

@@ -1,9 +1,9 @@
 //! Ranges in `listen`, and servers with the port `*`.
 
-use super::printed;
+use super::{Feature, printed, uses};
 use crate::losses::losses;
 use crate::model::ClusterConfig;
-use crate::{diff, ineffective_settings, needs_port_ranges, parse_cluster, to_toml};
+use crate::{diff, ineffective_settings, parse_cluster, to_toml};
 
 const VIP: &str = "[[vip]]\nname = 'www'\nid = 1\naddress = '10.0.0.100'\n";
 const FTP: &str = "'10.0.0.100:21', '10.0.0.100:30000-30999'";
@@ -143,8 +143,11 @@ fn a_connection_to_a_data_port_belongs_to_the_server_with_the_first_port() {
 #[test]
 fn the_new_forms_need_newer_nodes() {
     let fixed = "servers = ['ftp-1.test:21']";
-    assert!(!needs_port_ranges(&ftp("'10.0.0.100:21', 'unix:/run/ftp-1'", fixed)));
-    assert!(needs_port_ranges(&ftp("'10.0.0.100:21-21'", fixed)));
-    assert!(needs_port_ranges(&ftp("'10.0.0.100:21'", "")));
-    assert!(needs_port_ranges(&ftp("'10.0.0.100:21'", "server = [{ name = 'a', address = 'a.test:*' }]")));
+    assert!(!uses(&ftp("'10.0.0.100:21', 'unix:/run/ftp-1'", fixed), Feature::PortRanges));
+    assert!(uses(&ftp("'10.0.0.100:21-21'", fixed), Feature::PortRanges));
+    assert!(uses(&ftp("'10.0.0.100:21'", ""), Feature::PortRanges));
+    assert!(uses(
+        &ftp("'10.0.0.100:21'", "server = [{ name = 'a', address = 'a.test:*' }]"),
+        Feature::PortRanges
+    ));
 }

@@ -9,7 +9,8 @@ use toml::Value;
 use toml::de::DeValue;
 
 use crate::model::{Acl, AclEntry, AclMatch, ClusterConfig, LIST_FILE, SharedFile};
-use crate::text::problem::Fault;
+use crate::text::features::Feature;
+use crate::text::problem::{Fault, Report};
 use crate::values::http_values::{self, LIST_ENTRIES_MAX, network};
 use crate::values::{self, PATH_BYTES_MAX};
 
@@ -52,7 +53,7 @@ pub(crate) fn from_name(name: &str) -> Option<Acl> {
 }
 
 /// Whether a list follows from its name, and so needs no `[[acl]]`.
-fn is_inline(acl: &Acl) -> bool {
+pub(crate) fn is_inline(acl: &Acl) -> bool {
     from_name(&acl.name).as_ref() == Some(acl)
 }
 
@@ -73,11 +74,14 @@ pub(crate) fn references(cluster: &ClusterConfig) -> BTreeSet<&String> {
 }
 
 /// Adds the lists that the keys of a file spell out.
-pub(crate) fn add_lists(cluster: &mut ClusterConfig) {
+pub(crate) fn add_lists(cluster: &mut ClusterConfig, report: &mut Report<'_>) {
     let mut names = references(cluster);
     for acl in &cluster.acls {
         names.remove(&acl.name);
     }
     let lists: Vec<Acl> = names.into_iter().filter_map(|name| from_name(name)).collect();
+    if !lists.is_empty() {
+        report.needs(Feature::UrlOrInlineAcl);
+    }
     cluster.acls.extend(lists);
 }

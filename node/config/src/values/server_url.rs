@@ -3,8 +3,9 @@
 use toml::de::DeValue;
 
 use crate::model::Endpoint;
-use crate::text::problem::Fault;
-use crate::values::{ports, quoted};
+use crate::text::features::Feature;
+use crate::text::problem::{Fault, Report};
+use crate::values::{elements, ports, quoted};
 
 /// The scheme in lower case, and the rest.
 pub(crate) fn split<'v>(value: &'v DeValue<'_>) -> Option<(String, &'v str)> {
@@ -12,10 +13,6 @@ pub(crate) fn split<'v>(value: &'v DeValue<'_>) -> Option<(String, &'v str)> {
     // `unix:///run/app.sock` is a socket.
     let is_scheme = scheme != "unix" && scheme.chars().all(|c| c.is_ascii_alphanumeric());
     is_scheme.then(|| (scheme.to_ascii_lowercase(), rest))
-}
-
-pub(crate) fn is_url(value: &DeValue<'_>) -> bool {
-    split(value).is_some()
 }
 
 /// Parses the address of a server, with or without a scheme.
@@ -47,4 +44,11 @@ pub(crate) fn address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
     let address =
         if has_port || is_srv_name { authority.to_owned() } else { format!("{authority}:{default_port}") };
     ports::server_or_same_port(&DeValue::String(address.into()))
+}
+
+/// Records the servers that are written as URLs.
+pub(crate) fn record_urls(value: &DeValue<'_>, report: &mut Report<'_>) {
+    if elements(value).any(|address| split(address).is_some()) {
+        report.needs(Feature::UrlOrInlineAcl);
+    }
 }
