@@ -6,36 +6,13 @@
 //! the replicated log. State that changes while traffic runs is in [`ServerState`] and [`ServiceState`]: atomics, which
 //! the next plan finds again by (service, server, address), or for Pen's slots by their numbers alone.
 
-pub(crate) mod admission;
-mod certificate_warnings;
-mod dispatch;
-mod explain;
+mod counters;
 mod files;
-mod guard_warnings;
-mod hand_over;
-mod histogram;
-mod last_time;
-mod lists;
-pub mod parallel;
-mod queue;
+mod inspect;
+mod model;
 mod registry;
-mod renames;
-mod request_limits;
-mod responses;
-mod results;
-pub mod roots;
-mod routes;
-mod rule_state;
-mod samples;
-mod schedule;
-mod shards;
-mod shared_trust;
-mod sites;
-mod slow_start;
+mod routing;
 mod state;
-mod tls_stamps;
-mod unknown_hosts;
-mod warnings;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
@@ -49,31 +26,33 @@ use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Http, PortRange, S
 use ipnet::IpNet;
 
 pub use crate::http::rules::LocalResponse;
-pub use certificate_warnings::{certificate_warnings, served_names};
-pub use dispatch::{Action, Decision, Forward, dispatch, dispatch_routed};
-pub use explain::{ExplainedPolicy, Explanation, Query, explain};
-pub use files::{Fault, Ready, Refreshed, check_files, check_tls_library, tls_of_check};
-pub use guard_warnings::guard_warnings;
-pub use histogram::{BOUNDS, Distribution, Histogram};
-pub use last_time::LastTime;
-pub use queue::{Queue, Wake};
+pub use counters::histogram::{BOUNDS, Distribution, Histogram};
+pub use counters::last_time::LastTime;
+pub use counters::responses::Responses;
+pub use counters::samples::{SAMPLES_MAX, Sample, Samples, client_id};
+pub use files::rule_state::check_rule_files;
+pub use files::tls::{Fault, Ready, Refreshed, check_files, check_tls_library, tls_of_check};
+pub use files::tls_stamps::TlsStamps;
+pub use files::{parallel, roots};
+pub use inspect::certificate_warnings::{certificate_warnings, served_names};
+pub use inspect::explain::{ExplainedPolicy, Explanation, Query, explain};
+pub use inspect::guard_warnings::guard_warnings;
+pub use inspect::shared_trust::{check_shared_trust, replaced_revocations};
+pub use inspect::warnings::warnings;
+pub use model::renames::Identities;
+pub use model::routes::Routes;
+pub use model::schedule::Schedule;
+pub use model::sites::Sites;
 pub use registry::{AdminOf, Registry, SourceOf};
-pub use renames::Identities;
-pub use request_limits::RequestLimits;
-pub use responses::Responses;
-pub use results::{PassiveCheck, RequestFailure, Streak};
-pub use routes::Routes;
-pub use rule_state::check_rule_files;
-pub use samples::{SAMPLES_MAX, Sample, Samples, client_id};
-pub use schedule::Schedule;
-pub use shared_trust::{check_shared_trust, replaced_revocations};
-pub use sites::Sites;
-pub use slow_start::SlowStart;
-pub use state::{
+pub(crate) use routing::admission;
+pub use routing::dispatch::{Action, Decision, Forward, dispatch, dispatch_routed};
+pub use state::queue::{Queue, Wake};
+pub use state::request_limits::RequestLimits;
+pub use state::results::{PassiveCheck, RequestFailure, Streak};
+pub use state::server::{
     Admission, Counter, EventLimiter, Lease, ServerShard, ServerState, ServiceShard, ServiceState, Standing,
 };
-pub use tls_stamps::TlsStamps;
-pub use warnings::warnings;
+pub use state::slow_start::SlowStart;
 
 use crate::access::Permits;
 use crate::availability::{self, Change, Evidence, Trial};

@@ -11,17 +11,17 @@ use cygnet_config::all_servers;
 use cygnet_config::model::{Acl, ClusterConfig, DataPath, Endpoint, Server, Service};
 use tokio::sync::Notify;
 
-use super::files::{Fault, Files, Refreshed};
-use super::lists::Lists;
-use super::renames::Identities;
-use super::roots::Roots;
-use super::routes::Routes;
-use super::rule_state::{self, RuleState};
-use super::sites::{self, Port};
-use super::{
-    Admin, DirectPlan, ListenAt, Plan, Queue, ServerPlan, ServerState, ServicePlan, ServiceState,
-    SourceAddress, Sticky,
-};
+use super::files::lists::Lists;
+use super::files::roots::Roots;
+use super::files::rule_state::{self, RuleState};
+use super::files::tls::{Fault, Files, Refreshed};
+use super::model::renames::Identities;
+use super::model::routes::Routes;
+use super::model::schedule::Schedule;
+use super::model::sites::{self, Port};
+use super::state::queue::Queue;
+use super::state::server::{ServerState, ServiceState};
+use super::{Admin, DirectPlan, ListenAt, Plan, ServerPlan, ServicePlan, SourceAddress, Sticky};
 use crate::access::geo::Countries;
 use crate::clients::ClientTable;
 use crate::file_digests::FileDigests;
@@ -30,7 +30,6 @@ use crate::http::HttpPlan;
 use crate::http::message::cookie;
 use crate::http::rules::Rules;
 use crate::observer::Observer;
-use crate::plan::Schedule;
 use crate::tls::{ContextError, KeptCertificates, Lifetime, Tickets};
 
 /// Returns the source address of this node's connections to a server.
@@ -39,7 +38,7 @@ pub type SourceOf<'a> = dyn Fn(&Service, &Server) -> Result<SourceAddress, Strin
 pub type AdminOf<'a> = dyn Fn(&str, &str) -> Admin + 'a;
 
 /// A server as its service name, its own name, its address and its state.
-pub(super) type ServerInUse = (Arc<str>, Arc<str>, Endpoint, Arc<ServerState>);
+pub(in crate::plan) type ServerInUse = (Arc<str>, Arc<str>, Endpoint, Arc<ServerState>);
 
 /// Builds plans, and keeps the state that must outlive them.
 #[derive(Debug)]
@@ -510,7 +509,7 @@ impl Kept {
 
     /// The number of servers and services with state.
     #[cfg(test)]
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::plan) fn len(&self) -> usize {
         self.servers.len() + self.services.len()
     }
 }
@@ -518,7 +517,7 @@ impl Kept {
 #[cfg(test)]
 impl Registry {
     /// The number of servers and services with state.
-    pub(super) fn kept(&self) -> usize {
+    pub(in crate::plan) fn kept(&self) -> usize {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 }

@@ -609,7 +609,7 @@ fn defaults_apply_once_and_a_site_overrides_them_for_its_targets_too() {
 
 #[test]
 fn the_recipe_for_a_prefix_adds_the_slash_and_corrects_redirects() {
-    let recipes = include_str!("../../../../../docs/start/recipes.md");
+    let recipes = include_str!("../../../../../../docs/start/recipes.md");
     let recipe = recipes.split("```").find(|block| block.contains("path_is = \"/app\"")).unwrap();
     let node = Node::new(&site(&recipe[recipe.find("[[site.rule]]").unwrap()..]));
     node.expect(&[("GET /app?a", "301 /app/?a"), ("GET /app/a.js", "www.test-app /a.js")]);

@@ -5,19 +5,19 @@ use std::sync::OnceLock;
 type Slot<T> = OnceLock<Box<T>>;
 
 #[derive(Debug)]
-pub(super) struct Shards<T> {
+pub(in crate::plan) struct Shards<T> {
     workers: usize,
     slots: OnceLock<Box<[Slot<T>]>>,
 }
 
 impl<T: Default> Shards<T> {
-    pub(super) fn new(workers: usize) -> Self {
+    pub(in crate::plan) fn new(workers: usize) -> Self {
         Self { workers: workers.max(1), slots: OnceLock::new() }
     }
 
     /// Only a worker's first call writes to shared memory.
     #[inline]
-    pub(super) fn get(&self, worker: usize) -> &T {
+    pub(in crate::plan) fn get(&self, worker: usize) -> &T {
         match self.slots.get().and_then(|slots| slots.get(worker)?.get()) {
             Some(shard) => shard,
             None => self.allocate(worker),
@@ -30,12 +30,12 @@ impl<T: Default> Shards<T> {
         slots[worker % self.workers].get_or_init(Box::default)
     }
 
-    pub(super) fn is_used(&self) -> bool {
+    pub(in crate::plan) fn is_used(&self) -> bool {
         self.slots.get().is_some()
     }
 
     /// The values that have been allocated.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &T> + Clone {
+    pub(in crate::plan) fn iter(&self) -> impl Iterator<Item = &T> + Clone {
         let slots = self.slots.get().map_or(&[][..], |slots| slots);
         slots.iter().filter_map(|slot| slot.get().map(Box::as_ref))
     }
@@ -44,7 +44,7 @@ impl<T: Default> Shards<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::Counter;
+    use crate::plan::state::server::Counter;
 
     #[test]
     fn only_workers_that_count_get_a_shard() {

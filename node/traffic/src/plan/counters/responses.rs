@@ -1,7 +1,7 @@
 //! Counts HTTP responses by the class of their status.
 
-use super::Counter;
 use crate::http::status_class;
+use crate::plan::state::server::Counter;
 
 /// The responses that one worker has counted, from 1xx to 5xx. Interim responses do not count, so 1xx is status 101.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ impl Responses {
     }
 
     /// The sums over all workers.
-    pub(super) fn sum<'a>(workers: impl Iterator<Item = &'a Self> + Clone) -> [u64; 5] {
+    pub(in crate::plan) fn sum<'a>(workers: impl Iterator<Item = &'a Self> + Clone) -> [u64; 5] {
         std::array::from_fn(|class| workers.clone().map(|worker| worker.0[class].get()).sum())
     }
 }

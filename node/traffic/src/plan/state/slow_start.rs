@@ -19,7 +19,7 @@ pub struct SlowStart(AtomicU64);
 
 impl SlowStart {
     /// `late` means that the server was added to a running service.
-    pub(super) fn new(late: bool) -> Self {
+    pub(in crate::plan) fn new(late: bool) -> Self {
         Self(AtomicU64::new(if late { AWAY } else { NEVER_AWAY }))
     }
 

@@ -55,7 +55,7 @@ struct Use {
 
 impl Roots {
     /// The roots of the next configuration. Only the new ones are examined.
-    pub(super) fn updated(&self, config: &ClusterConfig) -> Self {
+    pub(in crate::plan) fn updated(&self, config: &ClusterConfig) -> Self {
         let mut known = self.by_path();
         let mut new = Vec::new();
         let mut all: BTreeMap<Arc<str>, Vec<_>> = BTreeMap::new();
@@ -82,7 +82,7 @@ impl Roots {
     }
 
     /// Examines the roots again.
-    pub(super) fn refresh(&self) {
+    pub(in crate::plan) fn refresh(&self) {
         let all: Vec<_> = self.by_path().into_values().collect();
         if all.iter().filter(|root| root.state().began.is_some()).count() < THREADS_MAX {
             examine(all, REFRESH_TIMEOUT);
@@ -90,7 +90,7 @@ impl Roots {
     }
 
     /// Why a service cannot serve the files of one of its roots.
-    pub(super) fn problem(&self, service: &str) -> Option<String> {
+    pub(in crate::plan) fn problem(&self, service: &str) -> Option<String> {
         self.0.get(service)?.iter().find_map(|Use { root, is_main }| match root.problem() {
             None if *is_main => root.state().defect.clone(),
             problem => problem,
@@ -137,7 +137,7 @@ pub fn added<'c>(new: &'c ClusterConfig, running: &ClusterConfig) -> Vec<(String
 }
 
 /// Checks the [`added`] roots. Those that are not reached in time pass.
-pub(super) fn check(new: &ClusterConfig, running: &ClusterConfig) -> Vec<Problem> {
+pub(in crate::plan) fn check(new: &ClusterConfig, running: &ClusterConfig) -> Vec<Problem> {
     let (keys, roots): (Vec<_>, Vec<_>) =
         added(new, running).into_iter().map(|(key, path)| (key, Root::new(path))).unzip();
     examine(roots.clone(), CHECK_TIMEOUT);

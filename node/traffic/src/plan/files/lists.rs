@@ -12,10 +12,10 @@ use crate::access::geo::Countries;
 
 /// The lists of a configuration by name, each compiled once.
 #[derive(Debug)]
-pub(super) struct Lists<'a>(HashMap<&'a str, Arc<dyn Permits>>);
+pub(in crate::plan) struct Lists<'a>(HashMap<&'a str, Arc<dyn Permits>>);
 
 impl<'a> Lists<'a> {
-    pub(super) fn new(acls: &'a [Acl], countries: Option<&Arc<Countries>>) -> Self {
+    pub(in crate::plan) fn new(acls: &'a [Acl], countries: Option<&Arc<Countries>>) -> Self {
         let compiled = |acl: &'a Acl| -> (&'a str, Arc<dyn Permits>) {
             (acl.name.as_str(), Arc::new(AccessList::new(acl, countries)))
         };
@@ -24,12 +24,12 @@ impl<'a> Lists<'a> {
 
     /// The list with this name. A missing list denies all clients, because its purpose was to keep some out.
     /// The configuration makes sure that only Pen's front end can name a missing list.
-    pub(super) fn get(&self, name: &str) -> Arc<dyn Permits> {
+    pub(in crate::plan) fn get(&self, name: &str) -> Arc<dyn Permits> {
         self.0.get(name).map_or_else(|| Arc::new(DenyAll) as Arc<dyn Permits>, Arc::clone)
     }
 
     /// Like [`Self::get`], for an optional name.
-    pub(super) fn named(&self, name: Option<&String>) -> Option<Arc<dyn Permits>> {
+    pub(in crate::plan) fn named(&self, name: Option<&String>) -> Option<Arc<dyn Permits>> {
         name.map(|name| self.get(name))
     }
 }

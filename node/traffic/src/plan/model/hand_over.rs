@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::Plan;
+use crate::plan::Plan;
 use crate::tls::{ClientContext, ContextError};
 
 impl Plan {

@@ -52,7 +52,7 @@ impl fmt::Debug for WorkerSlot {
 }
 
 impl Queue {
-    pub(super) fn new(workers: usize) -> Arc<Self> {
+    pub(in crate::plan) fn new(workers: usize) -> Arc<Self> {
         Arc::new(Self {
             waiting: AtomicU32::new(0),
             tickets: AtomicU64::new(0),

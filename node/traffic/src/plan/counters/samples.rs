@@ -104,7 +104,7 @@ impl Samples {
     }
 
     /// Moves the samples into `sum`. The table keeps its memory, so that the worker allocates none.
-    pub(super) fn drain_into(&self, sum: &mut Vec<Sample>) {
+    pub(in crate::plan) fn drain_into(&self, sum: &mut Vec<Sample>) {
         let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         table.drain(..).for_each(|sample| sample.add_to(sum));
     }

@@ -3,10 +3,10 @@
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::{CLUSTER_FILE, PROBLEMS_MAX, Problem};
 
-use super::lists::Lists;
-use super::rule_state::RuleState;
 use crate::access::leaks::leak;
 use crate::http::rules::warnings::{self, Warning};
+use crate::plan::files::lists::Lists;
+use crate::plan::files::rule_state::RuleState;
 
 /// Each warning names a client or a request that shows it. Reads no files.
 #[must_use]

@@ -10,14 +10,14 @@ use arc_swap::ArcSwapOption;
 use cygnet_config::model::{ClientRate, ClusterConfig, HttpFile, Rule, Service};
 use cygnet_config::{CLUSTER_FILE, Problem, text_of};
 
-use super::files::{Fault, Refreshed};
 use super::lists::Lists;
-use super::request_limits::{LimitKey, RequestLimits};
 use super::roots;
+use super::tls::{Fault, Refreshed};
 use crate::access::Permits;
 use crate::clients::Rates;
 use crate::file_digests::{FileDigests, digest_of_set};
 use crate::http::rules::{Content, Resources, SharedContent};
+use crate::plan::state::request_limits::{LimitKey, RequestLimits};
 use crate::tls::Stamp;
 
 /// Maximum size of a page, MiB. A client that does not read holds a copy.
@@ -26,20 +26,20 @@ const PAGE_MIB_MAX: u64 = 1;
 const LIST_MIB_MAX: u64 = 16;
 
 #[derive(Debug, Default)]
-pub(super) struct RuleState {
+pub(in crate::plan) struct RuleState {
     files: HashMap<(HttpFile, PathBuf), Arc<WatchedFile>>,
     /// The files that each service reads, sorted by the names of the services.
     readers: Vec<(Arc<str>, Arc<WatchedFile>)>,
-    pub(super) limits: RequestLimits,
+    pub(in crate::plan) limits: RequestLimits,
     /// The number of services in the configuration.
     services: usize,
     /// The former contents of files from the old process of an upgrade, by path, until a plan has taken them.
-    pub(super) inherited: BTreeMap<String, Vec<u8>>,
+    pub(in crate::plan) inherited: BTreeMap<String, Vec<u8>>,
 }
 
 impl RuleState {
     /// Loads the files of a configuration that are new or have changed, and forgets all others.
-    pub(super) fn load(&mut self, config: &ClusterConfig, faults: &mut Vec<Fault>) {
+    pub(in crate::plan) fn load(&mut self, config: &ClusterConfig, faults: &mut Vec<Fault>) {
         let mut former = std::mem::take(&mut self.files);
         self.readers.clear();
         for service in &config.services {
@@ -69,11 +69,11 @@ impl RuleState {
     }
 
     /// The files by the services that read them, to [`refresh`] them without holding a lock.
-    pub(super) fn readers(&self) -> Vec<(Arc<str>, Arc<WatchedFile>)> {
+    pub(in crate::plan) fn readers(&self) -> Vec<(Arc<str>, Arc<WatchedFile>)> {
         self.readers.clone()
     }
 
-    pub(super) fn add_digests(&self, digests: &mut FileDigests) {
+    pub(in crate::plan) fn add_digests(&self, digests: &mut FileDigests) {
         for file in self.files.values() {
             if let Some(digest) = file.digest.load().as_deref() {
                 digests.add(&file.path, *digest);
@@ -81,13 +81,17 @@ impl RuleState {
         }
     }
 
-    pub(super) fn resources<'a>(&'a mut self, service: &'a Service, lists: &'a Lists<'a>) -> impl Resources {
+    pub(in crate::plan) fn resources<'a>(
+        &'a mut self,
+        service: &'a Service,
+        lists: &'a Lists<'a>,
+    ) -> impl Resources {
         ServiceResources { state: self, service, lists }
     }
 }
 
 /// Reads the files that have changed. Blocks on them.
-pub(super) fn refresh(readers: &[(Arc<str>, Arc<WatchedFile>)], found: &mut Refreshed) {
+pub(in crate::plan) fn refresh(readers: &[(Arc<str>, Arc<WatchedFile>)], found: &mut Refreshed) {
     for (service, file) in readers {
         match (file.refresh(), file.problem()) {
             (is_new, None) => found.rule_files.extend(is_new.then(|| file.path.clone())),
@@ -145,7 +149,7 @@ impl Resources for ServiceResources<'_> {
 
 /// A file that is read again when it changes. An unusable version leaves the former content in use.
 #[derive(Debug)]
-pub(super) struct WatchedFile {
+pub(in crate::plan) struct WatchedFile {
     kind: HttpFile,
     path: PathBuf,
     content: SharedContent,
@@ -182,7 +186,7 @@ impl WatchedFile {
     }
 
     /// The path and the content in use, if the file may no longer have it. Blocks on the file.
-    pub(super) fn former_content(&self) -> Option<(&Path, Arc<Vec<u8>>)> {
+    pub(in crate::plan) fn former_content(&self) -> Option<(&Path, Arc<Vec<u8>>)> {
         let current = Some((Stamp::of([self.path.as_path()]), None));
         if *self.last.lock().unwrap_or_else(PoisonError::into_inner) == current {
             return None;
@@ -200,7 +204,7 @@ impl WatchedFile {
     }
 
     /// The path of a list or password file that was never loaded. Takes no lock.
-    pub(super) fn missed(&self) -> Option<&Path> {
+    pub(in crate::plan) fn missed(&self) -> Option<&Path> {
         (self.content.load().is_none() && self.kind != HttpFile::Page).then_some(&self.path)
     }
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use cygnet_config::host_patterns::HostMap;
 use cygnet_config::model::Route;
 
-use super::ServicePlan;
+use crate::plan::ServicePlan;
 
 /// The offer of a client without ALPN.
-pub(super) const NO_PROTOCOLS: &[&str] = &[];
+pub(in crate::plan) const NO_PROTOCOLS: &[&str] = &[];
 
 /// The routes of a service.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl ProtocolRoute {
 
 impl Routes {
     /// `service` finds a service by its name. Routes to missing services are left out.
-    pub(super) fn new(routes: &[Route], service: impl Fn(&str) -> Option<Arc<ServicePlan>>) -> Self {
+    pub(in crate::plan) fn new(routes: &[Route], service: impl Fn(&str) -> Option<Arc<ServicePlan>>) -> Self {
         let mut by_name = Vec::new();
         let mut by_protocol = Vec::new();
         for (order, route) in routes.iter().enumerate() {
@@ -79,7 +79,10 @@ impl Routes {
 
     /// The services that a client with this name can reach by its choice of protocols. An offer of several protocols
     /// leads to the same service as one of them.
-    pub(super) fn for_any_offer<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<ServicePlan>> {
+    pub(in crate::plan) fn for_any_offer<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<ServicePlan>> {
         self.protocols.iter().filter_map(move |protocol| self.service(name, &[protocol]))
     }
 

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use cygnet_config::HOST_BYTES_MAX;
 
-use super::ServicePlan;
-use super::routes::NO_PROTOCOLS;
 use crate::http::Hosts;
 use crate::http::rules::Request;
+use crate::plan::ServicePlan;
+use crate::plan::model::routes::NO_PROTOCOLS;
 use crate::tls::{ClientPolicy, Verification};
 
 /// Whether a handshake has verified its client as one for a request's host would.

@@ -54,7 +54,7 @@ pub fn certificate_warnings(
     let is_new =
         |site: &&Service| known.get(site.name.as_str()).is_none_or(|old| missing_server_name(old).is_none());
     let unnamed = config.services.iter().filter(is_new).filter_map(missing_server_name);
-    super::parallel::map(&changed.collect::<Vec<_>>(), warnings)
+    crate::plan::files::parallel::map(&changed.collect::<Vec<_>>(), warnings)
         .into_iter()
         .flatten()
         .chain(unnamed)

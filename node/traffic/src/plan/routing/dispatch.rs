@@ -5,7 +5,6 @@ use std::sync::Arc;
 use cygnet_base::time::Time;
 use cygnet_config::model::{Service, TlsListen};
 
-use super::ServicePlan;
 use super::admission::{Coverage, coverage_of, leads_elsewhere};
 use crate::access::bans::BanList;
 use crate::access::may_pass;
@@ -13,6 +12,7 @@ use crate::http::rules::{
     self, Denial, LocalResponse, Matched, Origin, Request, Rules, Scratch, Target, path,
 };
 use crate::outcome::Outcome;
+use crate::plan::ServicePlan;
 use crate::tls::ClientPolicy;
 
 /// The path of ACME's http-01 challenges (RFC 8555 section 8.3). Servers may obtain certificates of their own.

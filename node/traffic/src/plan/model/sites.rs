@@ -10,7 +10,8 @@ use std::sync::Arc;
 use cygnet_config::host_patterns::{HostMap, HostPattern};
 use cygnet_config::model::{Endpoint, Http, Piece, Service, Template, Variable};
 
-use super::{Ready, ServicePlan};
+use crate::plan::ServicePlan;
+use crate::plan::files::tls::Ready;
 use crate::tls::{ClientPolicy, ServerContext};
 
 const HTTPS_PORT: u16 = 443;
@@ -56,13 +57,13 @@ fn is_unambiguous(host: &[u8]) -> bool {
 pub struct SiteEntry {
     pub(crate) site: Arc<ServicePlan>,
     /// How the site verifies clients.
-    pub(super) policy: ClientPolicy,
+    pub(in crate::plan) policy: ClientPolicy,
     /// The site's own URL, if this port only redirects to it.
-    pub(super) redirect: Option<Template>,
+    pub(in crate::plan) redirect: Option<Template>,
 }
 
 /// A listening address, with its sites in the order of the configuration. There is at least one.
-pub(super) struct Port {
+pub(in crate::plan) struct Port {
     address: Endpoint,
     entries: Vec<SiteEntry>,
     /// The sites with `tls = "refuse"`, which are not among the entries.
@@ -70,7 +71,7 @@ pub(super) struct Port {
 }
 
 /// The ports of the sites among `services`.
-pub(super) fn ports(services: &[Arc<ServicePlan>]) -> Vec<Port> {
+pub(in crate::plan) fn ports(services: &[Arc<ServicePlan>]) -> Vec<Port> {
     let mut ports: BTreeMap<&Endpoint, Vec<SiteEntry>> = BTreeMap::new();
     for site in services.iter().filter(|service| service.settings.site.is_some()) {
         let settings = &site.settings;
@@ -107,7 +108,7 @@ impl SiteEntry {
 
 impl Port {
     /// The settings of the port: the name, log and pages of its first site, and the most generous limits of all.
-    pub(super) fn settings(&self) -> Service {
+    pub(in crate::plan) fn settings(&self) -> Service {
         let sites = || self.entries.iter().map(|entry| &entry.site.settings);
         let all_http = || sites().filter_map(|site| site.http.as_ref());
         let first = &self.entries[0].site.settings;
@@ -135,7 +136,7 @@ impl Port {
     }
 
     /// The TLS of the port, which selects a site's by the server name. A site without a certificate keeps no other from serving.
-    pub(super) fn tls(&self) -> Option<Ready<ServerContext>> {
+    pub(in crate::plan) fn tls(&self) -> Option<Ready<ServerContext>> {
         let all = || self.entries.iter().filter(|entry| entry.redirect.is_none());
         let ready = || all().filter_map(|entry| Some((entry, entry.site.tls.as_ref()?.as_ref().ok()?)));
         // Clients send no server name for an IP address (RFC 6066 section 3).
@@ -154,11 +155,11 @@ impl Port {
         self.refusing.iter().flat_map(SiteEntry::names)
     }
 
-    pub(super) fn may_listen(&self) -> bool {
+    pub(in crate::plan) fn may_listen(&self) -> bool {
         self.entries.iter().any(|entry| entry.site.may_listen)
     }
 
-    pub(super) fn sites(&self) -> Sites {
+    pub(in crate::plan) fn sites(&self) -> Sites {
         let mut all: Vec<_> = self.refused_names().map(|name| (name, Named::Refused)).collect();
         for entry in &self.entries {
             all.extend(entry.names().map(|name| match HostPattern::of(name) {

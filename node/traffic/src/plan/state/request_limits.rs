@@ -13,13 +13,13 @@ use crate::clients::{Rates, Usage};
 
 /// Identifies a `request_rate` across plans and nodes. A rule or policy is known by its conditions, so that it may move.
 #[derive(Debug)]
-pub(super) struct LimitKey<'a> {
-    pub(super) service: &'a str,
-    pub(super) conditions: Option<(&'a Conditions, &'a [Conditions])>,
-    pub(super) rate: ClientRate,
+pub(in crate::plan) struct LimitKey<'a> {
+    pub(in crate::plan) service: &'a str,
+    pub(in crate::plan) conditions: Option<(&'a Conditions, &'a [Conditions])>,
+    pub(in crate::plan) rate: ClientRate,
     /// For a policy, the number of earlier ones with the same conditions and rate. Shared counters would count twice.
-    pub(super) policy: Option<usize>,
-    pub(super) delays: bool,
+    pub(in crate::plan) policy: Option<usize>,
+    pub(in crate::plan) delays: bool,
 }
 
 impl LimitKey<'_> {
@@ -45,7 +45,7 @@ struct Limit {
 
 impl RequestLimits {
     /// The counters of a limit in a configuration with this number of services.
-    pub(super) fn counters(&mut self, key: &LimitKey<'_>, services: usize) -> Arc<Rates> {
+    pub(in crate::plan) fn counters(&mut self, key: &LimitKey<'_>, services: usize) -> Arc<Rates> {
         let id = key.id();
         if let Some(counters) = self.0.get(&id).and_then(|limit| limit.counters.upgrade()) {
             return counters;
@@ -55,7 +55,7 @@ impl RequestLimits {
         counters
     }
 
-    pub(super) fn forget_unused(&mut self) {
+    pub(in crate::plan) fn forget_unused(&mut self) {
         self.0.retain(|_, limit| limit.counters.strong_count() > 0);
     }
 

@@ -12,10 +12,10 @@ use cygnet_config::model::{
 use cygnet_config::{CLUSTER_FILE, NODE_FILE, PROBLEMS_MAX, Problem};
 use openssl::error::ErrorStack;
 
-use super::certificate_warnings::served_names;
 use super::parallel;
 use crate::access::geo::Countries;
 use crate::file_digests::FileDigests;
+use crate::plan::inspect::certificate_warnings::served_names;
 use crate::tls::{
     CertificateIndex, ClientContext, ClientPolicy, ContextError, KeptCertificates, Lifetime, Reload, Review,
     ServerContext, Tickets,
@@ -42,10 +42,10 @@ pub struct Fault {
 
 /// The contexts that were loaded last, by service and by server.
 #[derive(Debug, Default)]
-pub(super) struct Files {
-    pub(super) tickets: Option<Arc<Tickets>>,
+pub(in crate::plan) struct Files {
+    pub(in crate::plan) tickets: Option<Arc<Tickets>>,
     /// The certificates that the cluster stores.
-    pub(super) kept: Arc<KeptCertificates>,
+    pub(in crate::plan) kept: Arc<KeptCertificates>,
     services: HashMap<String, (TlsListen, ServerContext)>,
     servers: HashMap<(String, String), (TlsConnect, ClientContext)>,
     /// The contexts of the health checks, by service.
@@ -62,7 +62,7 @@ type Loaded = Result<(ServerContext, Vec<ContextError>), ContextError>;
 
 impl Files {
     /// Loads the TLS towards clients of all services that have new settings.
-    pub(super) fn load_new(&mut self, config: &ClusterConfig) {
+    pub(in crate::plan) fn load_new(&mut self, config: &ClusterConfig) {
         let offered = config.services.iter().filter_map(|it| Some((it.name.clone(), as_offered(it)?)));
         let is_new = |(name, settings): &(String, TlsListen)| {
             self.services.get(name).is_none_or(|(known, _)| known != settings)
@@ -72,7 +72,7 @@ impl Files {
     }
 
     /// TLS with the clients of a service, if it has any.
-    pub(super) fn of_service(
+    pub(in crate::plan) fn of_service(
         &mut self,
         service: &Service,
         faults: &mut Vec<Fault>,
@@ -128,7 +128,7 @@ impl Files {
     }
 
     /// TLS with a server, if it has any.
-    pub(super) fn of_server(
+    pub(in crate::plan) fn of_server(
         &mut self,
         service: &Service,
         server: &Server,
@@ -159,7 +159,7 @@ impl Files {
     }
 
     /// TLS of a service's health checks, if it may differ from that of the servers' connections.
-    pub(super) fn of_check(
+    pub(in crate::plan) fn of_check(
         &mut self,
         service: &Service,
         faults: &mut Vec<Fault>,
@@ -186,7 +186,7 @@ impl Files {
     }
 
     /// Gives each context the names for which its certificates are judged.
-    pub(super) fn set_served_names(&self, config: &ClusterConfig) {
+    pub(in crate::plan) fn set_served_names(&self, config: &ClusterConfig) {
         let mut served = served_names(config);
         for (service, (_, context)) in &self.services {
             context.set_served_names(served.remove(service.as_str()).unwrap_or_default());
@@ -194,7 +194,7 @@ impl Files {
     }
 
     /// Drops everything that this configuration does not need.
-    pub(super) fn forget_all_but(&mut self, config: &ClusterConfig) {
+    pub(in crate::plan) fn forget_all_but(&mut self, config: &ClusterConfig) {
         let services = config.services_by_name();
         let service = |name: &str| services.get(name).copied();
         self.services.retain(|name, _| service(name).is_some_and(|service| service.tls.is_some()));
@@ -210,14 +210,14 @@ impl Files {
     }
 
     /// The loaded contexts, to refresh them without holding the lock.
-    pub(super) fn contexts(&self) -> Contexts {
+    pub(in crate::plan) fn contexts(&self) -> Contexts {
         let services = self.services.iter().map(|(name, (_, context))| (name.clone(), context.clone()));
         let servers = self.servers.iter().map(|(names, (_, context))| (names.clone(), context.clone()));
         let checks = self.checks.iter().map(|(name, (_, context))| (name.clone(), context.clone()));
         Contexts { services: services.collect(), servers: servers.collect(), checks: checks.collect() }
     }
 
-    pub(super) fn add_digests(&self, digests: &mut FileDigests) {
+    pub(in crate::plan) fn add_digests(&self, digests: &mut FileDigests) {
         for (_, context) in self.services.values() {
             context.add_digests(digests);
         }
@@ -227,7 +227,7 @@ impl Files {
     }
 
     /// Replaces this node's own key of session tickets.
-    pub(super) fn rotate_tickets(&self) -> Result<(), ContextError> {
+    pub(in crate::plan) fn rotate_tickets(&self) -> Result<(), ContextError> {
         self.tickets.as_ref().map_or(Ok(()), |tickets| tickets.rotate_own())
     }
 }
@@ -260,7 +260,7 @@ pub struct Refreshed {
 }
 
 /// All loaded contexts, by service, and by service and server.
-pub(super) struct Contexts {
+pub(in crate::plan) struct Contexts {
     services: Vec<(String, ServerContext)>,
     servers: Vec<((String, String), ClientContext)>,
     checks: Vec<(String, ClientContext)>,
@@ -268,7 +268,7 @@ pub(super) struct Contexts {
 
 impl Contexts {
     /// Reads the files that have changed. Blocks on them.
-    pub(super) fn refresh(&self) -> Refreshed {
+    pub(in crate::plan) fn refresh(&self) -> Refreshed {
         let mut all = Refreshed::default();
         let mut add = |service: &str, server: Option<&str>, found: Reload| {
             all.changed += found.changed;
@@ -302,7 +302,7 @@ impl Contexts {
     }
 
     /// The certificates by service and file, with their lifetimes.
-    pub(super) fn certificates(&self) -> Vec<(String, PathBuf, Lifetime)> {
+    pub(in crate::plan) fn certificates(&self) -> Vec<(String, PathBuf, Lifetime)> {
         let shown_to_clients = self.services.iter().flat_map(|(service, context)| {
             context.lifetimes().into_iter().map(move |(file, lifetime)| ((service, file), lifetime))
         });

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Counter;
+use crate::plan::state::server::Counter;
 
 /// The upper bounds of the buckets. A last bucket counts the longer durations.
 pub const BOUNDS: [Duration; 16] = [
@@ -50,7 +50,7 @@ pub struct Distribution {
 }
 
 impl Distribution {
-    pub(super) fn of<'h>(workers: impl Iterator<Item = &'h Histogram>) -> Self {
+    pub(in crate::plan) fn of<'h>(workers: impl Iterator<Item = &'h Histogram>) -> Self {
         let mut all = Self::default();
         for one in workers {
             let counts = one.counts.iter().chain([&one.longer]);

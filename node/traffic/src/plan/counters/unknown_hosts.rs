@@ -9,7 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use cygnet_base::time::Time;
 
-use super::EventLimiter;
+use crate::plan::state::server::EventLimiter;
 
 /// Strangers choose the hosts and their rate, so both are bounded.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ const HOST_BYTES_MAX: usize = 100;
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
-pub(super) struct UnknownHosts {
+pub(in crate::plan) struct UnknownHosts {
     limiter: EventLimiter,
     /// The newest first. The limiter admits one writer at a time.
     samples: ArcSwapOption<Vec<(Time, Arc<str>)>>,
@@ -26,7 +26,7 @@ pub(super) struct UnknownHosts {
 
 impl UnknownHosts {
     /// Samples a host. IP addresses are left out, because scanners request them all day.
-    pub(super) fn record(&self, host: &[u8], now: Time) {
+    pub(in crate::plan) fn record(&self, host: &[u8], now: Time) {
         let is_address = str::from_utf8(host).is_ok_and(|host| host.parse::<IpAddr>().is_ok());
         if host.is_empty() || is_address || self.limiter.pass(now, SAMPLE_INTERVAL).is_none() {
             return;
@@ -40,7 +40,7 @@ impl UnknownHosts {
     }
 
     /// The hosts of the last minutes, the most frequent first.
-    pub(super) fn recent(&self, now: Time) -> Vec<String> {
+    pub(in crate::plan) fn recent(&self, now: Time) -> Vec<String> {
         let samples = self.samples.load_full().unwrap_or_default();
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for (_, host) in samples.iter().filter(|(time, _)| now.since(*time) < SAMPLE_LIFETIME) {

@@ -8,8 +8,8 @@ use cygnet_base::time::Time;
 use cygnet_config::model::Service;
 use serde::{Deserialize, Serialize};
 
-use super::LastTime;
 use crate::outcome::Outcome;
+use crate::plan::counters::last_time::LastTime;
 
 /// How long the failures of a server count after its trial was due, if no client comes to renew them.
 const FAILURES_KEPT: Duration = Duration::from_secs(30);
@@ -103,7 +103,7 @@ pub struct PassiveCheck {
 
 impl PassiveCheck {
     /// Returns the number of failures in a row.
-    pub(super) fn count_failure(&self, failure: RequestFailure, now: Time) -> u64 {
+    pub(in crate::plan) fn count_failure(&self, failure: RequestFailure, now: Time) -> u64 {
         self.last_failure.set(failure);
         self.last_attempt.set(now);
         self.failures.fetch_add(1, Ordering::Relaxed) + 1

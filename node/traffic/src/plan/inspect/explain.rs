@@ -10,14 +10,15 @@ use cygnet_config::{all_servers, shortened};
 use http::Uri;
 use serde::Serialize;
 
-use super::{
-    Action, Admin, Decision, Forward, Plan, Registry, ServicePlan, SourceAddress, check_rule_files, dispatch,
-};
 use crate::access::bans::BanList;
 use crate::clients::ClientTable;
 use crate::http::compression::Negotiation;
 use crate::http::message::fields as fields_of;
 use crate::http::rules::{AuthResponse, FileRequest, History, Origin, Request, Scratch};
+use crate::plan::files::rule_state::check_rule_files;
+use crate::plan::registry::Registry;
+use crate::plan::routing::dispatch::{Action, Decision, Forward, dispatch};
+use crate::plan::{Admin, Plan, ServicePlan, SourceAddress};
 use crate::tls::{ClientFacts, ClientPolicy, Verification};
 
 /// A request to explain.

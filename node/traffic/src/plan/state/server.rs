@@ -9,16 +9,19 @@ use cygnet_base::time::Time;
 use cygnet_config::model::Service;
 use tokio::sync::Notify;
 
-use super::shards::Shards;
-use super::unknown_hosts::UnknownHosts;
-use super::{
-    Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, Sample, Samples, SlowStart,
-};
+use super::queue::Queue;
+use super::results::{PassiveCheck, RequestFailure};
+use super::slow_start::SlowStart;
 use crate::availability::{Availability, Change, Evidence, FixedBlacklist, Outage, Rules, State};
 use crate::clients::Rates;
 use crate::ending::{By, End};
 use crate::local_arc::LocalArc;
 use crate::outcome::{Counts, Outcome};
+use crate::plan::counters::histogram::{Distribution, Histogram};
+use crate::plan::counters::responses::Responses;
+use crate::plan::counters::samples::{Sample, Samples};
+use crate::plan::counters::shards::Shards;
+use crate::plan::counters::unknown_hosts::UnknownHosts;
 
 /// A counter that any thread can read. Relaxed, because the figures are for people: no decision depends on
 /// them.
@@ -140,7 +143,7 @@ pub struct ServerState {
     /// The clients that wait for its service.
     queue: Arc<Queue>,
     /// When the server last got a request of a client that is bound to it, by a cookie or a sticky entry.
-    pub bound_request: super::LastTime,
+    pub bound_request: crate::plan::counters::last_time::LastTime,
     /// Limits the events about this server.
     pub reports: EventLimiter,
     shards: Shards<ServerShard>,
@@ -148,7 +151,12 @@ pub struct ServerState {
 
 impl ServerState {
     /// `late`: whether the server was added to a running service.
-    pub(super) fn new(queue: &Arc<Queue>, changed: &Arc<Notify>, shards: usize, late: bool) -> Arc<Self> {
+    pub(in crate::plan) fn new(
+        queue: &Arc<Queue>,
+        changed: &Arc<Notify>,
+        shards: usize,
+        late: bool,
+    ) -> Arc<Self> {
         Arc::new(Self {
             queue: Arc::clone(queue),
             connections: AtomicU32::new(0),
@@ -160,7 +168,7 @@ impl ServerState {
             passive: PassiveCheck::default(),
             changed: Arc::clone(changed),
             slow_start: SlowStart::new(late),
-            bound_request: super::LastTime::default(),
+            bound_request: crate::plan::counters::last_time::LastTime::default(),
             reports: EventLimiter::default(),
             shards: Shards::new(shards),
         })
@@ -477,10 +485,10 @@ pub struct ServiceState {
     /// Limits the events about refused clients.
     pub refusals: EventLimiter,
     /// When a client was last refused because of a connection limit, and because of an error on this node.
-    pub refused_full: super::LastTime,
-    pub refused_locally: super::LastTime,
+    pub refused_full: crate::plan::counters::last_time::LastTime,
+    pub refused_locally: crate::plan::counters::last_time::LastTime,
     /// When a request was last refused because the disk did not take its body.
-    pub refused_body: super::LastTime,
+    pub refused_body: crate::plan::counters::last_time::LastTime,
     has_responded: AtomicBool,
     /// The process that has taken over has a usable server that this one cannot select.
     pub is_outdated: AtomicBool,
@@ -494,14 +502,14 @@ pub struct ServiceState {
     /// The failed handshakes of clients, by their cause.
     pub tls_failures: [Counter; crate::tls::HandshakeFailure::ALL.len()],
     /// For the ports that sites share: the hosts that none of them has.
-    pub(super) unknown_hosts: UnknownHosts,
+    pub(in crate::plan) unknown_hosts: UnknownHosts,
     rates: OnceLock<Box<Rates>>,
     queue: Arc<Queue>,
     shards: Shards<ServiceShard>,
 }
 
 impl ServiceState {
-    pub(super) fn new(shards: usize) -> Arc<Self> {
+    pub(in crate::plan) fn new(shards: usize) -> Arc<Self> {
         static SERIAL: AtomicU64 = AtomicU64::new(0);
         Arc::new(Self {
             serial: SERIAL.fetch_add(1, Ordering::Relaxed),
@@ -509,9 +517,9 @@ impl ServiceState {
             last: AtomicUsize::new(0),
             current: AtomicUsize::new(0),
             refusals: EventLimiter::default(),
-            refused_full: super::LastTime::default(),
-            refused_body: super::LastTime::default(),
-            refused_locally: super::LastTime::default(),
+            refused_full: crate::plan::counters::last_time::LastTime::default(),
+            refused_body: crate::plan::counters::last_time::LastTime::default(),
+            refused_locally: crate::plan::counters::last_time::LastTime::default(),
             has_responded: AtomicBool::new(false),
             is_outdated: AtomicBool::new(false),
             lost_lines_logged: Counter::default(),
@@ -556,7 +564,7 @@ impl ServiceState {
     }
 
     /// Sizes [`Self::rates`] for a configuration with this number of services, unless they exist.
-    pub(super) fn prepare_rates(&self, services: usize) {
+    pub(in crate::plan) fn prepare_rates(&self, services: usize) {
         self.rates.get_or_init(|| Box::new(Rates::for_one_of(services)));
     }
 

@@ -1,0 +1,8 @@
+//! Counters and samples that workers write, and that any thread may read.
+
+pub(super) mod histogram;
+pub(super) mod last_time;
+pub(super) mod responses;
+pub(super) mod samples;
+pub(super) mod shards;
+pub(super) mod unknown_hosts;
