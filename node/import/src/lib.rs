@@ -5,36 +5,19 @@
 //! checks that nothing which is lost lets a request in.
 //! This crate reads files, but writes none and runs nothing.
 
-mod certificates;
-mod counters;
-mod defaults;
-mod discover;
 pub mod draft;
-mod edits;
-pub mod error;
-pub mod files;
 mod finish;
 mod haproxy;
-mod hashed_names;
+mod input;
 mod keepalived;
-pub mod names;
 mod nginx;
-pub mod notes;
-mod outcome;
+mod output;
 mod pair;
-pub mod parts;
-mod pcre;
 mod protection;
 mod prune;
-mod render;
-mod secrets;
-mod sharing;
-mod shell;
-mod sources;
-mod summary;
-mod trusted_proxies;
+mod report;
+mod syntax;
 mod ucarp;
-mod wildcard;
 
 #[cfg(test)]
 mod tests;
@@ -43,15 +26,16 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 use std::path::Path;
 
-pub use discover::{discover, version};
+pub use draft::names::Names;
 pub use draft::{Draft, Table, Value};
-pub use error::{Error, Position};
-pub use files::{File, Files};
-pub use names::Names;
-pub use notes::{Directive, Note, Notes, Severity, Verdict};
-pub use outcome::{Outcome, OutputFile};
-pub use sources::{Host, Program, Sources};
-pub use summary::SiteSummary;
+pub use finish::outcome::{Outcome, OutputFile};
+pub use finish::summary::SiteSummary;
+pub use input::discover::{discover, version};
+pub use input::error::{Error, Position};
+pub use input::files::{File, Files};
+pub use input::sources::{Host, Program, Sources};
+pub use output::parts;
+pub use report::notes::{Directive, Note, Notes, Severity, Verdict};
 
 /// The state of one import, which all translators share.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use super::read::{Config, Section};
 use super::users::Login;
 use super::values::duration;
 use crate::draft::duration_text;
-use crate::notes::Use;
+use crate::report::notes::Use;
 use crate::{Context, Directive, Draft, Files, Notes, Table};
 
 pub(super) struct Translation<'a> {

@@ -120,7 +120,7 @@ pub(super) fn judge_remaining(parent: &Statement, notes: &mut Notes) {
         let matches = |pattern: &str| {
             [keyword, keyword.trim_start_matches("vrrp_")]
                 .iter()
-                .any(|it| crate::wildcard::matches(pattern, it))
+                .any(|it| crate::syntax::wildcard::matches(pattern, it))
         };
         let known = VERDICTS.iter().find(|(patterns, ..)| patterns.split(' ').any(matches));
         let (verdict, message) = match known {

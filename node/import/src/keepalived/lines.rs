@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
-use crate::files::DEPTH_MAX;
+use crate::input::files::DEPTH_MAX;
 use crate::{Context, Error, File, Position};
 
 /// Maximum number of bytes that pass through the preprocessor. Definitions and sequences multiply a short file.

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::lines::Line;
-use crate::files::DEPTH_MAX;
-use crate::notes::Words;
+use crate::input::files::DEPTH_MAX;
 use crate::pair::Sourced;
-use crate::shell;
+use crate::report::notes::Words;
+use crate::syntax::shell;
 use crate::{Directive, Error, Notes, Severity};
 
 /// Maximum number of statements in one block, far above the number of addresses or servers that Cygnet accepts.

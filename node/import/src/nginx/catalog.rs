@@ -153,7 +153,7 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
 ];
 
 fn lists(names: &str, name: &str) -> bool {
-    names.split(' ').any(|pattern| crate::wildcard::matches(pattern, name))
+    names.split(' ').any(|pattern| crate::syntax::wildcard::matches(pattern, name))
 }
 
 fn verdict(name: &str) -> Option<(Severity, &'static str)> {

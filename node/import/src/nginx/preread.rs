@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::scope::Scope;
 use super::tree::Statement;
 use super::values;
-use crate::names::precedence;
+use crate::draft::names::precedence;
 use crate::{Directive, Notes};
 
 const BY_NAME: &str = "$ssl_preread_server_name";

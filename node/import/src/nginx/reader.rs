@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use super::catalog;
 use super::syntax::{self, Parsed};
 use super::tree::{Block, Statement, holds_directives};
-use crate::files::{DEPTH_MAX, TOTAL_BYTES_MAX};
-use crate::{Context, Directive, Error, File, wildcard};
+use crate::input::files::{DEPTH_MAX, TOTAL_BYTES_MAX};
+use crate::syntax::wildcard;
+use crate::{Context, Directive, Error, File};
 
 const DUMP_HEADER: &str = "# configuration file ";
 const USUAL_DIRECTORY: &str = "/etc/nginx";

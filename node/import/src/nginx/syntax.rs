@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-use crate::files::DEPTH_MAX;
+use crate::input::files::DEPTH_MAX;
 use crate::{Error, File, Position};
 
 /// A statement as it is written.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use crate::Directive;
-use crate::notes::Words;
+use crate::report::notes::Words;
 
 #[derive(Debug)]
 pub(super) struct Statement {

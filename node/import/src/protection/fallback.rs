@@ -7,8 +7,8 @@ use cygnet_config::host_patterns;
 use cygnet_config::model::PortRange;
 
 use super::{SERVICES, add_list, close, is_closed, note_closed, refusal};
+use crate::draft::names::precedence;
 use crate::draft::{Item, same_values};
-use crate::names::precedence;
 use crate::{Notes, Table, Value};
 
 /// The services and sites of the draft, by their listening addresses.

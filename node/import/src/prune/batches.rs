@@ -6,7 +6,7 @@ use cygnet_config::Problem;
 
 use crate::Table;
 use crate::draft::{Item, SERVICES};
-use crate::render::{Itemized, Path};
+use crate::output::render::{Itemized, Path};
 
 /// The number of services and sites in a batch, without those that they refer to.
 const BATCH: usize = 25;

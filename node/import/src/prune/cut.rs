@@ -3,7 +3,7 @@
 //! In a service, only the keys that are listed here can go alone. Any other key may keep clients out, and takes the service
 //! with it. So a key that a translator writes in future is safe without an entry.
 
-use crate::render::Path;
+use crate::output::render::Path;
 
 const SERVICE_TUNING: &str = "algorithm blacklist check connect_retry connect_timeout emergency fail_statuses fail_timeout \
     fast_close idle_timeout keepalive listen log log_format max max_fails min_usable queue queue_timeout server servers \

@@ -3,7 +3,7 @@
 use cygnet_config::parse_cluster;
 
 use crate::Value;
-use crate::render::value_text;
+use crate::output::render::value_text;
 
 fn is_valid(key: &str, name: &str, value: &Value) -> bool {
     let edit = value_text(&Value::map([(name, value.clone())]));

@@ -10,12 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cygnet_config::{Problem, TEXT_BYTES_MAX};
 
-use crate::draft::{Item, same_values};
-use crate::protection::{self, CONDITIONS, FORBIDDEN, NOBODY};
-use crate::render::{Itemized, Path};
-use crate::secrets::without_queries;
-use crate::{Directive, Error, Notes, Severity, Table, Value, defaults};
 use cut::Cut;
+
+use crate::draft::{Item, same_values};
+use crate::output::defaults;
+use crate::output::render::{Itemized, Path};
+use crate::protection::{self, CONDITIONS, FORBIDDEN, NOBODY};
+use crate::report::secrets::without_queries;
+use crate::{Directive, Error, Notes, Severity, Table, Value};
 
 /// A part of the parser's message about a rule that can never match.
 const HIDDEN: &str = "matches all requests of this rule";

@@ -76,7 +76,7 @@ fn the_titles_of_nginx_and_the_arguments_of_ucarp_are_read() {
     ])
     .unwrap();
     assert_eq!(names(&sources), ["/srv/nginx.conf", "ucarp's command line"]);
-    assert_eq!(crate::shell::words(&sources.ucarp[0].text), ["ucarp", "-p", "it's"]);
+    assert_eq!(crate::syntax::shell::words(&sources.ucarp[0].text), ["ucarp", "-p", "it's"]);
 }
 
 #[test]

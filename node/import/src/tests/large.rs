@@ -3,7 +3,7 @@
 use cygnet_config::model::{ClusterConfig, Service};
 
 use super::import_texts;
-use crate::render::Itemized;
+use crate::output::render::Itemized;
 use crate::{Context, File, Outcome, Severity, Table};
 
 const HOSTS: usize = 300;

@@ -137,8 +137,8 @@ fn repeated_settings_move_to_the_defaults_unless_another_service_would_inherit_t
         }
         cluster.push("service", service);
     }
-    crate::defaults::extract(&mut cluster);
-    let text = crate::render::readable(&cluster, &crate::Notes::default());
+    crate::output::defaults::extract(&mut cluster);
+    let text = crate::output::render::readable(&cluster, &crate::Notes::default());
     assert!(text.starts_with("[defaults.service]\nblacklist = \"1s\"\n\n[[service]]"), "{text}");
     assert_eq!((text.matches("blacklist").count(), text.matches("idle_timeout").count()), (1, 5));
 }

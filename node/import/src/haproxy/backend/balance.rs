@@ -6,7 +6,7 @@ use crate::Table;
 use crate::haproxy::read::{Line, Section, Version};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::{MONTH, SECOND, call, chain};
-use crate::notes::Use;
+use crate::report::notes::Use;
 
 const REHASHED: &str = "the hash is another one, so clients change their server once";
 

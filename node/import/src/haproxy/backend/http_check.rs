@@ -9,7 +9,7 @@ use crate::draft::status_ranges;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::literal_of;
-use crate::secrets::header_value;
+use crate::report::secrets::header_value;
 use crate::{Directive, Table};
 
 const STATUSES: RangeInclusive<u16> = 200..=599;

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{Entry, bodies};
-use crate::draft::same_values;
-use crate::edits::Edit;
+use crate::Table;
+use crate::draft::edits::Edit;
+use crate::draft::{same_values, trusted_proxies};
 use crate::haproxy::backend::{self, takes_client_port};
 use crate::haproxy::pages;
 use crate::haproxy::read::Section;
 use crate::haproxy::rules::{Effects, End, Field, Rule, write_effects, write_policy, write_rule};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::{DAY, HOUR, MILLISECOND, call};
-use crate::{Table, trusted_proxies};
 
 /// What the entries have in common.
 pub(super) struct Backends {

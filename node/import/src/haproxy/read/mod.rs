@@ -224,5 +224,5 @@ fn shown(words: &[String]) -> String {
         _ => 1,
     };
     let more = if words.len() > count { " ..." } else { "" };
-    crate::secrets::without_queries(&words[..count.min(words.len())].join(" ")) + more
+    crate::report::secrets::without_queries(&words[..count.min(words.len())].join(" ")) + more
 }

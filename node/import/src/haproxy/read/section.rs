@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::Version;
 use crate::Directive;
-use crate::notes::Words;
+use crate::report::notes::Words;
 
 #[derive(Debug)]
 pub(crate) struct Line {

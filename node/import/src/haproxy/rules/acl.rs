@@ -9,12 +9,13 @@ use super::condition::Condition;
 use super::doubt::Fit;
 use super::predicate::{Field, Pattern, Test};
 use super::{Deviation, Scope, request};
-use crate::files::hidden_by_unit;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
 use crate::haproxy::users::Login;
 use crate::haproxy::values::{call, chain, literal_of, network};
-use crate::{Directive, Severity, pcre};
+use crate::input::files::hidden_by_unit;
+use crate::syntax::pcre;
+use crate::{Directive, Severity};
 
 /// Stands for the server name of a client that does not speak TLS. It is no valid name.
 pub(crate) const NO_TLS: &str = "(no tls)";

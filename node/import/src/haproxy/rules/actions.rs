@@ -3,13 +3,13 @@
 use super::decide::End;
 use super::{Field, Scope, format};
 use crate::Directive;
-use crate::edits::escape;
+use crate::draft::edits::escape;
 use crate::haproxy::pages;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
-use crate::notes::Words;
 use crate::protection::FORBIDDEN;
-use crate::secrets::header_value;
+use crate::report::notes::Words;
+use crate::report::secrets::header_value;
 
 /// The words of an action, without its condition.
 #[derive(Clone, Copy)]

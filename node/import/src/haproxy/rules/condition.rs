@@ -6,7 +6,7 @@ use super::{Deviation, Scope};
 use crate::Directive;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
-use crate::notes::Words;
+use crate::report::notes::Words;
 
 /// Maximum number of alternatives of one condition.
 const TERMS_MAX: usize = 256;

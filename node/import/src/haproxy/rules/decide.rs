@@ -7,7 +7,7 @@ use super::policies::Policy;
 use super::predicate::{Pattern, Test};
 use super::rewrite::Rewrite;
 use crate::Directive;
-use crate::edits::{self, Edit};
+use crate::draft::edits::{self, Edit};
 use crate::haproxy::users::Login;
 
 /// Maximum number of comparisons of two tests. Each conditional header can double the number of cases.

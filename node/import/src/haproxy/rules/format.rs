@@ -2,7 +2,7 @@
 
 use super::{Deviation, Field, Scope};
 use crate::Severity::{Different, Lost};
-use crate::edits::escape;
+use crate::draft::edits::escape;
 use crate::haproxy::values::{call, chain};
 use crate::{Directive, Notes};
 

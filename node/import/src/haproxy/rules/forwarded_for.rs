@@ -1,11 +1,10 @@
 //! Translates `option forwardfor` into an edit of that one header. The key `forwarded` would also set `X-Forwarded-Proto`.
 
-use super::Scope;
-use super::acl;
 use super::condition::Condition;
 use super::predicate::{Field, Pattern};
+use super::{Scope, acl};
 use crate::Directive;
-use crate::edits::{self, Edit};
+use crate::draft::edits::{self, Edit};
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::network;

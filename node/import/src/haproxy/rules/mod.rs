@@ -91,7 +91,7 @@ impl Scope<'_, '_> {
 
     fn has_changed(&self, field: &Field) -> bool {
         self.changed.iter().any(|changed| match (changed, field) {
-            (Field::Header(pattern), Field::Header(name)) => crate::wildcard::matches(pattern, name),
+            (Field::Header(pattern), Field::Header(name)) => crate::syntax::wildcard::matches(pattern, name),
             _ => changed == field,
         })
     }

@@ -9,7 +9,9 @@ use cygnet_config::POLICIES_MAX;
 
 use super::decide::{Action, Case, Effects, End, Step};
 use super::predicate::Field;
-use crate::{Directive, edits, wildcard};
+use crate::Directive;
+use crate::draft::edits;
+use crate::syntax::wildcard;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Policy {

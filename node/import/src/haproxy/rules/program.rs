@@ -14,7 +14,7 @@ use super::predicate::{Field, Pattern, Test};
 use super::rates::{self, Tracker};
 use super::rewrite::{self, Others, Rewrite, Rewrites};
 use super::{Scope, format, forwarded_for, headers, request};
-use crate::edits::REMOVE;
+use crate::draft::edits::REMOVE;
 use crate::haproxy::backend::exempts_non_idempotent;
 use crate::haproxy::frontend::Listener;
 use crate::haproxy::keywords::{is_gate, keeps_out};
@@ -833,7 +833,7 @@ impl<'a> Builder<'a, '_> {
             {
                 format.ignore_all();
                 self.cx.notes.lost(format.id, format::OTHER_ID);
-                let id = crate::edits::change("add", header.word(1), "{request_id}".to_owned());
+                let id = crate::draft::edits::change("add", header.word(1), "{request_id}".to_owned());
                 self.add(
                     true.into(),
                     Action::RequestHeader((header.word(1).to_owned(), id)),

@@ -9,7 +9,7 @@ use super::doubt::Fit;
 use super::predicate::{Field, Pattern};
 use super::{Deviation, Scope};
 use crate::Severity::{Different, Lost};
-use crate::pcre;
+use crate::syntax::pcre;
 
 const WITHOUT_QUERY: Deviation = (Lost, "Cygnet compares the path without the query");
 /// The classes that have only one of `%` and a decoded character.

@@ -4,7 +4,7 @@ use super::actions::Clause;
 use super::predicate::{Field, Pattern, Test};
 use super::{format, request};
 use crate::haproxy::values::literal_of;
-use crate::pcre;
+use crate::syntax::pcre;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rewrite {

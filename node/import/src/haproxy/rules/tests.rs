@@ -5,7 +5,7 @@ use proptest::test_runner::{Config, RngSeed};
 
 use super::decide::{Action, End, Literal, Step, decide};
 use super::predicate::{Field, Pattern, Test};
-use crate::edits::Edit;
+use crate::draft::edits::Edit;
 use crate::{Notes, Position};
 
 const PATHS: [&str; 8] = ["/", "/a", "/A", "/ab", "/a/", "/a/b.png", "/b", "/b.png"];

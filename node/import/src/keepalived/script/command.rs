@@ -6,7 +6,7 @@ use super::Source;
 use super::check::set_timing;
 use super::subject::Machine;
 use crate::keepalived::tree::Statement;
-use crate::shell::base_name;
+use crate::syntax::shell::base_name;
 use crate::{Table, Value};
 
 pub(super) const RUNS: &str = "[vip.check] runs it as the user cygnet and in the unit's sandbox, so try it without root; a node on \

@@ -6,8 +6,8 @@ use super::inspect::{VALUE_BYTES_MAX, assignments, inline_script, strip_launcher
 use super::request::{Request, Target};
 use super::subject::{Expanded, Machine, Subject};
 use super::syntax::{self, Command, Link, List, Node, Part, Word};
-use crate::files::DEPTH_MAX;
-use crate::shell::base_name;
+use crate::input::files::DEPTH_MAX;
+use crate::syntax::shell::base_name;
 
 /// Maximum number of commands in one evaluation.
 const STEPS_MAX: usize = 200;

@@ -4,8 +4,8 @@ use std::collections::{HashMap, HashSet};
 
 use super::subject::{Expanded, Machine, Subject};
 use super::syntax::{self, Command, List, Node, Part, Word};
-use crate::files::DEPTH_MAX;
-use crate::shell::base_name;
+use crate::input::files::DEPTH_MAX;
+use crate::syntax::shell::base_name;
 
 /// Maximum length of a value. Variables that refer to each other would double it with each line.
 pub(super) const VALUE_BYTES_MAX: usize = 1024;

@@ -14,10 +14,11 @@ mod syntax;
 use std::collections::HashMap;
 use std::path::Path;
 
-use super::tree::Statement;
-use crate::shell::base_name;
-use crate::{Context, Severity, Sources, Table};
 use subject::{Machine, Subject};
+
+use super::tree::Statement;
+use crate::syntax::shell::base_name;
+use crate::{Context, Severity, Sources, Table};
 
 /// A longer script does more than probe a port.
 const SCRIPT_BYTES_MAX: usize = 16 << 10;
@@ -180,7 +181,7 @@ fn understand(
     machine: &Machine<'_>,
 ) -> Option<Judgement> {
     let interpreter = text.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or("sh");
-    let mut interpreter = crate::shell::words(interpreter);
+    let mut interpreter = crate::syntax::shell::words(interpreter);
     inspect::strip_launchers(&mut interpreter);
     if text.len() > SCRIPT_BYTES_MAX || !interpreter.first().is_some_and(|it| inspect::is_shell(it)) {
         return None;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::keepalived::tree::{parsed, seconds};
-use crate::shell::base_name;
+use crate::syntax::shell::base_name;
 
 /// What a check can request.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::Proxies;
 use super::request::Request;
-use crate::shell::base_name;
+use crate::syntax::shell::base_name;
 
 /// Commands that look at nothing outside the script.
 const INERT: &str = ": break continue date echo exit export expr false let local logger printf readonly return seq set sleep true";

@@ -1,6 +1,6 @@
 //! Parses the part of the shell's language that tracked scripts use. A script with any other syntax is not read at all.
 
-use crate::files::DEPTH_MAX;
+use crate::input::files::DEPTH_MAX;
 
 /// The words that end a list of commands.
 const CLOSERS: [&str; 7] = ["then", "elif", "else", "fi", "do", "done", "}"];

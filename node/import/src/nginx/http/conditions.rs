@@ -6,7 +6,7 @@ use cygnet_config::host_patterns;
 use ipnet::IpNet;
 
 use super::patterns::{self, PathTest, Pattern};
-use crate::secrets::header_value;
+use crate::report::secrets::header_value;
 use crate::{Table, Value};
 
 #[derive(Clone, Debug, PartialEq)]

@@ -3,10 +3,11 @@
 use super::policies::{Effect, Kind};
 use super::rewrite;
 use super::variables::{self, Constants};
-use crate::draft::status_ranges;
+use crate::Value;
+use crate::draft::{edits, status_ranges};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
-use crate::{Value, edits, pcre};
+use crate::syntax::pcre;
 
 /// The statuses of the responses that get a header without `always`.
 const SUCCESSES: [u16; 10] = [200, 201, 204, 206, 301, 302, 303, 304, 307, 308];

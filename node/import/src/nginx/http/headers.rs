@@ -1,11 +1,11 @@
 //! Translates the changes to request headers. A block that has one `proxy_set_header` inherits none.
 
 use super::variables::{Constants, map_default};
-use crate::edits::{self, Edit, REMOVE};
+use crate::draft::edits::{self, Edit, REMOVE};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::upstream::Destination;
-use crate::secrets::header_value;
+use crate::report::secrets::header_value;
 use crate::{Directive, Notes};
 
 /// The headers that Cygnet manages itself.

@@ -4,7 +4,7 @@ use cygnet_config::compile_regex;
 use cygnet_config::model::ListOf;
 use regex::bytes::Regex;
 
-use crate::pcre;
+use crate::syntax::pcre;
 
 const LOOK_AROUNDS: [&str; 4] = ["(?!", "(?=", "(?<!", "(?<="];
 

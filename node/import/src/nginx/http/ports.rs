@@ -10,7 +10,8 @@ use cygnet_config::model::Endpoint;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::{Block, Statement};
 use crate::nginx::{catalog, listen, values};
-use crate::{Context, Directive, Notes, pcre};
+use crate::syntax::pcre;
+use crate::{Context, Directive, Notes};
 
 #[derive(Clone, Debug)]
 pub(super) struct Server<'a> {

@@ -7,7 +7,7 @@ use super::conditions::{Conditions, Test};
 use super::headers::RequestHeaders;
 use super::patterns::{PathTest, Pattern};
 use super::policies::Effect;
-use crate::edits::Edit;
+use crate::draft::edits::Edit;
 use crate::{Directive, Notes, Table, Value};
 
 /// The status for requests whose handling has no translation.

@@ -7,16 +7,15 @@ use cygnet_config::SITE_NAMES_MAX;
 
 use super::conditions::{Conditions, Test};
 use super::patterns::PathTest;
-use super::policies::Extracted;
+use super::policies::{self, Extracted};
 use super::ports::{Port, Server};
 use super::proxy::Pools;
 use super::rules::{Action, Rule};
 use super::survey::Survey;
 use super::tables::Frontend;
 use super::variables::Constants;
-use super::{limits, pages, phases, policies, real_ip};
-
-use crate::names::DEFAULT_SITE;
+use super::{limits, pages, phases, real_ip};
+use crate::draft::names::DEFAULT_SITE;
 use crate::nginx::values::{DAY, HOUR, MINUTE};
 use crate::nginx::{access, listen, log, tls};
 use crate::{Context, Notes, Table};

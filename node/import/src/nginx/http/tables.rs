@@ -8,8 +8,8 @@ use super::patterns::PathTest;
 use super::proxy::Pool;
 use super::responses;
 use super::rules::{self, Action, Rule};
+use crate::draft::edits::{self, Edit};
 use crate::draft::{Item, same_values};
-use crate::edits::{self, Edit};
 use crate::nginx::listen;
 use crate::{Context, Directive, Notes, Table, Value};
 
@@ -60,7 +60,7 @@ fn site_names(frontends: &[Frontend], context: &mut Context) -> Vec<String> {
     let mut names = vec![String::new(); frontends.len()];
 
     for (index, frontend) in by_rank {
-        let host = crate::names::of_site(&frontend.names[0]);
+        let host = crate::draft::names::of_site(&frontend.names[0]);
         names[index] = context.draft.service_names.unique_on(host, frontend.port());
     }
     names
@@ -125,7 +125,7 @@ fn service_names(pool: &Pool, host: &str, rule: &Rule) -> Vec<String> {
     // A single letter is probably a class or a flag of a regular expression.
     let words = path.split(|it: char| !it.is_ascii_alphanumeric()).filter(|word| word.len() > 1);
     let location = words.take(NAME_WORDS_MAX).collect::<Vec<_>>().join("-");
-    let site = crate::names::of_site(host);
+    let site = crate::draft::names::of_site(host);
     let mut names = Vec::new();
     if let Some(name) = &pool.name {
         names.push(name.clone());

@@ -1,7 +1,7 @@
 //! Translates text with nginx's variables into a template of Cygnet.
 
 use super::patterns::Pattern;
-use crate::edits::escape;
+use crate::draft::edits::escape;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use cygnet_traffic::http::files::media_types;
 
 use super::{NOT_FOUND, NewPath, ONE_SLASH, WHOLE_SEGMENTS, Writer};
-use crate::edits;
+use crate::draft::edits;
 use crate::nginx::catalog;
 use crate::nginx::http::conditions::{Conditions, Test};
 use crate::nginx::http::locations::Route;

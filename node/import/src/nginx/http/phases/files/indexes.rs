@@ -9,7 +9,7 @@ use crate::nginx::http::phases::NewPath;
 use crate::nginx::http::phases::content::OTHER_HANDLERS;
 use crate::nginx::http::proxy::PASSES;
 use crate::nginx::http::survey;
-use crate::pcre;
+use crate::syntax::pcre;
 
 pub(super) const INDEX: &str = "index.html";
 

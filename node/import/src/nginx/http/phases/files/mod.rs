@@ -12,9 +12,12 @@ use std::path::Path;
 
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
 
+use holdings::Holdings;
+use indexes::serves_alike;
+
 use super::content::OTHER_HANDLERS;
 use super::{ENCODED_IN_PATH, Logins, NewPath, Writer};
-use crate::edits::{self, Edit};
+use crate::draft::edits::{self, Edit};
 use crate::nginx::catalog;
 use crate::nginx::http::conditions::Conditions;
 use crate::nginx::http::locations::{Kind, Route};
@@ -28,8 +31,6 @@ use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::protection::FORBIDDEN;
 use crate::{Directive, Value};
-use holdings::Holdings;
-use indexes::serves_alike;
 
 /// The directory and path of the files for some requests.
 struct Mapping {

@@ -7,7 +7,7 @@ use openssl::asn1::Asn1Time;
 use openssl::x509::X509;
 
 use crate::draft::Item;
-use crate::files::hidden_by_unit;
+use crate::input::files::hidden_by_unit;
 use crate::{Draft, Files, Notes, Table};
 
 /// Maximum number of unreadable certificates that get a step each.

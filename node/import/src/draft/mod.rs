@@ -1,5 +1,9 @@
 //! The future TOML files as ordered trees, in which each value remembers the directives that it comes from.
 
+pub(crate) mod edits;
+pub(crate) mod names;
+pub(crate) mod trusted_proxies;
+
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
@@ -313,7 +317,7 @@ pub struct Draft {
     file_paths: HashMap<(Vec<u8>, bool), String>,
     /// The files that each node must read itself, because a deployment replaces them.
     pub(crate) local_files: HashSet<String>,
-    pub(crate) counters: crate::counters::Counters,
+    pub(crate) counters: crate::report::counters::Counters,
     /// Whether the services and sites of each source file get a file of their own.
     pub(crate) is_split: bool,
     pub(crate) steps: Vec<String>,
@@ -371,7 +375,7 @@ impl Draft {
 
     /// Adds something that the user must do by hand, as an imperative sentence.
     pub fn step(&mut self, step: impl AsRef<str>) {
-        let step = crate::notes::printable(step.as_ref());
+        let step = crate::report::notes::printable(step.as_ref());
         if self.known_steps.insert(step.clone()) {
             self.steps.push(step);
         }

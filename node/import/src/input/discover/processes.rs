@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::Invocation;
 use crate::Files;
-use crate::shell::base_name;
+use crate::syntax::shell::base_name;
 
 /// The first user ID of people. Any of them could start a process called haproxy, to have root import a file of theirs.
 const FIRST_PERSONAL_USER: u32 = 1000;

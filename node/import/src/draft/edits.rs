@@ -1,7 +1,8 @@
 //! Builds the values of `request_headers` and `response_headers`.
 
-use crate::secrets::header_value;
-use crate::{Value, wildcard};
+use crate::Value;
+use crate::report::secrets::header_value;
+use crate::syntax::wildcard;
 
 /// The name of a header, or a pattern of names, with its change.
 pub(crate) type Edit = (String, Value);

@@ -5,7 +5,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::{Error, Position, wildcard};
+use crate::syntax::wildcard;
+use crate::{Error, Position};
 
 /// Maximum size of one source file.
 pub const FILE_BYTES_MAX: usize = 16 << 20;

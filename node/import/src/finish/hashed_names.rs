@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::Table;
+use crate::draft::names::Names;
 use crate::draft::{Item, SERVICES};
-use crate::names::Names;
 
 /// The names of a service's servers, by their hosts.
 type Machines = BTreeMap<String, String>;

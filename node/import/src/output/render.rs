@@ -5,7 +5,7 @@ use std::fmt::Write;
 use cygnet_config::Problem;
 
 use crate::draft::{Item, SERVICES};
-use crate::notes::printable;
+use crate::report::notes::printable;
 use crate::{Directive, Notes, Table, Value};
 
 /// Lists that would make a longer line get one line for each element.

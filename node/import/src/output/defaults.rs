@@ -4,8 +4,8 @@
 
 use std::collections::HashMap;
 
+use crate::draft::edits::{self, Edit};
 use crate::draft::{Item, SERVICES};
-use crate::edits::{self, Edit};
 use crate::{Directive, Table, Value};
 
 /// With fewer services, a file is easier to read if each has all its settings.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::Invocation;
-use crate::{Files, shell};
+use crate::Files;
+use crate::syntax::shell;
 
 /// The directories of units, in the order of their precedence.
 const DIRECTORIES: [&str; 3] = ["/etc/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];

@@ -14,8 +14,8 @@ use serde::Serialize;
 use words::Unread;
 pub(crate) use words::Words;
 
+use super::secrets::redact;
 use crate::Position;
-use crate::secrets::redact;
 
 /// Maximum length of a directive in a report, in characters.
 const SHOWN_MAX: usize = 100;

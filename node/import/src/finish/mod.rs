@@ -1,17 +1,20 @@
 //! Makes the drafts valid, each by itself and against each other, and prints them.
 
+pub(crate) mod certificates;
+pub(crate) mod hashed_names;
+pub(crate) mod outcome;
+pub(crate) mod summary;
+
 use cygnet_config::{
     CLUSTER_FILE, NODE_FILE, Problem, SERVERS_IN_ALL_MAX, SERVICES_MAX, check_against_node, locate_all,
     mistyped_addresses, parse_cluster, parse_node,
 };
 
+use crate::output::render::{self, Itemized};
+use crate::output::{defaults, parts};
 use crate::pair::Node;
 use crate::prune::{itemize, prune};
-use crate::render::{self, Itemized};
-use crate::{
-    Context, Error, Outcome, OutputFile, Table, certificates, defaults, hashed_names, parts, protection,
-    summary,
-};
+use crate::{Context, Error, Outcome, OutputFile, Table, protection};
 
 pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, Error> {
     let Context { files, mut notes, mut draft, .. } = context;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::pair::{LOCAL_HOOK, Machine, Pair, Router, Sourced, local_hook};
-use crate::shell::{self, base_name};
+use crate::syntax::shell::{self, base_name};
 use crate::{Context, Directive, File, Notes, Position, Sources, Value};
 
 /// ucarp's options: the letter, the long name, Debian's name, and whether an argument follows.

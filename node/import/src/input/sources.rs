@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use cygnet_config::MEMBERS_MAX;
+
 pub use cygnet_config::Program;
 
-use crate::files::{read_limited, unreadable};
+use super::files::{read_limited, unreadable};
 use crate::{Error, File, Files, Position};
 
 /// Recognizes a file by its first characteristic keyword, or else by its name.

@@ -5,9 +5,10 @@ use std::path::Path;
 
 use cygnet_config::TEXT_BYTES_MAX;
 
+use super::{render, sharing};
+use crate::draft::names::DEFAULT_SITE;
 use crate::draft::{Item, SERVICES};
-use crate::names::DEFAULT_SITE;
-use crate::{Draft, Files, Names, Notes, OutputFile, Table, render, sharing};
+use crate::{Draft, Files, Names, Notes, OutputFile, Table};
 
 const MAIN_FILE: &str = "cluster.toml";
 /// The folder that Cygnet reads after the files beside it.

@@ -1,0 +1,6 @@
+//! Finds and reads the source files.
+
+pub(crate) mod discover;
+pub(crate) mod error;
+pub(crate) mod files;
+pub(crate) mod sources;
