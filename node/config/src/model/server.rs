@@ -101,7 +101,7 @@ pub struct Server {
     /// Whether the port is `*`: each client reaches the port that it has used itself. `address` then has the service's first
     /// port, which checks and tests use.
     pub same_port: bool,
-    /// The host name from which the address was resolved ([`resolved`](crate::edit::resolved::resolved)).
+    /// The host name from which the address was resolved ([`resolved`](crate::resolved)).
     pub host: Option<HostName>,
     /// The target host of the server's SRV record.
     pub target: Option<String>,

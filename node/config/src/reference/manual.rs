@@ -117,6 +117,7 @@ pub(crate) struct Entry {
     details: String,
     pub(crate) example: String,
     /// See [`Key::since`].
+    #[cfg(test)]
     pub(crate) since: u32,
 }
 
@@ -149,6 +150,7 @@ impl Entry {
             facts: facts.into_iter().filter_map(|(label, text)| Some((label, text?))).collect(),
             details: format!("{}{}", details.trim(), if key.restarts { RESTARTS } else { "" }),
             example: example.iter().map(|line| &line[4..]).collect::<Vec<_>>().join("\n"),
+            #[cfg(test)]
             since: key.since,
         }
     }
