@@ -1,3 +1,8 @@
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_base::time::Time;
 use cygnet_config::model::{Acl, AclEntry, AclMatch, ClusterConfig, Http, Quirks, Route, Server, Service};
 
 use super::*;
@@ -232,7 +237,7 @@ fn a_route_by_protocol_matches_any_offer_and_keeps_its_position() {
 
 /// The name of the service to which a name is routed.
 fn routed<'p>(plan: &'p Plan, name: &str) -> Option<&'p str> {
-    plan.services[0].routes.as_ref()?.service(name, routes::NO_PROTOCOLS).map(|service| &*service.name)
+    plan.services[0].routes.as_ref()?.service(name, model::routes::NO_PROTOCOLS).map(|service| &*service.name)
 }
 
 #[test]

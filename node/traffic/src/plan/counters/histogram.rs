@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::plan::state::server::Counter;
+use super::counter::Counter;
 
 /// The upper bounds of the buckets. A last bucket counts the longer durations.
 pub const BOUNDS: [Duration; 16] = [

@@ -1,7 +1,7 @@
 //! Counts HTTP responses by the class of their status.
 
+use super::counter::Counter;
 use crate::http::status_class;
-use crate::plan::state::server::Counter;
 
 /// The responses that one worker has counted, from 1xx to 5xx. Interim responses do not count, so 1xx is status 101.
 #[derive(Debug, Default)]

@@ -44,7 +44,7 @@ impl<T: Default> Shards<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::state::server::Counter;
+    use crate::plan::counters::counter::Counter;
 
     #[test]
     fn only_workers_that_count_get_a_shard() {

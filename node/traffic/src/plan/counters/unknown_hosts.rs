@@ -9,7 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use cygnet_base::time::Time;
 
-use crate::plan::state::server::EventLimiter;
+use super::event_limiter::EventLimiter;
 
 /// Strangers choose the hosts and their rate, so both are bounded.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cygnet_base::clock::unix_s;
+use cygnet_config::host_patterns::HostPattern;
 use cygnet_config::model::{
     Acl, Check, CheckKind, ClusterConfig, HttpCheck, Server, Service, TlsConnect, TlsListen,
 };
@@ -15,7 +16,6 @@ use openssl::error::ErrorStack;
 use super::parallel;
 use crate::access::geo::Countries;
 use crate::file_digests::FileDigests;
-use crate::plan::inspect::certificate_warnings::served_names;
 use crate::tls::{
     CertificateIndex, ClientContext, ClientPolicy, ContextError, KeptCertificates, Lifetime, Reload, Review,
     ServerContext, Tickets,
@@ -441,6 +441,24 @@ fn tls_problems(
 fn problem(key: String, what: String) -> Problem {
     // The remedy is part of the text, after a colon.
     Problem::new(CLUSTER_FILE, key, what, "")
+}
+
+/// The names under which clients reach each service: those of a site, and those that routes lead to it. The wildcard of a
+/// route does not count, because it need not stand for every name below it. Nor does a pattern that no certificate covers.
+#[must_use]
+pub fn served_names(config: &ClusterConfig) -> HashMap<&str, Vec<String>> {
+    let mut served: HashMap<&str, Vec<String>> = HashMap::new();
+    for service in &config.services {
+        if let Some(site) = &service.site {
+            let names = site.names.iter().filter(|name| HostPattern::of(name).fits_certificate());
+            served.entry(&service.name).or_default().extend(names.cloned());
+        }
+        for route in &service.routes {
+            let names = route.names.iter().filter(|name| !name.contains('*'));
+            served.entry(&route.service).or_default().extend(names.map(|name| name.to_ascii_lowercase()));
+        }
+    }
+    served
 }
 
 #[cfg(test)]

@@ -6,29 +6,12 @@ use std::sync::Arc;
 
 use cygnet_base::clock::unix_s;
 use cygnet_base::names::FirstNames;
-use cygnet_config::host_patterns::{HostMap, HostPattern};
+use cygnet_config::host_patterns::HostMap;
 use cygnet_config::model::{Certificate, ClusterConfig, Server, Service, TlsListen};
 use cygnet_config::{CLUSTER_FILE, Problem};
 
+use crate::plan::files::tls::served_names;
 use crate::tls::{ContextError, FlawKind, KeptCertificates, ServerContext, TicketKeys};
-
-/// The names under which clients reach each service: those of a site, and those that routes lead to it. The wildcard of a
-/// route does not count, because it need not stand for every name below it. Nor does a pattern that no certificate covers.
-#[must_use]
-pub fn served_names(config: &ClusterConfig) -> HashMap<&str, Vec<String>> {
-    let mut served: HashMap<&str, Vec<String>> = HashMap::new();
-    for service in &config.services {
-        if let Some(site) = &service.site {
-            let names = site.names.iter().filter(|name| HostPattern::of(name).fits_certificate());
-            served.entry(&service.name).or_default().extend(names.cloned());
-        }
-        for route in &service.routes {
-            let names = route.names.iter().filter(|name| !name.contains('*'));
-            served.entry(&route.service).or_default().extend(names.map(|name| name.to_ascii_lowercase()));
-        }
-    }
-    served
-}
 
 /// Judges the certificates of the services whose TLS or names differ from those in `running`. Blocks on files, and skips
 /// those that this machine cannot read.

@@ -16,9 +16,9 @@ use crate::http::compression::Negotiation;
 use crate::http::message::fields as fields_of;
 use crate::http::rules::{AuthResponse, FileRequest, History, Origin, Request, Scratch};
 use crate::plan::files::rule_state::check_rule_files;
+use crate::plan::model::{Admin, Plan, ServicePlan, SourceAddress};
 use crate::plan::registry::Registry;
 use crate::plan::routing::dispatch::{Action, Decision, Forward, dispatch};
-use crate::plan::{Admin, Plan, ServicePlan, SourceAddress};
 use crate::tls::{ClientFacts, ClientPolicy, Verification};
 
 /// A request to explain.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::plan::Plan;
+use super::Plan;
 use crate::tls::{ClientContext, ContextError};
 
 impl Plan {

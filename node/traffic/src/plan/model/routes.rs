@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cygnet_config::host_patterns::HostMap;
 use cygnet_config::model::Route;
 
-use crate::plan::ServicePlan;
+use super::ServicePlan;
 
 /// The offer of a client without ALPN.
 pub(in crate::plan) const NO_PROTOCOLS: &[&str] = &[];

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use cygnet_config::host_patterns::{HostMap, HostPattern};
 use cygnet_config::model::{Endpoint, Http, Piece, Service, Template, Variable};
 
-use crate::plan::ServicePlan;
+use super::ServicePlan;
 use crate::plan::files::tls::Ready;
 use crate::tls::{ClientPolicy, ServerContext};
 

@@ -9,7 +9,7 @@ use cygnet_config::HOST_BYTES_MAX;
 
 use crate::http::Hosts;
 use crate::http::rules::Request;
-use crate::plan::ServicePlan;
+use crate::plan::model::ServicePlan;
 use crate::plan::model::routes::NO_PROTOCOLS;
 use crate::tls::{ClientPolicy, Verification};
 

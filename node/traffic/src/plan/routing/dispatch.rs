@@ -12,7 +12,7 @@ use crate::http::rules::{
     self, Denial, LocalResponse, Matched, Origin, Request, Rules, Scratch, Target, path,
 };
 use crate::outcome::Outcome;
-use crate::plan::ServicePlan;
+use crate::plan::model::ServicePlan;
 use crate::tls::ClientPolicy;
 
 /// The path of ACME's http-01 challenges (RFC 8555 section 8.3). Servers may obtain certificates of their own.

@@ -4,4 +4,5 @@ pub(super) mod queue;
 pub(super) mod request_limits;
 pub(super) mod results;
 pub(super) mod server;
+pub(super) mod service;
 pub(super) mod slow_start;
