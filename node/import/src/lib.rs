@@ -5,6 +5,7 @@
 //! checks that nothing which is lost lets a request in.
 //! This crate reads files, but writes none and runs nothing.
 
+mod context;
 pub mod draft;
 mod finish;
 mod haproxy;
@@ -22,35 +23,15 @@ mod ucarp;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
-use std::net::IpAddr;
-use std::path::Path;
-
+pub use context::Context;
 pub use draft::names::Names;
-pub use draft::{Draft, Table, Value};
-pub use finish::outcome::{Outcome, OutputFile};
+pub use draft::{Draft, OutputFile, Table, Value};
+pub use finish::outcome::Outcome;
 pub use finish::summary::SiteSummary;
 pub use input::discover::{discover, version};
-pub use input::error::{Error, Position};
-pub use input::files::{File, Files};
-pub use input::sources::{Host, Program, Sources};
+pub use input::{Error, File, Files, Host, Position, Program, Sources};
 pub use output::parts;
-pub use report::notes::{Directive, Note, Notes, Severity, Verdict};
-
-/// The state of one import, which all translators share.
-#[derive(Debug)]
-pub struct Context {
-    /// Reads the files that a configuration refers to.
-    pub files: Files,
-    /// The verdict on each directive.
-    pub notes: Notes,
-    /// The future cluster file.
-    pub draft: Draft,
-    /// The virtual addresses of the pair, known before a proxy's files are translated.
-    pub virtual_addresses: Vec<IpAddr>,
-    /// The ports on which the old proxy listens, whatever becomes of them.
-    pub proxy_ports: HashSet<u16>,
-}
+pub use report::{Directive, Note, Notes, Severity, Verdict};
 
 /// Translates the files of one pair.
 ///
@@ -76,16 +57,4 @@ pub fn import(sources: &Sources) -> Result<Outcome, Error> {
     ucarp::complete(&ucarps, configurations.len(), &mut pair, &mut context);
     let nodes = pair.finish(sources, &mut context);
     finish::finish(context, nodes)
-}
-
-impl Context {
-    fn new(root: &Path) -> Self {
-        Self {
-            files: Files::new(root),
-            notes: Notes::default(),
-            draft: Draft::new(),
-            virtual_addresses: Vec::new(),
-            proxy_ports: HashSet::new(),
-        }
-    }
 }

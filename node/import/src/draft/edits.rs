@@ -1,7 +1,6 @@
 //! Builds the values of `request_headers` and `response_headers`.
 
-use crate::Value;
-use crate::report::secrets::header_value;
+use super::Value;
 use crate::syntax::wildcard;
 
 /// The name of a header, or a pattern of names, with its change.
@@ -87,3 +86,12 @@ pub(crate) fn has_optional_part(template: &str) -> bool {
 }
 
 pub(crate) const OPTIONAL_PART: &str = "the whole header is left out if the request lacks one of its values";
+
+/// A header's value, which makes its file private if the header's name or the value's scheme suggests a secret.
+pub(crate) fn header_value(name: &str, value: String) -> Value {
+    let name = name.to_ascii_lowercase();
+    let parts = ["auth", "cookie", "credential", "key", "pass", "secret", "signature", "token"];
+    let is_secret = parts.iter().any(|part| name.contains(part))
+        || ["Basic ", "Bearer "].iter().any(|scheme| value.contains(scheme));
+    if is_secret { Value::Secret(value) } else { Value::Text(value) }
+}

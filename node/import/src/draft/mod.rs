@@ -7,8 +7,9 @@ pub(crate) mod trusted_proxies;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use crate::protection::NOBODY;
-use crate::{Directive, Names, OutputFile};
+use names::{NOBODY, Names};
+
+use crate::report::Directive;
 
 /// The directory on the nodes to which the user copies the folder `files` of the output, unless all of it is shared.
 pub const INSTALL_DIRECTORY: &str = "/etc/cygnet";
@@ -379,5 +380,22 @@ impl Draft {
         if self.known_steps.insert(step.clone()) {
             self.steps.push(step);
         }
+    }
+}
+
+/// A file to write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutputFile {
+    /// The path below the output directory.
+    pub path: String,
+    /// The bytes.
+    pub content: Vec<u8>,
+    /// Whether the file has a password or key, and gets mode 0600.
+    pub private: bool,
+}
+
+impl OutputFile {
+    pub(crate) fn new(path: &str, content: impl Into<Vec<u8>>, private: bool) -> Self {
+        Self { path: path.to_owned(), content: content.into(), private }
     }
 }

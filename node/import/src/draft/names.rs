@@ -69,6 +69,9 @@ fn valid(wanted: &str) -> String {
     }
 }
 
+/// The name of the access list that permits no client, and of the service that has no server.
+pub(crate) const NOBODY: &str = "nobody";
+
 #[cfg(test)]
 mod tests {
     use super::Names;

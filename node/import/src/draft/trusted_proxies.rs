@@ -1,6 +1,7 @@
 //! Writes the keys with which a site takes its client's address from a header.
 
-use crate::{Directive, Notes, Table};
+use super::Table;
+use crate::report::{Directive, Notes};
 
 /// `sources` are the directives that name the networks, and `source` is the one that names the header.
 pub(crate) fn add(

@@ -6,9 +6,10 @@ use std::path::Path;
 use openssl::asn1::Asn1Time;
 use openssl::x509::X509;
 
-use crate::draft::Item;
+use crate::draft::{Draft, Item, Table};
+use crate::input::Files;
 use crate::input::files::hidden_by_unit;
-use crate::{Draft, Files, Notes, Table};
+use crate::report::Notes;
 
 /// Maximum number of unreadable certificates that get a step each.
 const NAMED_MAX: usize = 5;

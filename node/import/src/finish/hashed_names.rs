@@ -5,9 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use crate::Table;
 use crate::draft::names::Names;
-use crate::draft::{Item, SERVICES};
+use crate::draft::{Item, SERVICES, Table};
 
 /// The names of a service's servers, by their hosts.
 type Machines = BTreeMap<String, String>;

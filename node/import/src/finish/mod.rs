@@ -1,7 +1,7 @@
 //! Makes the drafts valid, each by itself and against each other, and prints them.
 
-pub(crate) mod certificates;
-pub(crate) mod hashed_names;
+mod certificates;
+mod hashed_names;
 pub(crate) mod outcome;
 pub(crate) mod summary;
 
@@ -10,11 +10,16 @@ use cygnet_config::{
     mistyped_addresses, parse_cluster, parse_node,
 };
 
+use outcome::Outcome;
+
+use crate::context::Context;
+use crate::draft::{OutputFile, Table};
+use crate::input::Error;
 use crate::output::render::{self, Itemized};
 use crate::output::{defaults, parts};
 use crate::pair::Node;
+use crate::protection;
 use crate::prune::{itemize, prune};
-use crate::{Context, Error, Outcome, OutputFile, Table, protection};
 
 pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, Error> {
     let Context { files, mut notes, mut draft, .. } = context;

@@ -1,23 +1,8 @@
 //! The result of an import.
 
-use crate::{Note, Severity, SiteSummary, Verdict};
-
-/// A file to write.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OutputFile {
-    /// The path below the output directory.
-    pub path: String,
-    /// The bytes.
-    pub content: Vec<u8>,
-    /// Whether the file has a password or key, and gets mode 0600.
-    pub private: bool,
-}
-
-impl OutputFile {
-    pub(crate) fn new(path: &str, content: impl Into<Vec<u8>>, private: bool) -> Self {
-        Self { path: path.to_owned(), content: content.into(), private }
-    }
-}
+use super::summary::SiteSummary;
+use crate::draft::OutputFile;
+use crate::report::{Note, Severity, Verdict};
 
 /// The files of an import, and its report.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,9 @@ use std::collections::{HashMap, HashSet};
 
 use serde::Serialize;
 
+use crate::draft::{Table, Value};
 use crate::protection::is_closed;
-use crate::{Directive, Notes, Severity, Table, Value};
+use crate::report::{Directive, Notes, Severity};
 
 /// The result for a site, or for a service that listens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -18,7 +18,8 @@ mod tests;
 
 use translation::Translation;
 
-use crate::{Context, Error, Sources};
+use crate::context::Context;
+use crate::input::{Error, Sources};
 
 pub(crate) fn translate(sources: &Sources, context: &mut Context) -> Result<(), Error> {
     let config = read::read(sources, &mut context.notes)?;

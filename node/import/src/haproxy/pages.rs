@@ -3,7 +3,8 @@
 use super::read::{Line, Section};
 use super::rules::End;
 use super::translation::Translation;
-use crate::{Severity, Table, Value};
+use crate::draft::{Table, Value};
+use crate::report::Severity;
 
 const STOCK: &str = "Cygnet sends its own line of text instead of HAProxy's stock page";
 /// HAProxy's stock pages are shorter than this.

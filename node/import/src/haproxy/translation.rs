@@ -9,9 +9,11 @@ use super::backend::Affinity;
 use super::read::{Config, Section};
 use super::users::Login;
 use super::values::duration;
-use crate::draft::duration_text;
+use crate::context::Context;
+use crate::draft::{Draft, Table, duration_text};
+use crate::input::Files;
 use crate::report::notes::Use;
-use crate::{Context, Directive, Draft, Files, Notes, Table};
+use crate::report::{Directive, Notes};
 
 pub(super) struct Translation<'a> {
     pub(super) config: &'a Config,

@@ -4,7 +4,7 @@ use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use base64::{Engine, alphabet};
 
 use super::translation::Translation;
-use crate::Directive;
+use crate::report::Directive;
 
 /// The cost that `htpasswd -B -C 10` and `cygnet access hash` use.
 const BCRYPT_COST: u32 = 10;

@@ -5,17 +5,17 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::{Error, Position};
 use crate::syntax::wildcard;
-use crate::{Error, Position};
 
 /// Maximum size of one source file.
-pub const FILE_BYTES_MAX: usize = 16 << 20;
+pub(crate) const FILE_BYTES_MAX: usize = 16 << 20;
 /// Maximum size of all files that one import reads, repetitions included.
-pub const TOTAL_BYTES_MAX: usize = 64 << 20;
+pub(crate) const TOTAL_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of files that one import reads, repetitions included.
-pub const FILES_MAX: usize = 200_000;
+pub(crate) const FILES_MAX: usize = 200_000;
 /// Maximum depth of includes, and of nested blocks.
-pub const DEPTH_MAX: usize = 32;
+pub(crate) const DEPTH_MAX: usize = 32;
 
 /// The text of a source file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use cygnet_config::MEMBERS_MAX;
 pub use cygnet_config::Program;
 
 use super::files::{read_limited, unreadable};
-use crate::{Error, File, Files, Position};
+use super::{Error, File, Files, Position};
 
 /// Recognizes a file by its first characteristic keyword, or else by its name.
 fn program_of(file: &File) -> Option<Program> {

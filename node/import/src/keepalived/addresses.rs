@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::tree::{Statement, parsed};
-use crate::draft::Item;
+use crate::draft::{Item, Value};
 use crate::pair::Router;
-use crate::{Directive, Notes, Value};
+use crate::report::{Directive, Notes};
 
 /// The interface of each address and route that is not on the router's own, with the lines that say so.
 #[derive(Default)]

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::tree::{Statement, ip, parsed, seconds, word};
-use crate::draft::same_item;
+use crate::draft::{Table, same_item};
 use crate::pair::Sourced;
-use crate::{Notes, Severity, Table};
+use crate::report::{Notes, Severity};
 
 const SUPPORTED: &str = "TCP_CHECK HTTP_GET SSL_GET SMTP_CHECK DNS_CHECK UDP_CHECK";
 const UNSUPPORTED: &str = "MISC_CHECK BFD_CHECK FILE_CHECK PING_CHECK";

@@ -4,8 +4,10 @@ use std::net::Ipv6Addr;
 
 use super::script::{Proxies, Source};
 use super::tree::Statement;
+use crate::context::Context;
+use crate::draft::{Table, Value};
 use crate::pair::{LOCAL_HOOK, local_hook};
-use crate::{Context, Notes, Severity, Table, Value};
+use crate::report::{Notes, Severity};
 
 /// Appends the state to the arguments, as keepalived does for `notify`.
 const WITH_STATE: &str =

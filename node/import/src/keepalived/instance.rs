@@ -7,8 +7,10 @@ use cygnet_config::{DEFAULT_PRIORITY, PREEMPT_DELAY_MAX};
 
 use super::addresses;
 use super::tree::{Statement, ip, parsed, seconds, word};
+use crate::context::Context;
+use crate::draft::{Table, Value};
 use crate::pair::{Router, Sourced};
-use crate::{Context, Notes, Severity, Table, Value};
+use crate::report::{Notes, Severity};
 
 /// The size of the password in a VRRPv2 advertisement.
 const PASSWORD_BYTES: usize = 8;

@@ -1,8 +1,8 @@
 //! The verdicts on keepalived's keywords that do not depend on their arguments.
 
 use super::tree::Statement;
-use crate::Notes;
-use crate::Severity::{self, Different, Lost, NotNeeded};
+use crate::report::Notes;
+use crate::report::Severity::{self, Different, Lost, NotNeeded};
 
 /// Keywords with their verdict and its reason. `*` stands for any text. The prefix `vrrp_`, which an instance's keyword has in
 /// `global_defs`, is left out.

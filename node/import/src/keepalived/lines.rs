@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
+use crate::context::Context;
 use crate::input::files::DEPTH_MAX;
-use crate::{Context, Error, File, Position};
+use crate::input::{Error, File, Position};
 
 /// Maximum number of bytes that pass through the preprocessor. Definitions and sequences multiply a short file.
 const WORK_MAX: usize = 16 << 20;

@@ -18,11 +18,14 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use cygnet_config::{MEMBERS_MAX, SERVICES_MAX, VIPS_MAX};
 
-use crate::draft::same_values;
-use crate::pair::{Machine, Pair, Sourced};
-use crate::{Context, Error, File, Notes, Severity, Sources, Table, Value};
 use script::Proxies;
 use tree::Statement;
+
+use crate::context::Context;
+use crate::draft::{Table, Value, same_values};
+use crate::input::{Error, File, Sources};
+use crate::pair::{Machine, Pair, Sourced};
+use crate::report::{Notes, Severity};
 
 /// The configuration of one node.
 pub(crate) struct Configuration {

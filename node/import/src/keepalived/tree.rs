@@ -4,11 +4,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::lines::Line;
+use crate::input::Error;
 use crate::input::files::DEPTH_MAX;
 use crate::pair::Sourced;
 use crate::report::notes::Words;
+use crate::report::{Directive, Notes, Severity};
 use crate::syntax::shell;
-use crate::{Directive, Error, Notes, Severity};
 
 /// Maximum number of statements in one block, far above the number of addresses or servers that Cygnet accepts.
 const BLOCK_MAX: usize = 4096;

@@ -6,8 +6,11 @@ use cygnet_config::{LISTENS_MAX, WEIGHT_MAX};
 
 use super::checker;
 use super::tree::{Statement, ip, parsed, word};
+use crate::context::Context;
+use crate::draft::names::Names;
+use crate::draft::{Table, Value};
 use crate::pair::Vip;
-use crate::{Context, Names, Notes, Severity, Table, Value};
+use crate::report::{Notes, Severity};
 
 /// The port of a virtual server that takes all ports, and passes each on unchanged.
 const ALL_PORTS: u16 = 0;

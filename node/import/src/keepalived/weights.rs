@@ -4,8 +4,8 @@
 //! would not take over when the old proxy dies and its weight is taken off.
 
 use super::tree::{Statement, parsed};
-use crate::Notes;
 use crate::pair::{PRIORITY_MAX, Router};
+use crate::report::Notes;
 
 /// Each list of an instance, with the blocks that define its entries.
 const TRACKED: [(&str, &str); 4] = [

@@ -5,7 +5,9 @@ use std::path::Path;
 use super::scope::Scope;
 use super::tree::Statement;
 use super::{catalog, tls, values};
-use crate::{Context, Directive, Notes, Table, Value};
+use crate::context::Context;
+use crate::draft::{Table, Value};
+use crate::report::{Directive, Notes};
 
 /// Longer lists become an `[[acl]]`, which several rules can share.
 const INLINE_NETWORKS_MAX: usize = 4;

@@ -1,8 +1,8 @@
 //! The verdicts on directives whose effect does not depend on where they stand.
 
 use super::tree::{Block, Statement};
-use crate::Notes;
-use crate::Severity::{self, Broken, Different, Lost, Minor, NotNeeded, Open};
+use crate::report::Notes;
+use crate::report::Severity::{self, Broken, Different, Lost, Minor, NotNeeded, Open};
 
 pub(super) const BALANCING_METHODS: [&str; 5] = ["least_conn", "least_time", "random", "ip_hash", "hash"];
 

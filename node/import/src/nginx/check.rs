@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::tree::Statement;
 use super::upstream::Destination;
 use super::values;
-use crate::{Notes, Table};
+use crate::draft::Table;
+use crate::report::Notes;
 
 fn number(statement: &Statement, parameter: &str, default: u32) -> u32 {
     statement.parameter(parameter).and_then(|it| it.parse().ok()).unwrap_or(default)

@@ -8,7 +8,8 @@ use cygnet_config::{LISTENS_MAX, PROXIED_RANGE_PORTS_MAX};
 
 use super::tree::Statement;
 use super::values;
-use crate::{Context, Value};
+use crate::context::Context;
+use crate::draft::Value;
 
 const HTTP_PORT: u16 = 80;
 /// The options that tune the socket.

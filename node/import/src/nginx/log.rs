@@ -4,7 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::scope::Scope;
 use super::tree::Statement;
-use crate::{Notes, Table};
+use crate::draft::Table;
+use crate::report::Notes;
 
 const SYSLOG_PORT: u16 = 514;
 

@@ -23,8 +23,10 @@ mod values;
 #[cfg(test)]
 mod tests;
 
-use crate::{Context, Error, Sources};
 use scope::Scope;
+
+use crate::context::Context;
+use crate::input::{Error, Sources};
 
 pub(crate) fn translate(sources: &Sources, context: &mut Context) -> Result<(), Error> {
     let configuration = reader::read(&sources.nginx, context)?;

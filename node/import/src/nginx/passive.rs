@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::tree::Statement;
 use super::values::{self, DAY, HOUR};
-use crate::{Directive, Notes, Table};
+use crate::draft::Table;
+use crate::report::{Directive, Notes};
 
 const DEFAULT_FAIL_TIMEOUT: Duration = Duration::from_secs(10);
 const FAILS_MAX: u32 = 1000;

@@ -6,7 +6,7 @@ use super::scope::Scope;
 use super::tree::Statement;
 use super::values;
 use crate::draft::names::precedence;
-use crate::{Directive, Notes};
+use crate::report::{Directive, Notes};
 
 const BY_NAME: &str = "$ssl_preread_server_name";
 const BY_PROTOCOLS: &str = "$ssl_preread_alpn_protocols";

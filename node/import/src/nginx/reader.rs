@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use super::catalog;
 use super::syntax::{self, Parsed};
 use super::tree::{Block, Statement, holds_directives};
+use crate::context::Context;
 use crate::input::files::{DEPTH_MAX, TOTAL_BYTES_MAX};
+use crate::input::{Error, File};
+use crate::report::Directive;
 use crate::syntax::wildcard;
-use crate::{Context, Directive, Error, File};
 
 const DUMP_HEADER: &str = "# configuration file ";
 const USUAL_DIRECTORY: &str = "/etc/nginx";

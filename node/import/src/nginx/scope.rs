@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::tree::{Block, Statement};
 use super::values;
-use crate::{Directive, Notes};
+use crate::report::{Directive, Notes};
 
 #[derive(Clone, Debug)]
 pub(super) struct Scope<'a> {

@@ -6,14 +6,16 @@ use std::time::Duration;
 use cygnet_config::model::Service;
 
 use super::access::{self, Access};
-use super::preread::{Choice, Choices};
+use super::preread::{self, Choice, Choices};
 use super::scope::Scope;
 use super::tree::Statement;
 use super::upstream::{self, Destination};
 use super::values::{self, MONTH};
-use super::{listen, log, preread, tls};
-use crate::protection::{self, NOBODY};
-use crate::{Context, Table};
+use super::{listen, log, tls};
+use crate::context::Context;
+use crate::draft::Table;
+use crate::draft::names::NOBODY;
+use crate::protection;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
 

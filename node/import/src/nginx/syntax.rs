@@ -4,7 +4,7 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 use crate::input::files::DEPTH_MAX;
-use crate::{Error, File, Position};
+use crate::input::{Error, File, Position};
 
 /// A statement as it is written.
 #[derive(Debug)]

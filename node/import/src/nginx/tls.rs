@@ -6,7 +6,9 @@ use openssl::x509::X509;
 
 use super::scope::Scope;
 use super::tree::Statement;
-use crate::{Context, Directive, Notes, Table};
+use crate::context::Context;
+use crate::draft::Table;
+use crate::report::{Directive, Notes};
 
 const VERSIONS: [(&str, &str); 2] = [("TLSv1.2", "1.2"), ("TLSv1.3", "1.3")];
 /// The names in `ssl_conf_command` that select ciphers and groups, with their keys.

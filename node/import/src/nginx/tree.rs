@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::Directive;
+use crate::report::Directive;
 use crate::report::notes::Words;
 
 #[derive(Debug)]

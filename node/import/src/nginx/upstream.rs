@@ -12,7 +12,10 @@ use super::scope::Scope;
 use super::tree::Statement;
 use super::values::{self, HOUR, MINUTE, MONTH};
 use super::{catalog, check, tls};
-use crate::{Context, Directive, Names, Notes, Severity, Table};
+use crate::context::Context;
+use crate::draft::Table;
+use crate::draft::names::Names;
+use crate::report::{Directive, Notes, Severity};
 
 /// The time in which the failed connects of one client take the regular servers out, so that it gets a backup.
 const BACKUP_RETRY: Duration = Duration::from_secs(2);

@@ -5,8 +5,8 @@
 use std::collections::HashMap;
 
 use crate::draft::edits::{self, Edit};
-use crate::draft::{Item, SERVICES};
-use crate::{Directive, Table, Value};
+use crate::draft::{Item, SERVICES, Table, Value};
+use crate::report::Directive;
 
 /// With fewer services, a file is easier to read if each has all its settings.
 const SERVICES_MIN: usize = 5;

@@ -6,9 +6,10 @@ use std::path::Path;
 use cygnet_config::TEXT_BYTES_MAX;
 
 use super::{render, sharing};
-use crate::draft::names::DEFAULT_SITE;
-use crate::draft::{Item, SERVICES};
-use crate::{Draft, Files, Names, Notes, OutputFile, Table};
+use crate::draft::names::{DEFAULT_SITE, Names};
+use crate::draft::{Draft, Item, OutputFile, SERVICES, Table};
+use crate::input::Files;
+use crate::report::Notes;
 
 const MAIN_FILE: &str = "cluster.toml";
 /// The folder that Cygnet reads after the files beside it.

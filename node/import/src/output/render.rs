@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use cygnet_config::Problem;
 
-use crate::draft::{Item, SERVICES};
+use crate::draft::{Item, SERVICES, Table, Value};
 use crate::report::notes::printable;
-use crate::{Directive, Notes, Table, Value};
+use crate::report::{Directive, Notes};
 
 /// Lists that would make a longer line get one line for each element.
 const WIDTH: usize = 100;

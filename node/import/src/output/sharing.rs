@@ -5,8 +5,8 @@ use std::path::Path;
 
 use cygnet_config::shared_files::{self, Budget};
 
-use crate::draft::INSTALL_DIRECTORY;
-use crate::{Draft, Files};
+use crate::draft::{Draft, INSTALL_DIRECTORY};
+use crate::input::Files;
 
 /// Shares the files that the import writes, and those that are on this machine. The others stay local, because
 /// `config apply` could not read them.

@@ -4,8 +4,9 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use super::{Machine, PRIORITY_MAX, Router, Vip};
-use crate::draft::{same_item, same_values};
-use crate::{Names, Notes, Table};
+use crate::draft::names::Names;
+use crate::draft::{Table, same_item, same_values};
+use crate::report::Notes;
 
 /// The first machine's settings prevail.
 pub(super) fn vips(machines: Vec<Machine>, notes: &mut Notes) -> Vec<Vip> {

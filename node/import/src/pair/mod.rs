@@ -5,9 +5,13 @@ mod nodes;
 
 use std::net::IpAddr;
 
-use crate::draft::same_values;
-use crate::{Context, Directive, Names, Sources, Table, Value};
 pub(crate) use nodes::Node;
+
+use crate::context::Context;
+use crate::draft::names::Names;
+use crate::draft::{Table, Value, same_values};
+use crate::input::Sources;
+use crate::report::Directive;
 
 /// The difference between a hook and the script that it comes from.
 pub(crate) const LOCAL_HOOK: &str =

@@ -3,8 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::{PRIORITY_MAX, Pair, Router, Sourced, Vip};
-use crate::draft::Item;
-use crate::{Context, Names, Sources, Table, Value};
+use crate::context::Context;
+use crate::draft::names::Names;
+use crate::draft::{Item, Table, Value};
+use crate::input::Sources;
 
 /// The usual port for the traffic between nodes.
 const CLUSTER_PORT: u16 = 7300;

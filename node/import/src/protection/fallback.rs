@@ -8,8 +8,8 @@ use cygnet_config::model::PortRange;
 
 use super::{SERVICES, add_list, close, is_closed, note_closed, refusal};
 use crate::draft::names::precedence;
-use crate::draft::{Item, same_values};
-use crate::{Notes, Table, Value};
+use crate::draft::{Item, Table, Value, same_values};
+use crate::report::Notes;
 
 /// The services and sites of the draft, by their listening addresses.
 #[derive(Default)]

@@ -4,8 +4,8 @@
 //! later rules that refuse them, and a negated class such as `[^a-z]` would refuse fewer requests.
 
 use super::{SERVICES, refusal};
-use crate::draft::Item;
-use crate::{Notes, Table, Value};
+use crate::draft::{Item, Table, Value};
+use crate::report::Notes;
 
 const EXACT: &str = "(?-i)";
 const OTHER_CASE: &str =

@@ -11,11 +11,10 @@ use std::collections::BTreeSet;
 pub(crate) use fallback::close_fallbacks;
 pub(crate) use letter_case::keep_letter_case;
 
-use crate::draft::{Item, SERVICES};
-use crate::{Directive, Notes, Table, Value};
+use crate::draft::names::NOBODY;
+use crate::draft::{Item, SERVICES, Table, Value};
+use crate::report::{Directive, Notes};
 
-/// The name of the access list that permits no client, and of the service that has no server.
-pub(crate) const NOBODY: &str = "nobody";
 pub(crate) const FORBIDDEN: u16 = 403;
 /// The keys of a rule that select its requests.
 pub(crate) const CONDITIONS: [&str; 11] = [

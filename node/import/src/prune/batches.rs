@@ -4,8 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use cygnet_config::Problem;
 
-use crate::Table;
-use crate::draft::{Item, SERVICES};
+use crate::draft::{Item, SERVICES, Table};
 use crate::output::render::{Itemized, Path};
 
 /// The number of services and sites in a batch, without those that they refer to.

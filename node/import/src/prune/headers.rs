@@ -2,7 +2,7 @@
 
 use cygnet_config::parse_cluster;
 
-use crate::Value;
+use crate::draft::Value;
 use crate::output::render::value_text;
 
 fn is_valid(key: &str, name: &str, value: &Value) -> bool {

@@ -12,12 +12,14 @@ use cygnet_config::{Problem, TEXT_BYTES_MAX};
 
 use cut::Cut;
 
-use crate::draft::{Item, same_values};
+use crate::draft::names::NOBODY;
+use crate::draft::{Item, Table, Value, same_values};
+use crate::input::Error;
 use crate::output::defaults;
 use crate::output::render::{Itemized, Path};
-use crate::protection::{self, CONDITIONS, FORBIDDEN, NOBODY};
+use crate::protection::{self, CONDITIONS, FORBIDDEN};
 use crate::report::secrets::without_queries;
-use crate::{Directive, Error, Notes, Severity, Table, Value};
+use crate::report::{Directive, Notes, Severity};
 
 /// A part of the parser's message about a rule that can never match.
 const HIDDEN: &str = "matches all requests of this rule";
@@ -177,7 +179,7 @@ fn cause(problem: &Problem, is_secret: bool) -> String {
 
 fn blame(sources: &[Directive], key: &str, severity: Severity, message: &str, notes: &mut Notes) {
     if sources.is_empty() {
-        let whole_file = crate::Position { file: "cluster.toml".into(), line: 0 };
+        let whole_file = crate::input::Position { file: "cluster.toml".into(), line: 0 };
         let directive = notes.directive(&whole_file, key);
         notes.remark(directive, severity, message);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Directive, Notes};
+use super::{Directive, Notes};
 
 /// For each stick table or zone, by its name: the limits of each counter that stands for it.
 #[derive(Debug, Default)]

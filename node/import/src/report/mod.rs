@@ -3,3 +3,5 @@
 pub(crate) mod counters;
 pub(crate) mod notes;
 pub(crate) mod secrets;
+
+pub use notes::{Directive, Note, Notes, Severity, Verdict};

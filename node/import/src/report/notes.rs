@@ -15,7 +15,7 @@ use words::Unread;
 pub(crate) use words::Words;
 
 use super::secrets::redact;
-use crate::Position;
+use crate::input::Position;
 
 /// Maximum length of a directive in a report, in characters.
 const SHOWN_MAX: usize = 100;

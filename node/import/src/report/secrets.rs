@@ -1,10 +1,8 @@
-//! Recognizes the places in which configurations carry passwords and tokens.
+//! Removes the passwords and tokens in URLs from the texts of the report.
 
 use std::sync::LazyLock;
 
 use regex::Regex;
-
-use crate::Value;
 
 /// The user information and the query of a URL.
 static IN_URL: LazyLock<Option<Regex>> =
@@ -25,13 +23,4 @@ pub(crate) fn without_queries(text: &str) -> String {
         _ => word.to_owned(),
     };
     text.split(' ').map(shorten).collect::<Vec<_>>().join(" ")
-}
-
-/// A header's value, which makes its file private if the header's name or the value's scheme suggests a secret.
-pub(crate) fn header_value(name: &str, value: String) -> Value {
-    let name = name.to_ascii_lowercase();
-    let parts = ["auth", "cookie", "credential", "key", "pass", "secret", "signature", "token"];
-    let is_secret = parts.iter().any(|part| name.contains(part))
-        || ["Basic ", "Bearer "].iter().any(|scheme| value.contains(scheme));
-    if is_secret { Value::Secret(value) } else { Value::Text(value) }
 }

@@ -3,8 +3,9 @@
 use cygnet_config::model::{ClusterConfig, Service};
 
 use super::import_texts;
+use crate::context::Context;
 use crate::output::render::Itemized;
-use crate::{Context, File, Outcome, Severity, Table};
+use crate::{File, Outcome, Severity, Table};
 
 const HOSTS: usize = 300;
 

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use cygnet_config::model::{ClusterConfig, Rule};
 
-use crate::{Context, Outcome, Severity, Table, Value, Verdict};
+use crate::context::Context;
+use crate::{Outcome, Severity, Table, Value, Verdict};
 
 /// Imports two services, of which `change` spoils the first.
 fn import(change: impl FnOnce(&mut Table, crate::Directive)) -> Outcome {

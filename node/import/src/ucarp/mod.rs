@@ -4,9 +4,12 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::context::Context;
+use crate::draft::Value;
+use crate::input::{File, Position, Sources};
 use crate::pair::{LOCAL_HOOK, Machine, Pair, Router, Sourced, local_hook};
+use crate::report::{Directive, Notes};
 use crate::syntax::shell::{self, base_name};
-use crate::{Context, Directive, File, Notes, Position, Sources, Value};
 
 /// ucarp's options: the letter, the long name, Debian's name, and whether an argument follows.
 const OPTIONS: [(char, &str, &str, bool); 21] = [

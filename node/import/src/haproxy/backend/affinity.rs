@@ -4,8 +4,8 @@
 use std::collections::{HashMap, HashSet};
 
 use super::server::{address_position, takes_client_port};
-use crate::Directive;
 use crate::haproxy::read::{Config, Line, Section};
+use crate::report::Directive;
 
 #[derive(Default)]
 pub(crate) struct Affinity {

@@ -2,7 +2,7 @@
 
 use super::cookie;
 use super::server::Server;
-use crate::Table;
+use crate::draft::Table;
 use crate::haproxy::read::{Line, Section, Version};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::{MONTH, SECOND, call, chain};

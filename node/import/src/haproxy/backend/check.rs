@@ -7,11 +7,11 @@ use cygnet_config::{CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, RISE_FALL_MAX};
 use super::probe::{self, Connect, only_connects};
 use super::server::{self, Server, shared};
 use super::{http_check, tcp_check};
+use crate::draft::{Table, Value};
 use crate::haproxy::frontend::ServerPort;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::HOUR;
-use crate::{Table, Value};
 
 pub(super) const DEFAULT_INTERVAL: Duration = Duration::from_secs(2);
 const TIMEOUT_MIN: Duration = Duration::from_millis(10);

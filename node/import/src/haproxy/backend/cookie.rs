@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::server::Server;
-use crate::Table;
+use crate::draft::Table;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 

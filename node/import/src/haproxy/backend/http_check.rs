@@ -5,12 +5,12 @@ use std::ops::RangeInclusive;
 use cygnet_config::compile_regex;
 
 use super::probe::Connect;
-use crate::draft::status_ranges;
+use crate::draft::edits::header_value;
+use crate::draft::{Table, status_ranges};
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::literal_of;
-use crate::report::secrets::header_value;
-use crate::{Directive, Table};
+use crate::report::Directive;
 
 const STATUSES: RangeInclusive<u16> = 200..=599;
 /// Parts of paths that pass only on the servers in one role, as those of Patroni.

@@ -14,10 +14,12 @@ mod tcp_check;
 
 use std::time::Duration;
 
-pub(super) use affinity::Affinity;
 use cygnet_config::model::Service;
 use cygnet_config::{CONNECTIONS_MAX, QUEUE_MAX};
+
+pub(super) use affinity::Affinity;
 pub(super) use retry::exempts_non_idempotent;
+use server::Server;
 pub(super) use server::{has_port_offset, takes_client_port};
 
 use super::frontend::Listener;
@@ -25,8 +27,7 @@ use super::read::Section;
 use super::translation::Translation;
 use super::values::{Address, DAY, HOUR, MILLISECOND, MONTH, SECOND, address};
 use super::{keywords, pages};
-use crate::{Draft, Table};
-use server::Server;
+use crate::draft::{Draft, Table};
 
 const LEAVES_BACKUP: &str =
     "the clients of this backup leave it when the other servers are back, and lose their sessions";

@@ -2,9 +2,9 @@
 
 use super::check::DEFAULT_INTERVAL;
 use super::server::{Server, shared};
+use crate::draft::{Table, Value};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::{HOUR, SECOND, duration};
-use crate::{Table, Value};
 
 const DEFAULT_ERROR_LIMIT: u32 = 10;
 const FAILS_MAX: u32 = 1000;

@@ -1,9 +1,9 @@
 //! Decides how the check of a service connects. HAProxy sets TLS and the PROXY header of a check for each server.
 
 use super::server::Server;
+use crate::draft::{Table, Value};
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
-use crate::{Table, Value};
 
 /// A check's own settings for its connection, from a `connect` rule.
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! Translates `retry-on`, by which a request is repeated after a server has received it.
 
 use super::server::Server;
-use crate::Table;
+use crate::draft::Table;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 

@@ -5,12 +5,14 @@ use std::net::IpAddr;
 
 use cygnet_config::{CONNECTIONS_MAX, WEIGHT_MAX};
 
+use crate::draft::Table;
+use crate::draft::names::Names;
 use crate::haproxy::frontend::ServerPort;
 use crate::haproxy::keywords::{Options, server_options};
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::{Setting, Translation};
 use crate::haproxy::values::{Address, address, call, chain};
-use crate::{Directive, Names, Table};
+use crate::report::Directive;
 
 pub(super) struct Server<'a> {
     pub(super) line: &'a Line,

@@ -1,10 +1,10 @@
 //! Translates `tcp-check` rules into steps, or into a Redis check.
 
 use super::probe::Connect;
+use crate::draft::{Table, Value};
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::literal_of;
-use crate::{Table, Value};
 
 /// The commands that carry a password in Redis, IMAP, POP3, FTP and SMTP.
 const LOGINS: [&str; 4] = ["auth", "login", "pass", "hello"];

@@ -1,8 +1,8 @@
 //! Translates `compression` and `option http-buffer-request`, which a frontend or a backend can have.
 
+use crate::draft::{Table, Value};
 use crate::haproxy::read::Section;
 use crate::haproxy::translation::Translation;
-use crate::{Table, Value};
 
 /// The keys `buffer` and `compress` for the requests that a frontend sends to a backend.
 pub(super) fn keys(cx: &mut Translation<'_>, frontend: &Section, backend: &Section) -> Table {

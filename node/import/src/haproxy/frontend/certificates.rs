@@ -6,9 +6,10 @@ use openssl::nid::Nid;
 use openssl::x509::X509;
 
 use super::Listener;
+use crate::draft::Table;
 use crate::haproxy::keywords::Options;
 use crate::haproxy::translation::Translation;
-use crate::{Directive, Table};
+use crate::report::Directive;
 
 /// The files in a directory of certificates that are none.
 const COMPANIONS: [&str; 4] = [".key", ".issuer", ".ocsp", ".sctl"];

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{Entry, bodies};
-use crate::Table;
 use crate::draft::edits::Edit;
-use crate::draft::{same_values, trusted_proxies};
+use crate::draft::{Table, same_values, trusted_proxies};
 use crate::haproxy::backend::{self, takes_client_port};
 use crate::haproxy::pages;
 use crate::haproxy::read::Section;

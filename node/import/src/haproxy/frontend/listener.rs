@@ -5,12 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use cygnet_config::model::PortRange;
 use cygnet_config::{LISTENS_MAX, PROXIED_RANGE_PORTS_MAX};
 
-use crate::Directive;
 use crate::haproxy::backend::{has_port_offset, takes_client_port};
 use crate::haproxy::keywords::{Options, bind_options};
 use crate::haproxy::read::{Config, Line};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::{Address, address};
+use crate::report::Directive;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Socket {

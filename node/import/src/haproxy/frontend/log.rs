@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::Table;
+use crate::draft::Table;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::{Address, address};

@@ -19,7 +19,8 @@ use super::backend;
 use super::read::{Config, Section};
 use super::rules::{Compiled, Rule, rules_of, steps_of};
 use super::translation::Translation;
-use crate::{Directive, Table};
+use crate::draft::Table;
+use crate::report::Directive;
 
 /// A future service that listens, or a site.
 struct Entry<'a> {

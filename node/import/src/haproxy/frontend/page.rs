@@ -3,14 +3,14 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::{Entry, Listener, tls};
-use crate::draft::Item;
+use crate::draft::{Item, Table, Value};
 use crate::haproxy::read::{Config, Line, Section};
 use crate::haproxy::rules::{
     ClientClass, End, Field, Pattern, Test, client_classes, client_entries, compile,
 };
 use crate::haproxy::translation::Translation;
 use crate::haproxy::users;
-use crate::{Directive, Table, Value};
+use crate::report::Directive;
 
 /// The first port that is tried for a page that shared its port with traffic.
 const FIRST_FREE_PORT: u16 = 8404;

@@ -7,13 +7,14 @@ use cygnet_config::{RULES_MAX, SITE_NAMES_MAX};
 
 use super::{Entry, Listener, certificates, http, open_service};
 use crate::draft::names::{self, DEFAULT_SITE};
+use crate::draft::{Table, Value};
 use crate::haproxy::keywords::is_gate;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::rules::{
     Action, Compiled, Decision, End, Field, Hosts, Pattern, Policy, Rule, Step, decide, fitting_rules,
 };
 use crate::haproxy::translation::Translation;
-use crate::{Directive, Table, Value};
+use crate::report::Directive;
 
 /// With fewer hosts, it is not their number that makes a frontend too large.
 const HOSTS_MIN: usize = 32;

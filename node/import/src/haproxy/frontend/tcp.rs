@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 
 use super::Entry;
-use crate::draft::Item;
+use crate::draft::{Item, Table};
 use crate::haproxy::backend;
 use crate::haproxy::rules::{
     ClientClass, End, Field, NO_NAME, NO_TLS, Pattern, Rule, Test, client_classes, client_entries,
 };
 use crate::haproxy::translation::Translation;
-use crate::{Directive, Table};
+use crate::report::Directive;
 
 /// Stands for the server names, and for the protocols, that no rule has.
 const OTHER: &str = "";

@@ -1,7 +1,7 @@
 //! Translates the TLS options of a `bind` line.
 
 use super::{Listener, certificates};
-use crate::Table;
+use crate::draft::Table;
 use crate::haproxy::read::Version;
 use crate::haproxy::translation::Translation;
 

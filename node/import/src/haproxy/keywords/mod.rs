@@ -12,7 +12,7 @@ use table::{GLOBAL, Group, HTTP, PROXY, SECTIONS};
 
 use super::read::{Line, Section};
 use super::translation::Translation;
-use crate::Severity::{self, Lost, NotNeeded};
+use crate::report::Severity::{self, Lost, NotNeeded};
 use crate::report::notes::Use;
 
 const UNKNOWN: (Severity, &str) = (Lost, "the importer does not know this directive, so it has no effect");

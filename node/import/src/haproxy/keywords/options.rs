@@ -1,9 +1,9 @@
 //! Reads the options of `bind` and `server` lines, and gives a verdict on those that have no translation.
 
-use crate::Directive;
-use crate::Severity::{self, Different, Lost, Minor, NotNeeded, Translated};
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::{Setting, Translation};
+use crate::report::Directive;
+use crate::report::Severity::{self, Different, Lost, Minor, NotNeeded, Translated};
 
 /// Options, separated by spaces, with their verdict. A final `=` marks those that take a value.
 type Group = (&'static str, Severity, &'static str);

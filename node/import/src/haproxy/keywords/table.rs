@@ -1,6 +1,6 @@
 //! The verdicts on lines that no part of the translation has used.
 
-use crate::Severity::{self, Different, Lost, Minor, NotNeeded, Open};
+use crate::report::Severity::{self, Different, Lost, Minor, NotNeeded, Open};
 
 /// Keywords, separated by commas, with their verdict. The first group that has a keyword counts.
 pub(super) type Group = (&'static str, Severity, &'static str);

@@ -10,7 +10,8 @@ use std::rc::Rc;
 use conditional::Blocks;
 pub(super) use section::{Config, Line, Lines, Section};
 
-use crate::{Error, File, Notes, Position, Sources};
+use crate::input::{Error, File, Position, Sources};
+use crate::report::Notes;
 
 /// The version that is assumed if HAProxy's own is not known.
 const ASSUMED_VERSION: Version = Version(3, 0);

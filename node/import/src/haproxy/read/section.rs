@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use super::Version;
-use crate::Directive;
+use crate::report::Directive;
 use crate::report::notes::Words;
 
 #[derive(Debug)]

@@ -14,8 +14,8 @@ use crate::haproxy::translation::Translation;
 use crate::haproxy::users::Login;
 use crate::haproxy::values::{call, chain, literal_of, network};
 use crate::input::files::hidden_by_unit;
+use crate::report::{Directive, Severity};
 use crate::syntax::pcre;
-use crate::{Directive, Severity};
 
 /// Stands for the server name of a client that does not speak TLS. It is no valid name.
 pub(crate) const NO_TLS: &str = "(no tls)";

@@ -2,14 +2,13 @@
 
 use super::decide::End;
 use super::{Field, Scope, format};
-use crate::Directive;
-use crate::draft::edits::escape;
+use crate::draft::edits::{escape, header_value};
 use crate::haproxy::pages;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
 use crate::protection::FORBIDDEN;
+use crate::report::Directive;
 use crate::report::notes::Words;
-use crate::report::secrets::header_value;
 
 /// The words of an action, without its condition.
 #[derive(Clone, Copy)]

@@ -3,9 +3,9 @@
 use super::acl::{self, Atom};
 use super::doubt::Fit;
 use super::{Deviation, Scope};
-use crate::Directive;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
+use crate::report::Directive;
 use crate::report::notes::Words;
 
 /// Maximum number of alternatives of one condition.

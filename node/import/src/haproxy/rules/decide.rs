@@ -6,9 +6,9 @@
 use super::policies::Policy;
 use super::predicate::{Pattern, Test};
 use super::rewrite::Rewrite;
-use crate::Directive;
 use crate::draft::edits::{self, Edit};
 use crate::haproxy::users::Login;
+use crate::report::Directive;
 
 /// Maximum number of comparisons of two tests. Each conditional header can double the number of cases.
 const COMPARISONS_MAX: usize = 10_000_000;

@@ -6,7 +6,7 @@ use super::decide::{Action, End, Literal, Step};
 use super::predicate::Field;
 use crate::haproxy::users::Login;
 use crate::protection::FORBIDDEN;
-use crate::{Directive, Notes};
+use crate::report::{Directive, Notes};
 
 /// How the requests that a test matches relate to those of its ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

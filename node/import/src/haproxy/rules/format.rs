@@ -1,10 +1,10 @@
 //! Translates a value in HAProxy's log format into text with Cygnet's variables.
 
 use super::{Deviation, Field, Scope};
-use crate::Severity::{Different, Lost};
 use crate::draft::edits::escape;
 use crate::haproxy::values::{call, chain};
-use crate::{Directive, Notes};
+use crate::report::Severity::{Different, Lost};
+use crate::report::{Directive, Notes};
 
 pub(super) const OTHER_ID: &str = "the ID of a request has 32 random hexadecimal digits";
 /// The headers that usually have commas. `hdr` takes only what follows the last one.

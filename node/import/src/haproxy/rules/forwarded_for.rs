@@ -3,11 +3,11 @@
 use super::condition::Condition;
 use super::predicate::{Field, Pattern};
 use super::{Scope, acl};
-use crate::Directive;
 use crate::draft::edits::{self, Edit};
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::network;
+use crate::report::Directive;
 
 pub(super) struct ForwardedFor {
     pub(super) condition: Condition,

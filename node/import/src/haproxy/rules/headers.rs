@@ -4,13 +4,13 @@ use cygnet_config::compile_regex;
 
 use super::actions::{Clause, note_changes};
 use super::{Scope, format};
-use crate::draft::edits::{self, Edit, REMOVE};
+use crate::draft::Value;
+use crate::draft::edits::{self, Edit, REMOVE, header_value};
 use crate::haproxy::frontend::listener::quic_ports;
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::literal_of;
-use crate::report::secrets::header_value;
+use crate::report::Severity;
 use crate::syntax::pcre;
-use crate::{Severity, Value};
 
 /// The headers that delimit a message or control its connection.
 const FRAMING: [&str; 8] =

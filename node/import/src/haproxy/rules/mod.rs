@@ -40,7 +40,7 @@ pub(super) use write::{
 use super::frontend::Listener;
 use super::read::Section;
 use super::values::call;
-use crate::Severity;
+use crate::report::Severity;
 
 /// How a translation differs from its source, and whether that is a loss.
 type Deviation = (Severity, &'static str);

@@ -9,8 +9,8 @@ use cygnet_config::POLICIES_MAX;
 
 use super::decide::{Action, Case, Effects, End, Step};
 use super::predicate::Field;
-use crate::Directive;
 use crate::draft::edits;
+use crate::report::Directive;
 use crate::syntax::wildcard;
 
 #[derive(Clone, Debug)]

@@ -24,7 +24,7 @@ use crate::haproxy::translation::{Setting, Translation};
 use crate::haproxy::users::Login;
 use crate::haproxy::values::{call, chain};
 use crate::protection::FORBIDDEN;
-use crate::{Directive, Severity};
+use crate::report::{Directive, Severity};
 
 const CLOSES: &str = "the client gets status 403 instead of a closed connection, as with `http-request deny`";
 

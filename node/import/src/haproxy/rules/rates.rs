@@ -5,10 +5,9 @@ use super::acl::Atom;
 use super::actions::Clause;
 use super::condition::{Condition, Term};
 use super::predicate::Field;
-use crate::Directive;
-
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::{HOUR, SECOND, call, duration};
+use crate::report::Directive;
 
 /// The largest count of `client_rate` and `request_rate`.
 const COUNT_MAX: u32 = 10_000;

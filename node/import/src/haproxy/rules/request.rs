@@ -8,7 +8,7 @@ use super::condition::Condition;
 use super::doubt::Fit;
 use super::predicate::{Field, Pattern};
 use super::{Deviation, Scope};
-use crate::Severity::{Different, Lost};
+use crate::report::Severity::{Different, Lost};
 use crate::syntax::pcre;
 
 const WITHOUT_QUERY: Deviation = (Lost, "Cygnet compares the path without the query");

@@ -6,12 +6,11 @@ use super::decide::{Effects, End, Rule, candidates};
 use super::policies::Policy;
 use super::predicate::{Field, Pattern, Test, network_text};
 use super::rewrite::Rewrite;
-use crate::draft::edits::Edit;
+use crate::draft::edits::{Edit, header_value};
+use crate::draft::{Table, Value};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::users;
-use crate::report::secrets::header_value;
 use crate::syntax::pcre;
-use crate::{Table, Value};
 
 fn one_or_list(mut entries: Vec<String>) -> Value {
     if entries.len() == 1 { entries.remove(0).into() } else { entries.into() }

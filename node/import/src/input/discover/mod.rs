@@ -6,7 +6,7 @@ mod units;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::{Error, File, Files, Program, Sources};
+use super::{Error, File, Files, Program, Sources};
 
 /// Debian's file with the options of ucarp.
 const INTERFACES: &str = "/etc/network/interfaces";

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::Invocation;
-use crate::Files;
+use crate::input::Files;
 use crate::syntax::shell::base_name;
 
 /// The first user ID of people. Any of them could start a process called haproxy, to have root import a file of theirs.

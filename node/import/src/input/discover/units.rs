@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::Invocation;
-use crate::Files;
+use crate::input::Files;
 use crate::syntax::shell;
 
 /// The directories of units, in the order of their precedence.

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use super::evaluate::World;
 use super::subject::Subject;
-use crate::Table;
-use crate::draft::status_ranges;
+use crate::draft::{Table, status_ranges};
 use crate::keepalived::tree::{Statement, parsed, seconds};
 
 const REPLACES: &str = "[vip.check] replaces the script; a node on which it fails gives up all its addresses, whatever the weight";

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use super::Source;
 use super::check::set_timing;
 use super::subject::Machine;
+use crate::draft::{Table, Value};
 use crate::keepalived::tree::Statement;
 use crate::syntax::shell::base_name;
-use crate::{Table, Value};
 
 pub(super) const RUNS: &str = "[vip.check] runs it as the user cygnet and in the unit's sandbox, so try it without root; a node on \
                                which it fails gives up the address, whatever the weight";

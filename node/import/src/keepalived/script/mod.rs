@@ -17,8 +17,11 @@ use std::path::Path;
 use subject::{Machine, Subject};
 
 use super::tree::Statement;
+use crate::context::Context;
+use crate::draft::Table;
+use crate::input::Sources;
+use crate::report::Severity;
 use crate::syntax::shell::base_name;
-use crate::{Context, Severity, Sources, Table};
 
 /// A longer script does more than probe a port.
 const SCRIPT_BYTES_MAX: usize = 16 << 10;

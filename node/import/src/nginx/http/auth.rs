@@ -3,10 +3,12 @@
 use super::locations::{Kind, Route};
 use super::proxy::{Pools, Uri, is_plain_path};
 use super::variables::Constants;
+use crate::context::Context;
+use crate::draft::Value;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::{access, catalog};
-use crate::{Context, Notes, Value};
+use crate::report::Notes;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Auth {

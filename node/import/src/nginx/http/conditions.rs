@@ -6,8 +6,8 @@ use cygnet_config::host_patterns;
 use ipnet::IpNet;
 
 use super::patterns::{self, PathTest, Pattern};
-use crate::report::secrets::header_value;
-use crate::{Table, Value};
+use crate::draft::edits::header_value;
+use crate::draft::{Table, Value};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Test {

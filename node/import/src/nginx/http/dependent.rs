@@ -3,8 +3,7 @@
 use super::policies::{Effect, Kind};
 use super::rewrite;
 use super::variables::{self, Constants};
-use crate::Value;
-use crate::draft::{edits, status_ranges};
+use crate::draft::{Value, edits, status_ranges};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::syntax::pcre;

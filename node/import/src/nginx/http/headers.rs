@@ -1,12 +1,11 @@
 //! Translates the changes to request headers. A block that has one `proxy_set_header` inherits none.
 
 use super::variables::{Constants, map_default};
-use crate::draft::edits::{self, Edit, REMOVE};
+use crate::draft::edits::{self, Edit, REMOVE, header_value};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::upstream::Destination;
-use crate::report::secrets::header_value;
-use crate::{Directive, Notes};
+use crate::report::{Directive, Notes};
 
 /// The headers that Cygnet manages itself.
 const HOP_BY_HOP: [&str; 8] =

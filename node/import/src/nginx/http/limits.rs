@@ -6,11 +6,11 @@ use cygnet_config::model::{ByteSize, ClientRate};
 
 use super::policies::{Effect, Kind};
 use super::rules::Rule;
-use crate::Notes;
 use crate::draft::duration_text;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::values;
+use crate::report::Notes;
 
 const DEFAULT_BODY_BYTES: u64 = 1 << 20;
 const DEFAULT_RATE_STATUS: u16 = 503;

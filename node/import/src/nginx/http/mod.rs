@@ -29,8 +29,8 @@ mod variables;
 
 use super::scope::Scope;
 use super::tree::Statement;
-use crate::Context;
-use crate::Severity::{self, Different, Minor};
+use crate::context::Context;
+use crate::report::Severity::{self, Different, Minor};
 
 /// How every site differs, whatever its directives are.
 const DIFFERENCES: [(Severity, &str); 7] = [

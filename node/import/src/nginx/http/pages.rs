@@ -6,9 +6,11 @@ use super::auth;
 use super::conditions::Conditions;
 use super::locations::{self, Kind, Route};
 use super::proxy::PASSES;
+use crate::context::Context;
+use crate::draft::Value;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
-use crate::{Context, Directive, Notes, Severity, Value};
+use crate::report::{Directive, Notes, Severity};
 
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// nginx's prefix, whose files go with its package.

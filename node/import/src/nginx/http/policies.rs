@@ -7,8 +7,8 @@ use cygnet_config::POLICIES_MAX;
 
 use super::patterns::PathTest;
 use super::rules::{self, Action, Rule};
-use crate::draft::Item;
-use crate::{Directive, Notes, Table, Value};
+use crate::draft::{Item, Table, Value};
+use crate::report::{Directive, Notes};
 
 /// The limit of `unless`.
 const EXCEPTIONS_MAX: usize = 16;

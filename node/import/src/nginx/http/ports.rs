@@ -7,11 +7,12 @@ use std::rc::Rc;
 use cygnet_config::compile_regex;
 use cygnet_config::model::Endpoint;
 
+use crate::context::Context;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::{Block, Statement};
 use crate::nginx::{catalog, listen, values};
+use crate::report::{Directive, Notes};
 use crate::syntax::pcre;
-use crate::{Context, Directive, Notes};
 
 #[derive(Clone, Debug)]
 pub(super) struct Server<'a> {

@@ -7,12 +7,13 @@ use std::time::Duration;
 use super::rules::Action;
 use super::variables::{Constants, substitute};
 use super::{headers, limits, responses};
-use crate::draft::{edits, same_values};
+use crate::context::Context;
+use crate::draft::{Table, Value, edits, same_values};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::{Block, Statement};
 use crate::nginx::upstream::{self, Destination};
 use crate::nginx::values::{DAY, MINUTE, MONTH};
-use crate::{Context, Directive, Notes, Table, Value};
+use crate::report::{Directive, Notes};
 
 pub(super) const PASSES: [&str; 2] = ["proxy_pass", "grpc_pass"];
 

@@ -1,9 +1,9 @@
 //! Translates `set_real_ip_from` and `real_ip_header`, where they take the client's address from an HTTP header.
 
 use super::ports::{Port, Server};
-use crate::draft::trusted_proxies;
+use crate::draft::{Table, trusted_proxies};
 use crate::nginx::{catalog, values};
-use crate::{Notes, Table};
+use crate::report::Notes;
 
 /// The value of `trusted_proxies`; `None` if the server has none, or Cygnet cannot find the same clients.
 pub(super) fn proxies(port: &Port<'_>, server: &Server<'_>) -> Option<Vec<String>> {

@@ -5,12 +5,13 @@ use super::headers::editable_name;
 use super::patterns::Pattern;
 use super::rules::Action;
 use super::variables::{Constants, map_default};
+use crate::draft::Value;
 use crate::draft::edits::{self, Edit, REMOVE};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::values;
+use crate::report::Notes;
 use crate::syntax::pcre;
-use crate::{Notes, Value};
 
 /// The headers of a server that nginx does not pass on by default.
 pub(super) const HIDDEN: [&str; 2] = ["Server", "X-Accel-*"];

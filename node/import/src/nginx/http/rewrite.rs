@@ -7,11 +7,11 @@ use regex::bytes::Regex;
 use super::conditions::{Conditions, Test};
 use super::patterns::{self, PathTest};
 use super::variables::{self, Constants};
-use crate::Value;
+use crate::draft::Value;
+use crate::draft::edits::header_value;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::values;
-use crate::report::secrets::header_value;
 use crate::syntax::pcre;
 
 /// The methods of HTTP and WebDAV, and those of caches.

@@ -8,7 +8,8 @@ use super::headers::RequestHeaders;
 use super::patterns::{PathTest, Pattern};
 use super::policies::Effect;
 use crate::draft::edits::Edit;
-use crate::{Directive, Notes, Table, Value};
+use crate::draft::{Table, Value};
+use crate::report::{Directive, Notes};
 
 /// The status for requests whose handling has no translation.
 pub(super) const NOT_TRANSLATED: u16 = 501;

@@ -15,10 +15,12 @@ use super::survey::Survey;
 use super::tables::Frontend;
 use super::variables::Constants;
 use super::{limits, pages, phases, real_ip};
+use crate::context::Context;
+use crate::draft::Table;
 use crate::draft::names::DEFAULT_SITE;
 use crate::nginx::values::{DAY, HOUR, MINUTE};
 use crate::nginx::{access, listen, log, tls};
-use crate::{Context, Notes, Table};
+use crate::report::Notes;
 
 const DEFAULT_KEEP_ALIVE: Duration = Duration::from_secs(75);
 const BAD_REQUEST: u16 = 400;

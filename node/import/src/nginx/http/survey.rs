@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use cygnet_traffic::http::files::scripts;
 
-use crate::Files;
+use crate::input::Files;
 
 /// Maximum number of entries that are examined below one directory, and in a whole import.
 const TREE_ENTRIES_MAX: usize = 100_000;

@@ -8,10 +8,11 @@ use super::patterns::PathTest;
 use super::proxy::Pool;
 use super::responses;
 use super::rules::{self, Action, Rule};
+use crate::context::Context;
 use crate::draft::edits::{self, Edit};
-use crate::draft::{Item, same_values};
+use crate::draft::{Item, Table, Value, same_values};
 use crate::nginx::listen;
-use crate::{Context, Directive, Notes, Table, Value};
+use crate::report::{Directive, Notes};
 
 /// The headers from which some servers take their path. Cygnet removes them where a rule refuses a path.
 const PATH_HEADERS: [&str; 6] = [

@@ -2,6 +2,7 @@
 
 use super::content::OTHER_HANDLERS;
 use super::{Logins, NewPath, Writer, other_methods};
+use crate::draft::Value;
 use crate::nginx::access::{self, Access, Permitted};
 use crate::nginx::http::auth::{self, Auth};
 use crate::nginx::http::conditions::{Conditions, Test};
@@ -14,7 +15,7 @@ use crate::nginx::http::{limits, responses};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::protection::FORBIDDEN;
-use crate::{Directive, Value};
+use crate::report::Directive;
 
 /// The requests of a location, divided by `allow` and `deny`.
 struct Split {

@@ -20,10 +20,12 @@ use super::rules::{self, Action, NOT_TRANSLATED, Rule};
 use super::survey::Survey;
 use super::variables::Constants;
 use super::{pages, responses};
+use crate::context::Context;
+use crate::draft::Value;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::protection::FORBIDDEN;
-use crate::{Context, Directive, Value};
+use crate::report::Directive;
 
 const NOT_FOUND: u16 = 404;
 const WHOLE_SEGMENTS: &str = "whole segments of the path are matched and replaced, with one slash between them; other paths may count as missing";

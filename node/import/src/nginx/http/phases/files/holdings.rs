@@ -5,10 +5,11 @@ use std::rc::Rc;
 
 use cygnet_config::LINK_TARGETS_MAX;
 
+use crate::draft::Value;
 use crate::nginx::http::locations::Route;
 use crate::nginx::http::survey::{self, Tree};
 use crate::nginx::tree::Statement;
-use crate::{Notes, Value};
+use crate::report::Notes;
 
 pub(super) struct Holdings<'h, 'a> {
     pub(super) tree: Rc<Tree>,

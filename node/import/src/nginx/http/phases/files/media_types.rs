@@ -9,9 +9,9 @@ use std::path::Path;
 use cygnet_traffic::http::files::{media_types, scripts};
 
 use super::holdings::Holdings;
-use crate::Notes;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
+use crate::report::Notes;
 
 const BINARY: &str = "application/octet-stream";
 /// nginx's `default_type`.

@@ -17,6 +17,7 @@ use indexes::serves_alike;
 
 use super::content::OTHER_HANDLERS;
 use super::{ENCODED_IN_PATH, Logins, NewPath, Writer};
+use crate::draft::Value;
 use crate::draft::edits::{self, Edit};
 use crate::nginx::catalog;
 use crate::nginx::http::conditions::Conditions;
@@ -30,7 +31,7 @@ use crate::nginx::http::{pages, responses};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::protection::FORBIDDEN;
-use crate::{Directive, Value};
+use crate::report::Directive;
 
 /// The directory and path of the files for some requests.
 struct Mapping {

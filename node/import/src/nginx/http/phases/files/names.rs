@@ -7,10 +7,10 @@ use cygnet_traffic::http::files::scripts;
 
 use super::holdings::Holdings;
 use super::indexes::{self, INDEX};
-use crate::Notes;
 use crate::nginx::http::locations::Route;
 use crate::nginx::http::proxy::is_plain_path;
 use crate::nginx::tree::Statement;
+use crate::report::Notes;
 
 /// The names of a rule without `try_files`.
 pub(super) const USUAL: [&str; 2] = ["{path}", "{path}/index.html"];
