@@ -56,6 +56,46 @@ const PROXY_LAYERS: &[&str] = &[
     "control",
 ];
 
+/// The layers of the plan, the lowest first.
+const PLAN_LAYERS: &[&str] = &["counters", "state", "files", "model", "routing", "registry", "inspect"];
+
+/// The layers of the configuration, the lowest first.
+const CONFIG_LAYERS: &[&str] = &[
+    "model",
+    "limits",
+    "size",
+    "text",
+    "values",
+    "keys",
+    "shared_files",
+    "document",
+    "parse",
+    "validate",
+    "load",
+    "edit",
+    "change",
+    "lint",
+    "reference",
+];
+
+/// The layers of the importer, the lowest first.
+const IMPORT_LAYERS: &[&str] = &[
+    "syntax",
+    "input",
+    "report",
+    "draft",
+    "context",
+    "protection",
+    "output",
+    "prune",
+    "pair",
+    "ucarp",
+    "keepalived",
+    "haproxy",
+    "nginx",
+    "finish",
+];
+
 /// Modules, such as `features::hooks`, each with those that its code names.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
@@ -95,7 +135,7 @@ fn netlink_imports_only_lower_layers_and_has_no_circle() {
 
 #[test]
 fn the_proxy_imports_only_lower_layers_and_has_no_circle() {
-    let imports = proxy_imports();
+    let imports = file_imports("node/traffic/src/proxy/", "crate::proxy::");
     assert!(imports["tcp::connection"].contains("requests::table"), "imports are written in another way now");
     assert_layered(&imports, PROXY_LAYERS);
 }
@@ -113,20 +153,24 @@ fn only_the_transports_of_a_request_name_http2() {
 }
 
 #[test]
-fn the_model_of_the_configuration_imports_nothing_from_the_parser() {
-    let mut model = files(".rs");
-    model.retain(|(path, _)| path.starts_with("node/config/src/model") && !is_test_file(path));
-    assert!(!model.is_empty(), "the model has moved");
-    let mut broken = Vec::new();
-    for (path, text) in &model {
-        let crate_root = if path.ends_with("/model/mod.rs") { "super::" } else { "super::super::" };
-        for line in product_code(text).lines() {
-            if line.replace("crate::model::", "").contains("crate::") || line.contains(crate_root) {
-                broken.push(format!("{path}: {}", line.trim()));
-            }
-        }
-    }
-    report("the model is the foundation of its crate", &broken);
+fn the_plan_imports_only_lower_layers_and_has_no_circle() {
+    let imports = file_imports("node/traffic/src/plan/", "crate::plan::");
+    assert!(imports["registry"].contains("files::tls"), "imports are written in another way now");
+    assert_layered(&imports, PLAN_LAYERS);
+}
+
+#[test]
+fn the_configuration_imports_only_lower_layers_and_has_no_circle() {
+    let imports = file_imports("node/config/src/", "crate::");
+    assert!(imports["load::cluster"].contains("parse::service"), "imports are written in another way now");
+    assert_layered(&imports, CONFIG_LAYERS);
+}
+
+#[test]
+fn the_importer_imports_only_lower_layers() {
+    let imports = by_layer(&file_imports("node/import/src/", "crate::"));
+    assert!(imports["nginx"].contains("draft"), "imports are written in another way now");
+    assert_layered(&imports, IMPORT_LAYERS);
 }
 
 fn assert_layered(imports: &Imports, layers: &[&str]) {
@@ -194,12 +238,12 @@ fn imports(source: &str, undivided: &[&str]) -> Imports {
     imports
 }
 
-/// The imports within the proxy, where each file is a module.
-fn proxy_imports() -> Imports {
+/// The imports within the folder `source`, where each file is a module. `root` begins the paths into it.
+fn file_imports(source: &str, root: &str) -> Imports {
     let mut sources = BTreeMap::new();
     for (path, text) in files(".rs") {
-        let Some(file) = path.strip_prefix("node/traffic/src/proxy/") else { continue };
-        if file != "mod.rs" && !is_test_file(&path) {
+        let Some(file) = path.strip_prefix(source) else { continue };
+        if !matches!(file, "mod.rs" | "lib.rs") && !is_test_file(&path) {
             let module = file.trim_end_matches(".rs").trim_end_matches("/mod").replace('/', "::");
             sources.insert(module, product_code(&text));
         }
@@ -208,7 +252,7 @@ fn proxy_imports() -> Imports {
     for (own, product) in &sources {
         let used = imports.entry(own.clone()).or_default();
         for path in paths(product) {
-            let Some(path) = within_proxy(&path, own) else { continue };
+            let Some(path) = within(root, &path, own) else { continue };
             // A module sorts after its parents, so the last match is the innermost.
             let module =
                 sources.keys().rfind(|module| format!("{path}::").starts_with(&format!("{module}::")));
@@ -218,6 +262,18 @@ fn proxy_imports() -> Imports {
         used.remove(own);
     }
     imports
+}
+
+/// Joins the modules of each layer into one.
+fn by_layer(imports: &Imports) -> Imports {
+    let layer = |module: &String| module.split("::").next().unwrap_or(module).to_owned();
+    let mut joined = Imports::new();
+    for (module, used) in imports {
+        let own = layer(module);
+        let others = used.iter().map(layer).filter(|used| *used != own);
+        joined.entry(own.clone()).or_default().extend(others);
+    }
+    joined
 }
 
 /// The paths in some code, with one for each name in a list such as `a::{b, c}`.
@@ -242,10 +298,10 @@ fn ends_path(c: char) -> bool {
     !c.is_alphanumeric() && c != '_' && c != ':'
 }
 
-/// Makes a path in the module `own` relative to the proxy; `None` if it leads elsewhere.
-fn within_proxy(path: &str, own: &str) -> Option<String> {
+/// Makes a path in the module `own` relative to `root`; `None` if it leads elsewhere.
+fn within(root: &str, path: &str, own: &str) -> Option<String> {
     if !path.starts_with("self::") && !path.starts_with("super::") {
-        return path.strip_prefix("crate::proxy::").map(str::to_owned);
+        return path.strip_prefix(root).map(str::to_owned);
     }
     let mut resolved: Vec<&str> = own.split("::").collect();
     for segment in path.split("::") {
