@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::{Deserialize, Serialize};
 
 pub use census::Census;
-pub use condition::{CLEARED, ConditionKind};
+pub use condition::{CLEARED, ConditionKind, Predicate};
 use damping::Damping;
 use faults::Faults;
 pub use faults::{Fault, OpenFault};

@@ -82,8 +82,8 @@ pub enum Trigger {
 }
 
 impl Trigger {
-    /// The triggers that a file can name. Events have the same keywords as their kind.
-    pub(crate) const KEYWORDS: &'static [(&'static str, Self)] = &[
+    /// The triggers that are no conditions. Events have the same keywords as their kind.
+    const OF_EVENTS: &'static [(&'static str, Self)] = &[
         ("active", Self::Active),
         ("standby", Self::Standby),
         ("down", Self::Down),
@@ -94,37 +94,27 @@ impl Trigger {
         ("command", Self::Command),
         ("warning", Self::Warning),
         ("alert", Self::Alert),
-        ("no-server", Self::Condition(ConditionKind::NoServer)),
-        ("service-down", Self::Condition(ConditionKind::ServiceDown)),
-        ("requests-fail", Self::Condition(ConditionKind::RequestsFail)),
-        ("connection-limit", Self::Condition(ConditionKind::ConnectionLimit)),
-        ("node-fault", Self::Condition(ConditionKind::NodeFault)),
-        ("node-impaired", Self::Condition(ConditionKind::NodeImpaired)),
-        ("two-primaries", Self::Condition(ConditionKind::TwoPrimaries)),
-        ("deposed-primary", Self::Condition(ConditionKind::DeposedPrimary)),
-        ("queue-full", Self::Condition(ConditionKind::QueueFull)),
-        ("cannot-connect", Self::Condition(ConditionKind::CannotConnect)),
-        ("node-lost", Self::Condition(ConditionKind::NodeLost)),
-        ("no-holder", Self::Condition(ConditionKind::NoHolder)),
-        ("two-holders", Self::Condition(ConditionKind::TwoHolders)),
-        ("address-conflict", Self::Condition(ConditionKind::AddressConflict)),
-        ("route-lost", Self::Condition(ConditionKind::RouteLost)),
-        ("clients-stalled", Self::Condition(ConditionKind::ClientsStalled)),
-        ("failing-hook", Self::Condition(ConditionKind::FailingHook)),
-        ("log-unwritable", Self::Condition(ConditionKind::LogUnwritable)),
-        ("renewal-failed", Self::Condition(ConditionKind::RenewalFailed)),
-        ("server-failed", Self::Condition(ConditionKind::ServerFailed)),
-        ("server-errors", Self::Condition(ConditionKind::ServerErrors)),
-        ("cannot-serve", Self::Condition(ConditionKind::CannotServe)),
-        ("cannot-hold", Self::Condition(ConditionKind::CannotHold)),
-        ("firewall-blocks", Self::Condition(ConditionKind::FirewallBlocks)),
-        ("connections-unsynced", Self::Condition(ConditionKind::ConnectionsUnsynced)),
-        ("name-unresolved", Self::Condition(ConditionKind::NameUnresolved)),
-        ("link-lost", Self::Condition(ConditionKind::LinkLost)),
-        ("log-stopped", Self::Condition(ConditionKind::LogStopped)),
-        ("table-full", Self::Condition(ConditionKind::TableFull)),
-        ("spread-impaired", Self::Condition(ConditionKind::SpreadImpaired)),
     ];
+
+    /// The triggers that a file can name: those of events, and every condition that is announced.
+    pub(crate) const KEYWORDS: &'static [(&'static str, Self)] = {
+        const MOST: usize = Trigger::OF_EVENTS.len() + ConditionKind::ALL.len();
+        const TABLE: &([(&str, Trigger); MOST], usize) = &{
+            let mut table = [("", Trigger::Active); MOST];
+            let mut used = Trigger::OF_EVENTS.len();
+            table.split_at_mut(used).0.copy_from_slice(Trigger::OF_EVENTS);
+            let mut kinds = ConditionKind::ALL;
+            while let [kind, rest @ ..] = kinds {
+                if kind.severity().is_some() {
+                    table[used] = (kind.word(), Trigger::Condition(*kind));
+                    used += 1;
+                }
+                kinds = rest;
+            }
+            (table, used)
+        };
+        TABLE.0.split_at(TABLE.1).0
+    };
 
     /// The keyword in the cluster file.
     #[must_use]
