@@ -1,8 +1,8 @@
-//! Lasting faults of this node that have no condition of their own.
+//! Lasting faults of this node: the way in which a feature publishes a condition that it observes.
 //!
-//! The code that meets one declares a [`Fault`], raises it with each failure, and resolves it. The status turns the open
-//! ones into the conditions `node-fault` and `node-impaired`, so they need no field in its data, and no flag against
-//! repeated events.
+//! The code that meets one declares a [`Fault`] with its kind of condition, raises it with each failure, and resolves it.
+//! The status turns the open ones into conditions, which the alerts, the metrics and the report to the other nodes read.
+//! So a fault needs no field in their data, and no flag against repeated events.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{EventLog, Severity};
+use super::{ConditionKind, EventLog, Severity};
 use crate::time::milliseconds;
 
 /// The most open faults. Further ones are only events.
@@ -20,7 +20,7 @@ const OPEN_MAX: usize = 64;
 /// A kind of fault. Its text identifies it.
 #[derive(Debug)]
 pub struct Fault {
-    is_alert: bool,
+    kind: ConditionKind,
     /// The subject of its events.
     subject: &'static str,
     what: &'static str,
@@ -29,22 +29,47 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// A fault that costs no service.
+    /// A fault that is a condition of this kind.
     #[must_use]
-    pub const fn warning(subject: &'static str, what: &'static str, remedy: &'static str) -> Self {
-        Self { is_alert: false, subject, what, remedy, expires_after: None }
+    pub const fn new(
+        kind: ConditionKind,
+        subject: &'static str,
+        what: &'static str,
+        remedy: &'static str,
+    ) -> Self {
+        Self { kind, subject, what, remedy, expires_after: None }
     }
 
-    /// A fault that may cost service, now or at the next failure.
+    /// A fault without a kind of its own that costs no service.
+    #[must_use]
+    pub const fn warning(subject: &'static str, what: &'static str, remedy: &'static str) -> Self {
+        Self::new(ConditionKind::NodeImpaired, subject, what, remedy)
+    }
+
+    /// A fault without a kind of its own that may cost service, now or at the next failure.
     #[must_use]
     pub const fn alert(subject: &'static str, what: &'static str, remedy: &'static str) -> Self {
-        Self { is_alert: true, ..Self::warning(subject, what, remedy) }
+        Self::new(ConditionKind::NodeFault, subject, what, remedy)
     }
 
     /// For an operation that is retried: the fault ends when it has not been raised for `time`.
     #[must_use]
     pub const fn expiring(self, time: Duration) -> Self {
         Self { expires_after: Some(time), ..self }
+    }
+
+    /// The open fault for `item`, which may be empty, with `why` as its latest error.
+    #[must_use]
+    pub fn open(&self, item: &str, why: impl Display) -> OpenFault {
+        let has_own_kind = !matches!(self.kind, ConditionKind::NodeFault | ConditionKind::NodeImpaired);
+        OpenFault {
+            is_alert: self.kind.severity() == Some(Severity::Alert),
+            what: if item.is_empty() { self.what.to_owned() } else { format!("{item} {}", self.what) },
+            why: why.to_string(),
+            remedy: self.remedy.to_owned(),
+            kind: has_own_kind.then(|| self.kind.word().to_owned()),
+            subject: (has_own_kind && !item.is_empty()).then(|| item.to_owned()),
+        }
     }
 }
 
@@ -59,6 +84,21 @@ pub struct OpenFault {
     pub why: String,
     /// The next step for the operator.
     pub remedy: String,
+    /// The name of its kind of condition. `None`: `is_alert` selects `node-fault` or `node-impaired`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// The subject of its condition. `None`: the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+}
+
+impl OpenFault {
+    /// Its kind of condition.
+    #[must_use]
+    pub fn condition_kind(&self) -> ConditionKind {
+        let general = if self.is_alert { ConditionKind::NodeFault } else { ConditionKind::NodeImpaired };
+        self.kind.as_deref().and_then(ConditionKind::from_word).unwrap_or(general)
+    }
 }
 
 /// The open faults, by their text and their item.
@@ -77,11 +117,11 @@ impl EventLog {
     }
 
     /// Like [`EventLog::raise`], for one of several items that can have the fault. The item begins the description.
+    /// If the fault has a kind of its own, the item is also the subject of the condition, such as `service web`.
     pub fn raise_for(&self, fault: &Fault, item: &str, why: impl Display) {
-        let Fault { is_alert, subject, what, remedy, expires_after } = *fault;
+        let Fault { subject, what, expires_after, .. } = *fault;
         let key = (what, item.to_owned());
-        let what = if item.is_empty() { what.to_owned() } else { format!("{item} {what}") };
-        let fault = OpenFault { is_alert, what, why: why.to_string(), remedy: remedy.to_owned() };
+        let fault = fault.open(item, why);
         let mut open = self.current_faults();
         let is_known = open.remove(&key).is_some_and(|known| known.fault == fault);
         if open.len() < OPEN_MAX {

@@ -1,7 +1,7 @@
 //! Conditions: the problems that exist now. The verdict, the metrics and the alerts derive from them.
 //!
-//! To add a condition, give it a [`ConditionKind`], put its cause into the `Facts`, and add it to the
-//! `Findings`.
+//! To add a condition, give it a [`ConditionKind`]. Its feature then raises a `Fault` of that kind, or, if the condition
+//! follows from the `Facts` of several nodes, adds it to the `Findings` in its `status.rs`.
 
 use std::fmt;
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use cygnet_base::clock::unix_ms;
-use cygnet_base::events::{Event, OpenFault};
+use cygnet_base::events::{Event, Fault};
 use cygnet_base::names::FirstNames;
 use cygnet_base::time::milliseconds;
 use cygnet_config::model::{ClusterConfig, Service};
@@ -66,6 +66,12 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait after a server has changed its state, so that servers that go down together are in one
 /// report.
 const REPORT_DELAY: Duration = Duration::from_millis(50);
+
+const UNBUFFERED: Fault = Fault::alert(
+    "node",
+    "request bodies cannot be buffered",
+    "free space on the disk of state_dir, or set `max_body`; `cygnet events --kind client-refused` shows the error",
+);
 
 /// Reads the state of every feature that has a part in the status.
 pub(crate) struct StatusCollector {
@@ -344,12 +350,9 @@ impl StatusCollector {
             recent.map(|service| service.name.to_string()).collect()
         };
         let unbuffered: Vec<String> = refusing(|state| &state.refused_body);
-        open.extend((!unbuffered.is_empty()).then(|| OpenFault {
-            is_alert: true,
-            what: "request bodies cannot be buffered".to_owned(),
-            why: format!("uploads to {} get status 503", FirstNames(&unbuffered)),
-            remedy: "free space on the disk of state_dir, or set `max_body`; `cygnet events --kind client-refused` shows the error".to_owned(),
-        }));
+        if !unbuffered.is_empty() {
+            open.push(UNBUFFERED.open("", format!("uploads to {} get status 503", FirstNames(&unbuffered))));
+        }
         let mut logs = traffic.workers.log_faults();
         logs.retain(|(to, _)| plan.services.iter().any(|service| service.settings.log.as_ref() == Some(to)));
         let alarms = self.servers.verdicts.alarms();

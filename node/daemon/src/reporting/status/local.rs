@@ -1,7 +1,7 @@
 //! Conditions that only the node on which they occur can observe. It reports them, so that the verdict is the same
 //! on all nodes.
 
-use cygnet_base::events::{ConditionKind as Kind, OpenFault};
+use cygnet_base::events::ConditionKind as Kind;
 
 use super::services::{describe_lost_server, lost_servers};
 use crate::features::servers::status::EJECTED;
@@ -78,10 +78,10 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
         let (subject, remedy) = (PAGE_SUBJECT, "services are not affected; it is retried every few seconds");
         found.add(Kind::CannotServe, subject, degraded(format!("{subject} on {node}: {problem}"), remedy));
     }
-    for OpenFault { is_alert, what, why, remedy } in open {
-        let kind = if *is_alert { Kind::NodeFault } else { Kind::NodeImpaired };
-        let subject = findings::node(node);
-        found.add(kind, &subject, degraded(format!("{subject}: {what}: {why}"), remedy));
+    for fault in open {
+        let this_node = findings::node(node);
+        let reason = degraded(format!("{this_node}: {}: {}", fault.what, fault.why), &fault.remedy);
+        found.add(fault.condition_kind(), fault.subject.as_ref().unwrap_or(&this_node), reason);
     }
     verdict::status::reasons(node, &facts.services, alarms, found);
     responses::status::unknown_hosts(node, &facts.faults, found);

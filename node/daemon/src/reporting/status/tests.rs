@@ -786,3 +786,24 @@ fn a_second_primary_and_a_dead_replica_are_conditions_although_enough_servers_ar
     assert_eq!(kinds(&|service| service.troubles = dead(false)), []);
     assert_eq!(kinds(&|service| service.troubles = dead(true)), degraded("server-failed"));
 }
+
+#[test]
+fn a_fault_with_a_kind_of_its_own_is_a_condition_here_and_in_the_report() {
+    use cygnet_base::events::{ConditionKind, EventLog, Fault};
+
+    let events = EventLog::default();
+    let fault = Fault::new(ConditionKind::TableFull, "node", "lacks ports", "add an address");
+    events.raise_for(&fault, "service web", "all are in use");
+    let mut facts = facts();
+    facts.faults.open = events.open_faults();
+    let reported = super::local::report(&facts, crate::types::report::ConditionsReport::default()).local;
+    assert_eq!(reported, Status::of(facts).conditions);
+    assert_eq!((&*reported[0].kind, &*reported[0].subject), ("table-full", "service web"));
+}
+
+#[test]
+fn a_general_fault_has_the_json_of_released_versions() {
+    let open = cygnet_base::events::Fault::alert("node", "fails", "repair it").open("a", "denied");
+    let json = r#"{"is_alert":true,"what":"a fails","why":"denied","remedy":"repair it"}"#;
+    assert_eq!(serde_json::to_string(&open).unwrap(), json);
+}
