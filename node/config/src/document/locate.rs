@@ -129,8 +129,15 @@ mod tests {
 
     fn located(key: &str) -> (usize, usize) {
         let (key, what) = (key.to_owned(), String::new());
-        let mut problem =
-            Problem { file: "known".into(), line: 0, column: 0, key, remedy: what.clone(), what };
+        let mut problem = Problem {
+            file: "known".into(),
+            line: 0,
+            column: 0,
+            key,
+            remedy: what.clone(),
+            what,
+            unusable_file: None,
+        };
         locate(&mut problem, "known", "c.toml", TEXT);
         assert_eq!(problem.file, "c.toml");
         (problem.line, problem.column)

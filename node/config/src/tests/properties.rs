@@ -540,7 +540,7 @@ proptest! {
     fn locating_any_key_in_any_text_never_panics(text in nearly_a_configuration(), key in "[a-z.\\[\\]ü]{0,30}") {
         let _ = file_kind(&text);
         let (file, what) = ("f".to_owned(), String::new());
-        let mut problem = Problem { file, line: 0, column: 0, key, remedy: what.clone(), what };
+        let mut problem = Problem { file, line: 0, column: 0, key, remedy: what.clone(), what, unusable_file: None };
         locate(&mut problem, "f", "g", &text);
         prop_assert!(problem.line <= text.lines().count() + 1);
     }

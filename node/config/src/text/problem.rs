@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use toml::de::DeValue;
@@ -28,6 +29,9 @@ pub struct Problem {
     pub what: String,
     /// The suggested fix.
     pub remedy: String,
+    /// The file that the key names and this process cannot use. Boxed, because a problem is also returned as an error.
+    #[serde(skip)]
+    pub unusable_file: Option<Box<PathBuf>>,
 }
 
 impl Problem {
@@ -39,7 +43,21 @@ impl Problem {
         remedy: impl Into<String>,
     ) -> Self {
         let file = file.to_owned();
-        Self { file, line: 0, column: 0, key: key.into(), what: what.into(), remedy: remedy.into() }
+        Self {
+            file,
+            line: 0,
+            column: 0,
+            key: key.into(),
+            what: what.into(),
+            remedy: remedy.into(),
+            unusable_file: None,
+        }
+    }
+
+    /// Records the file that cannot be used, if the problem has one.
+    #[must_use]
+    pub fn with_unusable_file(self, path: Option<&Path>) -> Self {
+        Self { unusable_file: path.map(|path| Box::new(path.to_owned())), ..self }
     }
 }
 
@@ -103,8 +121,7 @@ impl<'t> Report<'t> {
         if !self.is_full() {
             let (line, column) = position(self.text, at.start);
             let Fault { what, remedy } = fault;
-            let key = key.into();
-            self.problems.push(Problem { file: self.file.to_owned(), line, column, key, what, remedy });
+            self.problems.push(Problem { line, column, ..Problem::new(self.file, key, what, remedy) });
         }
     }
 

@@ -1,6 +1,6 @@
 //! Runs the checks of `config apply` on a machine that has just joined, before its first start.
 
-use cygnet_config::model::{ClusterConfig, NodeConfig};
+use cygnet_config::model::{ClusterConfig, NodeConfig, SharedFile};
 use cygnet_config::{CLUSTER_FILE, Problem};
 
 use super::configuration::preflight::{Change, network_problems, read_network, unusable_files};
@@ -26,7 +26,8 @@ fn problems(node: &NodeConfig, text: &str) -> Result<Vec<Problem>, String> {
     let of_acme = acme::preflight::problems(node, &checked.cluster, &nothing, &Default::default());
     // Shared files and stored keys arrive with the log.
     problems.extend(of_acme.into_iter().filter(|problem| !problem.key.ends_with(".eab")));
-    problems.retain(|problem| !problem.what.contains("shared:"));
+    problems
+        .retain(|problem| problem.unusable_file.as_ref().is_none_or(|path| SharedFile::of(path).is_none()));
     problems.extend(network_problems(node, &checked, &nothing, Some(&Change::default()))?);
     let own: Vec<_> = read_network()?.addresses.iter().map(|own| own.address).collect();
     for vip in checked.cluster.vips.iter().filter(|vip| is_unlisted(vip, &own)) {

@@ -1,8 +1,9 @@
 //! The errors of TLS, with texts that name the cause.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_netlink::tls::ssl::Failure;
 use openssl::error::ErrorStack;
 use openssl::ssl::{ErrorCode, SslRef};
@@ -300,8 +301,42 @@ pub enum ContextError {
 }
 
 impl ContextError {
+    /// The error as a problem of this key of the cluster file. Its text has the remedy.
+    pub fn to_problem(&self, key: impl Into<String>) -> Problem {
+        Problem::new(CLUSTER_FILE, key, self.to_string(), "").with_unusable_file(self.path())
+    }
+
+    /// The file that is at fault.
+    fn path(&self) -> Option<&Path> {
+        match self {
+            Self::Unreadable { path, .. }
+            | Self::TooLong { path, .. }
+            | Self::NoCertificate { path, .. }
+            | Self::NoRevocations { path, .. }
+            | Self::DeltaList { path }
+            | Self::WorseList { path, .. }
+            | Self::WorseAuthorities { path, .. }
+            | Self::NoKey { path, .. }
+            | Self::Passphrase { path }
+            | Self::ExplicitCurve { path }
+            | Self::Expired { path, .. }
+            | Self::NotYetValid { path, .. }
+            | Self::Worse { path, .. }
+            | Self::NotForClients { path, .. }
+            | Self::Refused { path, .. }
+            | Self::TooManyNames { path, .. }
+            | Self::Ocsp { path, .. }
+            | Self::KeyMismatch { key: path, .. } => Some(path),
+            Self::NotKept { .. }
+            | Self::Locked { .. }
+            | Self::Setting { .. }
+            | Self::NoClientAuthorities
+            | Self::Library(_) => None,
+        }
+    }
+
     /// The library's error about the content of `path`.
-    pub(super) fn refused(path: &std::path::Path, stack: &ErrorStack) -> Self {
+    pub(super) fn refused(path: &Path, stack: &ErrorStack) -> Self {
         Self::Refused { path: path.to_owned(), reason: error_text(stack) }
     }
 

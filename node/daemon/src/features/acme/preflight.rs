@@ -42,7 +42,7 @@ pub(crate) fn problems(
             Problem::new(CLUSTER_FILE, format!("acme[#{}].{key}", at + 1), what, remedy)
         };
         let tls = authority.tls.as_ref().and_then(|tls| ClientContext::new(tls).err());
-        problems.extend(tls.map(|error| problem("tls", error.to_string(), "")));
+        problems.extend(tls.map(|error| error.to_problem(format!("acme[#{}].tls", at + 1))));
         let remedy = "install it on each node, executable for the user that Cygnet runs as";
         problems.extend(
             authority

@@ -8,7 +8,8 @@ use cygnet_config::model::{Page, TlsListen};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_traffic::access::passwords::Passwords;
 use cygnet_traffic::tls::{
-    CertificateIndex, FlawKind, KeptCertificates, ServerContext, Stage, TICKET_ROTATION, Tickets,
+    CertificateIndex, ContextError, FlawKind, KeptCertificates, ServerContext, Stage, TICKET_ROTATION,
+    Tickets,
 };
 
 use crate::base::age::age;
@@ -27,12 +28,11 @@ impl PageCertificate {
         settings: &TlsListen,
         former: Option<&Self>,
         kept: &Arc<KeptCertificates>,
-    ) -> Result<Self, String> {
-        let tickets = Tickets::random().map_err(|error| error.to_string())?;
+    ) -> Result<Self, ContextError> {
+        let tickets = Tickets::random()?;
         let formers: CertificateIndex =
             former.into_iter().flat_map(|it| it.context.presented(|_| true)).collect();
-        let (context, _) = ServerContext::replacing(&formers, settings, tickets.keys(), kept)
-            .map_err(|error| error.to_string())?;
+        let (context, _) = ServerContext::replacing(&formers, settings, tickets.keys(), kept)?;
         Ok(Self { settings: settings.clone(), context, tickets, rotated: Instant::now() })
     }
 
@@ -75,8 +75,7 @@ pub(crate) fn problems(page: &Page, kept: &Arc<KeptCertificates>) -> Vec<Problem
     let users = (!page.public).then(|| Passwords::of_users(&page.users).err()).flatten();
     let users =
         users.map(|what| Problem::new(CLUSTER_FILE, "page.users", what, "make it with `cygnet access hash`"));
-    let check =
-        |tls| PageCertificate::load(tls, None, kept)?.context.check_dates().map_err(|it| it.to_string());
+    let check = |tls| PageCertificate::load(tls, None, kept)?.context.check_dates();
     let tls = page.tls.as_ref().and_then(|tls| check(tls).err());
-    users.into_iter().chain(tls.map(|what| Problem::new(CLUSTER_FILE, "page.tls", what, ""))).collect()
+    users.into_iter().chain(tls.map(|error| error.to_problem("page.tls"))).collect()
 }

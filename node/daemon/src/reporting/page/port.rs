@@ -175,7 +175,8 @@ impl Port {
         };
         if self.certificate.as_ref().is_none_or(|certificate| certificate.settings != *settings) {
             // The former settings do not stay in use, because they may demand less of a client's certificate.
-            self.certificate = Some(PageCertificate::load(settings, self.certificate.take().as_ref(), kept)?);
+            let loaded = PageCertificate::load(settings, self.certificate.take().as_ref(), kept);
+            self.certificate = Some(loaded.map_err(|error| error.to_string())?);
         }
         Ok(self.certificate.as_mut().and_then(PageCertificate::refresh))
     }

@@ -272,12 +272,8 @@ fn problems<'c>(new: &'c ClusterConfig, mut seen: HashSet<(HttpFile, &'c Path)>)
     for service in &new.services {
         for (key, kind, path) in service.loaded_files() {
             if let Some(what) = seen.insert((kind, path)).then(|| load(kind, path).err()).flatten() {
-                problems.push(Problem::new(
-                    CLUSTER_FILE,
-                    format!("service[{}].{key}", service.name),
-                    what,
-                    "",
-                ));
+                let key = format!("service[{}].{key}", service.name);
+                problems.push(Problem::new(CLUSTER_FILE, key, what, "").with_unusable_file(Some(path)));
             }
         }
     }

@@ -10,7 +10,7 @@ use cygnet_config::host_patterns::HostPattern;
 use cygnet_config::model::{
     Acl, Check, CheckKind, ClusterConfig, HttpCheck, Server, Service, TlsConnect, TlsListen,
 };
-use cygnet_config::{CLUSTER_FILE, NODE_FILE, PROBLEMS_MAX, Problem};
+use cygnet_config::{NODE_FILE, PROBLEMS_MAX, Problem};
 use openssl::error::ErrorStack;
 
 use super::parallel;
@@ -379,9 +379,7 @@ pub fn check_files(
     if config.acls.iter().any(Acl::names_countries)
         && let Some(error) = countries.and_then(|file| Countries::open(file, None).err())
     {
-        let file = NODE_FILE.to_owned();
-        let missing = problem("countries".to_owned(), error.what());
-        problems.push(Problem { file, remedy: error.remedy().to_owned(), ..missing });
+        problems.push(Problem::new(NODE_FILE, "countries", error.what(), error.remedy()));
     }
     problems.extend(tls_problems(config, kept, |_| true));
     problems
@@ -422,25 +420,20 @@ fn tls_problems(
             break;
         }
         if let Some(error) = service.tls.as_ref().and_then(|_| errors.next()?) {
-            problems.push(problem(format!("service[{}].tls", service.name), error.to_string()));
+            problems.push(error.to_problem(format!("service[{}].tls", service.name)));
         }
         let of_check = service.check.as_ref().and_then(|check| check.tls.as_ref());
         if let Some(error) = of_check.and_then(&mut connect_error) {
-            problems.push(problem(format!("service[{}].check.tls", service.name), error.to_string()));
+            problems.push(error.to_problem(format!("service[{}].check.tls", service.name)));
         }
         for server in servers(service) {
             if let Some(error) = server.tls.as_ref().and_then(&mut connect_error) {
                 let key = format!("service[{}].server[{}].tls", service.name, server.name);
-                problems.push(problem(key, error.to_string()));
+                problems.push(error.to_problem(key));
             }
         }
     }
     problems
-}
-
-fn problem(key: String, what: String) -> Problem {
-    // The remedy is part of the text, after a colon.
-    Problem::new(CLUSTER_FILE, key, what, "")
 }
 
 /// The names under which clients reach each service: those of a site, and those that routes lead to it. The wildcard of a

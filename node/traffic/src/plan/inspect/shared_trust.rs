@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use cygnet_config::model::{ClusterConfig, Service, SharedFile};
-use cygnet_config::{CLUSTER_FILE, Problem, all_servers};
+use cygnet_config::{Problem, all_servers};
 
 use crate::tls::TrustFiles;
 
@@ -21,7 +21,7 @@ pub fn check_shared_trust(new: &ClusterConfig, running: &ClusterConfig) -> Vec<P
             && judged.insert((former, files))
             && let Some(error) = files.regression(former)
         {
-            problems.push(Problem::new(CLUSTER_FILE, key, error.to_string(), ""));
+            problems.push(error.to_problem(key));
         }
     }
     problems

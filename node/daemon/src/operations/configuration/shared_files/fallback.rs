@@ -79,7 +79,7 @@ fn substitute(
         let mut values = BTreeMap::new();
         for (file, stored) in substitutes {
             if let Some(copy) = file.copy_in(state_dir)
-                && let Some(problem) = problems.iter().find(|it| it.what.contains(&*copy.to_string_lossy()))
+                && let Some(problem) = problems.iter().find(|it| it.unusable_file.as_deref() == Some(&copy))
             {
                 kept.insert(file.name.to_owned(), copies::with_names(problem.what.clone(), state_dir, &new));
                 values.insert(file.name, SharedFile { digest: stored.digest, ..file }.to_string());
