@@ -44,6 +44,7 @@ extern "C" fn judged(passed: c_int, chain: *mut ffi::X509_STORE_CTX) -> c_int {
         limit(ssl, certificate);
     }
     // The library consults the revocation lists before the signatures, so a forgery could make the lists look faulty.
+    // Many codes concern the lists, and only their text has that in common in all libraries.
     if passed == 0 && chain.error().error_string().contains("CRL") && !has_valid_signatures(chain) {
         // SAFETY: one of the library's own codes.
         chain.set_error(unsafe { X509VerifyResult::from_raw(ffi::X509_V_ERR_CERT_SIGNATURE_FAILURE) });

@@ -37,7 +37,7 @@ use super::protocol::{Healthy, Unhealthy, printable};
 use super::verdict::Outcome;
 use crate::plan::{Ready, SourceAddress};
 use crate::proxy::{is_local, proxy_protocol};
-use crate::tls::{ClientContext, TlsError};
+use crate::tls::{CertificateError, ClientContext, TlsError};
 
 /// Maximum length of a failure's reason in characters, because it is shown in tables and events.
 const REASON_MAX: usize = 300;
@@ -367,10 +367,14 @@ async fn secure_leniently(
     let stream = handshake(ssl, stream, stage).await?;
     let fault = match stream.ssl().verify_result() {
         _ if !verifies => None,
-        X509VerifyResult::OK => stream.ssl().peer_certificate().is_none().then_some("none was presented"),
-        result => Some(result.error_string()),
+        X509VerifyResult::OK => stream
+            .ssl()
+            .peer_certificate()
+            .is_none()
+            .then_some(CertificateError::missing("none was presented")),
+        result => Some(result.into()),
     };
-    Ok((Box::new(stream), fault.map(|fault| format!("TLS: {}", TlsError::Certificate(fault.to_owned())))))
+    Ok((Box::new(stream), fault.map(|fault| format!("TLS: {}", TlsError::Certificate(fault)))))
 }
 
 fn tls_session(target: &Target) -> Result<Ssl, Failure> {

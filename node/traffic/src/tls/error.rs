@@ -27,7 +27,7 @@ pub enum TlsError {
     Alert(String),
     /// The peer's certificate was rejected, or is missing.
     #[error("the peer's certificate: {0}")]
-    Certificate(String),
+    Certificate(CertificateError),
     /// The handshake failed: no common parameters, or a protocol violation.
     #[error("handshake: {0}")]
     Handshake(String),
@@ -51,6 +51,47 @@ pub enum TlsError {
     Library(String),
 }
 
+/// Why the peer's certificate was rejected.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[error("{text}")]
+pub struct CertificateError {
+    pub(super) kind: CertificateErrorKind,
+    text: &'static str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CertificateErrorKind {
+    Missing,
+    Revoked,
+    /// The revocation list of its CA is missing or unusable.
+    NoRevocationList,
+    UnknownIssuer,
+    Other,
+}
+
+impl CertificateError {
+    pub(crate) const fn missing(text: &'static str) -> Self {
+        Self { kind: CertificateErrorKind::Missing, text }
+    }
+}
+
+impl From<X509VerifyResult> for CertificateError {
+    fn from(result: X509VerifyResult) -> Self {
+        // The `openssl` crate names none of the codes, so the library's text classifies them.
+        let text = result.error_string();
+        let kind = if text.contains("CRL") {
+            CertificateErrorKind::NoRevocationList
+        } else if text.contains("revoked") {
+            CertificateErrorKind::Revoked
+        } else if text.contains("issuer certificate") || text.contains("in certificate chain") {
+            CertificateErrorKind::UnknownIssuer
+        } else {
+            CertificateErrorKind::Other
+        };
+        Self { kind, text }
+    }
+}
+
 impl From<ErrorStack> for TlsError {
     fn from(stack: ErrorStack) -> Self {
         Self::Library(error_text(&stack))
@@ -60,11 +101,11 @@ impl From<ErrorStack> for TlsError {
 impl TlsError {
     /// Whether a certificate was refused for want of a usable revocation list. A client's then has valid signatures.
     pub(crate) fn lacks_revocation_list(&self) -> bool {
-        matches!(self, Self::Certificate(why) if why.contains("CRL"))
+        matches!(self, Self::Certificate(error) if error.kind == CertificateErrorKind::NoRevocationList)
     }
 
     pub(crate) fn has_unknown_issuer(&self) -> bool {
-        matches!(self, Self::Certificate(why) if why.contains("issuer certificate") || why.contains("in certificate chain"))
+        matches!(self, Self::Certificate(error) if error.kind == CertificateErrorKind::UnknownIssuer)
     }
 
     /// Classifies the library's error about `ssl`. `handshake_done`: the handshake was complete.
@@ -79,14 +120,15 @@ impl TlsError {
         Self::judge(ssl, failure.code, reason, handshake_done)
     }
 
+    /// The numbers of reasons differ between the libraries, so their text classifies them.
     fn judge(ssl: &SslRef, code: ErrorCode, reason: String, handshake_done: bool) -> Self {
         let verified = ssl.verify_result();
         if let Some(alert) = reason.split_once("alert ").map(|(_, alert)| alert) {
             Self::Alert(alert.to_owned())
         } else if reason.contains("certificate verify failed") && verified != X509VerifyResult::OK {
-            Self::Certificate(verified.error_string().to_owned())
+            Self::Certificate(verified.into())
         } else if reason.contains("did not return a certificate") {
-            Self::Certificate(NO_CERTIFICATE.to_owned())
+            Self::Certificate(CertificateError::missing("none was presented, but one is required"))
         } else if handshake_done {
             Self::Record(reason)
         } else if NOT_TLS.iter().any(|known| reason.contains(known)) {
@@ -130,15 +172,15 @@ impl HandshakeFailure {
             TlsError::NotTls(_) => Self::NotTls,
             TlsError::Handshake(_) => Self::Negotiation,
             TlsError::Alert(_) => Self::ClientAlert,
-            TlsError::Certificate(why) if why == NO_CERTIFICATE => Self::CertificateMissing,
-            TlsError::Certificate(why) if why.contains("revoked") => Self::CertificateRevoked,
-            TlsError::Certificate(_) => Self::CertificateInvalid,
+            TlsError::Certificate(error) => match error.kind {
+                CertificateErrorKind::Missing => Self::CertificateMissing,
+                CertificateErrorKind::Revoked => Self::CertificateRevoked,
+                _ => Self::CertificateInvalid,
+            },
             _ => Self::Other,
         }
     }
 }
-
-const NO_CERTIFICATE: &str = "none was presented, but one is required";
 
 /// The errors that the TLS libraries report for bytes that are not TLS.
 const NOT_TLS: &[&str] = &[

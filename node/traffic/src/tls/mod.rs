@@ -52,7 +52,7 @@ pub use cygnet_netlink::tls::ssl::{TICKET_KEY_LEN, TICKET_KEYS_MAX, TicketKey, T
 
 pub use acme::{AcmeState, new_ecdsa_key, subject_alternative_names};
 pub use client::ClientContext;
-pub use error::{ContextError, HandshakeFailure, TlsError};
+pub use error::{CertificateError, ContextError, HandshakeFailure, TlsError};
 pub use expiry::{Lifetime, SOON, Stage, URGENT};
 pub use flaws::{Flaw, FlawKind, Review};
 pub use inherited::InheritedCertificates;

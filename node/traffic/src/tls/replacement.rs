@@ -12,7 +12,7 @@ use openssl::x509::store::X509StoreRef;
 use openssl::x509::{X509, X509CrlRef, X509Ref, X509StoreContext};
 
 use super::authorities::Authorities;
-use super::error::ContextError;
+use super::error::{CertificateError, CertificateErrorKind, ContextError};
 use super::expiry::Lifetime;
 use super::revocations::{ListIssuer, Revocations, in_force};
 use super::session::subject;
@@ -170,10 +170,10 @@ fn refusal_of_all(authorities: &Authorities) -> Result<Option<&'static str>, Con
 /// Why the library refuses a CA. A revocation does not count, because it is intended.
 fn refusal(store: &X509StoreRef, authority: &X509Ref) -> Result<Option<&'static str>, ErrorStack> {
     let no_chain = Stack::new()?;
-    let reason = X509StoreContext::new()?.init(store, authority, &no_chain, |context| {
-        Ok((!context.verify_cert()?).then(|| context.error().error_string()))
-    });
+    let reason = X509StoreContext::new()?
+        .init(store, authority, &no_chain, |context| Ok((!context.verify_cert()?).then(|| context.error())));
     // A wrong signature leaves errors in the thread's queue, where the next failure would find them.
     drop(ErrorStack::get());
-    Ok(reason?.filter(|reason| !reason.contains("revoked")))
+    let is_revocation = |result| CertificateError::from(result).kind == CertificateErrorKind::Revoked;
+    Ok(reason?.filter(|result| !is_revocation(*result)).map(|result| result.error_string()))
 }

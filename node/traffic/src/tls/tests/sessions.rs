@@ -342,7 +342,7 @@ fn a_certificate_for_another_name_is_refused() {
     let (mut client, mut server) = ends(&client(pki.path("root.pem")), &context, "b.test");
     let here = shake(&mut client, &mut server).0;
     assert!(
-        matches!(&here, Err(TlsError::Certificate(reason)) if reason.to_lowercase().contains("hostname")),
+        matches!(&here, Err(TlsError::Certificate(reason)) if reason.to_string().to_lowercase().contains("hostname")),
         "{here:?}"
     );
 }
