@@ -18,7 +18,6 @@ use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
 use cygnet_daemon::features::servers::routes::known_server;
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::counts::{CountsQuery, Upstream};
-use cygnet_daemon::types::facts::NO_ADDRESS;
 use cygnet_daemon::types::health::CheckView;
 use cygnet_daemon::types::servers::{ServerList, ServerView, SetServer};
 
@@ -270,7 +269,7 @@ pub(super) fn state_cell(server: &ServerView) -> Cell {
         (Admin::Ready, Some(_)) if server.is_usable() => Cell::coloured("ready", Colour::Warning),
         (Admin::Ready, Some(_)) => {
             let word = match (&server.source_problem, server.blacklisted_ms) {
-                (Some(problem), _) if problem.ends_with(NO_ADDRESS) => "no address",
+                _ if server.is_unresolved() => "no address",
                 (Some(_), _) => "no source",
                 (None, Some(_))
                     if server.silence.is_none() && !server.check.as_ref().is_some_and(CheckView::is_down) =>
@@ -292,7 +291,7 @@ pub(super) fn describe_problem(server: &ServerView) -> Option<(String, String)> 
     }
     if let Some(problem) = &server.source_problem {
         let description =
-            if problem.ends_with(NO_ADDRESS) { problem.clone() } else { format!("no source: {problem}") };
+            if server.is_unresolved() { problem.clone() } else { format!("no source: {problem}") };
         return Some((problem.clone(), description));
     }
     let reason = server.check.as_ref().and_then(|check| check.reason.clone()).unwrap_or_default();

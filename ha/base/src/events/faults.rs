@@ -58,6 +58,12 @@ impl Fault {
         Self { expires_after: Some(time), ..self }
     }
 
+    /// The description, which identifies the fault.
+    #[must_use]
+    pub const fn what(&self) -> &'static str {
+        self.what
+    }
+
     /// The open fault for `item`, which may be empty, with `why` as its latest error.
     #[must_use]
     pub fn open(&self, item: &str, why: impl Display) -> OpenFault {

@@ -26,8 +26,9 @@ use crate::shared::view::{ClusterView, Peer, Presence};
 use crate::types::facts::{Facts, MemberFacts};
 use crate::types::probes::Port;
 
-const CANNOT_TAKE_OVER: &str = "it cannot take the watched addresses over";
-const DAEMON_GONE: Fault = Fault::warning("node", CANNOT_TAKE_OVER, "start keepalived or ucarp there");
+/// Other nodes recognise this fault by its text.
+const DAEMON_GONE: Fault =
+    Fault::warning("node", "it cannot take the watched addresses over", "start keepalived or ucarp there");
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A search for the daemon reads all of /proc. The pause after it is a tenth of the time without a daemon, up to this limit.
@@ -72,10 +73,9 @@ pub(crate) async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<Stri
 pub fn has_successor(facts: &Facts, vip: &str) -> bool {
     let others = facts.members.iter().filter(|member| !member.here);
     others.filter_map(MemberFacts::current_report).any(|report| {
-        let mut conditions = report.conditions.iter().flat_map(|all| &all.local);
         report.ready
             && report.roles.get(vip).is_some_and(|role| *role != Role::Down)
-            && !conditions.any(|condition| condition.reason.what.contains(CANNOT_TAKE_OVER))
+            && !report.has_fault(&DAEMON_GONE)
     })
 }
 

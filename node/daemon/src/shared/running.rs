@@ -169,9 +169,7 @@ impl Running {
             .iter()
             .filter(is_here)
             .min_by_key(|problem| *problem.service != service.name)?;
-        // The text is shown with the service's name, which need not be repeated.
-        let subject = format!("service {} ", problem.service);
-        Some(problem.text.strip_prefix(&subject).unwrap_or(&problem.text).to_owned())
+        Some(problem.what.clone())
     }
 
     /// The problem with the first of a service's ports that another program has.
@@ -212,9 +210,9 @@ pub(crate) fn withheld_listeners(plan: &Plan) -> Vec<ListenProblem> {
         for address in
             service.addresses().filter(|at| plan.service_at(at).is_none() && seen.insert(at.clone()))
         {
-            let text = format!("service {} does not listen on {address}: {why}", service.name);
+            let what = format!("does not listen on {address}: {why}");
             let service = Arc::clone(&service.name);
-            problems.push(ListenProblem { service, address, further: 0, text, occupant: None });
+            problems.push(ListenProblem { service, address, further: 0, what, occupant: None });
         }
     }
     problems

@@ -217,6 +217,7 @@ pub(crate) fn facts() -> Facts {
             sentinel_failure: None,
             name: "web".into(),
             listen: vec!["192.0.2.100:80".parse().unwrap()],
+            is_forwarded: false,
             listen_problems: Vec::new(),
             connections: 12,
             total: 3456,

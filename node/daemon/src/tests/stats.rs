@@ -12,6 +12,7 @@ pub(crate) fn service_stats(name: &str) -> ServiceStats {
         max: 0,
         source: None,
         source_missing: None,
+        is_unresolved: false,
         connections: 0,
         connected: 0,
         failed: 0,

@@ -7,6 +7,7 @@ use cygnet_config::shortened;
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
+use crate::base::api::types::{ApiError, ErrorCode};
 use crate::types::connections::SilentNode;
 
 /// The longest ban.
@@ -97,22 +98,20 @@ pub struct BanView {
 /// The network that an operator means. A single address of IPv6 stands for its /64.
 ///
 /// # Errors
-/// The cause and its remedy.
-pub fn parse_network(text: &str) -> Result<IpNet, String> {
+/// The text is no address or network.
+pub fn parse_network(text: &str) -> Result<IpNet, ApiError> {
     let network = match text.parse::<IpAddr>().map(|address| address.to_canonical()) {
         Ok(address @ IpAddr::V4(_)) => Ok(IpNet::from(address)),
         Ok(address) => Ok(IpNet::new_assert(address, IPV6_CLIENT_PREFIX).trunc()),
         // `ipnet` takes leading zeros, which other programs read as octal.
         Err(_) => text.split_once('/').and_then(with_prefix).ok_or_else(|| {
-            format!("{:?} is no address or network; write 198.51.100.7 or 198.51.100.0/24", shortened(text))
+            let what = format!("{:?} is no address or network", shortened(text));
+            ApiError::new(ErrorCode::Usage, what, "write 198.51.100.7 or 198.51.100.0/24")
         }),
     }?;
     if network != network.trunc() {
-        return Err(format!(
-            "{text} has bits beyond its prefix; write {} or {}",
-            network.trunc(),
-            network.addr()
-        ));
+        let remedy = format!("write {} or {}", network.trunc(), network.addr());
+        return Err(ApiError::new(ErrorCode::Usage, format!("{text} has bits beyond its prefix"), remedy));
     }
     Ok(network)
 }
@@ -146,9 +145,14 @@ mod tests {
 
     #[test]
     fn a_doubtful_network_is_refused() {
-        assert!(parse_network("10.1.2.3/8").unwrap_err().ends_with("write 10.0.0.0/8 or 10.1.2.3"));
+        assert!(
+            parse_network("10.1.2.3/8").unwrap_err().to_string().ends_with("write 10.0.0.0/8 or 10.1.2.3")
+        );
         for text in ["", "example.org", "010.0.0.0/8", "10.0.0.0/33", "10.0.0.1:80", "::ffff:0.0.0.0/64"] {
-            assert!(parse_network(text).unwrap_err().contains("is no address or network"), "{text}");
+            assert!(
+                parse_network(text).unwrap_err().to_string().contains("is no address or network"),
+                "{text}"
+            );
         }
     }
 }

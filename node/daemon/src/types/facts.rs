@@ -24,6 +24,7 @@ use crate::types::machines::MachineFacts;
 use crate::types::obstacle::Obstacle;
 use crate::types::report::{NodeReport, Unable, Unfit, is_zero};
 use crate::types::responses::{ErringServer, Outage};
+use crate::types::trouble_state::TroubleState;
 use crate::types::upgrade::OldProcessView;
 use crate::types::verdict::{Alarm, BanFacts, Evidence};
 
@@ -139,7 +140,7 @@ impl Facts {
 }
 
 /// Why a server with a host name gets no clients, after the name.
-pub const NO_ADDRESS: &str = "has no known address";
+pub(crate) const NO_ADDRESS: &str = "has no known address";
 
 /// A host name that cannot be looked up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -310,6 +311,9 @@ pub struct ServiceFacts {
     pub name: String,
     /// The addresses on which the service listens.
     pub listen: Vec<String>,
+    /// The kernel forwards its connections. Only the node itself knows that.
+    #[serde(skip)]
+    pub is_forwarded: bool,
     /// The addresses on which the service should listen but cannot, with the reason.
     pub listen_problems: Vec<String>,
     /// Current connections.
@@ -397,9 +401,9 @@ pub struct Trouble {
     pub host: String,
     /// The problem, worded to follow "is".
     pub what: String,
-    /// The short form of `what`, which is the same for servers with the same problem: `down`, `full`.
+    /// The short form of `what`: `down`, `full`.
     #[serde(default)]
-    pub state: String,
+    pub state: TroubleState,
     /// The error behind the state, without times and counts; may be empty.
     #[serde(default)]
     pub cause: String,

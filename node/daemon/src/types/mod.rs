@@ -32,5 +32,6 @@ pub mod stats;
 pub mod switchover;
 pub mod tally;
 pub mod traffic_report;
+pub mod trouble_state;
 pub mod upgrade;
 pub mod verdict;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cygnet_base::events::Event;
+use cygnet_base::events::{Event, Fault};
 use cygnet_base::vip::RouteView;
 use cygnet_ha::vip::{Role, TakeoverView, VipView};
 use serde::{Deserialize, Serialize};
@@ -244,6 +244,12 @@ impl NodeReport {
     #[must_use]
     pub fn stands_by(&self, vip: &str) -> bool {
         self.ready && self.roles.get(vip) == Some(&Role::Standby)
+    }
+
+    /// Whether the node reports this fault. In the reports of all versions, a fault without a kind of its own is only text.
+    pub(crate) fn has_fault(&self, fault: &Fault) -> bool {
+        let mut conditions = self.conditions.iter().flat_map(|all| &all.local);
+        conditions.any(|condition| condition.reason.what.contains(fault.what()))
     }
 
     /// Whether the node holds a virtual address.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::age::age;
 use crate::base::api::types::Admin;
+use crate::types::facts::NO_ADDRESS;
 use crate::types::health::CheckView;
 use crate::types::machines::MachineDrain;
 
@@ -103,6 +104,12 @@ impl ServerView {
             Some((host, _)) if self.same_port => format!("{host}:*"),
             _ => self.address.clone(),
         }
+    }
+
+    /// Whether the server has a host name without a known address. The JSON of all versions has only the text for that.
+    #[must_use]
+    pub fn is_unresolved(&self) -> bool {
+        self.source_problem.as_ref().is_some_and(|problem| problem.ends_with(NO_ADDRESS))
     }
 
     /// The server's state. For an older node it is derived from the other fields.

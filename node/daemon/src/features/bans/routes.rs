@@ -45,7 +45,7 @@ pub(crate) fn routes(bans: Arc<BanCommands>) -> Router {
 
 async fn list(State(bans): State<Arc<BanCommands>>, query: Params<BansQuery>) -> Response {
     respond(async {
-        let client = params(query)?.client.as_deref().map(network_of).transpose()?;
+        let client = params(query)?.client.as_deref().map(parse_network).transpose()?;
         let only: Option<NetworkSet> = client.map(|client| [client].into_iter().collect());
         let is_wanted = |network| only.as_ref().is_none_or(|only| only.overlaps(network));
         Ok(BanListing { bans: bans.views(is_wanted, usize::MAX) })
@@ -184,18 +184,11 @@ fn refuse_protected(enforcer: &Enforcer, networks: &[IpNet]) -> ApiResult<()> {
     }
 }
 
-fn network_of(text: &str) -> ApiResult<IpNet> {
-    parse_network(text).map_err(|error| {
-        let (what, remedy) = error.rsplit_once("; ").unwrap_or((&error, ""));
-        ApiError::new(ErrorCode::Usage, what, remedy)
-    })
-}
-
 /// The networks of a request: sorted, and each once.
 fn networks_of(texts: &[String]) -> ApiResult<Vec<IpNet>> {
     let mut networks = BTreeSet::new();
     for text in texts {
-        networks.insert(network_of(text)?);
+        networks.insert(parse_network(text)?);
         if networks.len() > BANS_MAX {
             let what = format!("the list has more than {BANS_MAX} networks, which is the limit of bans");
             return Err(ApiError::new(

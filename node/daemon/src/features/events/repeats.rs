@@ -20,7 +20,7 @@ impl Seen {
     }
 }
 
-/// A text without a count such as ` (and 3 more)` or ` (12 packets)` at its end.
+/// A text without a count such as ` (and 3 more)` or ` (12 packets)` at its end. Shared events have no field for it.
 fn without_count(text: &str) -> &str {
     let is_count =
         |rest: &str| rest.ends_with(')') && rest.split(' ').any(|word| word.parse::<u64>().is_ok());

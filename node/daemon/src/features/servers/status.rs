@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use cygnet_config::model::{Role, Service};
+use cygnet_config::model::{DataPath, Role, Service};
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::{Admin, Plan, ServicePlan};
 use cygnet_traffic::proxy::{ServerStats, ServiceStats};
@@ -12,12 +12,10 @@ use cygnet_traffic::proxy::{ServerStats, ServiceStats};
 use super::Servers;
 use crate::shared::ability::{Inabilities, vips_of};
 use crate::shared::running::Running;
-use crate::types::facts::{CHECKS_SHOWN, DirectFacts, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble};
+use crate::types::facts::{CHECKS_SHOWN, DirectFacts, ServiceFacts, TROUBLES_SHOWN, Trouble};
 use crate::types::health::{CHECK_THE_SERVER, CheckView, ServerCheck};
+use crate::types::trouble_state::TroubleState;
 use crate::types::verdict::Evidence;
-
-/// The [`Trouble::state`] of a server that its passive check has taken out of the rotation.
-pub(crate) const EJECTED: &str = "out of the rotation";
 
 /// The status of all services, with the problems of their servers.
 pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts> {
@@ -65,6 +63,7 @@ fn selected(
         service.unable = inabilities.remove(&service.name).map(|inability| inability.why);
         if let Some(planned) = plan.as_ref().and_then(|plan| plan.service(&service.name)) {
             service.evidence = servers.verdicts.evidence(planned);
+            service.is_forwarded = planned.settings.data_path() == DataPath::Kernel;
         }
         let configured = by_name.get(service.name.as_str()).copied();
         if let Some(configured) = configured {
@@ -145,6 +144,7 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
         leads_to: Vec::new(),
         name: service.name.clone(),
         listen: service.listen.clone(),
+        is_forwarded: false,
         listen_problems,
         connections,
         total: service.accepted,
@@ -197,7 +197,7 @@ fn server_problem(
         (Health::Drained | Health::OtherRole | Health::SecondPrimary, _) => return None,
         (_, Cause::NoRoute) => {
             let problem = server.source_missing.as_ref()?;
-            let remedy = match problem.ends_with(NO_ADDRESS) {
+            let remedy = match server.is_unresolved {
                 true => "check the name in DNS, and `cygnet events`",
                 false => "check the addresses and routes of this node",
             };
@@ -210,11 +210,12 @@ fn server_problem(
                 _ => (true, format!("blacklisted until it is back: {failure}"), at_server()),
             }
         }
-        (_, Cause::Requests) => (
-            true,
-            format!("{EJECTED} on {} ({}): {}", servers.node.config.name, server.address, ejection.as_ref()?),
-            "see the server's log; it returns by itself when a trial request succeeds".to_owned(),
-        ),
+        (_, Cause::Requests) => {
+            let node = &servers.node.config.name;
+            let what = format!("out of the rotation on {node} ({}): {}", server.address, ejection.as_ref()?);
+            let remedy = "see the server's log; it returns by itself when a trial request succeeds";
+            (true, what, remedy.to_owned())
+        }
         (Health::Full, _) => (
             true,
             format!("full: {}", reason()),
@@ -251,17 +252,17 @@ fn server_problem(
 }
 
 /// The state of a server that has a problem, for [`Trouble::state`].
-fn short_state(node: &str, decision: Decision, check: Option<&CheckView>) -> String {
+fn short_state(node: &str, decision: Decision, check: Option<&CheckView>) -> TroubleState {
     let disagreeing =
         check.and_then(CheckView::dissent).map(|other| if other.up { node } else { &other.node });
     match (decision.health, decision.cause, disagreeing) {
-        (_, Cause::NoRoute, _) => "out of reach".to_owned(),
-        (_, Cause::Blacklist, _) => "blacklisted".to_owned(),
-        (_, Cause::Requests, _) => EJECTED.to_owned(),
-        (Health::Full, ..) => "full".to_owned(),
-        (Health::Starting, ..) => "starting".to_owned(),
-        (_, _, Some(node)) => format!("down from {node} only"),
-        (_, _, None) => "down".to_owned(),
+        (_, Cause::NoRoute, _) => TroubleState::Other("out of reach".to_owned()),
+        (_, Cause::Blacklist, _) => TroubleState::Other("blacklisted".to_owned()),
+        (_, Cause::Requests, _) => TroubleState::Ejected,
+        (Health::Full, ..) => TroubleState::Full,
+        (Health::Starting, ..) => TroubleState::Starting,
+        (_, _, Some(node)) => TroubleState::Other(format!("down from {node} only")),
+        (_, _, None) => TroubleState::Other("down".to_owned()),
     }
 }
 

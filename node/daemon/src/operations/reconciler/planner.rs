@@ -146,7 +146,7 @@ impl Planner {
             self.node.events.record(
                 Severity::Warning,
                 &subject,
-                problem.text.as_str(),
+                problem.to_string(),
                 "tried again every second",
             );
         }

@@ -137,7 +137,7 @@ fn has_taken_over(node: &NodeContext, state: &State, go: &Go) -> Option<Result<(
     let mut problems =
         problems.filter(|it| serves_nothing || running.without_certificate(&it.service).is_none());
     if let Some(problem) = problems.nth(state.listen_problems) {
-        return Some(Err(problem.text.clone()));
+        return Some(Err(problem.to_string()));
     }
     if state.ready && !running.ready {
         return running.problem.clone().map(Err);

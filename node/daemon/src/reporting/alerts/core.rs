@@ -174,7 +174,7 @@ fn absence(peer: &Peer, conditions: &[Condition], is_inhibited: bool) -> Option<
 }
 
 fn describe(Condition { kind, subject, reason }: &Condition) -> Description {
-    // Events show their subject separately.
+    // Events show their subject separately. The conditions of other nodes arrive as whole sentences.
     let what = reason.what.strip_prefix(&format!("{subject}: ")).unwrap_or(&reason.what).to_owned();
     Description { kind: kind.clone(), subject: subject.clone(), what, remedy: reason.remedy.clone() }
 }

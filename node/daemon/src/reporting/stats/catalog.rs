@@ -231,9 +231,7 @@ fn server_state(server: &ServerStats) -> &'static str {
 
 fn server_has_trouble(server: &ServerStats) -> bool {
     match server.state {
-        Health::Up | Health::Unchecked => {
-            matches!(server_state(server), "partly-down" | "blacklisted")
-        }
+        Health::Up | Health::Unchecked => !server.down_from.is_empty() || !(server.backup || server.usable),
         Health::OtherRole | Health::Drained => false,
         Health::Full | Health::Starting | Health::SecondPrimary | Health::Down => true,
     }

@@ -4,13 +4,13 @@
 use cygnet_base::events::ConditionKind as Kind;
 
 use super::services::{describe_lost_server, lost_servers};
-use crate::features::servers::status::EJECTED;
 use crate::features::{responses, verdict};
-use crate::types::facts::{Facts, ServiceFacts, TrafficFaults};
+use crate::types::facts::{Facts, TrafficFaults};
 use crate::types::findings::{
     self, Condition, Findings, PAGE_SUBJECT, Reason, degraded, down, named, subject,
 };
 use crate::types::report::ConditionsReport;
+use crate::types::trouble_state::TroubleState;
 
 /// Maximum number of such conditions in a report, and the maximum length of their texts in characters.
 const CONDITIONS_REPORTED_MAX: usize = 4;
@@ -22,7 +22,9 @@ pub(crate) fn report(facts: &Facts, marks: ConditionsReport) -> ConditionsReport
     local_conditions(facts, &mut found);
     // A standby has no requests by which it would find these servers itself.
     for service in &facts.services {
-        if let Some(trouble) = lost_servers(service).into_iter().find(|trouble| trouble.state == EJECTED) {
+        if let Some(trouble) =
+            lost_servers(service).into_iter().find(|trouble| trouble.state == TroubleState::Ejected)
+        {
             let reason = degraded(describe_lost_server(service, trouble), &trouble.remedy);
             found.add(Kind::ServerFailed, &subject(&service.name), reason);
         }
@@ -91,8 +93,8 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
 }
 
 fn at_connection_limit(facts: &Facts, connections: usize) -> Reason {
-    let is_proxied = |service: &&ServiceFacts| !service.listen.iter().any(|at| at.starts_with("kernel "));
-    let busiest = facts.services.iter().filter(is_proxied).max_by_key(|service| service.connections);
+    let proxied = facts.services.iter().filter(|service| !service.is_forwarded);
+    let busiest = proxied.max_by_key(|service| service.connections);
     let share = busiest.filter(|service| service.connections > 0).map_or_else(String::new, |service| {
         format!("; service {} has {}", service.name, service.connections)
     });

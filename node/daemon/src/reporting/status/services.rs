@@ -16,6 +16,7 @@ use crate::types::facts::{CertificateFacts, Facts, MemberFacts, ServiceFacts, Tr
 use crate::types::findings::{Findings, Reason, VIP, Verdict, degraded, down, named, node, note, subject};
 use crate::types::obstacle::Obstacle;
 use crate::types::report::NodeReport;
+use crate::types::trouble_state::TroubleState;
 
 /// Two certificates whose expiry differs by no more than this are considered the same one, seconds.
 const SAME_EXPIRY_S: u64 = 60;
@@ -340,8 +341,9 @@ fn check_servers(facts: &Facts, found: &mut Findings) {
         let what = match (whole, here) {
             (true, true) => {
                 // A machine that reports to be full or starting is not down.
-                let mut states = lost.iter().map(|(_, trouble)| trouble.state.as_str());
-                let state = states.find(|state| ["full", "starting"].contains(state)).unwrap_or("down");
+                let mut states = lost.iter().map(|(_, trouble)| &trouble.state);
+                let alive = states.find(|state| matches!(state, TroubleState::Full | TroubleState::Starting));
+                let state = alive.map_or("down", TroubleState::as_str);
                 format!(
                     "all servers on {host} are {state}: {} services ({})",
                     names.len(),

@@ -1,6 +1,7 @@
 //! Explains why an address cannot be listened on, and finds the program that occupies it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
@@ -17,8 +18,8 @@ pub(crate) struct ListenProblem {
     pub(crate) address: ListenAt,
     /// The number of other ports of its range that have failed too.
     pub(crate) further: usize,
-    /// The whole problem in one line.
-    pub(crate) text: String,
+    /// The problem, worded to follow the service's name.
+    pub(crate) what: String,
     /// The socket of another program that has the port.
     pub(crate) occupant: Option<Occupant>,
 }
@@ -26,7 +27,13 @@ pub(crate) struct ListenProblem {
 /// Two problems are equal if they have the same text, so that each is reported once.
 impl PartialEq for ListenProblem {
     fn eq(&self, other: &Self) -> bool {
-        (&self.service, &self.address, &self.text) == (&other.service, &other.address, &other.text)
+        (&self.service, &self.address, &self.what) == (&other.service, &other.address, &other.what)
+    }
+}
+
+impl fmt::Display for ListenProblem {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "service {} {}", self.service, self.what)
     }
 }
 
@@ -83,8 +90,8 @@ impl ListenProblem {
             Some(occupant) => occupant.has_the_port(),
             None => Privilege::NetBindService.explain(&error),
         };
-        let text = format!("service {service} cannot listen on {ports}: {why}");
-        Self { service, address, further, text, occupant }
+        let what = format!("cannot listen on {ports}: {why}");
+        Self { service, address, further, what, occupant }
     }
 }
 
@@ -104,9 +111,13 @@ mod tests {
         };
         let problem = ListenProblem::new(failed(), 0, &[]);
         let who = format!("(process {}) has the port", std::process::id());
-        assert!(problem.text.starts_with("service web cannot listen on 127.0.0.1:"), "{}", problem.text);
-        assert!(problem.text.ends_with(&who), "{}", problem.text);
-        let known = ListenProblem { text: "known".into(), ..problem };
+        assert!(
+            problem.to_string().starts_with("service web cannot listen on 127.0.0.1:"),
+            "{}",
+            problem.what
+        );
+        assert!(problem.what.ends_with(&who), "{}", problem.what);
+        let known = ListenProblem { what: "known".into(), ..problem };
         assert_eq!(
             ListenProblem::new(failed(), 0, std::slice::from_ref(&known)),
             known,
@@ -115,7 +126,7 @@ mod tests {
         drop(listener);
         let left = ListenProblem::new(failed(), 0, std::slice::from_ref(&known));
         assert_eq!(left, known, "nobody is told again when it leaves in between");
-        let text = ListenProblem::new(failed(), 0, &[left]).text;
+        let text = ListenProblem::new(failed(), 0, &[left]).what;
         assert!(!text.contains("process") && text != "known", "{text}");
     }
 }

@@ -88,8 +88,8 @@ fn running(replicated: &Arc<Replicated>) -> Running {
 
 fn problem(last: u16) -> ListenProblem {
     let address = ListenAt::tcp(([10, 0, 0, 1], last).into());
-    let text = format!("{address}: taken");
-    ListenProblem { service: "web".into(), address, further: 0, text, occupant: None }
+    let what = format!("{address}: taken");
+    ListenProblem { service: "web".into(), address, further: 0, what, occupant: None }
 }
 
 #[test]

@@ -67,6 +67,9 @@ pub struct ServerStats {
     /// The source address of connections to the server; `None` for the reason in `source_missing`.
     pub source: Option<IpAddr>,
     pub source_missing: Option<String>,
+    /// The server has a host name, for which no address is known.
+    #[serde(skip)]
+    pub is_unresolved: bool,
     /// Connections now, including those whose connect is in progress; requests in flight if those are balanced.
     pub connections: u32,
     /// Connects that succeeded.
@@ -202,6 +205,7 @@ fn server_stats(service: &ServicePlan, position: usize, now: Time) -> ServerStat
         max: server.settings.max,
         source: server.source.as_ref().ok().and_then(|start| start.address()),
         source_missing: server.source.as_ref().err().map(ToString::to_string),
+        is_unresolved: server.address.named().is_some(),
         connections: state.connections(),
         connected: state.sum(|shard| &shard.connected) + state.sum(|shard| &shard.data_flows),
         failed: state.sum(|shard| &shard.failed),

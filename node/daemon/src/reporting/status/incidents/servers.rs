@@ -146,7 +146,7 @@ fn describe_errors(servers: &[&Trouble]) -> Vec<String> {
     let mut errors: BTreeMap<&str, Vec<&Trouble>> = BTreeMap::new();
     for server in servers {
         errors
-            .entry(if server.cause.is_empty() { &server.state } else { &server.cause })
+            .entry(if server.cause.is_empty() { server.state.as_str() } else { &server.cause })
             .or_default()
             .push(server);
     }
