@@ -11,7 +11,7 @@ use super::exit::{Exit, Outcome};
 use super::output::{Cell, ColumnSpec, Screen, Table, or_dash};
 use super::{Session, server_address};
 use cygnet_daemon::base::age::age;
-use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::ApiError;
 use cygnet_daemon::types::connections::{
     By, Connections, ConnectionsEnded, EndConnections, Gap, ROWS_MAX, Row, SilentNode, Sort,
 };
@@ -171,14 +171,9 @@ pub(super) fn fetch<T>(
     ];
     let own = with_query("/v1/connections", &query);
     match get(&with_query(&own, &[("cluster", Some("true".to_owned()))])) {
-        Err(error) if rejects_cluster_field(&error) => get(&own),
+        Err(error) if error.rejects_field("cluster") => get(&own),
         response => response,
     }
-}
-
-/// Whether the node runs an older version than this command, and refuses the field `cluster`.
-fn rejects_cluster_field(error: &ApiError) -> bool {
-    error.code == ErrorCode::Usage && error.error.contains("`cluster`")
 }
 
 /// The nodes and old processes whose connections are missing.
@@ -278,7 +273,7 @@ pub(super) fn format_size(bytes: u64) -> String {
 
 fn close(mut request: EndConnections, yes: bool, dry_run: bool, session: &mut Session<'_>) -> Outcome {
     let first: ConnectionsEnded = match session.client.post("/v1/connections", &request) {
-        Err(error) if rejects_cluster_field(&error) => {
+        Err(error) if error.rejects_field("cluster") => {
             request.cluster = false;
             session.client.post("/v1/connections", &request)?
         }

@@ -232,7 +232,7 @@ fn server_table(servers: &[&ServerView]) -> Table {
         ("SERVER", &|server| Cell::from(&server.name)),
         ("ADDRESS", &|server| Cell::from(server.shown_address())),
         ("+HOST NAME", &|server| Cell::from(or_dash(server.target.as_ref().or(server.host.as_ref())))),
-        ("STATE", &|server| state_cell(server)),
+        ("STATE", &|server| state_cell(server, None)),
         ("+>WEIGHT", &|server| Cell::from(server.weight)),
         (">CONNECTIONS", &|server| Cell::from(server.connections)),
         ("+>MAX", &|server| Cell::from(or_dash((server.max > 0).then_some(server.max)))),
@@ -248,8 +248,8 @@ fn server_table(servers: &[&ServerView]) -> Table {
     Table::of(servers, &columns)
 }
 
-/// The server's state as a keyword. The reason is printed below the table.
-pub(super) fn state_cell(server: &ServerView) -> Cell {
+/// The server's state as a keyword. The reason is printed below the table. `ready` is the colour of a server in full use.
+pub(super) fn state_cell(server: &ServerView, ready: Option<Colour>) -> Cell {
     match (server.admin, describe_problem(server)) {
         (Admin::Drain, _) => Cell::coloured("drain", Colour::Warning),
         (Admin::Ready, None) if server.health() == Health::OtherRole => Cell::from("other role"),
@@ -264,7 +264,7 @@ pub(super) fn state_cell(server: &ServerView) -> Cell {
         }
         (Admin::Ready, None) => match server.starting {
             Some(part) => Cell::from(format!("ready {part} %")),
-            None => Cell::from("ready"),
+            None => Cell { colour: ready, ..Cell::from("ready") },
         },
         (Admin::Ready, Some(_)) if server.is_usable() => Cell::coloured("ready", Colour::Warning),
         (Admin::Ready, Some(_)) => {

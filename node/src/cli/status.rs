@@ -1,6 +1,7 @@
 //! `cygnet status`.
 
 use std::cmp::Reverse;
+use std::fmt;
 
 use clap::Args;
 use cygnet_ha::consensus::TicketStatus;
@@ -166,7 +167,7 @@ fn member_table(status: &Status) -> Table {
         let heard = if member.here { "here".to_owned() } else { or_dash(member.heard_age_ms.map(age)) };
         table.row(vec![
             Cell::from(&member.name),
-            Cell::from(describe_role(status, member)),
+            Cell::from(NodeRole::of(status, member).to_string()),
             ready,
             Cell::from(config),
             connected,
@@ -198,31 +199,72 @@ fn readiness(status: &Status, member: &MemberFacts) -> (Cell, String, String) {
     (ready, format!("v{version}"), reason)
 }
 
-/// `witness`, `active`, `standby` or `active 2 of 3`, and with `spread` also `serving, holder` or `draining`; marked as
-/// past if the report is old.
-pub(super) fn describe_role(status: &Status, member: &MemberFacts) -> String {
-    if member.witness {
-        return "witness".to_owned();
+/// A node's part in all virtual addresses.
+pub(super) enum NodeRole {
+    Witness,
+    /// The node has sent no report.
+    Unknown,
+    /// The configuration has no virtual address.
+    NoVips,
+    Down,
+    Standby,
+    Active {
+        held: usize,
+        all: usize,
+    },
+    /// Its part in the addresses that several nodes serve, of which it holds none.
+    Spread(SpreadRole),
+    SpreadHolder(SpreadRole),
+    /// The role in the last report of a node that is absent.
+    Former(Box<Self>),
+}
+
+impl NodeRole {
+    pub(super) fn of(status: &Status, member: &MemberFacts) -> Self {
+        if member.witness {
+            return Self::Witness;
+        }
+        let roles: Vec<Role> = match &member.report {
+            _ if member.here => status.facts.vips.iter().map(|vip| vip.role).collect(),
+            Some(report) => report.roles.values().copied().collect(),
+            None => return Self::Unknown,
+        };
+        let held = roles.iter().filter(|role| **role == Role::Active).count();
+        let role = match spread_role(&status.facts, &member.name).filter(|_| member.connected) {
+            Some((role, _)) if held > 0 => Self::SpreadHolder(role),
+            Some((role @ (SpreadRole::Serving | SpreadRole::Draining), _)) => Self::Spread(role),
+            _ if roles.is_empty() => Self::NoVips,
+            _ if held > 0 => Self::Active { held, all: roles.len() },
+            _ if roles.iter().all(|role| *role == Role::Down) => Self::Down,
+            _ => Self::Standby,
+        };
+        if member.is_present() || member.is_upgrading() { role } else { Self::Former(Box::new(role)) }
     }
-    let roles: Vec<Role> = match &member.report {
-        _ if member.here => status.facts.vips.iter().map(|vip| vip.role).collect(),
-        Some(report) => report.roles.values().copied().collect(),
-        None => return "unknown".to_owned(),
-    };
-    let active = roles.iter().filter(|role| **role == Role::Active).count();
-    let word = match active {
-        _ if roles.is_empty() => "-".to_owned(),
-        0 if roles.iter().all(|role| *role == Role::Down) => "down".to_owned(),
-        0 => "standby".to_owned(),
-        all if all == roles.len() => "active".to_owned(),
-        some => format!("active {some} of {}", roles.len()),
-    };
-    let word = match spread_role(&status.facts, &member.name).filter(|_| member.connected) {
-        Some((role, _)) if active > 0 => format!("{}, holder", role.word()),
-        Some((role @ (SpreadRole::Serving | SpreadRole::Draining), _)) => role.word().to_owned(),
-        _ => word,
-    };
-    if member.is_present() || member.is_upgrading() { word } else { format!("was {word}") }
+
+    /// Whether the node gets new clients.
+    pub(super) fn serves(&self) -> bool {
+        matches!(
+            self,
+            Self::Active { .. } | Self::Spread(SpreadRole::Serving) | Self::SpreadHolder(SpreadRole::Serving)
+        )
+    }
+}
+
+impl fmt::Display for NodeRole {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Witness => out.write_str("witness"),
+            Self::Unknown => out.write_str("unknown"),
+            Self::NoVips => out.write_str("-"),
+            Self::Down => out.write_str("down"),
+            Self::Standby => out.write_str("standby"),
+            Self::Active { held, all } if held == all => out.write_str("active"),
+            Self::Active { held, all } => write!(out, "active {held} of {all}"),
+            Self::Spread(role) => out.write_str(role.word()),
+            Self::SpreadHolder(role) => write!(out, "{}, holder", role.word()),
+            Self::Former(role) => write!(out, "was {role}"),
+        }
+    }
 }
 
 fn describe_expiry(certificate: &CertificateFacts) -> String {

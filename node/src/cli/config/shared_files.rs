@@ -60,6 +60,7 @@ pub(super) fn rehearse_apply(path: &Path, session: &Session<'_>) -> Result<(), A
         // The node cannot judge the files, for example because it is a witness.
         Err(_) => return Ok(()),
     };
+    // Other nodes send their objections as text.
     checked.peers.retain(|peer| peer.objection.as_ref().is_some_and(|why| why.contains(SharedFile::PREFIX)));
     if checked.peers.is_empty() {
         return Ok(());
@@ -78,6 +79,7 @@ pub(super) fn read_and_compare(
     }
     match session.client.post("/v1/config/diff", &config) {
         Ok(difference) => Ok((config, difference)),
+        // Older versions name the field only in the text.
         Err(error) if error.error.contains("unknown field `files`") => {
             let remedy =
                 "copy the files to each node and name them without `shared:`, or upgrade all nodes first";

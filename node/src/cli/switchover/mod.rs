@@ -126,7 +126,7 @@ impl Requests<'_> {
 
 fn post(request: &SwitchOver, session: &Session<'_>) -> Result<SwitchedOver, ApiError> {
     session.client.post("/v1/switchover", request).map_err(|error| match &request.from {
-        Some(holder) if error.code == ErrorCode::Usage && error.error.contains("`from`") => {
+        Some(holder) if error.rejects_field("from") => {
             let error = format!("this node runs an older version, which passes no switchover on to {holder}");
             ApiError::new(ErrorCode::Refused, error, format!("run the command on {holder}"))
         }

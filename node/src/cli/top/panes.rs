@@ -236,12 +236,12 @@ pub(super) fn servers(overview: &Overview, service: &str, order: Order) -> Pane 
     let responses = overview.responses.iter().filter(|count| count.service == service);
     let responses: BTreeMap<&str, _> = responses.filter_map(|it| Some((it.server.as_deref()?, it))).collect();
     let items = overview.servers.iter().filter(|server| server.service == service).map(|server| {
-        let (name, state) = (server.name.as_str(), state_cell(server));
+        let name = server.name.as_str();
         let upstream = Upstream::new(service, name, &server.address);
         Item {
             subject: server,
             name,
-            state: Cell { colour: state.colour.or((state.text == "ready").then_some(Colour::Good)), ..state },
+            state: state_cell(server, Some(Colour::Good)),
             connections: counts
                 .as_ref()
                 .map_or(server.connections, |all| all.get(&upstream).copied().unwrap_or(0)),

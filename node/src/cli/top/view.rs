@@ -17,7 +17,7 @@ use super::source::Overview;
 use super::state::{Mode, State};
 use crate::cli::connections::format_size;
 use crate::cli::output::{Colour, printable, wrap_text};
-use crate::cli::status::{describe_role, verdict_colour};
+use crate::cli::status::{NodeRole, verdict_colour};
 
 /// The lines that each pane gets for its rows before any pane gets more.
 const ROW_LINES_MIN: usize = 2;
@@ -132,19 +132,17 @@ fn nodes(status: &Status, palette: Palette) -> Line<'static> {
     let node = |member: &MemberFacts| {
         let is_ready =
             if member.here { status.facts.ready } else { member.report.as_ref().is_none_or(|it| it.ready) };
-        let role = describe_role(status, member);
-        let is_drained = !role.starts_with("active") && member.report.as_ref().is_some_and(|it| it.drained);
+        let role = NodeRole::of(status, member);
+        let is_drained =
+            !matches!(role, NodeRole::Active { .. }) && member.report.as_ref().is_some_and(|it| it.drained);
         let (text, colour) = match () {
             () if member.is_upgrading() => ("upgrading".to_owned(), None),
             () if !member.connected => ("not connected".to_owned(), Some(Colour::Bad)),
             () if is_drained => ("drained".to_owned(), Some(Colour::Warning)),
             () if !is_ready && !member.witness => (format!("{role}, not ready"), Some(Colour::Warning)),
             () if member.unfit.is_some() => (format!("{role}, not fit"), Some(Colour::Warning)),
-            () if role == "-" => ("ready".to_owned(), None),
-            () => (
-                role.clone(),
-                (role.starts_with("active") || role.starts_with("serving")).then_some(Colour::Good),
-            ),
+            () if matches!(role, NodeRole::NoVips) => ("ready".to_owned(), None),
+            () => (role.to_string(), role.serves().then_some(Colour::Good)),
         };
         [Span::raw(printable(&member.name) + " "), Span::styled(text, palette.style(colour))]
     };
