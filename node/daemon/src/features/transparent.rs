@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use crate::shared::context::NodeContext;
 use crate::shared::lifecycle::{End, Lifecycle};
+use crate::shared::tasks::Tasks;
 
 const WHAT: &str = "the rules for `transparent` cannot be installed";
 const NO_RULES: Fault = Fault::warning("node", WHAT, "load the kernel module nft_socket");
@@ -33,7 +34,7 @@ pub(crate) struct Transparent(Mutex<Option<ResponseRules>>);
 
 impl Transparent {
     /// Runs until it is dropped.
-    pub(crate) async fn run(self: Arc<Self>, node: Arc<NodeContext>) {
+    async fn run(self: Arc<Self>, node: Arc<NodeContext>) {
         let mut running = node.running.clone();
         // From then on the rules stay, because connections outlast their service.
         let mut is_running = running.wait_for(|it| !servers_of(&it.cluster).is_empty()).await.is_ok();
@@ -108,4 +109,8 @@ impl Lifecycle for Transparent {
 fn servers_of(cluster: &ClusterConfig) -> BTreeSet<SocketAddr> {
     let services = cluster.services.iter().filter(|it| it.transparent && it.data_path() != DataPath::Kernel);
     services.flat_map(all_servers).filter_map(|server| server.address.inet()).collect()
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, transparent: Arc<Transparent>) {
+    tasks.spawn_in_charge(transparent.run(tasks.node()));
 }

@@ -22,6 +22,7 @@ use crate::features::cluster::former;
 use crate::features::node_mode::other_daemon::{self, OtherDaemon};
 use crate::features::probes::ports_of;
 use crate::shared::context::NodeContext;
+use crate::shared::tasks::Tasks;
 use crate::shared::view::{ClusterView, Peer, Presence};
 use crate::types::facts::{Facts, MemberFacts};
 use crate::types::probes::Port;
@@ -36,8 +37,12 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of ports of an address that are tested.
 const PORTS_MAX: usize = 4;
 
+pub(crate) fn start_tasks(tasks: &mut Tasks, unserved: watch::Sender<Vec<String>>) {
+    tasks.spawn(run(tasks.node(), unserved));
+}
+
 /// Publishes the names of the addresses whose holder serves no client. Runs until it is dropped.
-pub(crate) async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<String>>) {
+async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<String>>) {
     let mut daemon = DaemonWatch::default();
     let mut suspects = Vec::new();
     loop {

@@ -5,9 +5,13 @@
 //! the standby takes over while connections still run here; then the features (`shared::lifecycle`), the data path, and the log.
 
 mod args;
+mod features;
 mod layout;
 mod next_start;
 mod node;
+mod operations;
+mod peer_requests;
+mod reporting;
 mod routes;
 pub mod standalone;
 mod start;
@@ -365,7 +369,7 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Sett
                 let _ = node.reloader.reload(standalone::AUTHOR).await;
             }
         }
-        tokio::spawn(Arc::clone(&node.cluster_file).warn_if_different(known_after));
+        tokio::spawn(Arc::clone(&node.upgrader.cluster_file).warn_if_different(known_after));
     }
     settled
 }

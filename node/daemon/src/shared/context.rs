@@ -1,6 +1,6 @@
 //! The handles that most features need. None of them belongs to a feature.
 //!
-//! A feature that needs more, such as the data path or another feature, has that in its own handle; `run/node.rs`
+//! A feature that needs more, such as the data path or another feature, has that in its own handle; `run/`
 //! passes it.
 
 use std::collections::BTreeSet;

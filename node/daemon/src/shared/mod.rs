@@ -17,4 +17,5 @@ pub mod running;
 pub mod saved_file;
 pub mod state_files;
 pub mod sync_groups;
+pub(crate) mod tasks;
 pub mod view;

@@ -10,7 +10,7 @@
 //!    changes something uses [`command`] instead, so that `audit` records it.
 //!
 //! To add a route, write it in `routes.rs` of its feature, and describe it in docs/reference/api.md. A new feature adds its
-//! router to `run/node.rs`.
+//! router to `run/`.
 
 pub(crate) mod accounts;
 pub(crate) mod audit;

@@ -17,6 +17,7 @@ use crate::base::api::listen::listen;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{self, serve_remote};
 use crate::shared::context::NodeContext;
+use crate::shared::tasks::Tasks;
 use crate::types::access::{AccessGranted, NewAccess};
 
 const ENDED: Fault = Fault::alert(
@@ -25,8 +26,12 @@ const ENDED: Fault = Fault::alert(
     "restart the node when convenient",
 );
 
+pub(crate) fn start_tasks(tasks: &mut Tasks, security: Option<Arc<Security>>, api: Router) {
+    tasks.spawn(serve(tasks.node(), security, api));
+}
+
 /// Serves the API to other machines. Runs until it is dropped.
-pub(crate) async fn serve(node: Arc<NodeContext>, security: Option<Arc<Security>>, api: Router) {
+async fn serve(node: Arc<NodeContext>, security: Option<Arc<Security>>, api: Router) {
     let (Some(remote), Some(security)) = (&node.config.remote, security) else {
         return std::future::pending().await;
     };

@@ -31,12 +31,13 @@ use std::sync::Arc;
 use cygnet_config::removal::Issuers;
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub(crate) use driver::Driver;
+
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::shared::lifecycle::{End, Lifecycle};
+use crate::shared::tasks::Tasks;
 use crate::types::acme::{AcmeCertificate, AcmeReport};
-
-pub(crate) use driver::Driver;
 
 /// An operator's request for a renewal: a name, and the receiver of the result.
 type Request = (String, oneshot::Sender<ApiResult<Vec<AcmeCertificate>>>);
@@ -90,4 +91,8 @@ impl Lifecycle for Acme {
 
     /// Each write is in the log or in the file before its step runs.
     async fn close(self: Arc<Self>, _: End) {}
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, driver: Driver) {
+    tasks.spawn(driver.run());
 }

@@ -18,10 +18,12 @@ use cygnet_ha::state::BanWrite;
 
 use self::enforcer::Enforcer;
 use self::store::BanStore;
+
 use crate::base::api::ApiResult;
 use crate::features::verdict::Verdicts;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::Peers;
+use crate::shared::tasks::Tasks;
 
 /// The handles of the commands.
 pub(crate) struct BanCommands {
@@ -44,5 +46,12 @@ impl BanCommands {
             Some(enforcer) => Ok(enforcer.enforce().await),
             None => Ok(None),
         }
+    }
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, bans: &BanCommands) {
+    tasks.spawn_in_charge(bans.store.clone().commit_pending());
+    if let Some(enforcer) = bans.enforcer.clone() {
+        tasks.spawn_in_charge(enforcer.run());
     }
 }

@@ -13,7 +13,7 @@ pub mod core;
 mod denials;
 mod driver;
 mod failover;
-pub(crate) mod other_family;
+mod other_family;
 pub mod pending;
 mod preflight;
 mod resolver;
@@ -33,15 +33,16 @@ use tokio::sync::watch;
 use self::core::Tracker;
 pub(crate) use cache::Cache;
 use denials::{Addresses, Denials};
-pub(crate) use driver::watch;
 use other_family::Replacements;
 use pending::Saved;
 pub(crate) use preflight::{commit_resolved, objection};
 pub use resolver::{Failure, Found};
 pub use validate::OwnAddresses;
 
+use crate::features::health::Monitor;
 use crate::shared::context::NodeContext;
 use crate::shared::lifecycle::{End, Lifecycle};
+use crate::shared::tasks::Tasks;
 use crate::types::facts::NameFacts;
 
 /// The other features' handle to the host names.
@@ -165,4 +166,9 @@ fn stored_addresses(tracker: &Tracker, agreed: &Names) -> Addresses {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, names: &Arc<HostNames>, health: &Arc<Monitor>) {
+    tasks.spawn(driver::watch(names.clone(), health.clone()));
+    tasks.spawn(other_family::watch(names.clone(), health.clone()));
 }

@@ -18,6 +18,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::{End, Lifecycle};
+use crate::shared::tasks::Tasks;
 use crate::types::facts::DirectFacts;
 
 /// How often to retry an interface that could not be opened, and to check whether other nodes have joined.
@@ -89,8 +90,12 @@ impl Lifecycle for DsrState {
     }
 }
 
+pub(crate) fn start_tasks(tasks: &mut Tasks, traffic: Arc<Traffic>, state: Arc<DsrState>) {
+    tasks.spawn(serve(tasks.node(), traffic, state));
+}
+
 /// Starts and stops services according to the plan and the roles. Runs until it is dropped.
-pub(crate) async fn serve(node: Arc<NodeContext>, traffic: Arc<Traffic>, state: Arc<DsrState>) {
+async fn serve(node: Arc<NodeContext>, traffic: Arc<Traffic>, state: Arc<DsrState>) {
     let Some(mut views) = node.vips.as_ref().map(VipHandle::views) else {
         return std::future::pending().await;
     };

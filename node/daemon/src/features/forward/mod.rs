@@ -14,23 +14,23 @@
 
 pub(crate) mod bans;
 mod clean;
-pub(crate) mod failures;
-pub(crate) mod keepalive;
+mod failures;
+mod keepalive;
 mod ledger;
 mod local_clients;
 mod log;
 mod ports;
 pub(crate) mod preflight;
-pub(crate) mod readiness;
+mod readiness;
 mod refusals;
 mod removed;
 mod rules;
-pub(crate) mod ruleset;
+mod ruleset;
 mod samples;
-pub(crate) mod sessions;
+mod sessions;
 mod state;
 pub mod status;
-pub(crate) mod sync;
+mod sync;
 #[cfg(test)]
 mod tests;
 mod unreplied;
@@ -44,12 +44,15 @@ use cygnet_ha::vip::Role;
 use cygnet_netlink::netfilter::conntrack::Connection;
 use cygnet_netlink::netfilter::forward::is_local;
 
-use crate::features::health::Monitor;
-use crate::shared::context::{NodeContext, Traffic};
-use crate::shared::lifecycle::{End, Lifecycle};
 pub use clean::clean;
 pub(crate) use log::number;
 pub(crate) use state::{ForwardState, KernelTally};
+
+use crate::features::health::Monitor;
+use crate::features::probes::Probes;
+use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::lifecycle::{End, Lifecycle};
+use crate::shared::tasks::Tasks;
 
 /// The subject of events that concern all services.
 const SUBJECT: &str = "kernel forwarding";
@@ -102,4 +105,13 @@ fn is_private(node: &NodeContext, connection: &Connection) -> bool {
 /// The file that records the sysctls that this node has changed.
 fn journal(state_dir: &Path) -> PathBuf {
     state_dir.join("forward-changes")
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, handles: Handles, probes: Arc<Probes>) {
+    tasks.spawn_in_charge(ruleset::run(handles.clone()));
+    tasks.spawn_in_charge(sync::run(handles.clone()));
+    tasks.spawn_in_charge(sessions::run(handles.clone()));
+    tasks.spawn_in_charge(failures::tcp::run(handles.clone()));
+    tasks.spawn_in_charge(keepalive::run(handles.clone()));
+    tasks.spawn_in_charge(readiness::run(handles, probes));
 }

@@ -35,17 +35,20 @@ use std::time::{Duration, Instant};
 use cygnet_base::clock::{unix_ms, utc};
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
+use cygnet_traffic::health::probe::HostLookup;
 use cygnet_traffic::health::{Cause, Decision, Health, LastCheck, Now, State};
 use cygnet_traffic::plan::{Plan, ServicePlan};
+use cygnet_traffic::tls::KeptCertificates;
 use tokio::sync::{Notify, watch};
 
 use self::core::Core;
-pub(crate) use driver::watch;
 use saved::Saved;
 pub use server::ForwardedFlows;
 use service::Service;
 
+use crate::features::sessions::Sessions;
 use crate::shared::context::PeerReport;
+use crate::shared::tasks::Tasks;
 use crate::types::health::{CheckState, CheckView, Elsewhere, HealthReport};
 use crate::types::servers::Silence;
 
@@ -293,4 +296,16 @@ impl Monitor {
             elsewhere: Vec::new(),
         })
     }
+}
+
+pub(crate) fn start_tasks(
+    tasks: &mut Tasks,
+    monitor: Arc<Monitor>,
+    kept: Arc<KeptCertificates>,
+    sessions: Arc<Sessions>,
+    lookup: Arc<dyn HostLookup>,
+) {
+    let traffic = sessions.traffic.clone();
+    tasks.spawn(driver::watch(tasks.node(), monitor.clone(), traffic, kept, sessions, lookup));
+    tasks.spawn(connect_test::run(monitor));
 }

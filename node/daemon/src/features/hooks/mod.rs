@@ -12,8 +12,8 @@
 
 pub(crate) mod command;
 pub mod core;
-pub(crate) mod driver;
-pub(crate) mod lifecycle;
+mod driver;
+mod lifecycle;
 mod message;
 pub(crate) mod routes;
 pub(crate) mod status;
@@ -43,7 +43,9 @@ use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::base::secrets::passwords;
 use crate::features::events;
+use crate::features::probes::Probes;
 use crate::shared::context::NodeContext;
+use crate::shared::tasks::Tasks;
 use crate::types::hooks::{FailingHook, HookEvent, HookList, HookTested, HookView, HooksReport, TestHook};
 
 /// The time limit for a test run, which must be below that of an API request.
@@ -262,4 +264,14 @@ fn last_event(node: &NodeContext, status: &Status, subject: &str) -> Option<Hook
     let own = node.events.newest(1, is_about).into_iter().map(|event| (node.config.name.clone(), event));
     let newest = shared.into_iter().chain(own).max_by_key(|(_, event)| event.unix_ms);
     newest.map(|(node, event)| HookEvent { node, event })
+}
+
+pub(crate) fn start_tasks(
+    tasks: &mut Tasks,
+    hooks: Arc<Hooks>,
+    probes: Arc<Probes>,
+    caught_up: watch::Receiver<bool>,
+) {
+    tasks.spawn_in_charge(driver::run(hooks.clone(), probes, caught_up));
+    tasks.spawn(lifecycle::store(hooks));
 }

@@ -25,6 +25,7 @@ use tokio::time::sleep;
 
 use crate::features::old_processes::OldProcesses;
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::tasks::Tasks;
 use crate::shared::view::ClusterView;
 use crate::types::http3::Http3Report;
 
@@ -35,8 +36,17 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// A connected node is unreachable after this time without a response. Each second has a ping.
 const PONG_TIMEOUT: Duration = Duration::from_secs(5);
 
+pub(crate) fn start_tasks(
+    tasks: &mut Tasks,
+    traffic: Arc<Traffic>,
+    old: Arc<OldProcesses>,
+    report: watch::Sender<Http3Report>,
+) {
+    tasks.spawn(run(tasks.node(), traffic, old, report));
+}
+
 /// Keeps the workers' routes and the report current, for as long as some process of the node may have QUIC connections.
-pub(crate) async fn run(
+async fn run(
     node: Arc<NodeContext>,
     traffic: Arc<Traffic>,
     old: Arc<OldProcesses>,

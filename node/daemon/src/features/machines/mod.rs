@@ -14,6 +14,7 @@ use crate::features::connections::OpenConnections;
 use crate::features::sessions::Sessions;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::drained_machines::MOVED;
+use crate::shared::tasks::Tasks;
 use crate::types::counts::{Counts, CountsQuery, Upstream};
 use crate::types::machines::MachineFacts;
 
@@ -29,8 +30,13 @@ pub fn add_connections(machines: &mut [MachineFacts], counts: &Counts) {
     }
 }
 
+pub(crate) fn start_tasks(tasks: &mut Tasks, connections: Arc<OpenConnections>, sessions: Arc<Sessions>) {
+    tasks.spawn(close_sessions(tasks.node(), sessions.traffic.clone(), sessions.clone()));
+    tasks.spawn(close_former_sessions(connections, sessions));
+}
+
 /// Ends the connections to machines that were drained with `--move`. Runs until it is dropped.
-pub(crate) async fn close_sessions(node: Arc<NodeContext>, traffic: Arc<Traffic>, sessions: Arc<Sessions>) {
+async fn close_sessions(node: Arc<NodeContext>, traffic: Arc<Traffic>, sessions: Arc<Sessions>) {
     let mut running = node.running.clone();
     loop {
         let mut closing = JoinSet::new();
@@ -59,7 +65,7 @@ pub(crate) async fn close_sessions(node: Arc<NodeContext>, traffic: Arc<Traffic>
 
 /// Ends the connections to machines that were drained with `--move` after they had left the configuration or DNS. No new
 /// ones can begin, so this only runs after a change, and while it finds some. Runs until it is dropped.
-pub(crate) async fn close_former_sessions(connections: Arc<OpenConnections>, sessions: Arc<Sessions>) {
+async fn close_former_sessions(connections: Arc<OpenConnections>, sessions: Arc<Sessions>) {
     let mut running = connections.node.running.clone();
     loop {
         let state = Arc::clone(&running.borrow_and_update().made_from);

@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use crate::base::secrets::passwords;
 use crate::features::{acme, hooks};
 use crate::shared::context::NodeContext;
+use crate::shared::tasks::Tasks;
 use crate::types::findings::VIP;
 
 const UNUSABLE: Fault = Fault::alert(
@@ -46,12 +47,12 @@ impl Unassignable {
     }
 }
 
+pub(crate) fn start_tasks(tasks: &mut Tasks, kept: Arc<KeptCertificates>, unassignable: Arc<Unassignable>) {
+    tasks.spawn(run(tasks.node(), kept, unassignable));
+}
+
 /// Runs until it is dropped.
-pub(crate) async fn run(
-    node: Arc<NodeContext>,
-    kept: Arc<KeptCertificates>,
-    unassignable: Arc<Unassignable>,
-) {
+async fn run(node: Arc<NodeContext>, kept: Arc<KeptCertificates>, unassignable: Arc<Unassignable>) {
     let mut running = node.running.clone();
     loop {
         let cluster = Arc::clone(&running.borrow().configured);

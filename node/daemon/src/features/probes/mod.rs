@@ -19,7 +19,7 @@ mod beacons;
 pub mod core;
 mod delivery;
 mod demand;
-pub(crate) mod driver;
+mod driver;
 mod move_paths;
 mod path;
 mod quic_ports;
@@ -58,6 +58,7 @@ use crate::shared::ability::{Inabilities, Inability};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::{End, Lifecycle};
 use crate::shared::peer::Peers;
+use crate::shared::tasks::Tasks;
 use crate::types::obstacle::Obstacle;
 use crate::types::probes::{Port, ProbePacket, ProbeReport, ProbeRequest, Purpose, ServedClients, Stage};
 
@@ -284,4 +285,8 @@ fn complete(token: u64, wanted: &ProbePacket, way: &Way) -> Option<Packet> {
 
 fn endpoint(port: Port) -> (Transport, SocketAddr) {
     (if port.udp { Transport::Udp } else { Transport::Tcp }, port.address)
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, probes: Arc<Probes>) {
+    tasks.spawn_in_charge(driver::run(probes));
 }

@@ -18,6 +18,7 @@ use window::{PERIOD, STEP, Window};
 use crate::shared::context::Traffic;
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
+use crate::shared::tasks::Tasks;
 use crate::types::responses::{RecentResponses, ResponseCount, sum};
 
 /// The time limit for another node's counts.
@@ -38,7 +39,7 @@ impl ResponseMonitor {
     }
 
     /// Samples the counters. Runs until it is dropped.
-    pub(crate) async fn record(self: Arc<Self>) {
+    async fn record(self: Arc<Self>) {
         let Some(traffic) = &self.traffic else { return std::future::pending().await };
         let mut tick = interval(STEP);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -113,4 +114,8 @@ fn totals(service: &ServicePlan) -> Vec<ResponseCount> {
             by_class,
         })
         .collect()
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, monitor: Arc<ResponseMonitor>) {
+    tasks.spawn(monitor.record());
 }

@@ -41,7 +41,9 @@ use crate::shared::ability::{Inabilities, Inputs, inabilities_of};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::deferred::is_deferring;
 use crate::shared::drained_machines;
+use crate::shared::peer::Peers;
 use crate::shared::running::Running;
+use crate::shared::tasks::Tasks;
 use crate::types::machines::{MachineFacts, SetMachine};
 use crate::types::servers::{DrainSetting, ServerView, SetServer};
 
@@ -251,4 +253,9 @@ impl ServersApi for Servers {
         self.forward.wait_for_rules(&self.node).await;
         Ok(())
     }
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, servers: &Arc<Servers>, peers: Arc<Peers>) {
+    tasks.spawn(losses::report(servers.clone(), peers));
+    tasks.spawn_in_charge(servers.drains.clone().commit_pending());
 }

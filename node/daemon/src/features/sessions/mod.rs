@@ -12,14 +12,20 @@ use cygnet_traffic::proxy::{ConnectionFilter, Sweep};
 
 use crate::features::old_processes::OldProcesses;
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::tasks::Tasks;
 use crate::types::counts::Upstream;
 
 /// The time for the kernel to get the rules of a new configuration. Until then the proxy still accepts clients.
 const RULES_DELAY: Duration = Duration::from_secs(1);
 
+pub(crate) fn start_tasks(tasks: &mut Tasks, sessions: Arc<Sessions>) {
+    tasks.spawn(close_bypassed(tasks.node(), sessions.clone()));
+    tasks.spawn(lost_clients::sweep(tasks.node(), sessions));
+}
+
 /// Closes the proxied connections of services that have changed to direct server return. Their packets no longer reach
 /// the proxy, so they would stay counted until their idle timeout. Runs until it is dropped.
-pub(crate) async fn close_bypassed(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
+async fn close_bypassed(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
     let (mut running, mut before) = (node.running.clone(), BTreeSet::new());
     loop {
         let cluster = Arc::clone(&running.borrow_and_update().cluster);

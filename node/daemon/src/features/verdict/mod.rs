@@ -63,6 +63,7 @@ use crate::shared::ability::{Inabilities, Inability};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::{End, Lifecycle};
 use crate::shared::peer::Peers;
+use crate::shared::tasks::Tasks;
 use crate::types::obstacle::Obstacle;
 use crate::types::verdict::{Alarm, Evidence, Level, Voter};
 
@@ -91,8 +92,12 @@ pub(crate) struct Handles {
     pub(crate) peers: Arc<Peers>,
 }
 
+pub(crate) fn start_tasks(tasks: &mut Tasks, handles: Handles) {
+    tasks.spawn_in_charge(run(handles));
+}
+
 /// Runs until it is dropped.
-pub(crate) async fn run(handles: Handles) {
+async fn run(handles: Handles) {
     let Handles { verdicts, peers, .. } = &handles;
     let saved = saved::load(Arc::clone(&verdicts.node.files)).await;
     // A node applies an empty plan before its first configuration.

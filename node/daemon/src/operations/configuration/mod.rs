@@ -53,6 +53,7 @@ use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::LASTING_MOVES_LEVEL;
 use crate::shared::running::FILE;
+use crate::shared::tasks::Tasks;
 use crate::shared::{drained_machines, parsed};
 use crate::types::attachments::Attachments;
 use crate::types::configuration::{Applied, ApplyConfig, ConfigText, ConfigVersion, PeerCheck, Trial};
@@ -282,4 +283,9 @@ impl ConfigManager {
             others.map(|member| self.node.report_of(member.id)?.addresses.clone()).collect();
         Some(addresses?.concat())
     }
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, file: Arc<cluster_file::ClusterFile>) {
+    tasks.spawn(file.watch());
+    tasks.spawn_in_charge(shared_files::copies::maintain(tasks.node()));
 }

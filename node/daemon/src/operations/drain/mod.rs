@@ -21,7 +21,8 @@ use crate::features::node_mode::watching;
 use crate::features::verdict::tester;
 use crate::operations::switchover::{Switchover, SwitchoverApi, checks};
 use crate::operations::upgrade::UpgradeState;
-use crate::shared::context::NodeContext;
+use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::tasks::Tasks;
 use crate::types::drain::{NodeSet, SetNode};
 
 /// How long the command waits for the disk.
@@ -135,4 +136,8 @@ impl NodeDrain {
         self.node.events.record(Severity::Warning, "node", what, why.as_str());
         Err(format!("{what}: {why}"))
     }
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, traffic: Arc<Traffic>) {
+    tasks.spawn(reconnect::after_moves(tasks.node(), traffic));
 }

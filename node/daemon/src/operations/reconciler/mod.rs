@@ -33,6 +33,7 @@ use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::network::NetworkState;
 use crate::shared::replica::Replicated;
 use crate::shared::running::{Running, Watchdog};
+use crate::shared::tasks::Tasks;
 
 const LOG_ENDED: Fault = Fault::alert(
     "cluster",
@@ -97,7 +98,7 @@ impl Reconciler {
     }
 
     /// Reconciles on every change until this future is dropped.
-    pub(crate) async fn run(mut self) {
+    async fn run(mut self) {
         let mut tick = interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.survey.network_state.refresh().await;
@@ -202,4 +203,14 @@ impl Reconciler {
             self.publish.send_replace(Arc::new(self.running.clone()));
         }
     }
+}
+
+pub(crate) fn start_tasks(
+    tasks: &mut Tasks,
+    inputs: Inputs,
+    network: NetworkState,
+    running: watch::Sender<Arc<Running>>,
+) {
+    tasks.spawn(Reconciler::new(inputs, network, running).run());
+    tasks.spawn(last_run::record(tasks.node()));
 }

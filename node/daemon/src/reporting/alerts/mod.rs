@@ -15,11 +15,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use self::core::{Core, Inputs, Stored};
+
 use crate::reporting::status::agreement::Worst;
 use crate::reporting::status::collect::StatusCollector;
 use crate::reporting::status::{Status, local};
 use crate::shared::context::NodeContext;
 use crate::shared::lifecycle::{End, Lifecycle};
+use crate::shared::tasks::Tasks;
 use crate::types::findings::Condition;
 use crate::types::report::ConditionsReport;
 
@@ -68,7 +70,7 @@ impl Alerts {
     }
 
     /// Announces conditions. `health` notifies of changes of servers. Runs until it is dropped.
-    pub(crate) async fn announce(
+    async fn announce(
         self: Arc<Self>,
         status: Arc<StatusCollector>,
         mut health: watch::Receiver<u64>,
@@ -155,4 +157,14 @@ impl Alerts {
             tracing::warn!(%error, "cannot store the open conditions; a restart will announce them again");
         }
     }
+}
+
+pub(crate) fn start_tasks(
+    tasks: &mut Tasks,
+    alerts: Arc<Alerts>,
+    status: Arc<StatusCollector>,
+    caught_up: watch::Receiver<bool>,
+) {
+    let health = status.health.changes();
+    tasks.spawn_in_charge(alerts.announce(status, health, caught_up));
 }

@@ -15,6 +15,7 @@ use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::base::costly::aside;
 use crate::features::servers::Servers;
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::tasks::Tasks;
 use crate::types::load::Load;
 
 pub(crate) struct LoadHistory {
@@ -26,7 +27,7 @@ pub(crate) struct LoadHistory {
 
 impl LoadHistory {
     /// Records a point every minute. Runs until it is dropped.
-    pub(crate) async fn record(self: Arc<Self>) {
+    async fn record(self: Arc<Self>) {
         let mut tick = interval(STEP);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The first tick fires at once, when there is nothing to record.
@@ -66,4 +67,8 @@ impl LoadHistory {
             ApiError::new(ErrorCode::NotFound, format!("no service {name}"), "see `cygnet status`")
         })
     }
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, history: Arc<LoadHistory>) {
+    tasks.spawn(history.record());
 }

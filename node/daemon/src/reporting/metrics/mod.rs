@@ -39,6 +39,7 @@ use crate::features::servers::Servers;
 use crate::reporting::status::Status;
 use crate::reporting::status::collect::StatusCollector;
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::tasks::Tasks;
 use crate::types::facts::FactSource as _;
 
 const ENDED: Fault =
@@ -108,8 +109,12 @@ fn routes(snapshot: impl Fn(Wanted) -> Snapshot + Clone + Send + Sync + 'static)
     Router::new().route("/metrics", get(handler)).layer(from_fn(super::gzip::compress))
 }
 
+pub(crate) fn start_tasks(tasks: &mut Tasks, metrics: Arc<Metrics>) {
+    tasks.spawn(serve(tasks.node(), metrics.routes()));
+}
+
 /// Serves `routes` on the address `metrics` of the node file, if it has one. Runs until it is dropped.
-pub(crate) async fn serve(node: Arc<NodeContext>, routes: Router) {
+async fn serve(node: Arc<NodeContext>, routes: Router) {
     if let Some(address) = node.config.metrics {
         let listener = listen(&node.events, "the metrics", address, "`metrics`").await;
         if let Err(error) = serve_on(listener, routes).await {

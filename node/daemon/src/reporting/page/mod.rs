@@ -18,11 +18,13 @@ use axum::Router;
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::sync::{oneshot, watch};
 
-use crate::shared::context::{NodeContext, Traffic};
-use crate::types::facts::CertificateFacts;
-use crate::types::findings::PAGE_SUBJECT;
 pub(crate) use gate::Public;
 use port::Port;
+
+use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::tasks::Tasks;
+use crate::types::facts::CertificateFacts;
+use crate::types::findings::PAGE_SUBJECT;
 
 /// The state of the port, for the status and the statistics.
 #[derive(Clone, Debug, Default)]
@@ -42,8 +44,12 @@ pub(crate) struct Handles {
     pub(crate) facts: watch::Sender<PortFacts>,
 }
 
+pub(crate) fn start_tasks(tasks: &mut Tasks, handles: Handles) {
+    tasks.spawn(serve(handles));
+}
+
 /// Serves the page from the first configuration that has one. Runs until it is dropped.
-pub(crate) async fn serve(handles: Handles) {
+async fn serve(handles: Handles) {
     let (_running, stop) = oneshot::channel::<()>();
     let (mut running, facts) = (handles.node.running.clone(), handles.facts.clone());
     let is_standalone = handles.node.config.standalone;

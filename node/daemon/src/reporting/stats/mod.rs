@@ -53,6 +53,7 @@ use crate::shared::context::NodeContext;
 use crate::shared::lifecycle::{End, Lifecycle};
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
+use crate::shared::tasks::Tasks;
 use crate::types::facts::FactSource as _;
 use crate::types::servers::ServerView;
 use crate::types::stats::{
@@ -185,7 +186,7 @@ impl Statistics {
     }
 
     /// Loads the file, and records the history and the changes of state. Runs until it is dropped.
-    pub(crate) async fn record(self: Arc<Self>) {
+    async fn record(self: Arc<Self>) {
         let file = Arc::clone(&self.file);
         let mut records: Records = spawn_blocking(move || file.read()).await.unwrap_or_default();
         if unix_ms().abs_diff(records.saved_unix_ms) > STATES_AGE_MAX_MS {
@@ -531,4 +532,8 @@ impl Statistics {
 
 fn reading_of(response: PeerResponse) -> Option<Reading> {
     if let PeerResponse::Stats(reading) = response { Some(reading) } else { None }
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, stats: Arc<Statistics>) {
+    tasks.spawn_in_charge(stats.record());
 }

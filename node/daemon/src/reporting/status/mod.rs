@@ -23,15 +23,17 @@ pub(crate) mod verdict;
 mod vips;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use cygnet_ha::vip::VipView;
 use serde::{Deserialize, Serialize};
 
-use crate::types::facts::Facts;
-use crate::types::findings::{Condition, Reason, Verdict};
-
 pub use incidents::Incident;
 pub use summary::spread_role;
+
+use crate::shared::tasks::Tasks;
+use crate::types::facts::Facts;
+use crate::types::findings::{Condition, Reason, Verdict};
 
 /// `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,4 +133,8 @@ impl<'s> FromIterator<(&'s str, Verdict)> for ServiceVerdicts<'s> {
 pub struct Vips {
     /// The virtual addresses from the view of this node.
     pub vips: Vec<VipView>,
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, status: Arc<collect::StatusCollector>) {
+    tasks.spawn(status.publish_reports());
 }

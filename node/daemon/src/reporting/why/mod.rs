@@ -6,6 +6,7 @@ pub mod primaries;
 pub(crate) mod routes;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use cygnet_base::events::Event;
 use cygnet_config::shortened;
@@ -14,7 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::reporting::status::collect::StatusCollector;
 use crate::reporting::status::verdict;
+use crate::shared::tasks::Tasks;
 use crate::types::facts::Facts;
 use crate::types::findings::{Condition, subject};
 use crate::types::machines::MachineFacts;
@@ -85,4 +88,8 @@ pub struct Why {
 pub struct WhyQuery {
     /// The name of a virtual address, a service or a machine.
     pub vip: Option<String>,
+}
+
+pub(crate) fn start_tasks(tasks: &mut Tasks, status: Arc<StatusCollector>) {
+    tasks.spawn(move_costs::record(tasks.node(), status));
 }

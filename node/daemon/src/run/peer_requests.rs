@@ -1,0 +1,130 @@
+//! Passes the requests of other nodes to the features and operations that serve them.
+
+use std::sync::Arc;
+
+use super::features::FeatureHandles;
+use super::operations::Operations;
+use crate::base::costly;
+use crate::features::health::{self, connect_test};
+use crate::features::{connections, verdict};
+use crate::operations::configuration;
+use crate::operations::switchover::{self, SwitchoverApi as _};
+use crate::reporting::stats::Statistics;
+use crate::shared::peer::comparison::TestKind;
+use crate::shared::peer::message::{PeerRequest, PeerResponse};
+use crate::shared::{parsed, running};
+
+pub(super) struct PeerRequests {
+    pub(super) features: Arc<FeatureHandles>,
+    pub(super) operations: Arc<Operations>,
+    pub(super) stats: Arc<Statistics>,
+}
+
+impl PeerRequests {
+    /// Passes the messages of other nodes to the features or to the elections.
+    pub(super) async fn receive_messages(self: Arc<Self>) {
+        let FeatureHandles { node, peers, .. } = &*self.features;
+        let Some(mut messages) = node.log.election_messages() else {
+            return std::future::pending().await;
+        };
+        while let Some((from, message)) = messages.recv().await {
+            let is_request = peers.receive(from, &message, |request| self.clone().serve(request));
+            if let Some(vips) = node.vips.as_ref().filter(|_| !is_request) {
+                vips.receive(from, message);
+            }
+        }
+    }
+
+    /// Runs the tests of these names for another node, and returns the names that pass.
+    async fn run_tests(&self, kind: TestKind, mut names: Vec<String>) -> Vec<String> {
+        let servers = &self.features.servers;
+        match kind {
+            TestKind::Connect => {
+                let unreachable = connect_test::unreachable(&servers.health, names.clone()).await;
+                names.retain(|name| !unreachable.contains(name));
+                names
+            }
+            TestKind::Program => health::local::passing(&servers.health, names).await,
+            TestKind::Site => verdict::tester::passing(&servers.verdicts, names).await,
+        }
+    }
+
+    async fn serve(self: Arc<Self>, request: PeerRequest) -> Result<PeerResponse, String> {
+        let FeatureHandles { bans, connections, hooks, responses, servers, .. } = &*self.features;
+        let Operations { configuration, drain, drills, switchover, .. } = &*self.operations;
+        let response = match request {
+            PeerRequest::StartProbe { drill, leg, vantage, targets } => {
+                Ok(PeerResponse::Probed(drills.probe(drill, leg, vantage, &targets).await))
+            }
+            PeerRequest::StopProbe { drill } => {
+                drills.stop_probe(drill);
+                Ok(PeerResponse::ProbeStopped)
+            }
+            PeerRequest::SendProbes(request) => Ok(PeerResponse::ProbesSent(servers.probes.send(&request))),
+            PeerRequest::SwitchOver(request) => {
+                switchover.switch_over(request).await.map(PeerResponse::SwitchedOver)
+            }
+            PeerRequest::RelayedSwitchOver(relayed) => {
+                Ok(PeerResponse::RelayedSwitchOver(switchover::relay::serve(&**switchover, relayed).await))
+            }
+            PeerRequest::VerifyAssignments(vips) => {
+                Ok(PeerResponse::AssignmentsVerified(hooks.verify_before_move(&vips).await))
+            }
+            PeerRequest::Connections(query) => {
+                connections::routes::here(&**connections, &query).await.map(PeerResponse::Connections)
+            }
+            PeerRequest::Counts(query) => Ok(PeerResponse::Counts(connections.count_here(&query).await)),
+            PeerRequest::EndConnections(request) => connections::routes::end_here(&**connections, &request)
+                .await
+                .map(PeerResponse::ConnectionsEnded),
+            PeerRequest::TestServices(services) => {
+                Ok(PeerResponse::Unreachable(connect_test::unreachable(&servers.health, services).await))
+            }
+            PeerRequest::SendControls(_) => Ok(PeerResponse::ControlResults([])),
+            PeerRequest::AdoptBaselines(_) => Ok(PeerResponse::BaselinesAdopted),
+            PeerRequest::ControlTests => Ok(PeerResponse::ControlTests([])),
+            PeerRequest::CheckPrograms(vips) => {
+                Ok(PeerResponse::TestsPassed(self.run_tests(TestKind::Program, vips).await))
+            }
+            PeerRequest::RunTests { kind, names } => {
+                Ok(PeerResponse::TestsPassed(self.run_tests(kind, names).await))
+            }
+            PeerRequest::Votes(query) => {
+                Ok(PeerResponse::Votes(verdict::exchange::serve(&servers.verdicts, query).await))
+            }
+            PeerRequest::CheckDrain => Ok(PeerResponse::DrainObjection(drain.objection())),
+            PeerRequest::PendingDrain(drain) => {
+                servers.drains.receive(drain).await.map(|()| PeerResponse::DrainApplied)
+            }
+            PeerRequest::EnforceBans(pending) => {
+                bans.serve_peer(pending).await.map(PeerResponse::BansEnforced)
+            }
+            PeerRequest::Responses => Ok(PeerResponse::Responses(responses.recent_here())),
+            PeerRequest::Stats => return self.stats.read_for_peer(None).await.map(PeerResponse::Stats),
+            PeerRequest::StatsFrom(first) => {
+                return self.stats.read_for_peer(Some(&first)).await.map(PeerResponse::Stats);
+            }
+            PeerRequest::History(service) => {
+                self.stats.own_points(service.as_deref()).await.map(PeerResponse::History)
+            }
+            PeerRequest::TryChecks(text) => return self.try_checks(&text).await,
+            PeerRequest::TryChecksOf(digest) => {
+                let new = parsed::known(&digest).ok_or("it has checked another file meanwhile")?;
+                return configuration::trial::here(configuration, new).await.map(PeerResponse::Trial);
+            }
+            PeerRequest::ReviewVips(text) => return self.review_vips(&text).await,
+        };
+        response.map_err(|error| error.to_string())
+    }
+
+    async fn try_checks(&self, text: &str) -> Result<PeerResponse, String> {
+        let new = costly::aside(|| running::check(&self.features.node.config, text))?.cluster;
+        configuration::trial::here(&self.operations.configuration, new).await.map(PeerResponse::Trial)
+    }
+
+    async fn review_vips(&self, text: &str) -> Result<PeerResponse, String> {
+        let new = costly::aside(|| parsed::peek(text)).ok_or("it cannot parse the configuration")?;
+        let warnings = configuration::vip_review::here(&self.operations.configuration, new).await?;
+        Ok(PeerResponse::VipWarnings(warnings))
+    }
+}
