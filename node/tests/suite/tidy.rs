@@ -181,6 +181,17 @@ const PURE: &[&str] = &[
     "node/daemon/src/shared/handover/message.rs",
 ];
 
+/// The files that may search a message, because its sender has only text: another node or version, a server, or a library.
+const TEXT_BOUNDARIES: &[&str] = &[
+    "node/daemon/src/base/api/types.rs",
+    "node/daemon/src/reporting/alerts/core.rs",
+    "node/daemon/src/types/report.rs",
+    "node/daemon/src/types/servers.rs",
+    "node/src/cli/config/shared_files.rs",
+    "node/traffic/src/health/protocol/",
+    "node/traffic/src/tls/error.rs",
+];
+
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate lies in the workspace").to_path_buf()
 }
@@ -292,6 +303,28 @@ fn pure_cores_see_neither_clock_nor_socket() {
         }
     }
     report("a pure core takes `now` and inputs, and gives actions", &broken);
+}
+
+#[test]
+fn only_boundaries_search_messages() {
+    let messages = ["what", "why", "reason", "remedy", "error", "problem", "message", "to_string()"];
+    let methods = ["contains", "starts_with", "ends_with", "strip_prefix", "split_once", "rsplit_once"];
+    let searches: Vec<String> =
+        messages.iter().flat_map(|message| methods.map(|method| format!("{message}.{method}("))).collect();
+    let crates = ["node/daemon/src/", "node/src/", "node/traffic/src/", "node/pen/src/"];
+    let mut broken = Vec::new();
+    for (path, text) in files(".rs") {
+        let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
+        if !is_in(&crates) || is_in(TEXT_BOUNDARIES) || is_test_file(&path) {
+            continue;
+        }
+        for (at, line) in text.lines().take_while(|line| !line.ends_with("mod tests {")).enumerate() {
+            if searches.iter().any(|search| code(line).contains(search)) {
+                broken.push(format!("{path}:{}: {}", at + 1, line.trim()));
+            }
+        }
+    }
+    report("code decides by typed values, and makes text last", &broken);
 }
 
 #[test]
