@@ -87,6 +87,14 @@ fn a_failure_of_both_nodes_is_down_on_both_and_that_of_one_moves_the_address() -
         wait::until(LIMIT, "lb2 to serve", || Ok(is_served()?.then_some(())))?;
         wait_for(lb2, &["DEGRADED", "active=lb2", "lb1 cannot serve app"])?;
 
+        second.store(500, Ordering::Relaxed);
+        wait::holds_for(Duration::from_secs(25), "lb2 to keep the address while both fail", || {
+            ensure!(!is_served()?);
+            Ok(all.pair.lab.holders(VIP)? == ["lb2"])
+        })?;
+        second.store(200, Ordering::Relaxed);
+        wait_for(lb1, &["the test fails only on this node"])?;
+
         all.node_mut("lb1")?.stop()?;
         all.restart("lb1")?;
         wait::holds_for(Duration::from_secs(8), "lb2 to keep the address", || {
@@ -94,6 +102,19 @@ fn a_failure_of_both_nodes_is_down_on_both_and_that_of_one_moves_the_address() -
         })?;
         first.store(200, Ordering::Relaxed);
         wait_for(all.node("lb2")?, &["OK "])
+    })
+}
+
+#[test]
+fn an_upgraded_standby_tests_its_sites_before_it_preempts() -> Result<()> {
+    enter::lab(|| {
+        let (all, [first, _second]) = start_with_app()?;
+        wait::until(LIMIT, "a success", || Ok(is_served()?.then_some(())))?;
+        ensure!(all.node("lb1")?.command(&["switchover", "--yes"])?.status.success());
+        all.holder_is("lb2")?;
+        first.store(500, Ordering::Relaxed);
+        all.node("lb1")?.json(&["upgrade"])?;
+        wait::holds_for(Duration::from_secs(15), "clients to be served", is_served)
     })
 }
 

@@ -44,6 +44,8 @@ pub enum SiteTestResult {
     Failed(String),
     /// The test says nothing about the site.
     Skipped(String),
+    /// No server is usable, which their checks report.
+    NoServer,
 }
 
 /// The request of a test.
@@ -328,7 +330,7 @@ async fn forward(targets: Vec<Target>, of_status: fn(u16) -> SiteTestResult) -> 
         }
         results.push(result);
     }
-    results.into_iter().min().unwrap_or_else(|| SiteTestResult::Skipped("no server is usable".to_owned()))
+    results.into_iter().min().unwrap_or(SiteTestResult::NoServer)
 }
 
 fn of_status(status: u16) -> SiteTestResult {

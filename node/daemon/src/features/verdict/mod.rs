@@ -76,7 +76,7 @@ pub(crate) struct Verdicts {
     records: Mutex<Records>,
     /// The records' time at the start of this process. It continues that of the old process of an upgrade.
     origin: Time,
-    /// The sites whose test fails here and passes on another node, with the reason.
+    /// The sites whose test has failed here while another node passed it, and has not passed since; with the reason.
     only_here: watch::Sender<BTreeMap<String, String>>,
     /// Notifies of each reading of the workers.
     sampled: watch::Sender<()>,
@@ -114,8 +114,10 @@ async fn run(handles: Handles) {
 impl Verdicts {
     pub(crate) fn new(node: Arc<NodeContext>, traffic: Option<Arc<Traffic>>) -> Self {
         let HandOver { now, records, only_here } = node.inherited.of::<Self>().unwrap_or_default();
+        // The new process of an upgrade may preempt like any other that starts. A holder has nothing to wait for.
+        let holds = node.inherited.held.as_ref().is_some_and(|held| !held.is_empty());
         Self {
-            is_awaited: AtomicBool::new(traffic.is_some() && !node.is_upgrade()),
+            is_awaited: AtomicBool::new(traffic.is_some() && !holds),
             node,
             traffic,
             records: Mutex::new(Records::inherit(records)),
@@ -138,7 +140,7 @@ impl Verdicts {
         self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the tests of a start have not ended yet. Until then, the node takes no address from another one.
+    /// Whether the first tests of this process have not ended yet. Until then, the node takes no address from another one.
     pub(crate) fn is_awaited(&self) -> bool {
         self.is_awaited.load(Ordering::SeqCst)
     }
@@ -159,6 +161,11 @@ impl Verdicts {
             let inability = Inability { why: Obstacle::Other(why.clone()), is_here: true };
             inabilities.entry(service.clone()).or_insert(inability);
         }
+    }
+
+    /// The sites of [`Self::add_inabilities`]. They count in the ranking, whatever else is wrong with them.
+    pub(crate) fn local_failures(&self) -> Vec<String> {
+        self.only_here.borrow().keys().cloned().collect()
     }
 
     /// This node's alarms, by service.

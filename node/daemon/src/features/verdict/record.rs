@@ -65,8 +65,8 @@ impl Record {
         Some(result)
     }
 
-    pub(super) fn fails_only_here(&self) -> bool {
-        self.test.as_ref().is_some_and(SiteTest::fails_only_here)
+    pub(super) fn has_local_failure(&self) -> bool {
+        self.test.as_ref().is_some_and(SiteTest::has_local_failure)
     }
 
     /// `GET /: status 500`, if the test fails.
@@ -85,6 +85,7 @@ impl Record {
             SiteTestResult::Failed(what) | SiteTestResult::Doubtful(what) if test.fails() => ("failed", what),
             SiteTestResult::Failed(what) | SiteTestResult::Doubtful(what) => ("has never passed", what),
             SiteTestResult::Skipped(why) => ("was skipped", why),
+            SiteTestResult::NoServer => ("was skipped", &"no server is usable".to_owned()),
         };
         Some(format!("{} {state}: {what}", TestRequest::of(service)?.label()))
     }

@@ -77,7 +77,7 @@ impl Records {
     fn most_used<'p>(&self, mut sites: Vec<&'p Arc<ServicePlan>>) -> Vec<&'p Arc<ServicePlan>> {
         sites.sort_by_cached_key(|site| {
             let record = self.by_name.get(&*site.name);
-            Reverse(record.map(|it| (it.fails_only_here(), it.judge.regulars.iter().len(), it.last_client)))
+            Reverse(record.map(|it| (it.has_local_failure(), it.judge.regulars.iter().len(), it.last_client)))
         });
         sites.truncate(TESTED_SITES_MAX);
         sites
@@ -137,7 +137,7 @@ impl Records {
     /// The records of the worst services, and then of those with the latest clients.
     pub(super) fn hand_over(&self) -> BTreeMap<String, Record> {
         let mut all = Vec::from_iter(&self.by_name);
-        all.sort_by_key(|(_, it)| Reverse((it.fails_only_here(), it.judge.level(), it.last_client)));
+        all.sort_by_key(|(_, it)| Reverse((it.has_local_failure(), it.judge.level(), it.last_client)));
         all.into_iter()
             .take(HANDED_SERVICES_MAX)
             .map(|(name, record)| (name.clone(), record.hand_over()))

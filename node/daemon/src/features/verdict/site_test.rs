@@ -40,6 +40,8 @@ enum Comparison {
     /// Another node has passed each test since the one that began at this time.
     Suspected(Time),
     OnlyHere,
+    /// The failure was this node's alone, and now the others fail too. That is no sign that this node has recovered.
+    FirstHere,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -87,10 +89,17 @@ impl SiteTest {
         match self.result {
             Some(SiteTestResult::Failed(_)) => true,
             Some(SiteTestResult::Doubtful(_)) => self.must_pass,
-            Some(SiteTestResult::Passed(_) | SiteTestResult::Skipped(_)) | None => false,
+            Some(SiteTestResult::Passed(_) | SiteTestResult::Skipped(_) | SiteTestResult::NoServer) | None => false,
         }
     }
 
+    /// Whether the test has failed while another node passed it, and has not passed since.
+    #[must_use]
+    pub fn has_local_failure(&self) -> bool {
+        self.fails() && matches!(self.comparison, Comparison::OnlyHere | Comparison::FirstHere)
+    }
+
+    /// Whether the other node still passes it.
     #[must_use]
     pub fn fails_only_here(&self) -> bool {
         self.fails() && self.comparison == Comparison::OnlyHere
@@ -106,7 +115,7 @@ impl SiteTest {
         match self.comparison {
             Comparison::Missing => self.is_running || (self.fails() && needs_peer),
             Comparison::Suspected(_) => true,
-            Comparison::Alike | Comparison::OnlyHere => false,
+            Comparison::Alike | Comparison::OnlyHere | Comparison::FirstHere => false,
         }
     }
 
@@ -129,7 +138,7 @@ impl SiteTest {
     }
 
     pub fn on_clients(&mut self, has_failure: bool) {
-        self.is_wanted |= has_failure || matches!(self.result, None | Some(SiteTestResult::Skipped(_)));
+        self.is_wanted |= has_failure || matches!(self.result, None | Some(SiteTestResult::Skipped(_) | SiteTestResult::NoServer));
     }
 
     /// If a test is due: when the last one began, by which the tests take turns.
@@ -154,6 +163,10 @@ impl SiteTest {
 
     /// Takes this node's result. Returns whether the test goes on, until [`Self::compare`].
     pub fn record(&mut self, result: SiteTestResult) -> bool {
+        if self.has_local_failure() && result == SiteTestResult::NoServer {
+            // The last failure stands until a server can show otherwise.
+            return true;
+        }
         self.must_pass |= matches!(result, SiteTestResult::Passed(_));
         self.is_running = matches!(result, SiteTestResult::Doubtful(_) | SiteTestResult::Failed(_));
         self.result = Some(result);
@@ -168,6 +181,8 @@ impl SiteTest {
         self.must_pass |= elsewhere == Elsewhere::Passes;
         let began = self.began.unwrap_or_default();
         self.comparison = match (elsewhere, self.comparison) {
+            (Elsewhere::DoesNotPass, Comparison::OnlyHere | Comparison::FirstHere) => Comparison::FirstHere,
+            (Elsewhere::Passes, Comparison::FirstHere) => Comparison::OnlyHere,
             (Elsewhere::DoesNotPass, _) => Comparison::Alike,
             (Elsewhere::Passes, Comparison::Missing | Comparison::Alike) => Comparison::Suspected(began),
             (Elsewhere::Passes, Comparison::Suspected(since)) if began.since(since) >= COMPARED_FOR => {

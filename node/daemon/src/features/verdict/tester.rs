@@ -141,9 +141,13 @@ fn publish(verdicts: &Verdicts) {
     let records = verdicts.records();
     let plan = records.plan();
     let mut only_here = BTreeMap::new();
-    for (name, record) in records.iter().filter(|(_, record)| record.fails_only_here()) {
+    for (name, record) in records.iter().filter(|(_, record)| record.has_local_failure()) {
         if let Some(test) = plan.service(name).and_then(|site| record.failing_test(site)) {
-            only_here.insert(name.clone(), format!("the test fails only on this node ({test})"));
+            let why = match record.test.as_ref().is_some_and(SiteTest::fails_only_here) {
+                true => "the test fails only on this node",
+                false => "the test failed on this node before it failed on the others",
+            };
+            only_here.insert(name.clone(), format!("{why} ({test})"));
         }
     }
     drop(records);

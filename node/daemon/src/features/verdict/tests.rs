@@ -218,6 +218,24 @@ fn an_error_fails_the_test_only_once_it_has_passed_and_seconds_of_comparisons_mo
 }
 
 #[test]
+fn a_local_failure_outlasts_an_outage_of_all_nodes_and_ends_when_the_test_passes() {
+    let failed = SiteTestResult::Failed("status 502".into());
+    let mut test = SiteTest::new(1, true);
+    test.want_now();
+    for (second, result, elsewhere, is_local, is_only_here) in [
+        (0, &failed, Elsewhere::Passes, false, false),
+        (4, &failed, Elsewhere::Passes, true, true),
+        (10, &failed, Elsewhere::DoesNotPass, true, false),
+        (20, &SiteTestResult::NoServer, Elsewhere::DoesNotPass, true, false),
+        (30, &failed, Elsewhere::Passes, true, true),
+        (40, &SiteTestResult::Passed(String::new()), Elsewhere::Unknown, false, false),
+    ] {
+        assert!(try_test(&mut test, second, result, elsewhere));
+        assert_eq!((test.has_local_failure(), test.fails_only_here()), (is_local, is_only_here), "at {second}");
+    }
+}
+
+#[test]
 fn a_page_that_the_operator_has_named_must_pass_from_the_start() {
     let mut test = SiteTest::new(1, true);
     test.want_now();

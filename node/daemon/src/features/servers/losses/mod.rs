@@ -48,8 +48,8 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
     let mut scope = Scope::default();
     let mut requests = JoinSet::new();
     let mut delay = BATCH_DELAY;
-    // An upgrade passes the results on.
-    let mut is_incomplete = !servers.node.is_upgrade();
+    // An upgrade passes all results on, but those of the site tests may be old.
+    let mut is_incomplete = !servers.node.is_upgrade() || servers.verdicts.is_awaited();
     loop {
         let has_config = running.borrow().version > 0;
         tokio::select! {
@@ -124,6 +124,7 @@ fn lost_services(
     confirmations.update(&tested);
     let mut lost = BTreeSet::from_iter(certain);
     lost.extend(confirmations.confirmed().cloned());
+    lost.extend(servers.verdicts.local_failures());
     lost.extend(unknown_services(&view, &running.cluster).cloned());
     lost.extend(servers.expiry.flaws.better_elsewhere(&view));
     lost
