@@ -16,6 +16,10 @@
 //!
 //! All of this is pure. `vip::core` runs one machine for each address, and `vip::driver` hands its layout to
 //! `cygnet_netlink::netfilter::spread`.
+//!
+//! Silence is not death: a node stays on the walk while its kernel returns probes, and its connections are reset only
+//! after 12 s without a sign of life. So the nodes may disagree for a moment, and need no quorum
+//! (docs/reference/spread.md).
 
 pub mod buckets;
 mod drain;

@@ -6,6 +6,9 @@
 //!
 //! `pnet_packet` reads and writes the standard headers. Its views check only a minimum length, so the validation is
 //! here. Payloads and options are sliced here too: its accessors hide a wrong length or overflow on it, and some allocate.
+//!
+//! `pnet_datalink` is not used: its receiver blocks, offers tokio no descriptor, and takes no kernel filter. So
+//! `socket2` opens the sockets.
 
 pub mod arp;
 pub mod carp;

@@ -4,6 +4,9 @@
 //! translator fills the [`Draft`]. [`import`] then has `cygnet-config` parse the draft, turns whatever is refused into a note, and
 //! checks that nothing which is lost lets a request in.
 //! This crate reads files, but writes none and runs nothing.
+//!
+//! So the importer knows no rule of the configuration twice, and every result passes `config check`. A directive
+//! without a disposition is lost, and so is one with a word that no translator has read (docs/reference/import.md).
 
 mod context;
 pub mod draft;

@@ -37,6 +37,11 @@ const DAEMON_LAYERS: &[&str] = &["base", "types", "shared", "features", "operati
 const NETLINK_LAYERS: &[&str] =
     &["wire", "base", "tls", "process", "sockets", "network", "netfilter", "guard"];
 
+/// The layers of the virtual addresses, the lowest first.
+const VIP_LAYERS: &[&str] = &[
+    "role", "stamps", "takeover", "assignment", "watch", "election", "holder", "sync_group", "ranking", "view", "peers", "shared", "moves", "router", "core", "driver",
+];
+
 /// The layers of the proxy, the lowest first.
 const PROXY_LAYERS: &[&str] = &[
     "io",
@@ -138,6 +143,28 @@ fn the_proxy_imports_only_lower_layers_and_has_no_circle() {
     let imports = file_imports("node/traffic/src/proxy/", "crate::proxy::");
     assert!(imports["tcp::connection"].contains("requests::table"), "imports are written in another way now");
     assert_layered(&imports, PROXY_LAYERS);
+}
+
+#[test]
+fn the_virtual_addresses_import_only_lower_layers() {
+    let imports = by_layer(&file_imports("ha/src/vip/", "crate::vip::"));
+    assert!(imports["core"].contains("router"), "imports are written in another way now");
+    assert_layered(&imports, VIP_LAYERS);
+}
+
+#[test]
+fn spread_does_not_import_the_elections_and_the_data_path_does_not_import_raft() {
+    let imports = |folder: &str, name: &str| {
+        let mut all = files(".rs");
+        all.retain(|(path, _)| path.starts_with(folder) && !is_test_file(path));
+        assert!(!all.is_empty(), "{folder} has moved");
+        all.retain(|(_, text)| product_code(text).contains(name));
+        all.into_iter().map(|(path, _)| path).collect::<Vec<_>>()
+    };
+    report("`spread` lies below `vip`", &imports("ha/src/spread/", "crate::vip"));
+    for folder in ["node/config/src/", "node/traffic/src/", "node/pen/src/"] {
+        report("it needs only `cygnet_base`", &imports(folder, "cygnet_ha::"));
+    }
 }
 
 #[test]

@@ -2,6 +2,10 @@
 //!
 //! Each node proposes its own, because the leader may be too old to know profiles. For the same reason it also proposes
 //! those of its older peers.
+//!
+//! The log keeps each member's feature level and host addresses, also after its removal, so a removed node is
+//! recognised by its advertisements. No entry's effect depends on these profiles, so older versions may skip them. A
+//! node stores its own removal beside the log, which a restore deletes.
 
 use cygnet_base::levels::{ADDRESSES_LEVEL, PROFILES_LEVEL};
 

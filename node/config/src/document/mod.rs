@@ -1,4 +1,7 @@
 //! Walks a parsed document by its keys: reads tables, locates problems, and suggests where an unknown key belongs.
+//!
+//! A directory of files is one text. Its files are joined with a comment before each, so the log and older nodes know
+//! no other format. Errors are traced back through those comments.
 
 pub mod directory;
 mod foreign_keys;

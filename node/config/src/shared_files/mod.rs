@@ -3,6 +3,8 @@
 //! The operator writes `shared:PATH`, and `config apply` appends the digest of the content. So the text alone identifies
 //! a version, and a copy of it can be applied on any node. Before a node runs it, [`with_paths`] substitutes the node's
 //! copies, which it loads like any other file.
+//!
+//! The contents travel encrypted in the same entry of the log as the text (docs/reference/shared-files.md).
 
 mod model;
 #[cfg(test)]

@@ -8,6 +8,11 @@
 //! Towards clients the frames are our own (server/), and towards servers those of the `h2` crate (client/). Heads enter
 //! and leave as HTTP/1.1 text. So one parser checks the requests of both versions against smuggling, and the rules see no
 //! difference.
+//!
+//! `h2` and its types took a third of a request's time. Our session parses in the worker's buffer, and borrows its
+//! other buffers, so an idle client has none. `h2` runs over memory buffers, and is the oracle of a differential
+//! fuzzer. Only the windows of streams close, never that of the connection, so a request that waits blocks no other.
+//! One atomic counter bounds the bodies of all workers, and the growth of their windows.
 
 mod body;
 mod client;

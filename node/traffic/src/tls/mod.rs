@@ -10,6 +10,11 @@
 //! so an idle session holds none, and one read and one write of the socket serve many records.
 //! [`ServerContext`] and [`ClientContext`] hold certificates and settings. [`client_hello`] reads the
 //! requested server name without any library, for the choice of a certificate and for routing by name.
+//!
+//! A certificate is parsed at once, because a node must know which sites it can serve before it takes an address or
+//! replaces a process. It is verified in the background, and gets its context at its first handshake, so checks, a
+//! standby and unused sites pay for none. Sites never share a context, nor its cache of sessions. A site that verifies
+//! clients gets its context at once, because a worker must not wait for the files of the CAs.
 
 mod acme;
 mod authorities;

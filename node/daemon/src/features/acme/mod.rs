@@ -8,6 +8,9 @@
 //!
 //! Everything left of the driver is pure. Every node runs a driver and publishes the records; the holder of a
 //! certificate's address also advances its renewal.
+//!
+//! Each order is in the log before it can yield a certificate, so the next holder continues it. Without a quorum the
+//! holder keeps its writes on disk, and merges them into the log later.
 
 mod client;
 pub mod core;

@@ -6,6 +6,9 @@
 //! | `store` | commits the writes, or keeps them until there is a quorum |
 //! | `enforcer` | compiles the bans in force, and passes them to each data path |
 //! | `protected` | finds the addresses that no ban applies to |
+//!
+//! They make no plan either: each worker gets one sorted list, and the kernel one hash set for each prefix length. Like
+//! drains, they are applied and stored without a quorum, and committed later unless the log has a newer write.
 
 pub(crate) mod enforcer;
 mod protected;

@@ -9,6 +9,10 @@
 //!
 //! A command runs under a process of its own (`supervise`), which kills it after its timeout or when the node dies: by
 //! then the other node may have begun with the next event.
+//!
+//! Where a hook assigns an address, as in a cloud, the old holder forwards new clients until that hook has succeeded,
+//! and gets the address back if it fails. The hook's result is only one sign of where the cloud delivers: its queries
+//! and the arrivals of clients count too.
 
 pub(crate) mod command;
 pub mod core;

@@ -14,6 +14,9 @@
 //! | `quic_ports` | tests the UDP ports of HTTP/3, which move no address |
 //! | `survey`, `trace` | translate between the core and this host |
 //! | `driver` | owns the sockets and the clock; all other modules are pure |
+//!
+//! Real clients count above any probe. A finding moves an address only if another node passes the same test, because a
+//! false alarm must not cause an outage.
 
 mod beacons;
 pub mod core;

@@ -1,5 +1,8 @@
 //! Announces conditions: one event when one begins, and one when it ends. `status` finds the conditions, `core` decides,
 //! and this module connects the two and stores the open conditions for the next process.
+//!
+//! An alert has a counter, and no owner. The counter is odd while the condition is open. All nodes store and report it,
+//! and the highest wins, so any of them can send the all-clear.
 
 pub mod core;
 mod counter;

@@ -3,6 +3,8 @@
 //! It is an ordinary node, and the only member of a cluster that it creates by itself. `directory` has its state and
 //! its socket. `reload` applies the file at the start and on request, after `ports` has checked the listeners. `relay`
 //! keeps the command in its terminal across upgrades.
+//!
+//! So it grows into a pair without a migration: it gets a node file, and an upgrade starts a process that reads it.
 
 mod directory;
 mod ports;

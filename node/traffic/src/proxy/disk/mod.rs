@@ -1,4 +1,7 @@
 //! Access to files that never blocks a worker.
+//!
+//! A large file for an HTTP/1 client without TLS is spliced into a pipe here, because `sendfile` would block a worker
+//! on a slow disk.
 
 mod directory;
 mod jobs;

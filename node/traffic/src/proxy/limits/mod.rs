@@ -1,4 +1,8 @@
 //! The bounds on the descriptors, the memory and the time that clients can take.
+//!
+//! Unread responses cost their own clients. The event loop measures a connection after each event. Beyond the node's
+//! budget it resets those that have left the most unread, because refusing new requests would let any client cause an
+//! outage.
 
 pub(crate) mod body_budget;
 pub(crate) mod capacity;

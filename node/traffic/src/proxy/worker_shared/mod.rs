@@ -1,4 +1,8 @@
 //! The state that a worker's thread shares with the rest of the process.
+//!
+//! A plain request writes three times to memory that workers share: it takes a turn of the service, and raises and
+//! lowers its server's count of connections. References to the plan are counted within the worker (`LocalArc`), which
+//! clones each of them again once per tick. Each worker has its own counters.
 
 pub(crate) mod plans;
 pub(crate) mod quic;
