@@ -128,7 +128,7 @@ pub async fn run(crowd: Crowd) -> Result<CrowdReport> {
     Ok(report)
 }
 
-type Done = (IpAddr, Duration, Result<crate::probe::Response, crate::probe::Failure>);
+type Done = (IpAddr, Duration, Result<crate::probe::Response, crate::probe::ProbeFailure>);
 
 impl CrowdReport {
     fn note(&mut self, (address, took, outcome): Done, list: bool, latencies: &mut Vec<u64>) {

@@ -1,6 +1,6 @@
 //! Any bytes as what two processes of a node say in a hand-over: what is understood is said again in the same way.
 
-use cygnet_daemon::shared::handover::message::{Decoder, SOCKETS_PER_MESSAGE};
+use cygnet_daemon::shared::upgrade_protocol::message::{Decoder, SOCKETS_PER_MESSAGE};
 
 /// Reads `bytes` as words of the other process.
 pub fn upgrade(bytes: &[u8]) {

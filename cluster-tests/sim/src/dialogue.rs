@@ -1,9 +1,9 @@
 //! The two production machines of an upgrade, connected to each other. They decide whether it goes on, and when it is over.
 
 use cygnet_base::time::Time;
-use cygnet_daemon::shared::handover::message::{Go, LEVEL, Message, Program};
-use cygnet_daemon::shared::handover::predecessor_machine::{PredecessorMachine, Step as OldStep};
-use cygnet_daemon::shared::handover::successor_machine::{Step as NewStep, SuccessorMachine};
+use cygnet_daemon::shared::upgrade_protocol::message::{Go, LEVEL, Message, Program};
+use cygnet_daemon::shared::upgrade_protocol::predecessor_machine::{PredecessorMachine, Step as OldStep};
+use cygnet_daemon::shared::upgrade_protocol::successor_machine::{Step as NewStep, SuccessorMachine};
 
 use crate::ledger::{Checked, ensure};
 
@@ -29,7 +29,7 @@ impl Dialogue {
             self.new.prepared();
         }
         let response = if refuses { Message::Refused { why: String::new() } } else { Message::Prepared };
-        self.old.received(now, &response) == OldStep::HandOver
+        self.old.received(now, &response) == OldStep::PassOn
     }
 
     /// The old process has closed the log.

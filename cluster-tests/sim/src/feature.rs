@@ -47,7 +47,7 @@ pub trait Feature: Sized + 'static {
     type Process;
 
     /// What the old process of an upgrade passes to the new one.
-    type HandOver;
+    type UpgradeData;
 
     /// Draws the feature's settings; `None` leaves it out of this run. `mutation` is one of [`Feature::MUTATIONS`].
     fn new(plan: &Plan, random: Random, mutation: Option<&'static str>) -> Option<Self>;
@@ -63,7 +63,7 @@ pub trait Feature: Sized + 'static {
     }
 
     /// Starts the feature in a new process; `None` if it does not run there, as on a witness.
-    fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::HandOver>) -> Option<Self::Process>;
+    fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::UpgradeData>) -> Option<Self::Process>;
 
     /// One turn of the feature's driver: ten times a second, at [`Host::wake_at`], and when a role or the phase has
     /// changed or a result has arrived.
@@ -78,7 +78,7 @@ pub trait Feature: Sized + 'static {
     }
 
     /// Called in the old process of an upgrade, just before it closes its log. The upgrade may still fail.
-    fn hand_over(&mut self, process: &mut Self::Process, host: &mut Host<'_>) -> Self::HandOver;
+    fn upgrade_data(&mut self, process: &mut Self::Process, host: &mut Host<'_>) -> Self::UpgradeData;
 
     /// The process ends in order. It may still write its files.
     fn end(&mut self, _process: Self::Process, _host: &mut Host<'_>, _end: End) {}
@@ -100,7 +100,7 @@ pub struct Plugged<F: Feature> {
     pub feature: F,
     pub processes: Processes<F::Process>,
     /// By node.
-    handed: BTreeMap<u64, F::HandOver>,
+    handed: BTreeMap<u64, F::UpgradeData>,
 }
 
 /// [`Plugged`] without its types, so that the world can hold all features in one list.
@@ -112,7 +112,7 @@ pub(crate) trait AnyFeature: Any {
     fn step(&mut self, host: &mut Host<'_>) -> Checked;
     fn report(&self, host: &Host<'_>, report: &mut NodeReport);
     fn is_busy(&self, host: &Host<'_>) -> bool;
-    fn hand_over(&mut self, host: &mut Host<'_>);
+    fn upgrade_data(&mut self, host: &mut Host<'_>);
     fn end(&mut self, host: &mut Host<'_>, end: End);
     fn killed(&mut self, id: ProcessId, world: &World);
     fn tick(&mut self, world: &World) -> Checked;
@@ -151,9 +151,9 @@ impl<F: Feature> AnyFeature for Plugged<F> {
         self.processes.get(&host.id).is_some_and(|process| self.feature.is_busy(process, host))
     }
 
-    fn hand_over(&mut self, host: &mut Host<'_>) {
+    fn upgrade_data(&mut self, host: &mut Host<'_>) {
         if let Some(process) = self.processes.get_mut(&host.id) {
-            self.handed.insert(host.id.node, self.feature.hand_over(process, host));
+            self.handed.insert(host.id.node, self.feature.upgrade_data(process, host));
         }
     }
 

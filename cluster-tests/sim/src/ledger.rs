@@ -6,7 +6,7 @@ use cygnet_base::events::Severity;
 use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::consensus::core::{AppliedEntry, Core};
 use cygnet_ha::state::chronicle::HISTORY_EVENTS_MAX;
-use cygnet_ha::state::{Kind, Outcome, State};
+use cygnet_ha::state::{EntryEffect, Kind, State};
 
 use crate::disk::Disk;
 use crate::mutation::REPEAT;
@@ -214,7 +214,7 @@ impl Ledger {
             let index = entry.index;
             let made = matches!(
                 entry.outcome,
-                Outcome::Config { .. } | Outcome::Returned { .. } | Outcome::Server { .. }
+                EntryEffect::Config { .. } | EntryEffect::Returned { .. } | EntryEffect::Server { .. }
             );
             if let Some(origin) = entry.origin.filter(|_| made) {
                 let change = (origin.node, origin.sequence & !REPEAT);

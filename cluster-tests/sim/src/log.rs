@@ -146,6 +146,7 @@ impl World {
             reachable: voters.clone().filter(takes_part).count(),
             needed: voters.count() / 2 + 1,
             stopped,
+            is_suspended: view.is_suspended,
             clients: view.clients,
             soft: view.soft,
             rejected: view.rejected,

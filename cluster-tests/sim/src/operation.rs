@@ -42,7 +42,7 @@ pub struct Upgrade {
     pub opens: Duration,
     /// The least time for which both processes run the features.
     pub takes: Duration,
-    pub failure: Option<Failure>,
+    pub failure: Option<UpgradeFailure>,
 }
 
 impl Upgrade {
@@ -57,7 +57,7 @@ impl Upgrade {
 
 /// How the new process of an upgrade fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum UpgradeFailure {
     /// Before the old process closes the log.
     Refuses,
     /// In order, after it has opened the log.
@@ -115,7 +115,7 @@ impl World {
         self.record(id, Severity::Info, "this node is stopping");
         self.set_phase(id, Phase::Stopping);
         self.disturb();
-        self.send_to_station(id, VipInput::Stop);
+        self.send_to_core(id, VipInput::Stop);
     }
 
     /// Hands a node over to a new process.
@@ -124,7 +124,7 @@ impl World {
     }
 
     pub(crate) fn draw_upgrade(&mut self) -> Upgrade {
-        let failures = [Failure::Refuses, Failure::Withdraws, Failure::Crashes];
+        let failures = [UpgradeFailure::Refuses, UpgradeFailure::Withdraws, UpgradeFailure::Crashes];
         let slowest = if self.random.per_mille(200) { 7500 } else { 500 };
         Upgrade {
             prepares: self.ms(50, 800),
@@ -213,12 +213,12 @@ impl World {
             Stage::Waits if !self.is_busy(old) || lasted >= BUSY_TIMEOUT => {
                 self.record(old, Severity::Info, "an upgrade was requested");
                 self.set_phase(old, Phase::Upgrading);
-                self.send_to_station(old, VipInput::Upgrading(true));
+                self.send_to_core(old, VipInput::Upgrading(true));
                 operation.dialogue = Dialogue::new(local);
                 Stage::Prepares
             }
             Stage::Prepares if lasted >= upgrade.prepares => {
-                let refuses = upgrade.failure == Some(Failure::Refuses);
+                let refuses = upgrade.failure == Some(UpgradeFailure::Refuses);
                 if !operation.dialogue.prepare(local, refuses) {
                     self.give_up_upgrade(old);
                     return Ok(None);
@@ -228,13 +228,13 @@ impl World {
             Stage::SharesEvents if self.has_shared_events(old, lasted) => {
                 self.publish_last_report(old);
                 self.in_process(old, |feature, host| {
-                    feature.hand_over(host);
+                    feature.upgrade_data(host);
                     Ok(())
                 })?;
                 self.step_down(old)
             }
             Stage::StepsDown if self.has_stepped_down(old, lasted) => {
-                operation.inheritance = self.hand_over(old)?;
+                operation.inheritance = self.pass_state_on(old)?;
                 operation.dialogue.go(local)?;
                 Stage::Opens
             }
@@ -259,7 +259,7 @@ impl World {
                 match operation.dialogue.outcome(local, has_all, upgrade.failure.is_some())? {
                     None => return Ok(Some(Stage::Takes)),
                     Some(true) => self.settle(old, new)?,
-                    Some(false) => self.undo(old, new, upgrade.failure == Some(Failure::Crashes))?,
+                    Some(false) => self.undo(old, new, upgrade.failure == Some(UpgradeFailure::Crashes))?,
                 }
                 return Ok(None);
             }
@@ -273,7 +273,7 @@ impl World {
         }
     }
 
-    fn send_to_station(&mut self, id: ProcessId, input: VipInput) {
+    fn send_to_core(&mut self, id: ProcessId, input: VipInput) {
         let local = self.local(id.node);
         if let Some((_, Some(elections), _)) = self.machine(id.node).parts_mut(id) {
             elections.input(local, input);
@@ -338,7 +338,7 @@ impl World {
         self.release(node, life, effects.unwrap_or_default())
     }
 
-    fn hand_over(&mut self, old: ProcessId) -> Checked<Inheritance> {
+    fn pass_state_on(&mut self, old: ProcessId) -> Checked<Inheritance> {
         self.close_log(old.node)?;
         let held = self.vips_of(old).into_iter().filter(|vip| vip.role == Role::Active).map(|vip| vip.name);
         let lost = self.daemon(old).map(|daemon| daemon.view.lost()).unwrap_or_default();
@@ -363,10 +363,10 @@ impl World {
         self.note(node, format_args!("is upgraded"));
         self.end_features(old, End::Retire)?;
         let machine = self.machine(node);
-        let old_station = machine.predecessor.take().and_then(|old| old.elections);
+        let old_elections = machine.predecessor.take().and_then(|old| old.elections);
         if let Some(elections) = &mut machine.elections {
-            if let Some(old_station) = old_station {
-                elections.input(local, old_station.cede(local));
+            if let Some(old_elections) = old_elections {
+                elections.input(local, old_elections.cede(local));
             }
             elections.settle(local, &mut machine.kernel);
         }
@@ -424,6 +424,6 @@ impl World {
         self.note(old.node, format_args!("goes on with the old process"));
         self.record(old, Severity::Alert, "the new program does not take over");
         self.set_phase(old, Phase::Running);
-        self.send_to_station(old, VipInput::Upgrading(false));
+        self.send_to_core(old, VipInput::Upgrading(false));
     }
 }

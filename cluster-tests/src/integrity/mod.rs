@@ -92,7 +92,7 @@ pub(crate) struct Seen {
 
 /// The result of a run.
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
+pub struct StreamTotals {
     /// Connections that completed their script.
     pub whole: u64,
     /// Connections that were aborted by their script, or because a server died.
@@ -103,7 +103,7 @@ pub struct Outcome {
     pub failures: BTreeMap<u64, String>,
 }
 
-impl Outcome {
+impl StreamTotals {
     /// Describes the result.
     #[must_use]
     pub fn text(&self) -> String {
@@ -136,7 +136,7 @@ impl Outcome {
 ///
 /// # Errors
 /// If a task fails; what went wrong with connections is in the outcome.
-pub async fn run(settings: &Settings, front: &At, servers: &Servers) -> Result<Outcome> {
+pub async fn run(settings: &Settings, front: &At, servers: &Servers) -> Result<StreamTotals> {
     let places = Arc::new(Semaphore::new(settings.at_once));
     let mut tasks = JoinSet::new();
     let mut played = Vec::new();
@@ -157,7 +157,7 @@ pub async fn run(settings: &Settings, front: &At, servers: &Servers) -> Result<O
     }
     // The servers' records are complete only after this.
     let seen = servers.finish(CONNECTION_LIMIT).await?;
-    let mut outcome = Outcome::default();
+    let mut outcome = StreamTotals::default();
     for (script, client) in played {
         judge(settings, &script, client, seen.get(&script.number).copied(), &mut outcome);
     }
@@ -169,7 +169,7 @@ fn judge(
     script: &Script,
     client: Option<std::io::Result<Seen>>,
     server: Option<Seen>,
-    outcome: &mut Outcome,
+    outcome: &mut StreamTotals,
 ) {
     let (whole, failure) = match client {
         None => (false, Some("the client waits in vain".to_owned())),

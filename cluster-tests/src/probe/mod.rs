@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 pub use handle::{Probe, ask};
 pub use hold::{Held, hold};
 pub use record::{Quantiles, quantiles};
-pub use request::{Failure, Response, request};
+pub use request::{ProbeFailure, Response, request};
 pub use run::run;
 
 use crate::figures::is_benchmark;

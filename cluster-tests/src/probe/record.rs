@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Failure, Report, SessionFate, Window};
+use super::{ProbeFailure, Report, SessionFate, Window};
 
 /// Quantiles of some measured values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub(super) struct Record {
     /// How much later than planned, µs.
     pub(super) late_us: u64,
     /// The server that responded and the latency, µs; or the failure.
-    pub(super) outcome: Result<(String, u64), Failure>,
+    pub(super) outcome: Result<(String, u64), ProbeFailure>,
 }
 
 /// The report on `records`, of a run that started at `started_ms` and ended after `end_us`.
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     fn at(ms: u64, good: bool) -> Record {
-        let outcome = if good { Ok(("s1".to_owned(), 300)) } else { Err(Failure::Refused) };
+        let outcome = if good { Ok(("s1".to_owned(), 300)) } else { Err(ProbeFailure::Refused) };
         Record { start_us: ms * 1000, late_us: ms, outcome }
     }
 

@@ -28,7 +28,7 @@ impl Response {
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum ProbeFailure {
     /// The connection was refused.
     Refused,
     /// The connection was reset.
@@ -47,7 +47,7 @@ pub enum Failure {
     Other(String),
 }
 
-impl Failure {
+impl ProbeFailure {
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Refused => "refused",
@@ -81,12 +81,13 @@ pub async fn request(
     target: SocketAddr,
     source: Option<IpAddr>,
     deadline: Duration,
-) -> Result<Response, Failure> {
+) -> Result<Response, ProbeFailure> {
     let end = Instant::now() + deadline;
     let connecting = timeout_at(end, connect(target, source)).await;
-    let mut stream = connecting.map_err(|_| Failure::ConnectTimeout)?.map_err(|error| Failure::of(&error))?;
+    let mut stream =
+        connecting.map_err(|_| ProbeFailure::ConnectTimeout)?.map_err(|error| ProbeFailure::of(&error))?;
     match timeout_at(end, exchange(&mut stream)).await {
-        Err(_) => Err(Failure::ResponseTimeout),
+        Err(_) => Err(ProbeFailure::ResponseTimeout),
         Ok(response) => response,
     }
 }
@@ -101,18 +102,18 @@ pub(crate) async fn connect(target: SocketAddr, source: Option<IpAddr>) -> io::R
     Ok(stream)
 }
 
-async fn exchange(stream: &mut TcpStream) -> Result<Response, Failure> {
-    stream.write_all(b"GET\n").await.map_err(|error| Failure::of(&error))?;
+async fn exchange(stream: &mut TcpStream) -> Result<Response, ProbeFailure> {
+    stream.write_all(b"GET\n").await.map_err(|error| ProbeFailure::of(&error))?;
     let mut buffer = [0; 256];
     let mut filled = 0;
     loop {
-        let count = stream.read(&mut buffer[filled..]).await.map_err(|error| Failure::of(&error))?;
+        let count = stream.read(&mut buffer[filled..]).await.map_err(|error| ProbeFailure::of(&error))?;
         filled += count;
         if let Some(end) = buffer[..filled].iter().position(|byte| *byte == b'\n') {
-            return Response::parse(&buffer[..end]).ok_or(Failure::WrongResponse);
+            return Response::parse(&buffer[..end]).ok_or(ProbeFailure::WrongResponse);
         }
         if count == 0 {
-            return Err(if filled == 0 { Failure::Empty } else { Failure::WrongResponse });
+            return Err(if filled == 0 { ProbeFailure::Empty } else { ProbeFailure::WrongResponse });
         }
     }
 }

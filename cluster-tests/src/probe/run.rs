@@ -11,7 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 
 use super::record::{self, Record};
 use super::session::Sessions;
-use super::{Failure, Response, Settings, Tick, request, unix_ms};
+use super::{ProbeFailure, Response, Settings, Tick, request, unix_ms};
 
 /// How often the state is printed.
 const TICK: Duration = Duration::from_millis(100);
@@ -82,7 +82,7 @@ async fn send(settings: &Settings, origin: Instant, started_ms: u64, seen: &Arc<
 }
 
 impl Seen {
-    fn note(&mut self, start_ms: u64, outcome: &Result<Response, Failure>) {
+    fn note(&mut self, start_ms: u64, outcome: &Result<Response, ProbeFailure>) {
         match outcome {
             Ok(response) => {
                 self.tick.succeeded += 1;

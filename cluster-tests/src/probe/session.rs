@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 use tokio_openssl::SslStream;
 
-use super::request::{Failure, Response, connect};
+use super::request::{ProbeFailure, Response, connect};
 use super::{SessionFate, Settings, unix_ms};
 
 /// A session whose line has not come back after this time is dead as far as its user is concerned. Longer than the
@@ -130,7 +130,7 @@ impl Sessions {
         let secure = self.settings.secure.filter(|_| number % 2 == 1);
         let mut lines = match timeout(RESPONSE_TIMEOUT, open(&self.settings, secure)).await {
             Err(_) => return Err("connect timeout".to_owned()),
-            Ok(Err(error)) => return Err(format!("connect: {}", Failure::of(&error).name())),
+            Ok(Err(error)) => return Err(format!("connect: {}", ProbeFailure::of(&error).name())),
             Ok(Ok(stream)) => BufReader::new(stream),
         };
         let line = ask(&mut lines, &format!("SESSION {}\n", fate.session)).await?;
@@ -166,7 +166,7 @@ async fn ask(lines: &mut Lines, request: &str) -> Result<String, String> {
     match timeout(RESPONSE_TIMEOUT, exchange(lines, request.as_bytes())).await {
         Err(_) => Err("timeout".to_owned()),
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Err("eof".to_owned()),
-        Ok(Err(error)) => Err(Failure::of(&error).name()),
+        Ok(Err(error)) => Err(ProbeFailure::of(&error).name()),
         Ok(Ok(line)) => Ok(line),
     }
 }

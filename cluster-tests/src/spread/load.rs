@@ -134,7 +134,7 @@ pub struct Load {
 
 /// The results of all clients. Each pair counts the failures and the total.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Outcome {
+pub struct LoadTotals {
     /// Long proxied connections on the nodes that still run.
     pub living: (usize, usize),
     /// Those on the other nodes.
@@ -151,7 +151,7 @@ pub struct Outcome {
     pub failures: Vec<String>,
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for LoadTotals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { living, dead, kernel, new, datagrams, slowest_ms, .. } = self;
         let kinds = [
@@ -223,10 +223,10 @@ impl Load {
     ///
     /// # Errors
     /// If a client has panicked.
-    pub fn finish(self, living: &[&str]) -> Result<Outcome> {
+    pub fn finish(self, living: &[&str]) -> Result<LoadTotals> {
         self.shared.is_over.send_replace(true);
         self.runtime.block_on(self.arrivals)?;
-        let mut outcome = Outcome::default();
+        let mut outcome = LoadTotals::default();
         let mut records = self.shared.records();
         // Only a few failures are listed, and lost sessions matter most.
         records.sort_by_key(|record| !record.is_session);

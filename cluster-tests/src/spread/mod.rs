@@ -22,7 +22,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 pub use cluster::{Cluster, Settings};
-pub use load::{Connection, Load, Outcome, Service};
+pub use load::{Connection, Load, LoadTotals, Service};
 pub use network::ROUTER;
 pub use trial::{Event, measure};
 

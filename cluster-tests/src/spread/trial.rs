@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use super::{Cluster, Load, NODES, Outcome};
+use super::{Cluster, Load, LoadTotals, NODES};
 use crate::random::Random;
 
 /// How long a split lasts after the nodes have noticed it: until they have taken each other off their walks.
@@ -74,7 +74,7 @@ fn change_at_random(cluster: &mut Cluster) -> Result<()> {
 ///
 /// # Errors
 /// As [`Event::play`].
-pub fn measure(cluster: &mut Cluster, events: &[Event]) -> Result<Outcome> {
+pub fn measure(cluster: &mut Cluster, events: &[Event]) -> Result<LoadTotals> {
     let load = Load::start(cluster)?;
     events.iter().try_for_each(|event| event.play(cluster, &load))?;
     load.finish(&cluster.running())

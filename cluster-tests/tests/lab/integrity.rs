@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::figures::figure;
-use cygnet_lab::integrity::{At, Dress, Ending, Outcome, Script, Servers, Settings, datagrams, run};
+use cygnet_lab::integrity::{At, Dress, Ending, Script, Servers, Settings, StreamTotals, datagrams, run};
 use cygnet_lab::solo::{Solo, service};
 
 /// Set these variables to repeat a run, or to run longer: `CYGNET_CONNECTIONS=10000`.
@@ -70,7 +70,7 @@ fn unix(name: &str) -> At {
 }
 
 /// One run with a node of its own.
-fn through(what: &str, settings: &Settings, front: &At, servers: &[At]) -> Result<Outcome> {
+fn through(what: &str, settings: &Settings, front: &At, servers: &[At]) -> Result<StreamTotals> {
     let (of_service, of_servers) = settings.dress.keys();
     let listen = front.text();
     let keys = format!("listen = [{listen:?}]\nblacklist = \"1s\"\nconnect_timeout = \"30s\"\n{of_service}");

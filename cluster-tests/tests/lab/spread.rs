@@ -15,13 +15,13 @@ use cygnet_lab::peers::cygnet::LIMIT;
 use cygnet_lab::peers::routing::{Speaker, next_hops};
 use cygnet_lab::process::in_node;
 use cygnet_lab::spread::{
-    Cluster, Connection, Event, Load, Mode, NODES, Outcome, ROUTER, Settings, VIPS, cost, measure,
+    Cluster, Connection, Event, Load, LoadTotals, Mode, NODES, ROUTER, Settings, VIPS, cost, measure,
 };
 use cygnet_lab::{enter, inside, wait};
 
 const PLANNED: [Event; 4] = [Event::Add, Event::Drain, Event::Upgrade, Event::Changes];
 
-fn ensure_nothing_failed(what: &str, outcome: &Outcome) -> Result<()> {
+fn ensure_nothing_failed(what: &str, outcome: &LoadTotals) -> Result<()> {
     figure(&format!("spread, {what}"), &outcome.to_string());
     ensure!(outcome.failures.is_empty() && outcome.living.1 > 0, "{outcome}: {:#?}", outcome.failures);
     Ok(())
@@ -37,7 +37,7 @@ fn loses_only_the_connections_of_the_dead_node(mode: Mode, event: Event) -> Resu
     enter::lab(|| {
         let outcome = measure(&mut Cluster::start(Settings::new(mode))?, &[event])?;
         figure(&format!("spread, {mode:?}, {event:?}"), &outcome.to_string());
-        let Outcome { living, dead, kernel, failures, .. } = &outcome;
+        let LoadTotals { living, dead, kernel, failures, .. } = &outcome;
         ensure!((living.0, kernel.0) == (0, 0) && dead.0 > 0 && living.1 > 0, "{outcome}: {failures:#?}");
         Ok(())
     })

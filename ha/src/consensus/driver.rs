@@ -29,7 +29,7 @@ use super::status::CoreView;
 use super::store::redb::RedbStore;
 use super::{credentials, removal};
 use crate::state::chronicle::BATCH_EVENTS_MAX;
-use crate::state::{MemberRecord, Outcome, Standing, State};
+use crate::state::{EntryEffect, MemberRecord, Standing, State};
 
 /// Orders taken in one turn, so that a flood cannot keep the clock from ticking.
 const ORDERS_PER_TURN: usize = 256;
@@ -230,7 +230,10 @@ impl Driver {
         let is_published = |entry: &AppliedEntry| {
             !matches!(
                 entry.outcome,
-                Outcome::Clients(_) | Outcome::Refused(_) | Outcome::Repeated(_) | Outcome::Events { new: 0 }
+                EntryEffect::Clients(_)
+                    | EntryEffect::Refused(_)
+                    | EntryEffect::Repeated(_)
+                    | EntryEffect::Events { new: 0 }
             )
         };
         if restored || self.effects.members.is_some() || entries.iter().any(is_published) {
@@ -247,20 +250,20 @@ impl Driver {
         }
         for entry in entries {
             match &entry.outcome {
-                Outcome::Config { .. } | Outcome::Confirmed { .. } | Outcome::Returned { .. } => {
+                EntryEffect::Config { .. } | EntryEffect::Confirmed { .. } | EntryEffect::Returned { .. } => {
                     applied.config(state);
                 }
-                Outcome::Server { .. } => applied.servers(state),
-                Outcome::Bans { .. } => applied.bans(state),
-                Outcome::Names { .. } => applied.names(state),
-                Outcome::TicketKeyAnnounced { .. } | Outcome::TicketKeyUsed { .. } => {
+                EntryEffect::Server { .. } => applied.servers(state),
+                EntryEffect::Bans { .. } => applied.bans(state),
+                EntryEffect::Names { .. } => applied.names(state),
+                EntryEffect::TicketKeyAnnounced { .. } | EntryEffect::TicketKeyUsed { .. } => {
                     applied.tickets(&self.secrets.tickets(&self.shared, state));
                 }
-                Outcome::Certificates { .. } => {
+                EntryEffect::Certificates { .. } => {
                     applied.certificates(self.secrets.certificates(&self.shared, state));
                 }
-                Outcome::Clients(records) if !records.is_empty() => applied.clients(records),
-                Outcome::ClientsExpired(expiry) => applied.clients_expired(expiry),
+                EntryEffect::Clients(records) if !records.is_empty() => applied.clients(records),
+                EntryEffect::ClientsExpired(expiry) => applied.clients_expired(expiry),
                 _ => {}
             }
         }

@@ -386,6 +386,7 @@ impl Handle {
             reachable: reachable.saturating_sub(is_mute.into()),
             needed,
             stopped,
+            is_suspended: view.is_suspended,
             clients: view.clients,
             soft,
             rejected: view.rejected,
@@ -493,7 +494,7 @@ impl Handle {
         self.shared.input(Input::Transfer { to });
     }
 
-    /// Hands leadership over if it is here, ends the thread and the connections. The state directory is free
+    /// Transfers leadership if it is here, ends the thread and the connections. The state directory is free
     /// afterwards.
     pub async fn stop(&self) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();

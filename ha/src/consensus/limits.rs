@@ -19,7 +19,7 @@ pub const ELECTION_TICKS: usize = 10;
 /// By this time, each follower of a silent leader has begun to campaign.
 pub const ELECTION_TIME_MAX: Duration = TICK.saturating_mul(2 * ELECTION_TICKS as u32);
 
-/// Ticks between a leading witness's attempts to hand over. Differs from [`ELECTION_TICKS`], at which a leader resets
+/// Ticks between a leading witness's attempts at a leader transfer. Differs from [`ELECTION_TICKS`], at which a leader resets
 /// its record of active followers: an attempt at the same ticks would never find one.
 pub const LEADER_TRANSFER_TICKS: u64 = ELECTION_TICKS as u64 + 1;
 

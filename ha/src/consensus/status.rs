@@ -47,6 +47,9 @@ pub struct Status {
     pub needed: usize,
     /// Why this node takes part no more, if so. Its traffic goes on with the last state.
     pub stopped: Option<String>,
+    /// This process has closed its log and its links for the new process of an upgrade.
+    #[serde(skip)]
+    pub is_suspended: bool,
     /// Sticky clients in the replicated table.
     pub clients: usize,
     /// Counters of this node's sticky clients on their way into the log.
@@ -72,13 +75,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// Whether this process has closed its log and its links for another one.
-    #[must_use]
-    pub fn is_suspended(&self) -> bool {
-        self.stopped.as_deref() == Some(UPGRADE_REASON)
-    }
-
-    /// The member to which this node hands leadership over before it closes its log; `None` if it does not lead.
+    /// The member to which this node transfers leadership before it closes its log; `None` if it does not lead.
     #[must_use]
     pub fn next_leader(&self) -> Option<u64> {
         let can_lead = |member: &&MemberStatus| {
@@ -223,6 +220,8 @@ pub struct CoreView {
     pub voters: Vec<u64>,
     pub matched: BTreeMap<u64, u64>,
     pub stopped: Option<String>,
+    /// The reason is an upgrade.
+    pub is_suspended: bool,
     pub fetching: bool,
     pub removed: bool,
     pub last: u64,

@@ -1,7 +1,7 @@
-//! Hands the log over to another process of this node, and takes it back if that one does not come up.
+//! Passes the log on to another process of this node, and takes it back if that one does not come up.
 //!
 //! The disk and the member stay the same, so peers see only a reconnect. While the log is closed this node takes no
-//! part in commits, so leadership is handed over first.
+//! part in commits, so leadership is transferred first.
 
 use std::io;
 use std::net::TcpListener;
@@ -25,7 +25,7 @@ impl Handle {
         running.iter().flat_map(|running| &running.listeners).map(TcpListener::try_clone).collect()
     }
 
-    /// Hands leadership over if it is here, closes the log and the connections to the other nodes. Another process
+    /// Transfers leadership if it is here, closes the log and the connections to the other nodes. Another process
     /// may open the log then. Peers that connect meanwhile wait in the backlog of [`Handle::listeners`].
     ///
     /// # Errors

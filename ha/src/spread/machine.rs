@@ -81,7 +81,7 @@ pub(crate) struct Local {
     pub(crate) members: Option<Vec<PeerNode>>,
     /// The nodes that do not respond through the tunnel.
     pub(crate) unreachable: BTreeSet<u64>,
-    /// This process is handing over to a new one, and has no link to the other nodes.
+    /// This process is being upgraded, and has no link to the other nodes.
     pub(crate) is_paused: bool,
 }
 
@@ -870,7 +870,7 @@ impl Machine {
         self.succeeds && self.standing == Standing::Listening
     }
 
-    /// Restarts the wait for the others' reports, which a new process gets only once the old one has handed over.
+    /// Restarts the wait for the others' reports, which a new process gets only once the old one has ended.
     pub(crate) fn listen_from(&mut self, now: Time) {
         self.began = now;
     }

@@ -161,12 +161,12 @@ mod tests {
     use cygnet_base::levels::{ACME_LEVEL, LARGE_LEVEL};
 
     use super::*;
-    use crate::state::{Command, Kind, Outcome, State};
+    use crate::state::{Command, EntryEffect, Kind, State};
 
     fn write(state: &mut State, name: &str, revision: u64, content: &[u8]) -> Result<(), Refusal> {
         let put = PutAcme { name: name.to_owned(), revision, content: content.to_vec() };
         match state.apply(state.index() + 1, &Command::new(Kind::PutAcme(put))).unwrap() {
-            Outcome::Refused(refusal) => Err(refusal),
+            EntryEffect::Refused(refusal) => Err(refusal),
             _ => Ok(()),
         }
     }
@@ -209,7 +209,7 @@ mod tests {
             let put =
                 PutAcme { name: index.to_string(), revision: 0, content: vec![1; ACME_RECORD_BYTES_MAX] };
             let command = Command::new(state.acme().command(put));
-            assert!(matches!(state.apply(index, &command).unwrap(), Outcome::Acme { .. }));
+            assert!(matches!(state.apply(index, &command).unwrap(), EntryEffect::Acme { .. }));
             assert_eq!(command.level, state.level());
             levels.push(state.level());
         }

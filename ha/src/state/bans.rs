@@ -213,7 +213,7 @@ mod tests {
     use cygnet_base::levels::BANS_LEVEL;
 
     use super::*;
-    use crate::state::{Command, Kind, Outcome, State};
+    use crate::state::{Command, EntryEffect, Kind, State};
 
     const NOW: u64 = 1000;
     const LATER: u64 = 5000;
@@ -234,7 +234,7 @@ mod tests {
     }
 
     /// Applies an entry, and checks that the state survives a snapshot.
-    fn apply(state: &mut State, set: SetBans) -> Outcome {
+    fn apply(state: &mut State, set: SetBans) -> EntryEffect {
         let entry = Command::new(Kind::SetBans(set)).encode();
         let (_, outcome) = state.apply_bytes(state.index() + 1, &entry).unwrap();
         assert!(State::restore(&state.snapshot()).unwrap() == *state);
@@ -244,7 +244,7 @@ mod tests {
     fn banned_after<const N: usize>(entries: [SetBans; N]) -> usize {
         let mut state = State::default();
         for set in entries {
-            assert_eq!(apply(&mut state, set), Outcome::Bans { version: 0 });
+            assert_eq!(apply(&mut state, set), EntryEffect::Bans { version: 0 });
         }
         state.bans().in_force(NOW).count()
     }
@@ -278,9 +278,12 @@ mod tests {
         let full = Arc::clone(state.bans());
         let one_more = direct(BANS_MAX - 1..BANS_MAX + 1, 20, 2 * LATER);
         let refusal = Refusal::TooManyBans { wanted: BANS_MAX + 1 };
-        assert_eq!(apply(&mut state, one_more.clone()), Outcome::Refused(refusal));
+        assert_eq!(apply(&mut state, one_more.clone()), EntryEffect::Refused(refusal));
         assert!(*state.bans() == full);
-        assert_eq!(apply(&mut state, SetBans { unix_ms: LATER, ..one_more }), Outcome::Bans { version: 0 });
+        assert_eq!(
+            apply(&mut state, SetBans { unix_ms: LATER, ..one_more }),
+            EntryEffect::Bans { version: 0 }
+        );
         assert_eq!(state.bans().entries.len(), 2);
     }
 

@@ -137,14 +137,14 @@ mod tests {
     use cygnet_base::levels::MACHINES_LEVEL;
 
     use super::*;
-    use crate::state::{Command, Kind, Outcome, Refusal, State};
+    use crate::state::{Command, EntryEffect, Kind, Refusal, State};
 
     fn wish(comment: &str) -> DrainedMachine {
         let (name, author) = ("db3".to_owned(), "anna".to_owned());
         DrainedMachine { name, author, comment: comment.to_owned(), unix_ms: 1 << 41, moves: true }
     }
 
-    fn apply(state: &mut State, set: SetMachine) -> Outcome {
+    fn apply(state: &mut State, set: SetMachine) -> EntryEffect {
         state.apply(state.index() + 1, &Command::new(Kind::SetMachine(set))).unwrap()
     }
 
@@ -175,11 +175,11 @@ mod tests {
             apply(&mut state, SetMachine::drain(address(last), wish("")));
         }
         let more = SetMachine::drain(address(MACHINES_DRAINED_MAX), wish(""));
-        assert_eq!(apply(&mut state, more), Outcome::Refused(Refusal::TooManyMachines));
+        assert_eq!(apply(&mut state, more), EntryEffect::Refused(Refusal::TooManyMachines));
         let again = apply(&mut state, SetMachine::drain(address(0), wish("again")));
-        assert_eq!(again, Outcome::Server { version: 0 }, "a known one can be changed");
+        assert_eq!(again, EntryEffect::Server { version: 0 }, "a known one can be changed");
         let long = apply(&mut state, SetMachine::drain(address(0), wish(&"x".repeat(NAME_MAX + 1))));
-        assert!(matches!(long, Outcome::Refused(Refusal::TooLong(_))));
+        assert!(matches!(long, EntryEffect::Refused(Refusal::TooLong(_))));
         assert_eq!(state.machines().get(address(0)), Some(&wish("again")));
     }
 }

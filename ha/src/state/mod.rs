@@ -84,7 +84,7 @@ pub struct State {
 
 /// The effect of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum EntryEffect {
     /// There is a new configuration.
     Config {
         /// The new version.
@@ -529,7 +529,11 @@ impl State {
     ///
     /// # Errors
     /// The entry is garbled, newer than this version, or out of order. The state is unchanged.
-    pub fn apply_bytes(&mut self, index: u64, bytes: &[u8]) -> Result<(Option<Origin>, Outcome), ApplyError> {
+    pub fn apply_bytes(
+        &mut self,
+        index: u64,
+        bytes: &[u8],
+    ) -> Result<(Option<Origin>, EntryEffect), ApplyError> {
         let command = Command::decode(bytes).map_err(|error| ApplyError::Command { index, error })?;
         let origin = command.origin;
         Ok((origin, self.apply(index, &command)?))
@@ -539,7 +543,7 @@ impl State {
     ///
     /// # Errors
     /// The command is newer than this version or out of order. The state is unchanged.
-    pub fn apply(&mut self, index: u64, command: &Command) -> Result<Outcome, ApplyError> {
+    pub fn apply(&mut self, index: u64, command: &Command) -> Result<EntryEffect, ApplyError> {
         if index <= self.index {
             return Err(ApplyError::OutOfOrder { index, applied: self.index });
         }
@@ -553,25 +557,25 @@ impl State {
         self.index = index;
         if let Kind::Clients(ClientBatch { expiry: Some(expiry), .. }) = kind {
             self.clients.expire(expiry);
-            return Ok(Outcome::ClientsExpired(expiry.clone()));
+            return Ok(EntryEffect::ClientsExpired(expiry.clone()));
         }
         if let Kind::Clients(batch) = kind {
             let mut records = batch.unpack_with(|name| self.clients.intern(name));
             records.retain(|record| self.clients.put(record));
-            return Ok(Outcome::Clients(records));
+            return Ok(EntryEffect::Clients(records));
         }
         if let Kind::Events(batch) = kind {
             let node = command.origin.filter(|_| command.check().is_ok()).map(|origin| origin.node);
             let new =
                 node.map_or(0, |node| Arc::make_mut(&mut self.chronicle).put(node, batch, command.level));
-            return Ok(Outcome::Events { new });
+            return Ok(EntryEffect::Events { new });
         }
         if let Some(earlier) = self.result_of(command.origin) {
-            return Ok(Outcome::Repeated(earlier));
+            return Ok(EntryEffect::Repeated(earlier));
         }
         let outcome = match command.check() {
-            Err(error) => Outcome::Refused(Refusal::TooLong(error.to_string())),
-            Ok(()) => self.apply_hard(kind).unwrap_or_else(Outcome::Refused),
+            Err(error) => EntryEffect::Refused(Refusal::TooLong(error.to_string())),
+            Ok(()) => self.apply_hard(kind).unwrap_or_else(EntryEffect::Refused),
         };
         self.remember_result(command.origin, &outcome);
         Ok(outcome)
@@ -582,33 +586,35 @@ impl State {
         self.index = self.index.max(index);
     }
 
-    fn apply_hard(&mut self, kind: &Kind) -> Result<Outcome, Refusal> {
+    fn apply_hard(&mut self, kind: &Kind) -> Result<EntryEffect, Refusal> {
         let version = self.version();
-        let members = |()| Outcome::Members { version };
-        let certificates = |()| Outcome::Certificates { version };
+        let members = |()| EntryEffect::Members { version };
+        let certificates = |()| EntryEffect::Certificates { version };
         match kind {
             Kind::PutConfig(put) => match self.certificates.lacks(&put.certificates) {
                 Some(name) => Err(Refusal::CertificateUnknown { name }),
-                None => self.configuration.put(put).map(|version| Outcome::Config { version }),
+                None => self.configuration.put(put).map(|version| EntryEffect::Config { version }),
             },
             Kind::ConfirmConfig(confirm) => {
                 let author = confirm.author.clone();
-                self.configuration.confirm(confirm).map(|version| Outcome::Confirmed { version, author })
+                self.configuration.confirm(confirm).map(|version| EntryEffect::Confirmed { version, author })
             }
             Kind::ReturnConfig(back) => {
                 let back_to = self.configuration.unconfirmed().map_or(0, |waiting| waiting.back_to.version);
                 let version = self.configuration.roll_back(back)?;
-                Ok(Outcome::Returned { version, back_to, unasked: back.author.is_empty() })
+                Ok(EntryEffect::Returned { version, back_to, unasked: back.author.is_empty() })
             }
             Kind::SetServer(set) => {
                 let admin = Admin::from_i32(set.state).ok_or(Refusal::UnknownAdmin(set.state))?;
                 let done = self.servers.set(&set.service, &set.server, admin);
-                if done { Ok(Outcome::Server { version }) } else { Err(Refusal::TooManyDrained) }
+                if done { Ok(EntryEffect::Server { version }) } else { Err(Refusal::TooManyDrained) }
             }
             Kind::SetDrain(set) => self.set_drain(set),
-            Kind::SetBans(set) => Arc::make_mut(&mut self.bans).set(set).map(|()| Outcome::Bans { version }),
+            Kind::SetBans(set) => {
+                Arc::make_mut(&mut self.bans).set(set).map(|()| EntryEffect::Bans { version })
+            }
             Kind::SetMachine(set) => match self.machines.set(set) {
-                true => Ok(Outcome::Server { version }),
+                true => Ok(EntryEffect::Server { version }),
                 false => Err(Refusal::TooManyMachines),
             },
             Kind::AdoptMembers(adopt) => self.members.adopt(&adopt.members).map(members),
@@ -619,14 +625,14 @@ impl State {
             Kind::RemoveMember(which) => {
                 self.profiles.add_former(self.members.remove(which.id)?);
                 Arc::make_mut(&mut self.chronicle).forget(which.id);
-                Ok(Outcome::Members { version })
+                Ok(EntryEffect::Members { version })
             }
             Kind::AnnounceTicketKey(announce) => {
                 let (number, author) = (self.tickets.announce(announce)?, announce.author.clone());
-                Ok(Outcome::TicketKeyAnnounced { number, author, version })
+                Ok(EntryEffect::TicketKeyAnnounced { number, author, version })
             }
             Kind::UseTicketKey(switch) => {
-                self.tickets.switch(switch).map(|number| Outcome::TicketKeyUsed { number, version })
+                self.tickets.switch(switch).map(|number| EntryEffect::TicketKeyUsed { number, version })
             }
             Kind::PutCertificate(put) => Arc::make_mut(&mut self.certificates).put(put).map(certificates),
             Kind::RemoveCertificate(remove) => {
@@ -635,21 +641,21 @@ impl State {
             }
             Kind::PutAcme(put) => Arc::make_mut(&mut self.acme)
                 .put(put, acme::Capacity::SMALL)
-                .map(|()| Outcome::Acme { version }),
+                .map(|()| EntryEffect::Acme { version }),
             Kind::PutLargeAcme(put) => Arc::make_mut(&mut self.acme)
                 .put(put, acme::Capacity::LARGE)
-                .map(|()| Outcome::Acme { version }),
+                .map(|()| EntryEffect::Acme { version }),
             Kind::SetNames(set) => {
                 let needed = |name: &str| self.configuration.needs_name(name);
                 Arc::make_mut(&mut self.names).set(set, needed);
-                Ok(Outcome::Names { version })
+                Ok(EntryEffect::Names { version })
             }
             Kind::MoreClients(room) => {
                 self.clients.raise_limit(room.limit);
-                Ok(Outcome::Clients(Vec::new()))
+                Ok(EntryEffect::Clients(Vec::new()))
             }
             // Soft commands are handled earlier.
-            Kind::Clients(_) | Kind::Events(_) => Ok(Outcome::Clients(Vec::new())),
+            Kind::Clients(_) | Kind::Events(_) => Ok(EntryEffect::Clients(Vec::new())),
         }
     }
 
@@ -666,14 +672,14 @@ impl State {
         Ok(())
     }
 
-    fn set_drain(&mut self, set: &SetDrain) -> Result<Outcome, Refusal> {
+    fn set_drain(&mut self, set: &SetDrain) -> Result<EntryEffect, Refusal> {
         if let Some(change) = &set.change
             && !(set.is_deferred && self.drain_stamps.covers(change, set.stamp))
         {
             self.apply_hard(&Kind::from(change.clone()))?;
             self.drain_stamps.record(change, set.stamp);
         }
-        Ok(Outcome::Server { version: self.version() })
+        Ok(EntryEffect::Server { version: self.version() })
     }
 
     fn result_of(&self, origin: Option<Origin>) -> Option<Result<u64, Refusal>> {
@@ -690,7 +696,7 @@ impl State {
         (self.results.len() < RESULTS_KEPT).then_some(false)
     }
 
-    fn remember_result(&mut self, origin: Option<Origin>, outcome: &Outcome) {
+    fn remember_result(&mut self, origin: Option<Origin>, outcome: &EntryEffect) {
         let (Some(origin), Some(result)) = (origin, outcome.result()) else { return };
         if self.results.len() == RESULTS_KEPT {
             self.results.pop_front();
@@ -699,7 +705,7 @@ impl State {
     }
 }
 
-impl Outcome {
+impl EntryEffect {
     /// For hard commands: the configuration version, or the refusal.
     #[must_use]
     pub fn result(&self) -> Option<Result<u64, Refusal>> {

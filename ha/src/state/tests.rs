@@ -41,8 +41,8 @@ fn return_from(version: u64) -> Command {
     Command::new(Kind::ReturnConfig(ReturnConfig { version, unix_ms: 9, ..ReturnConfig::default() }))
 }
 
-fn refused(outcome: Outcome) -> Refusal {
-    let Outcome::Refused(reason) = outcome else { panic!("{outcome:?}") };
+fn refused(outcome: EntryEffect) -> Refusal {
+    let EntryEffect::Refused(reason) = outcome else { panic!("{outcome:?}") };
     reason
 }
 
@@ -187,10 +187,10 @@ proptest! {
 #[test]
 fn versions_count_from_one_and_a_wrong_if_version_is_refused_with_the_reason() {
     let mut state = State::default();
-    assert_eq!(state.apply(1, &put("a")).unwrap(), Outcome::Config { version: 1 });
-    assert_eq!(state.apply(2, &put_if("b", Some(1))).unwrap(), Outcome::Config { version: 2 });
+    assert_eq!(state.apply(1, &put("a")).unwrap(), EntryEffect::Config { version: 1 });
+    assert_eq!(state.apply(2, &put_if("b", Some(1))).unwrap(), EntryEffect::Config { version: 2 });
     let refused = state.apply(3, &put_if("c", Some(1))).unwrap();
-    let Outcome::Refused(reason) = refused else { panic!("{refused:?}") };
+    let EntryEffect::Refused(reason) = refused else { panic!("{refused:?}") };
     assert_eq!(reason, Refusal::VersionMismatch { expected: 1, current: 2 });
     assert!(reason.to_string().contains("at version 2, not 1"));
     assert_eq!(&*state.configuration().current().unwrap().text, "b");
@@ -202,9 +202,9 @@ fn unconfirmed_configuration_is_rolled_back_once() {
     let mut state = State::default();
     assert_eq!(refused(state.apply(1, &trial("a")).unwrap()), Refusal::NothingToReturnTo);
     state.apply(2, &put("a")).unwrap();
-    assert_eq!(state.apply(3, &trial("b")).unwrap(), Outcome::Config { version: 2 });
+    assert_eq!(state.apply(3, &trial("b")).unwrap(), EntryEffect::Config { version: 2 });
     assert_eq!(state.configuration().unconfirmed().unwrap().back_to.version, 1);
-    let returned = Outcome::Returned { version: 3, back_to: 1, unasked: true };
+    let returned = EntryEffect::Returned { version: 3, back_to: 1, unasked: true };
     assert_eq!(state.apply(4, &return_from(2)).unwrap(), returned);
     let current = state.configuration().current().unwrap();
     assert_eq!((&*current.text, current.author.as_str(), current.unix_ms), ("a", "cygnet", 9));
@@ -213,7 +213,7 @@ fn unconfirmed_configuration_is_rolled_back_once() {
     assert_eq!((again, state.version()), (Refusal::NothingToConfirm { current: 3 }, 3));
 
     state.apply(6, &trial("c")).unwrap();
-    let confirmed = Outcome::Confirmed { version: 4, author: "anna".to_owned() };
+    let confirmed = EntryEffect::Confirmed { version: 4, author: "anna".to_owned() };
     assert_eq!(state.apply(7, &confirm(4)).unwrap(), confirmed);
     assert_eq!(refused(state.apply(8, &return_from(4)).unwrap()), Refusal::NothingToConfirm { current: 4 });
     assert_eq!(&*state.configuration().current().unwrap().text, "c");
@@ -344,7 +344,7 @@ fn long_configurations_need_the_new_level_and_format_until_they_leave_the_histor
 fn a_configuration_over_the_limit_is_refused() {
     let mut state = State::default();
     let outcome = state.apply(1, &put(&"x".repeat(CONFIG_TEXT_MAX + 1))).unwrap();
-    assert!(matches!(outcome, Outcome::Refused(Refusal::TooLong(_))), "{outcome:?}");
+    assert!(matches!(outcome, EntryEffect::Refused(Refusal::TooLong(_))), "{outcome:?}");
     assert_eq!(state.version(), 0);
     assert!(clients(&vec![client_record(1, "s1", 1); BATCH_RECORDS_MAX + 1]).check().is_err());
 }
@@ -353,11 +353,11 @@ fn a_configuration_over_the_limit_is_refused() {
 fn a_command_that_arrives_twice_is_applied_once_with_the_same_result() {
     let mut state = State::default();
     let command = Command { origin: Some(Origin { node: 1, sequence: 9 }), ..put("a") };
-    assert_eq!(state.apply(1, &command).unwrap(), Outcome::Config { version: 1 });
-    assert_eq!(state.apply(2, &command).unwrap(), Outcome::Repeated(Ok(1)));
+    assert_eq!(state.apply(1, &command).unwrap(), EntryEffect::Config { version: 1 });
+    assert_eq!(state.apply(2, &command).unwrap(), EntryEffect::Repeated(Ok(1)));
     assert_eq!(state.version(), 1);
     let mut restored = State::restore(&state.snapshot()).unwrap();
-    assert_eq!(restored.apply(3, &command).unwrap(), Outcome::Repeated(Ok(1)));
+    assert_eq!(restored.apply(3, &command).unwrap(), EntryEffect::Repeated(Ok(1)));
 }
 
 #[test]
@@ -380,7 +380,7 @@ fn older_client_record_does_not_overwrite_a_newer_one() {
     let mut state = State::default();
     state.apply(1, &clients(&[client_record(1, "s1", 100)])).unwrap();
     let outcome = state.apply(2, &clients(&[client_record(1, "s2", 99), client_record(2, "s2", 1)])).unwrap();
-    assert_eq!(outcome, Outcome::Clients(vec![client_record(2, "s2", 1)]));
+    assert_eq!(outcome, EntryEffect::Clients(vec![client_record(2, "s2", 1)]));
     assert_eq!(state.clients().get("web", client_record(1, "", 0).client), Some(client_record(1, "s1", 100)));
     state.apply(3, &clients(&[client_record(1, "s3", 101)])).unwrap();
     assert_eq!(&*state.clients().get("web", client_record(1, "", 0).client).unwrap().server, "s3");
@@ -425,7 +425,7 @@ fn a_drained_server_stays_drained_over_a_snapshot_until_it_is_made_ready() {
     state.apply(1, &set(1)).unwrap();
     let mut state = State::restore(&state.snapshot()).unwrap();
     assert_eq!(state.servers().get("web", "s1"), Admin::Drain);
-    assert_eq!(state.apply(2, &set(9)).unwrap(), Outcome::Refused(Refusal::UnknownAdmin(9)));
+    assert_eq!(state.apply(2, &set(9)).unwrap(), EntryEffect::Refused(Refusal::UnknownAdmin(9)));
     state.apply(3, &set(0)).unwrap();
     assert_eq!(state.servers().get("web", "s1"), Admin::Ready);
 }

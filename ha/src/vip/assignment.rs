@@ -1,6 +1,6 @@
 //! The state of an address that a hook assigns to its holder, as in a cloud whose network ignores announcements.
 
-use super::Blocker;
+use super::takeover::Blocker;
 
 /// Where the network delivers the packets of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -42,7 +42,7 @@ pub struct Wanted {
 
 /// The decision about a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum FrameDecision {
     /// Discard the frame.
     Drop,
     /// Forward the frame, with the same length.
@@ -124,7 +124,7 @@ impl Frames {
     /// # Errors
     /// `ENETDOWN` once when the interface goes down or is deleted. After going down and up again it receives
     /// by itself; after a deletion, open a new socket.
-    pub fn turn(&mut self, mut judge: impl FnMut(&mut [u8]) -> Verdict) -> io::Result<Turn> {
+    pub fn turn(&mut self, mut judge: impl FnMut(&mut [u8]) -> FrameDecision) -> io::Result<Turn> {
         let received = self.receive()?;
         let mut turn = Turn { received, ..Turn::default() };
         let mut outgoing = 0;
@@ -139,9 +139,9 @@ impl Frames {
                 continue;
             };
             let length = match judge(frame) {
-                Verdict::Drop => continue,
-                Verdict::Forward => frame.len(),
-                Verdict::Answer(length) => {
+                FrameDecision::Drop => continue,
+                FrameDecision::Forward => frame.len(),
+                FrameDecision::Answer(length) => {
                     let length = length.min(frame.len());
                     // A response is complete: nothing is left to offload.
                     buffer[..VNET_HEADER].fill(0);

@@ -28,7 +28,7 @@ use openssl::x509::X509CrlRef;
 use openssl::x509::store::X509StoreBuilderRef;
 use openssl_sys as ffi;
 
-pub use channel::{Channel, Failure, Wire};
+pub use channel::{Channel, TlsFailure, Wire};
 #[cfg(not(feature = "fast-tls"))]
 pub use clients::end_with_certificate;
 pub use clients::request_client_certificates;

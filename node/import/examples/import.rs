@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::{env, fs};
 
-use cygnet_import::{Sources, Verdict, import};
+use cygnet_import::{Disposition, Sources, import};
 
 fn main() -> ExitCode {
     run().unwrap_or_else(|error| {
@@ -32,11 +32,11 @@ fn run() -> Result<ExitCode, Box<dyn Error>> {
             println!("==> {}\n{}", file.path, String::from_utf8_lossy(&file.content));
         }
     }
-    for note in outcome.notes.iter().filter(|note| note.verdict != Verdict::Translated) {
+    for note in outcome.notes.iter().filter(|note| note.verdict != Disposition::Translated) {
         println!("{note}");
     }
     for step in &outcome.steps {
         println!("step: {step}");
     }
-    Ok(ExitCode::from(if outcome.notes_with(Verdict::Lost).count() > 0 { 3 } else { 0 }))
+    Ok(ExitCode::from(if outcome.notes_with(Disposition::Lost).count() > 0 { 3 } else { 0 }))
 }

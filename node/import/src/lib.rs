@@ -29,18 +29,18 @@ mod tests;
 pub use context::Context;
 pub use draft::names::Names;
 pub use draft::{Draft, OutputFile, Table, Value};
-pub use finish::outcome::Outcome;
+pub use finish::outcome::ImportResult;
 pub use finish::summary::SiteSummary;
 pub use input::discover::{discover, version};
 pub use input::{Error, File, Files, Host, Position, Program, Sources};
 pub use output::parts;
-pub use report::{Directive, Note, Notes, Severity, Verdict};
+pub use report::{Directive, Disposition, Note, Notes, Severity};
 
 /// Translates the files of one pair.
 ///
 /// # Errors
 /// A file cannot be read, is a template, or has a syntax that its own program would refuse.
-pub fn import(sources: &Sources) -> Result<Outcome, Error> {
+pub fn import(sources: &Sources) -> Result<ImportResult, Error> {
     let mut context = Context::new(&sources.root);
     context.draft.is_split = sources.splits_result;
     let (configurations, mut machines) = keepalived::read(sources, &mut context)?;

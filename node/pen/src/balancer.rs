@@ -26,7 +26,8 @@ use super::signals::{SignalAction, Signals};
 use super::stats::{self, LiveStatistics};
 use super::system::System;
 use super::{
-    COUNTRIES, Effect, Environment, Files, LogTarget, Names, Outcome, Pen, ServerId, pages, penctl_refusals,
+    COUNTRIES, CommandOutput, Effect, Environment, Files, LogTarget, Names, Pen, ServerId, pages,
+    penctl_refusals,
 };
 
 /// Interval for reading new events of the data path.
@@ -209,7 +210,7 @@ impl Balancer {
 
     /// Runs commands and performs their effects. If an effect fails, the previous state is restored. If only
     /// the TLS settings are unusable, only these are restored.
-    fn run(&mut self, commands: impl FnOnce(&mut Pen, Environment<'_>) -> Outcome) -> String {
+    fn run(&mut self, commands: impl FnOnce(&mut Pen, Environment<'_>) -> CommandOutput) -> String {
         let before = self.pen.clone();
         let mut pen = self.pen.clone();
         let stats = self.stats();

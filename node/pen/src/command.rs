@@ -6,7 +6,7 @@ mod server;
 mod settings;
 mod stats;
 
-use super::environment::{Effect, Environment, Outcome};
+use super::environment::{CommandOutput, Effect, Environment};
 use super::model::Pen;
 use super::penctl_refusals::refusal;
 use super::words::{LINE_BYTES_MAX, number, words};
@@ -61,7 +61,7 @@ pub(super) struct Run<'a> {
 
 impl Pen {
     /// Runs a command of the control socket. Only the first line of `line` counts.
-    pub fn command(&mut self, line: &str, environment: Environment<'_>) -> Outcome {
+    pub fn command(&mut self, line: &str, environment: Environment<'_>) -> CommandOutput {
         let mut run = Run::new(self, environment);
         let response = match run.line(line) {
             Ok(response) | Err(Refusal::Pens(response)) => response,
@@ -77,7 +77,7 @@ impl Pen {
 
     /// Runs a command of the command line (`-O`). Its response is for standard output, and the reason of a
     /// refusal for the administrator.
-    pub fn option_command(&mut self, line: &str, environment: Environment<'_>) -> Outcome {
+    pub fn option_command(&mut self, line: &str, environment: Environment<'_>) -> CommandOutput {
         let mut run = Run::new(self, environment);
         let mut response = String::new();
         match run.line(line) {
@@ -89,8 +89,8 @@ impl Pen {
     }
 
     /// Runs the configuration file (`-F`), if there is one: at the start, and after SIGHUP.
-    pub fn read_configuration(&mut self, environment: Environment<'_>) -> Outcome {
-        let Some(file) = self.config_file.clone() else { return Outcome::default() };
+    pub fn read_configuration(&mut self, environment: Environment<'_>) -> CommandOutput {
+        let Some(file) = self.config_file.clone() else { return CommandOutput::default() };
         let mut run = Run::new(self, environment);
         // Refused commands are reported by the effects.
         let _ = run.file(&file);
@@ -105,12 +105,12 @@ impl<'a> Run<'a> {
         Self { pen, environment, effects: Vec::new(), changed: false, printed, depth: 0, lines: 0 }
     }
 
-    fn end(mut self, response: String) -> Outcome {
+    fn end(mut self, response: String) -> CommandOutput {
         if self.changed {
             // Applying comes first, because other effects may refer to a new server.
             self.effects.insert(0, Effect::Apply);
         }
-        Outcome { response, effects: self.effects }
+        CommandOutput { response, effects: self.effects }
     }
 
     /// Runs one line, and returns its response.

@@ -129,7 +129,7 @@ pub struct ConnectionStats {
 
 /// The result of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outcome {
+pub struct CommandOutput {
     /// The response to the client; may be empty.
     pub response: String,
     /// The effects, in their order.

@@ -43,7 +43,7 @@ mod write;
 
 pub use command::{INCLUDES_DEPTH_MAX, LINES_MAX};
 pub use environment::{
-    ClientStats, ConnectionStats, Effect, Environment, Files, Names, Outcome, ServerStats, Statistics,
+    ClientStats, CommandOutput, ConnectionStats, Effect, Environment, Files, Names, ServerStats, Statistics,
 };
 pub use model::{
     ACL_ENTRIES_MAX, ACLS, BLACKLIST_DEFAULT, CLIENTS_DEFAULT, CLIENTS_MAX, CONNECTIONS_DEFAULT,

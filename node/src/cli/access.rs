@@ -14,7 +14,7 @@ use openssl::rand::rand_bytes;
 use openssl::x509::X509;
 use serde::Serialize;
 
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::write_private;
 use super::{Session, password};
 
@@ -77,7 +77,7 @@ fn build_pkcs12(
     Ok((file.to_der()?, Some(password)))
 }
 
-pub(super) fn run(args: &AccessArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &AccessArgs, session: &mut Session<'_>) -> CommandResult {
     let (name, days, file, browser) = match &args.verb {
         Verb::Create { name, days, file, browser } => (name, days, file, browser),
         Verb::Hash { user } => return password::print_hash(user, session),

@@ -14,7 +14,7 @@ use cygnet_daemon::types::connections::{Gap, SilentNode};
 use super::Session;
 use super::client::with_query;
 use super::config::read_text;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, ColumnSpec, Screen, Table};
 
 /// `cygnet ban`.
@@ -98,7 +98,7 @@ fn networks_in(text: &str) -> Result<Vec<String>, String> {
     Ok(networks)
 }
 
-pub(super) fn run(args: &BanArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &BanArgs, session: &mut Session<'_>) -> CommandResult {
     let author = session.author.to_owned();
     match args.verb.as_ref().unwrap_or(&Verb::List { client: None }) {
         Verb::List { client } => list(client.clone(), session),
@@ -153,7 +153,7 @@ fn report(done: &BansChanged, headline: &str, screen: &mut Screen<'_>) -> io::Re
     Ok(if is_enforced { Exit::Ok } else { Exit::Degraded })
 }
 
-fn list(client: Option<String>, session: &mut Session<'_>) -> Outcome {
+fn list(client: Option<String>, session: &mut Session<'_>) -> CommandResult {
     let listing: BanListing = session.client.get(&with_query("/v1/bans", &[("client", client)]))?;
     let screen = &mut session.screen;
     if screen.write_if_json(&listing)? {

@@ -19,7 +19,7 @@ use cygnet_ha::state::certificates::CERTIFICATE_BYTES_MAX;
 use cygnet_traffic::tls::{Stage, pem};
 
 use super::Session;
-use super::exit::{Exit, Outcome, Stop};
+use super::exit::{CommandResult, Exit, Stop};
 use super::output::{Cell, Colour, Table};
 
 /// Maximum length of a file, bytes. It is larger than that of a certificate, because a file may have long
@@ -79,7 +79,7 @@ struct PutArgs {
     chain: Option<PathBuf>,
 }
 
-pub(super) fn run(args: &CertificateArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &CertificateArgs, session: &mut Session<'_>) -> CommandResult {
     match args.verb.as_ref().unwrap_or(&Verb::List) {
         Verb::Add(args) => put(args, false, session),
         Verb::Replace(args) => put(args, true, session),
@@ -113,7 +113,7 @@ fn read_pem(path: &Path) -> Result<PemText, ApiError> {
     Ok(PemText { file, text })
 }
 
-fn put(args: &PutArgs, replace: bool, session: &mut Session<'_>) -> Outcome {
+fn put(args: &PutArgs, replace: bool, session: &mut Session<'_>) -> CommandResult {
     let new = PutCertificate {
         name: args.name.clone(),
         certificate: args.certificate.as_deref().map(read_pem).transpose()?.unwrap_or_default(),
@@ -171,7 +171,7 @@ fn format_expiry(content: &CertificateContent) -> String {
     }
 }
 
-fn list(session: &mut Session<'_>) -> Outcome {
+fn list(session: &mut Session<'_>) -> CommandResult {
     let mut response: StoredCertificates = session.client.get("/v1/certificates")?;
     if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);
@@ -304,7 +304,7 @@ fn next_attempt(certificate: &AcmeCertificate) -> String {
     }
 }
 
-fn renew(name: &str, session: &mut Session<'_>) -> Outcome {
+fn renew(name: &str, session: &mut Session<'_>) -> CommandResult {
     let request = RenewCertificate { name: name.to_owned(), author: session.author.to_owned() };
     let renewing: Renewing = session.client.post("/v1/certificates/renew", &request)?;
     if session.screen.write_if_json(&renewing)? {
@@ -333,13 +333,13 @@ fn state_cell(content: &CertificateContent) -> Cell {
     }
 }
 
-fn remove(name: &str, yes: bool, session: &mut Session<'_>) -> Outcome {
+fn remove(name: &str, yes: bool, session: &mut Session<'_>) -> CommandResult {
     let question = format!("All nodes forget certificate {name} and its key. Remove it?");
     session.confirm(yes, &question)?;
     delete("certificate", name, session)
 }
 
-fn delete(noun: &str, name: &str, session: &mut Session<'_>) -> Outcome {
+fn delete(noun: &str, name: &str, session: &mut Session<'_>) -> CommandResult {
     let which = RemoveCertificate { name: name.to_owned(), author: session.author.to_owned() };
     let done: RemoveCertificate = session.client.post("/v1/certificates/remove", &which)?;
     session.screen.json_or_line(&done, &format!("no node keeps {noun} {name} any more"))?;

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 use super::Session;
 use super::client::with_query;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, ColumnSpec, Table};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::types::clients::{CLIENTS_PAGE_MAX, ClientView, Clients};
@@ -43,7 +43,7 @@ fn parse_limit(text: &str) -> Result<usize, String> {
         .ok_or_else(|| format!("write 1 to {CLIENTS_PAGE_MAX}"))
 }
 
-pub(super) fn run(args: &ClientsArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ClientsArgs, session: &mut Session<'_>) -> CommandResult {
     let Verb::List { service, limit, after } =
         args.verb.as_ref().unwrap_or(&Verb::List { service: None, limit: None, after: None });
     let all = limit.is_none() && !session.screen.shortens() && !session.screen.is_json();

@@ -20,7 +20,7 @@ use serde::Serialize;
 
 use super::Session;
 use super::config::{AS_ROOT, read};
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, ColumnSpec, Table, or_dash};
 use super::token::{TTL_DEFAULT, join_command};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
@@ -113,7 +113,7 @@ struct NodeFile {
     config: PathBuf,
 }
 
-pub(super) fn run(args: &ClusterArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ClusterArgs, session: &mut Session<'_>) -> CommandResult {
     match args.verb.as_ref().unwrap_or(&Verb::Members) {
         Verb::Init { file, ttl } => create(&file.config, *ttl, session),
         Verb::Grow(args) => grow::run(args, session),
@@ -189,7 +189,7 @@ struct Created {
     token: String,
 }
 
-fn create(file: &Path, ttl: Duration, session: &mut Session<'_>) -> Outcome {
+fn create(file: &Path, ttl: Duration, session: &mut Session<'_>) -> CommandResult {
     let (config, new) = newcomer(&read(file)?)?;
     if new.witness {
         let error = "a witness cannot be the first node of a cluster";
@@ -228,7 +228,7 @@ fn join_cluster(
     file: &Path,
     second: &SecondNode,
     session: &mut Session<'_>,
-) -> Outcome {
+) -> CommandResult {
     let token = JoinToken::parse(token)
         .map_err(|error| ApiError::new(ErrorCode::Usage, error.to_string(), "cygnet token create"))?;
     let generated = if file.exists() { None } else { second.text(address, session)? };
@@ -271,7 +271,7 @@ fn join_cluster(
     Ok(Exit::Ok)
 }
 
-fn list_members(session: &mut Session<'_>) -> Outcome {
+fn list_members(session: &mut Session<'_>) -> CommandResult {
     let response: Members = session.client.get("/v1/cluster/members")?;
     if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);
@@ -309,7 +309,7 @@ fn format_membership(member: &MemberView) -> String {
     if member.witness { format!("{vote}, witness") } else { vote.to_owned() }
 }
 
-fn remove(name: &str, yes: bool, force: bool, session: &mut Session<'_>) -> Outcome {
+fn remove(name: &str, yes: bool, force: bool, session: &mut Session<'_>) -> CommandResult {
     let known: Members = session.client.get("/v1/cluster/members")?;
     let left = known.members.iter().filter(|member| member.voter && member.name != name).count();
     let is_here = known.members.iter().any(|member| member.here && member.name == name);
@@ -322,14 +322,14 @@ fn remove(name: &str, yes: bool, force: bool, session: &mut Session<'_>) -> Outc
     change(MemberAction::Remove, name, force, session)
 }
 
-fn change(action: MemberAction, name: &str, force: bool, session: &mut Session<'_>) -> Outcome {
+fn change(action: MemberAction, name: &str, force: bool, session: &mut Session<'_>) -> CommandResult {
     let change = MemberChange { action, name: name.to_owned(), force, author: session.author.to_owned() };
     let changed: MemberChanged = session.client.post("/v1/cluster/members", &change)?;
     session.screen.json_or_line(&changed, &changed.done)?;
     Ok(Exit::Ok)
 }
 
-fn recover(given: Option<&str>, session: &mut Session<'_>) -> Outcome {
+fn recover(given: Option<&str>, session: &mut Session<'_>) -> CommandResult {
     let outlook: RecoveryOutlook = session.client.get("/v1/cluster/recovery")?;
     if outlook.quorum {
         return Err(ApiError::from(ProposeError::NothingToRecover).into());

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use clap::{Arg, Args, Command};
 use clap_complete::{Shell, generate};
 
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::{Session, help};
 
 /// `cygnet completions`.
@@ -16,7 +16,7 @@ pub(super) struct CompletionsArgs {
     shell: Shell,
 }
 
-pub(super) fn run(args: &CompletionsArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &CompletionsArgs, session: &mut Session<'_>) -> CommandResult {
     session.screen.out.write_all(&generate_script(args.shell))?;
     Ok(Exit::Ok)
 }

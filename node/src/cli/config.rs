@@ -32,7 +32,7 @@ use serde::Serialize;
 
 use super::client::with_query;
 use super::cluster::without_address;
-use super::exit::{Exit, Outcome, Stop};
+use super::exit::{CommandResult, Exit, Stop};
 use super::output::{Cell, ColumnSpec, Format, Table, moment, or_dash, printable};
 use super::{Session, from_pen, reload};
 
@@ -137,7 +137,7 @@ enum Verb {
     },
 }
 
-pub(super) fn run(args: &ConfigArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ConfigArgs, session: &mut Session<'_>) -> CommandResult {
     match &args.verb {
         Verb::Check { files } if files.is_empty() => check(&[standalone_source(session)?], session),
         Verb::Check { files } => check(files, session),
@@ -256,7 +256,7 @@ fn standalone_source(session: &Session<'_>) -> Result<PathBuf, ApiError> {
     ))
 }
 
-fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
+fn check(paths: &[PathBuf], session: &mut Session<'_>) -> CommandResult {
     let mut problems = Vec::new();
     let mut nodes: Vec<(ConfigText, NodeConfig)> = Vec::new();
     let mut clusters: Vec<(ConfigText, ClusterConfig)> = Vec::new();
@@ -409,7 +409,7 @@ fn check_against_node(
     problems
 }
 
-fn diff(from: &Path, to: Option<u64>, session: &mut Session<'_>) -> Outcome {
+fn diff(from: &Path, to: Option<u64>, session: &mut Session<'_>) -> CommandResult {
     let version = from.to_str().and_then(|name| name.trim_start_matches('v').parse::<u64>().ok());
     let difference = match version.filter(|_| to.is_some() || !from.exists()) {
         Some(version) => diff_versions(version, to, session)?,
@@ -467,7 +467,7 @@ pub(super) fn print_difference(difference: &ConfigDiff, session: &mut Session<'_
     Ok(())
 }
 
-fn show(version: Option<u64>, agreed: bool, session: &mut Session<'_>) -> Outcome {
+fn show(version: Option<u64>, agreed: bool, session: &mut Session<'_>) -> CommandResult {
     let version = version.map(|version| version.to_string());
     let agreed = agreed.then(|| "true".to_owned());
     let path = with_query("/v1/config", &[("version", version), ("agreed", agreed)]);
@@ -494,7 +494,7 @@ fn show(version: Option<u64>, agreed: bool, session: &mut Session<'_>) -> Outcom
     Ok(Exit::Ok)
 }
 
-fn show_history(session: &mut Session<'_>) -> Outcome {
+fn show_history(session: &mut Session<'_>) -> CommandResult {
     let history: ConfigHistory = session.client.get("/v1/config/history")?;
     if session.screen.write_if_json(&history)? {
         return Ok(Exit::Ok);

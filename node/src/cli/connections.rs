@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::client::{Client, with_query};
 use super::drain::{self, RemainingArgs};
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, ColumnSpec, Screen, Table, or_dash};
 use super::{Session, server_address};
 use cygnet_daemon::base::age::age;
@@ -128,7 +128,7 @@ fn parse_limit(text: &str) -> Result<usize, String> {
     limit.ok_or_else(|| format!("write 1 to {ROWS_MAX}"))
 }
 
-pub(super) fn run(args: &ConnectionsArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ConnectionsArgs, session: &mut Session<'_>) -> CommandResult {
     let Some(verb) = &args.verb else { return list(&ViewArgs::default(), None, session) };
     match verb {
         Verb::List { view, limit } => list(&view.resolved(&session.client)?, *limit, session),
@@ -194,7 +194,7 @@ fn describe_no_connections(nodes: &str, silent: &[SilentNode]) -> String {
     }
 }
 
-fn list(view: &ViewArgs, limit: Option<usize>, session: &mut Session<'_>) -> Outcome {
+fn list(view: &ViewArgs, limit: Option<usize>, session: &mut Session<'_>) -> CommandResult {
     let limit = limit.unwrap_or(if session.screen.shortens() { DEFAULT_LIMIT } else { ROWS_MAX });
     let response: Connections =
         fetch(view, By::Connection, limit, RATE_WINDOW, |path| session.client.get(path))?;
@@ -271,7 +271,7 @@ pub(super) fn format_size(bytes: u64) -> String {
     if unit.is_empty() || value >= 9.95 { format!("{value:.0}{unit}") } else { format!("{value:.1}{unit}") }
 }
 
-fn close(mut request: EndConnections, yes: bool, dry_run: bool, session: &mut Session<'_>) -> Outcome {
+fn close(mut request: EndConnections, yes: bool, dry_run: bool, session: &mut Session<'_>) -> CommandResult {
     let first: ConnectionsEnded = match session.client.post("/v1/connections", &request) {
         Err(error) if error.rejects_field("cluster") => {
             request.cluster = false;
@@ -314,7 +314,7 @@ fn print_close_result(
     line: &str,
     exit: Exit,
     session: &mut Session<'_>,
-) -> Outcome {
+) -> CommandResult {
     let reached_none = result.nodes.is_empty() && !result.silent.is_empty();
     if !session.screen.write_if_json(result)? {
         if !reached_none {

@@ -8,7 +8,7 @@ use cygnet_daemon::types::drain::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnectio
 
 use super::Session;
 use super::client::with_query;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, ColumnSpec, Table, or_dash};
 
 /// Default number of connections on a terminal: one screen.
@@ -42,7 +42,7 @@ fn parse_limit(text: &str) -> Result<usize, String> {
     limit.ok_or_else(|| format!("write 0 to {DRAIN_LISTED_MAX}"))
 }
 
-pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> CommandResult {
     if let (Some(Verb::Status(args)), []) = (&args.verb, &args.words[..]) {
         return list_remaining(args, session);
     }
@@ -51,7 +51,10 @@ pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
     Err(ApiError::new(ErrorCode::Usage, "`cygnet drain` drains nothing", remedy).into())
 }
 
-pub(super) fn list_remaining(RemainingArgs { limit }: &RemainingArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn list_remaining(
+    RemainingArgs { limit }: &RemainingArgs,
+    session: &mut Session<'_>,
+) -> CommandResult {
     let all = if session.screen.shortens() { DEFAULT_LISTED } else { DRAIN_LISTED_MAX };
     let query = [("limit", Some(limit.unwrap_or(all).to_string()))];
     let response: Drains = session.client.get(&with_query("/v1/drain", &query))?;

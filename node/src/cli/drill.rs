@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, ColumnSpec, Table, moment, or_dash};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::types::drill::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
@@ -32,7 +32,7 @@ pub(super) struct DrillArgs {
     dry_run: bool,
 }
 
-pub(super) fn run(args: &DrillArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &DrillArgs, session: &mut Session<'_>) -> CommandResult {
     let author = session.author.to_owned();
     let request = Drill { to: args.to.clone(), vips: args.vip.clone(), dry_run: true, author };
     let plan: Drilled = session.client.post("/v1/drill", &request)?;

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::Session;
 use super::client::with_query;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{moment, printable};
 use super::when::{When, now};
 
@@ -70,7 +70,7 @@ impl EventsArgs {
     }
 }
 
-pub(super) fn run(args: &EventsArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &EventsArgs, session: &mut Session<'_>) -> CommandResult {
     if args.cluster { show::<ClusterEvents>(args, session) } else { show::<Events>(args, session) }
 }
 
@@ -137,7 +137,7 @@ impl Page for ClusterEvents {
     }
 }
 
-fn show<P: Page>(args: &EventsArgs, session: &mut Session<'_>) -> Outcome {
+fn show<P: Page>(args: &EventsArgs, session: &mut Session<'_>) -> CommandResult {
     let mut after = args.after;
     let mut whole: Option<P> = None;
     let mut kinds = BTreeSet::new();

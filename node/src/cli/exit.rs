@@ -26,4 +26,4 @@ impl From<io::Error> for Stop {
 }
 
 /// The result of a command: its exit code, or the reason why it stopped.
-pub(super) type Outcome = Result<Exit, Stop>;
+pub(super) type CommandResult = Result<Exit, Stop>;

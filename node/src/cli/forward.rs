@@ -12,7 +12,7 @@ use cygnet_netlink::netfilter::forward::{Change, Removed};
 use serde_json::json;
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 
 const DEFAULT_CONFIG: &str = "/etc/cygnet/node.toml";
 
@@ -33,7 +33,7 @@ enum ForwardCommand {
     },
 }
 
-pub(super) fn run(args: &ForwardArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ForwardArgs, session: &mut Session<'_>) -> CommandResult {
     let ForwardCommand::Clean { config } = &args.command;
     if session.client.is_remote() {
         let what = "`forward clean` acts on the host where it runs";

@@ -13,12 +13,12 @@ use cygnet_pen::service::Translation;
 use cygnet_pen::{COUNTRIES, Effect, Environment, Files, Pen, StartupStatistics, System};
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::printable;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 /// Prints a cluster file that is equivalent to these files or arguments.
-pub(super) fn run(files: &[PathBuf], arguments: &[String], session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(files: &[PathBuf], arguments: &[String], session: &mut Session<'_>) -> CommandResult {
     let around = Environment { statistics: &StartupStatistics, names: &System, files: &ReadOnlyFiles };
     let (pen, messages) =
         if files.is_empty() { load_arguments(arguments, around)? } else { load_files(files, around) };

@@ -4,7 +4,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::{Cli, Session};
 
 /// The commands under their headings.
@@ -106,7 +106,7 @@ fn add_globals(command: Command, parent: &str, globals: &[Arg]) -> Command {
 }
 
 /// `cygnet version`.
-pub(super) fn print_version(session: &mut Session<'_>) -> Outcome {
+pub(super) fn print_version(session: &mut Session<'_>) -> CommandResult {
     write!(session.screen.out, "{}", Cli::command().render_long_version())?;
     Ok(Exit::Ok)
 }

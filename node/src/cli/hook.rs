@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, Table};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::types::hooks::{HookEvent, HookList, HookTested, HookView, TestHook};
@@ -29,14 +29,14 @@ enum Verb {
     },
 }
 
-pub(super) fn run(args: &HookArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &HookArgs, session: &mut Session<'_>) -> CommandResult {
     match args.verb.as_ref().unwrap_or(&Verb::List) {
         Verb::List => list(session),
         Verb::Test { name } => test(name, session),
     }
 }
 
-fn list(session: &mut Session<'_>) -> Outcome {
+fn list(session: &mut Session<'_>) -> CommandResult {
     let list: HookList = session.client.get("/v1/hooks")?;
     let fails = |hook: &HookView| hook.failed.is_some();
     let exit = if list.hooks.iter().any(fails) { Exit::Degraded } else { Exit::Ok };
@@ -81,7 +81,7 @@ fn state_cell(hook: &HookView, node: &str) -> Cell {
     }
 }
 
-fn test(name: &str, session: &mut Session<'_>) -> Outcome {
+fn test(name: &str, session: &mut Session<'_>) -> CommandResult {
     let request = TestHook { name: name.to_owned(), author: session.author.to_owned() };
     let tested: HookTested = session.client.post("/v1/hooks/test", &request)?;
     let exit = if tested.failed.is_some() { Exit::Error } else { Exit::Ok };

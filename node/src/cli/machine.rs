@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use super::counts::Drain;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::server::SetArgs;
 use super::{Session, server_wait};
 use cygnet_daemon::base::api::types::Admin;
@@ -19,7 +19,7 @@ pub(super) fn drain(
     comment: &str,
     wait: Option<Duration>,
     session: &mut Session<'_>,
-) -> Outcome {
+) -> CommandResult {
     let request =
         SetMachine { moves, comment: comment.to_owned(), ..build_request(which, Admin::Drain, session) };
     let first: MachineSet =
@@ -39,7 +39,7 @@ pub(super) fn drain(
     print_result(&set, &request, wait, session)
 }
 
-pub(super) fn ready(which: &SetArgs, wait: Option<Duration>, session: &mut Session<'_>) -> Outcome {
+pub(super) fn ready(which: &SetArgs, wait: Option<Duration>, session: &mut Session<'_>) -> CommandResult {
     let request = build_request(which, Admin::Ready, session);
     let set: MachineSet = session.client.post("/v1/machines", &request)?;
     let exit = print_result(&set, &request, None, session)?;
@@ -79,7 +79,7 @@ fn print_result(
     request: &SetMachine,
     wait: Option<Duration>,
     session: &mut Session<'_>,
-) -> Outcome {
+) -> CommandResult {
     let exit = if request.dry_run && set.changed { Exit::Differs } else { Exit::Ok };
     let MachineSet { machine, address, servers, .. } = set;
     let word = if set.admin == Admin::Drain { "drained" } else { "ready" };

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::{Session, help};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
@@ -32,7 +32,7 @@ pub(super) struct ManArgs {
     directory: PathBuf,
 }
 
-pub(super) fn run(args: &ManArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ManArgs, session: &mut Session<'_>) -> CommandResult {
     write_pages(&args.directory).map_err(|error| {
         let what = format!("cannot write the manual pages to {}: {error}", args.directory.display());
         ApiError::new(ErrorCode::Error, what, "the directory must exist")

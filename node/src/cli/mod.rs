@@ -59,7 +59,7 @@ use cygnet_netlink::process::account::own_user;
 use cygnet_netlink::process::daemon;
 
 use client::{Client, Target};
-use exit::{Exit, Outcome, Stop};
+use exit::{CommandResult, Exit, Stop};
 use output::{Format, Screen, Stdout};
 use remote::RemoteNode;
 
@@ -392,7 +392,7 @@ fn execute(
     finish(outcome, streams, &mut screen)
 }
 
-fn dispatch(command: &Command, session: &mut Session<'_>) -> Outcome {
+fn dispatch(command: &Command, session: &mut Session<'_>) -> CommandResult {
     match command {
         Command::Reload(args) => reload::run(args, session),
         Command::Status(args) => status::run(args, session),
@@ -428,7 +428,7 @@ fn dispatch(command: &Command, session: &mut Session<'_>) -> Outcome {
     }
 }
 
-fn finish(outcome: Outcome, streams: bool, screen: &mut Screen<'_>) -> Exit {
+fn finish(outcome: CommandResult, streams: bool, screen: &mut Screen<'_>) -> Exit {
     let (exit, written) = match outcome {
         Ok(exit) => (exit, screen.out.flush()),
         Err(Stop::Failed(error)) => {

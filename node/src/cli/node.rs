@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, Table, or_dash};
 use super::switchover::connection_effect;
 use cygnet_daemon::base::age::age;
@@ -67,7 +67,7 @@ struct DrainArgs {
     dry_run: bool,
 }
 
-pub(super) fn run(args: &NodeArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &NodeArgs, session: &mut Session<'_>) -> CommandResult {
     match args.verb.as_ref().unwrap_or(&Verb::List) {
         Verb::List => list(session),
         Verb::Drain(args) => drain(args, false, session),
@@ -84,7 +84,7 @@ fn build_request(admin: Admin, session: &Session<'_>) -> SetNode {
     SetNode { admin, watch: false, author, comment: String::new(), force: false, dry_run: false }
 }
 
-fn list(session: &mut Session<'_>) -> Outcome {
+fn list(session: &mut Session<'_>) -> CommandResult {
     let status: Status = session.client.get("/v1/status")?;
     let members = &status.facts.members;
     if session.screen.write_if_json(&serde_json::json!({ "nodes": members }))? {
@@ -128,7 +128,7 @@ fn state_cell(member: &MemberFacts, status: &Status) -> Cell {
     }
 }
 
-fn drain(args: &DrainArgs, watch: bool, session: &mut Session<'_>) -> Outcome {
+fn drain(args: &DrainArgs, watch: bool, session: &mut Session<'_>) -> CommandResult {
     let (comment, force) = (args.comment.clone(), args.force);
     let request = SetNode { watch, comment, force, ..build_request(Admin::Drain, session) };
     let dry = SetNode { dry_run: true, ..request.clone() };
@@ -165,7 +165,7 @@ fn describe_impact(first: &NodeSet) -> String {
 }
 
 /// Sends the change, and prints its effects.
-fn send_change(request: &SetNode, session: &mut Session<'_>) -> Outcome {
+fn send_change(request: &SetNode, session: &mut Session<'_>) -> CommandResult {
     let set: NodeSet = session.client.post("/v1/node", request)?;
     let exit = if request.dry_run && set.changed { Exit::Differs } else { Exit::Ok };
     if session.screen.write_if_json(&set)? {

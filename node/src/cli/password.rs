@@ -9,7 +9,7 @@ use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tc
 use serde::Serialize;
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 
 /// How much input is read, bytes. It is far more than a password may have.
 const INPUT_MAX: u64 = 4096;
@@ -21,7 +21,7 @@ struct Hashed<'m> {
     hash: &'m str,
 }
 
-pub(super) fn print_hash(user: &str, session: &mut Session<'_>) -> Outcome {
+pub(super) fn print_hash(user: &str, session: &mut Session<'_>) -> CommandResult {
     if let Some(what) = user_name_problem(user) {
         return Err(ApiError::new(ErrorCode::Usage, what, "choose another name").into());
     }

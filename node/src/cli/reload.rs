@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::config::{lint_notes, print_difference};
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::upgrade::UpgradeArgs;
 use super::{Session, upgrade};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
@@ -22,7 +22,7 @@ pub(super) struct ReloadArgs {
     upgrade: bool,
 }
 
-pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult {
     let setup = setup(session);
     let may_be_member =
         setup.as_ref().map_or_else(|error| error.code == ErrorCode::NotFound, |it| !it.standalone);
@@ -62,7 +62,7 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> Outcome {
 }
 
 /// A move prevents the upgrade, but that is no failure if the new process would equal the running one.
-fn reload_member(setup: Option<&Setup>, session: &mut Session<'_>) -> Outcome {
+fn reload_member(setup: Option<&Setup>, session: &mut Session<'_>) -> CommandResult {
     let Some(Setup { outdated: false, node_file_changed: false, blocking_move: Some(why), .. }) = setup
     else {
         return upgrade::run(&UpgradeArgs::default(), session);

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{moment, printable_json, write_private};
 use super::when::now;
 use cygnet_daemon::base::api::types::ApiError;
@@ -67,7 +67,7 @@ impl Report {
     }
 }
 
-pub(super) fn run(args: &ReportArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ReportArgs, session: &mut Session<'_>) -> CommandResult {
     let time = moment(now());
     let mut report = Report { text: String::new(), missing: Vec::new() };
     report.add("report", Ok(format!("cygnet {}, {time}", crate::VERSION)));

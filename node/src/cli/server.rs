@@ -10,7 +10,7 @@ use cygnet_traffic::health::Health;
 
 use super::client::with_query;
 use super::counts::{self, Drain, WithCounts};
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, ColumnSpec, Screen, Table, or_dash};
 use super::{Session, machine, server_address, server_wait, wait};
 use cygnet_daemon::base::age::age;
@@ -104,7 +104,7 @@ struct ReadyArgs {
     wait: Option<Duration>,
 }
 
-pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> CommandResult {
     let Some(verb) = &args.verb else { return list(None, false, session) };
     let exit = match verb {
         Verb::List { service, failed } => return list(service.as_deref(), *failed, session),
@@ -146,7 +146,7 @@ impl SetArgs {
     }
 }
 
-fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outcome {
+fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> CommandResult {
     let path = with_query("/v1/servers", &[("service", service.map(str::to_owned))]);
     let mut response: ServerList = session.client.get(&path)?;
     let total = response.servers.len();
@@ -194,7 +194,7 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outco
 }
 
 /// The lines below the table: drained machines, and why servers get no clients.
-fn print_notes(response: &ServerList, screen: &mut Screen<'_>) -> Outcome {
+fn print_notes(response: &ServerList, screen: &mut Screen<'_>) -> CommandResult {
     let machines = machine::drained(&response.servers);
     if !machines.is_empty() {
         screen.line("")?;
@@ -359,7 +359,7 @@ fn set(
     admin: Admin,
     wait: Option<Duration>,
     session: &mut Session<'_>,
-) -> Outcome {
+) -> CommandResult {
     let ServerList { servers } = session.client.get("/v1/servers")?;
     let word = if admin == Admin::Drain { "drain" } else { "ready" };
     let change = SetServer {
@@ -426,7 +426,7 @@ pub(super) fn would_get_writers(server: &ServerView, all: &[ServerView]) -> bool
 }
 
 /// `server ready` for a deposed primary. `dry_run`: whether it would get the writers.
-fn reinstate(change: &SetServer, dry_run: Option<bool>, session: &mut Session<'_>) -> Outcome {
+fn reinstate(change: &SetServer, dry_run: Option<bool>, session: &mut Session<'_>) -> CommandResult {
     let name = format!("server {} of service {}", change.server, change.service);
     let serves = match dry_run {
         Some(would_serve) => would_serve,

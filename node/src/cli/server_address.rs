@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::client::{Client, with_query};
 use super::counts::Drain;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::server::{SetArgs, would_get_writers};
 use super::{Session, server_wait};
 
@@ -106,7 +106,7 @@ pub(super) fn set(
     admin: Admin,
     wait: Option<Duration>,
     session: &mut Session<'_>,
-) -> Outcome {
+) -> CommandResult {
     let address = args.server.as_str();
     let (found, others) = find(args.service.as_deref(), address, &session.client)?;
     let change = |server: &ServerView| SetServer {

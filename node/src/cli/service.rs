@@ -6,7 +6,7 @@ use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::counts::CountsQuery;
 
 use super::counts::{self, WithCounts};
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::{Session, status};
 
 /// `cygnet service`.
@@ -23,7 +23,7 @@ enum Verb {
     List,
 }
 
-pub(super) fn run(args: &ServiceArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ServiceArgs, session: &mut Session<'_>) -> CommandResult {
     let (Some(Verb::List) | None) = args.verb;
     let mut status: Status = session.client.get("/v1/status")?;
     if status.facts.members.iter().any(|member| member.here && member.witness) {

@@ -9,7 +9,7 @@ use cygnet_ha::spread::SpreadRole;
 use cygnet_ha::vip::Role;
 
 use super::counts::{self, WithCounts};
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, ColumnSpec, Screen, Table, all_or_dash, moment, or_dash};
 use super::{Session, vip};
 use cygnet_daemon::base::age::age;
@@ -38,7 +38,7 @@ pub(super) struct StatusArgs {
     check: bool,
 }
 
-pub(super) fn run(args: &StatusArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &StatusArgs, session: &mut Session<'_>) -> CommandResult {
     let mut status: Status = session.client.get("/v1/status")?;
     if session.screen.is_json() {
         let counts = counts::get(&Default::default(), &session.client)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use cygnet_daemon::types::cluster::{NewToken, TokenCreated};
 
 /// Default lifetime of a token: enough to set up a machine.
@@ -35,7 +35,7 @@ enum Verb {
     },
 }
 
-pub(super) fn run(args: &TokenArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &TokenArgs, session: &mut Session<'_>) -> CommandResult {
     let Verb::Create { witness, learner, ttl } = &args.verb;
     let new = NewToken {
         witness: *witness,

@@ -11,7 +11,7 @@ use cygnet_daemon::types::upgrade::{Upgrade, Upgraded};
 use serde::de::IgnoredAny;
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 
 /// `cygnet upgrade`.
 #[derive(Debug, Default, Args)]
@@ -33,7 +33,7 @@ pub(super) struct UpgradeArgs {
     dry_run: bool,
 }
 
-pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> CommandResult {
     let request = Upgrade {
         binary: args.binary.as_ref().map(absolute).transpose().map_err(explain_wrong_path)?,
         deadline_ms: args.deadline.map(milliseconds),

@@ -13,7 +13,7 @@ use cygnet_ha::vip::ranking::{Comparison, RankedPeer, RankingView};
 
 use super::Session;
 use super::client::with_query;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, ColumnSpec, Screen, Table, moment, or_dash};
 
 /// `cygnet why`.
@@ -27,7 +27,7 @@ pub(super) struct WhyArgs {
     vip: Option<String>,
 }
 
-pub(super) fn run(args: &WhyArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &WhyArgs, session: &mut Session<'_>) -> CommandResult {
     let response: Why = session.client.get(&with_query("/v1/why", &[("vip", args.vip.clone())]))?;
     if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);

@@ -39,7 +39,22 @@ const NETLINK_LAYERS: &[&str] =
 
 /// The layers of the virtual addresses, the lowest first.
 const VIP_LAYERS: &[&str] = &[
-    "role", "stamps", "takeover", "assignment", "watch", "election", "holder", "sync_group", "ranking", "view", "peers", "shared", "moves", "router", "core", "driver",
+    "role",
+    "stamps",
+    "takeover",
+    "assignment",
+    "watch",
+    "election",
+    "holder",
+    "sync_group",
+    "ranking",
+    "view",
+    "peers",
+    "shared",
+    "moves",
+    "router",
+    "core",
+    "driver",
 ];
 
 /// The layers of the proxy, the lowest first.

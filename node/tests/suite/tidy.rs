@@ -176,9 +176,9 @@ const PURE: &[&str] = &[
     "node/daemon/src/features/dns/failover.rs",
     "node/daemon/src/features/dns/validate.rs",
     "node/daemon/src/features/dns/schedule.rs",
-    "node/daemon/src/shared/handover/predecessor_machine.rs",
-    "node/daemon/src/shared/handover/successor_machine.rs",
-    "node/daemon/src/shared/handover/message.rs",
+    "node/daemon/src/shared/upgrade_protocol/predecessor_machine.rs",
+    "node/daemon/src/shared/upgrade_protocol/successor_machine.rs",
+    "node/daemon/src/shared/upgrade_protocol/message.rs",
 ];
 
 /// The files that may search a message, because its sender has only text: another node or version, a server, or a library.

@@ -9,8 +9,9 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use cygnet_daemon::shared::upgrade_protocol::message::{Decoder, Go, LEVEL, Message, State};
+
 use crate::node::{Node, signal, until};
-use cygnet_daemon::shared::handover::message::{Decoder, Go, LEVEL, Message, State};
 
 /// A generous timeout, because the machine may be busy.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,7 +4,7 @@
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod body;
 
-use cygnet_daemon::shared::handover::message::{Go, LEVEL, Message, Name, State};
+use cygnet_daemon::shared::upgrade_protocol::message::{Go, LEVEL, Message, Name, State};
 use cygnet_daemon::types::upgrade::Program;
 use proptest::collection::vec;
 use proptest::prelude::*;

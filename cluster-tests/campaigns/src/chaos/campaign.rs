@@ -16,7 +16,7 @@ use cygnet_lab::peers::cygnet;
 use cygnet_lab::probe::unix_ms;
 
 use super::excuses::{self, Tally};
-use super::run::{Outcome, Programs, Report, Until, Violation, run};
+use super::run::{ChaosResult, Programs, Report, Until, Violation, run};
 use super::schedule::Schedule;
 use super::shrink::shrink;
 use super::topology::Mode;
@@ -171,29 +171,31 @@ impl Campaign<'_> {
         let mut outcomes = (1..=attempts).map(|attempt| {
             self.attempt(name, schedule, if attempt < attempts { Until::Starved } else { Until::End })
         });
-        match outcomes.find(|outcome| *outcome != Outcome::NotRun) {
-            Some(Outcome::Passed) => lock(&self.totals).passed += 1,
+        match outcomes.find(|outcome| *outcome != ChaosResult::NotRun) {
+            Some(ChaosResult::Passed) => lock(&self.totals).passed += 1,
             Some(_) => lock(&self.totals).failed.push(name.to_owned()),
             None => lock(&self.totals).not_run.push(name.to_owned()),
         }
     }
 
     /// Runs the schedule once, and prints the result.
-    fn attempt(&self, name: &str, schedule: &Schedule, until: Until<'_>) -> Outcome {
+    fn attempt(&self, name: &str, schedule: &Schedule, until: Until<'_>) -> ChaosResult {
         let (start, folder) = (Instant::now(), self.arguments.keep.as_ref().map(|keep| keep.join(name)));
         let report = match self.run_in_lab(schedule, until, folder.as_deref()) {
             Ok(report) => report,
             Err(error) => {
                 println!("{name}: ERROR\n{}", indented(format_args!("{error:#}")));
-                return Outcome::Broken;
+                return ChaosResult::Broken;
             }
         };
         let (steps, seconds, starved) =
             (schedule.steps(), start.elapsed().as_secs(), report.starved.as_secs_f64());
         let result = match report.outcome() {
-            Outcome::Passed => format!("ok ({steps} steps in {seconds} s, {} skipped)", report.skipped.len()),
-            Outcome::Broken => format!("FAILED ({starved:.1} of {seconds} s without CPU)"),
-            Outcome::NotRun => format!("NOT RUN ({starved:.1} of {seconds} s without CPU)"),
+            ChaosResult::Passed => {
+                format!("ok ({steps} steps in {seconds} s, {} skipped)", report.skipped.len())
+            }
+            ChaosResult::Broken => format!("FAILED ({starved:.1} of {seconds} s without CPU)"),
+            ChaosResult::NotRun => format!("NOT RUN ({starved:.1} of {seconds} s without CPU)"),
         };
         println!("{name}: {result}\n    excuses: {}", report.excuses);
         if let Some(error) = &report.abandoned {
@@ -284,9 +286,9 @@ pub fn lab(arguments: &LabArguments) -> Result<()> {
     let outcome = run(&arguments.schedule, &programs, until);
     // A starved run is worth a look only if it is not repeated.
     let needs_logs = outcome.as_ref().map_or(true, |report| match report.outcome() {
-        Outcome::Passed => false,
-        Outcome::Broken => true,
-        Outcome::NotRun => until == Until::End,
+        ChaosResult::Passed => false,
+        ChaosResult::Broken => true,
+        ChaosResult::NotRun => until == Until::End,
     });
     if let Some(folder) = arguments.keep.as_ref().filter(|_| needs_logs) {
         enter::keep_logs(folder)?;

@@ -25,5 +25,5 @@ mod world;
 
 pub use campaign::{ChaosArguments, LabArguments, campaign, lab};
 pub use excuses::Tally;
-pub use run::{Outcome, Programs, Report, Until, Violation, run};
+pub use run::{ChaosResult, Programs, Report, Until, Violation, run};
 pub use schedule::Schedule;

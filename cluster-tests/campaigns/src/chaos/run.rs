@@ -72,7 +72,7 @@ pub struct Report {
 
 /// The result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ChaosResult {
     /// All promises were kept.
     Passed,
     /// A promise was broken in a way that starvation does not explain.
@@ -84,11 +84,11 @@ pub enum Outcome {
 impl Report {
     /// Whether the run counts, and how.
     #[must_use]
-    pub fn outcome(&self) -> Outcome {
+    pub fn outcome(&self) -> ChaosResult {
         match (self.violations.is_empty(), self.starved.is_zero()) {
-            (false, _) => Outcome::Broken,
-            (true, false) => Outcome::NotRun,
-            (true, true) => Outcome::Passed,
+            (false, _) => ChaosResult::Broken,
+            (true, false) => ChaosResult::NotRun,
+            (true, true) => ChaosResult::Passed,
         }
     }
 }
@@ -152,7 +152,7 @@ fn play(schedule: &Schedule, world: &World, until: Until<'_>, report: &mut Repor
                 judge.judge(number, if number > schedule.rounds.len() { QUIET_TIMEOUT } else { REACTION })?;
                 let is_over = match until {
                     Until::End => false,
-                    Until::Starved => judge.report.outcome() == Outcome::NotRun,
+                    Until::Starved => judge.report.outcome() == ChaosResult::NotRun,
                     Until::Broken(promise) => judge.report.violations.iter().any(|it| it.promise == promise),
                 };
                 if is_over {
@@ -325,9 +325,12 @@ mod tests {
     #[test]
     fn a_starved_run_never_passes_and_a_violation_in_it_counts() {
         let starved = Report { starved: Duration::from_millis(500), ..Report::default() };
-        assert_eq!((Report::default().outcome(), starved.outcome()), (Outcome::Passed, Outcome::NotRun));
+        assert_eq!(
+            (Report::default().outcome(), starved.outcome()),
+            (ChaosResult::Passed, ChaosResult::NotRun)
+        );
         let violation = Violation { promise: "served".to_owned(), round: 1, evidence: String::new() };
-        assert_eq!(Report { violations: vec![violation], ..starved }.outcome(), Outcome::Broken);
+        assert_eq!(Report { violations: vec![violation], ..starved }.outcome(), ChaosResult::Broken);
     }
 
     #[test]

@@ -110,7 +110,7 @@ impl Fault {
             Self::PortCut => stage.pair.lab.cut_port("lb1", FRONT),
             Self::LinkDown => stage.pair.lab.link_down("lb1", FRONT),
             Self::Stopped => stage.first().stop(),
-            Self::Moved => stage.first().hand_over(),
+            Self::Moved => stage.first().move_address(),
             Self::Frozen => {
                 stage.first().signal_all(Signal::Stop)?;
                 // The length of the fault itself.

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use cygnet_lab::spread::{Cluster, Event, Mode, Outcome, Settings, measure};
+use cygnet_lab::spread::{Cluster, Event, LoadTotals, Mode, Settings, measure};
 
 use super::{MARK, run_trial, word};
 use crate::settings::in_parallel;
@@ -53,7 +53,7 @@ pub(super) fn section(abreast: usize, machine: &str) -> Result<String> {
          | event | mode | proxied, on living nodes | on the dead node | forwarded by the kernel | new connections | datagrams | \
          slowest response, ms |\n|---|---|---|---|---|---|---|---|\n"
     );
-    for ((event, mode), Outcome { living, dead, kernel, new, datagrams, slowest_ms, .. }) in
+    for ((event, mode), LoadTotals { living, dead, kernel, new, datagrams, slowest_ms, .. }) in
         rows.into_iter().zip(outcomes)
     {
         let count = |(lost, all)| if all == 0 { "-".to_owned() } else { format!("{lost} of {all}") };
@@ -63,8 +63,8 @@ pub(super) fn section(abreast: usize, machine: &str) -> Result<String> {
     Ok(text)
 }
 
-fn measure_row((event, mode): (Event, Mode)) -> Result<Outcome> {
-    let outcome: Outcome = run_trial(&["spread-trial", "--mode", &word(&mode), "--event", &word(&event)])?;
+fn measure_row((event, mode): (Event, Mode)) -> Result<LoadTotals> {
+    let outcome: LoadTotals = run_trial(&["spread-trial", "--mode", &word(&mode), "--event", &word(&event)])?;
     eprintln!("{}, {}: {outcome}", describe(event), name(mode));
     Ok(outcome)
 }

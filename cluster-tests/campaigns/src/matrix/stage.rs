@@ -142,7 +142,7 @@ impl Balancer {
     }
 
     /// Moves the address to the other node on purpose.
-    pub(super) fn hand_over(&self) -> Result<()> {
+    pub(super) fn move_address(&self) -> Result<()> {
         match self {
             Self::Cygnet(node) => {
                 let output = node.command(&MOVE_EVENT)?;

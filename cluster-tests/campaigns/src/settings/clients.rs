@@ -62,11 +62,11 @@ pub(super) struct Path {
     pub node: Option<&'static str>,
     pub has_result: bool,
     /// Present while the requests fail.
-    pub failure: Option<Failure>,
+    pub failure: Option<ClientFailure>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Failure {
+pub(super) struct ClientFailure {
     /// The time from the start of the first request that failed in a row, to the end of the last.
     pub length: Duration,
     pub text: String,
@@ -96,8 +96,10 @@ impl Clients {
                         timeout(TIMEOUT, request(from, to, &protocol)).await.context("timeout").flatten();
                     failing_since = result.is_err().then_some(failing_since.unwrap_or(start));
                     let length = failing_since.map_or(Duration::ZERO, |since: Instant| since.elapsed());
-                    let result = result
-                        .map_err(|error| Failure { length, text: format!("{from} to {to}: {error:#}") });
+                    let result = result.map_err(|error| ClientFailure {
+                        length,
+                        text: format!("{from} to {to}: {error:#}"),
+                    });
                     lock(&paths)[index].record(result);
                     sleep(THINK_TIME.saturating_sub(start.elapsed())).await;
                 }
@@ -112,7 +114,7 @@ impl Clients {
 }
 
 impl Path {
-    fn record(&mut self, result: Result<Option<&'static str>, Failure>) {
+    fn record(&mut self, result: Result<Option<&'static str>, ClientFailure>) {
         self.has_result = true;
         match result {
             Ok(node) => (self.node, self.failure) = (node, None),

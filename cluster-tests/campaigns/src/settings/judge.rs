@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::clients::Failure;
+use super::clients::ClientFailure;
 use super::table::{Case, Effect, Target};
 
 /// A client that has failed for so long rules out the verdict OK.
@@ -33,7 +33,7 @@ pub(super) struct Sample {
     /// The time since the setting was made.
     pub at: Duration,
     /// The longest failure of a client that is going on.
-    pub failure: Option<Failure>,
+    pub failure: Option<ClientFailure>,
     /// Whether each client has had a result.
     pub is_complete: bool,
     pub holders: Vec<&'static str>,
@@ -74,7 +74,7 @@ impl fmt::Display for Sample {
             self.holders
         )?;
         match &self.failure {
-            Some(Failure { length, text }) => {
+            Some(ClientFailure { length, text }) => {
                 write!(f, ", and a client had failed for {} s: {text}", length.as_secs())?;
             }
             None => write!(f, ", and no client failed")?,
@@ -131,7 +131,7 @@ mod tests {
     fn sample(failed: u64, holder: &'static str, verdicts: [&str; 2]) -> Sample {
         Sample {
             failure: (failed > 0)
-                .then(|| Failure { length: Duration::from_secs(failed), text: String::new() }),
+                .then(|| ClientFailure { length: Duration::from_secs(failed), text: String::new() }),
             holders: vec![holder],
             reports: verdicts
                 .map(|verdict| Report { verdict: verdict.to_owned(), ..Report::default() })

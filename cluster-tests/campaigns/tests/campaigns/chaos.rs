@@ -1,7 +1,7 @@
 //! Short schedules of `make chaos`: two that were drawn, and those that once broke a promise (docs/develop/chaos.md).
 
 use anyhow::{Result, bail};
-use cygnet_campaigns::chaos::{self, Outcome, Programs, Schedule, Until, Violation};
+use cygnet_campaigns::chaos::{self, ChaosResult, Programs, Schedule, Until, Violation};
 use cygnet_lab::enter;
 use cygnet_lab::peers::cygnet;
 use cygnet_lab::repeat::{self, ShortOfCpu};
@@ -27,10 +27,10 @@ fn run(schedule: &Schedule, may_skip: bool) -> Result<()> {
             repeat::forbid("a promise of safety is broken");
         }
         match report.outcome() {
-            Outcome::Passed if may_skip || report.skipped.is_empty() => Ok(()),
-            Outcome::Passed => bail!("skipped: {:#?}", report.skipped),
-            Outcome::Broken => bail!("{schedule}{:#?}", report.violations),
-            Outcome::NotRun => Err(ShortOfCpu(format!("starved for {:.1?}", report.starved)).into()),
+            ChaosResult::Passed if may_skip || report.skipped.is_empty() => Ok(()),
+            ChaosResult::Passed => bail!("skipped: {:#?}", report.skipped),
+            ChaosResult::Broken => bail!("{schedule}{:#?}", report.violations),
+            ChaosResult::NotRun => Err(ShortOfCpu(format!("starved for {:.1?}", report.starved)).into()),
         }
     })
 }

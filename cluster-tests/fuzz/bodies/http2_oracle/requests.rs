@@ -49,18 +49,18 @@ impl Message {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Verdict {
+enum HeadVerdict {
     Accepted,
     StreamError,
     ConnectionError,
 }
 
-fn verdict(mut output: &[u8]) -> Verdict {
-    let mut verdict = Verdict::Accepted;
+fn verdict(mut output: &[u8]) -> HeadVerdict {
+    let mut verdict = HeadVerdict::Accepted;
     while let [_, high, low, kind, ..] = *output {
         match kind {
-            GOAWAY => return Verdict::ConnectionError,
-            RST_STREAM => verdict = Verdict::StreamError,
+            GOAWAY => return HeadVerdict::ConnectionError,
+            RST_STREAM => verdict = HeadVerdict::StreamError,
             _ => {}
         }
         output = &output[9 + usize::from(u16::from_be_bytes([high, low]))..];
@@ -79,7 +79,7 @@ struct Ours {
 }
 
 impl Ours {
-    fn step(&mut self, input: &[u8], piece: usize) -> Verdict {
+    fn step(&mut self, input: &[u8], piece: usize) -> HeadVerdict {
         let (output, mut head) = (turn(&mut self.session, input, piece).0, Vec::new());
         while let Some(request) = self.session.accept(&mut head) {
             let parsed = ParsedRequest::parse(&head).ok().filter(|_| request.fault.is_none());
@@ -117,7 +117,7 @@ impl Oracle {
         Self { wire, connection, streams: BTreeMap::new() }
     }
 
-    fn step(&mut self, input: &[u8]) -> Verdict {
+    fn step(&mut self, input: &[u8]) -> HeadVerdict {
         self.wire.write(input);
         while let Poll::Ready(Some(Ok((request, response)))) = self.connection.poll_accept(&mut context()) {
             let (head, body) = request.into_parts();
@@ -195,12 +195,14 @@ pub(crate) fn compare(bytes: &[u8]) -> usize {
         let agree = verdicts[0] == verdicts[1];
         match verdicts {
             _ if agree || is_closed => {}
-            [Verdict::Accepted, _] => assert!(may_be_more_lenient(step, &ours), "{verdicts:?} {so_far:x?}"),
-            [_, Verdict::Accepted] => assert!(may_be_stricter(step, &oracle), "{verdicts:?} {so_far:x?}"),
+            [HeadVerdict::Accepted, _] => {
+                assert!(may_be_more_lenient(step, &ours), "{verdicts:?} {so_far:x?}")
+            }
+            [_, HeadVerdict::Accepted] => assert!(may_be_stricter(step, &oracle), "{verdicts:?} {so_far:x?}"),
             // Any stream error may end the connection (section 5.4.1).
             _ => {}
         }
-        if verdicts.contains(&Verdict::ConnectionError) || !(agree || is_closed) || step.kind == GOAWAY {
+        if verdicts.contains(&HeadVerdict::ConnectionError) || !(agree || is_closed) || step.kind == GOAWAY {
             break;
         }
         for (id, message) in

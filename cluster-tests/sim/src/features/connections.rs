@@ -100,7 +100,7 @@ impl Feature for ConnectionSync {
         &[(SKIP_LISTS, 9), (HIDE_ADDRESS, 9), (TRUST_LATE_DUMP, 9)];
 
     type Process = Driver;
-    type HandOver = ();
+    type UpgradeData = ();
 
     fn new(plan: &Plan, mut random: Random, mutation: Option<&'static str>) -> Option<Self> {
         let takes_part = random.per_mille(300) && plan.has_fixed_members() && !plan.classes.is_empty();
@@ -184,7 +184,7 @@ impl Feature for ConnectionSync {
         Ok(())
     }
 
-    fn hand_over(&mut self, _: &mut Driver, _: &mut Host<'_>) {}
+    fn upgrade_data(&mut self, _: &mut Driver, _: &mut Host<'_>) {}
 
     fn tick(&mut self, _: &mut Processes<Driver>, world: &World) -> Checked {
         for machine in world.balancers() {

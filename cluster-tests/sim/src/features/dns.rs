@@ -17,7 +17,7 @@ use cygnet_config::model::ClusterConfig;
 use cygnet_config::parse_cluster;
 use cygnet_daemon::features::dns::core::{Action, Agreed, Inputs, POLL_INTERVAL, Tracker};
 use cygnet_daemon::features::dns::pending::{FILE, RECENT};
-use cygnet_daemon::features::dns::{Failure, Found, OwnAddresses};
+use cygnet_daemon::features::dns::{Found, LookupFailure, OwnAddresses};
 use cygnet_daemon::types::report::{NodeReport, Phase};
 use cygnet_ha::state::Kind;
 use cygnet_traffic::health::Health;
@@ -108,7 +108,7 @@ pub struct Process {
     /// The phase, and whether there was a quorum, at the last poll.
     polled: (Phase, bool),
     next_poll: Time,
-    lookups: Vec<(Time, String, Result<Found, Failure>)>,
+    lookups: Vec<(Time, String, Result<Found, LookupFailure>)>,
     proposal: Option<Ticket>,
 }
 
@@ -117,7 +117,7 @@ impl Feature for Dns {
     const MUTATIONS: &'static [(&'static str, u64)] = &[(FORGET_FILE, 4)];
 
     type Process = Process;
-    type HandOver = ();
+    type UpgradeData = ();
 
     fn new(plan: &Plan, mut random: Random, mutation: Option<&'static str>) -> Option<Self> {
         let is_scripted = plan.classes.is_empty();
@@ -197,7 +197,7 @@ impl Feature for Dns {
         }
     }
 
-    fn hand_over(&mut self, _: &mut Process, _: &mut Host<'_>) {}
+    fn upgrade_data(&mut self, _: &mut Process, _: &mut Host<'_>) {}
 
     fn tick(&mut self, processes: &mut Processes<Process>, world: &World) -> Checked {
         self.draw_event(world);
@@ -298,11 +298,11 @@ impl Dns {
         }
     }
 
-    fn respond(&self, node: u64) -> Result<Found, Failure> {
+    fn respond(&self, node: u64) -> Result<Found, LookupFailure> {
         let records = |generation| [1, 2].map(|host| IpAddr::from([10, 1, generation, host]).into()).to_vec();
         let resolved = match self.faults.get(&node) {
-            Some(Fault::Silent) => return Err(Failure::NoResponse("timeout".to_owned())),
-            Some(Fault::NoName) => return Err(Failure::NoName("no such name".to_owned())),
+            Some(Fault::Silent) => return Err(LookupFailure::NoResponse("timeout".to_owned())),
+            Some(Fault::NoName) => return Err(LookupFailure::NoName("no such name".to_owned())),
             Some(Fault::Loopback) => vec![IpAddr::from([127, 0, 0, 1]).into()],
             Some(Fault::Lags(generation)) => records(*generation),
             None => records(self.generation),

@@ -72,7 +72,7 @@ impl Feature for Fitness {
     const NAME: &'static str = "fitness";
 
     type Process = CatchUp;
-    type HandOver = ();
+    type UpgradeData = ();
 
     fn new(_: &Plan, _: Random, _: Option<&'static str>) -> Option<Self> {
         Some(Self { flaw: None, nodes: BTreeMap::new(), steady_since: Time::ZERO, holder: None })
@@ -106,7 +106,7 @@ impl Feature for Fitness {
         Ok(())
     }
 
-    fn hand_over(&mut self, _: &mut CatchUp, _: &mut Host<'_>) {}
+    fn upgrade_data(&mut self, _: &mut CatchUp, _: &mut Host<'_>) {}
 
     fn tick(&mut self, _: &mut Processes<CatchUp>, world: &World) -> Checked {
         self.observe(world);

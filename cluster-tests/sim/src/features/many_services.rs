@@ -14,9 +14,9 @@ use cygnet_config::size::SMALL_SERVICES_MAX;
 use cygnet_daemon::features::health::connect_test::{self, Results, TestResult, TestTarget};
 use cygnet_daemon::features::health::core::{Core, OBSERVE_INTERVAL};
 use cygnet_daemon::features::health::peers::Duty;
-use cygnet_daemon::features::health::saved::{Claims, HandOver, Saved};
+use cygnet_daemon::features::health::saved::{Claims, Saved, UpgradeData};
 use cygnet_daemon::types::health::HealthReport;
-use cygnet_traffic::availability::{Evidence, Failure};
+use cygnet_traffic::availability::{Evidence, ServerFailure};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::health::Now;
 use cygnet_traffic::plan::{self, Admin, Registry, RequestFailure, SourceAddress};
@@ -85,7 +85,7 @@ impl Feature for ManyServices {
     const MUTATIONS: &'static [(&'static str, u64)] = &[(MISS_FAILURES, 0)];
 
     type Process = Process;
-    type HandOver = HandOver;
+    type UpgradeData = UpgradeData;
 
     fn new(plan: &Plan, mut random: Random, mutation: Option<&'static str>) -> Option<Self> {
         // The full passes take several times as long as the rest of a run.
@@ -98,7 +98,7 @@ impl Feature for ManyServices {
         Some(Self { config, faults: BTreeMap::new(), reports: BTreeMap::new(), random, mutation })
     }
 
-    fn start(&mut self, host: &mut Host<'_>, hand_over: Option<HandOver>) -> Option<Process> {
+    fn start(&mut self, host: &mut Host<'_>, upgrade_data: Option<UpgradeData>) -> Option<Process> {
         if host.is_witness() {
             return None;
         }
@@ -106,7 +106,7 @@ impl Feature for ManyServices {
         let registry = Registry::new(1);
         let plan =
             registry.plan(&self.config, &ClientTable::new(64), &|_, _| Admin::Ready, &|_, _| Ok(source));
-        let mut core = Core::new(host.now, self.random.next(), Saved { stored: Claims::new(), hand_over });
+        let mut core = Core::new(host.now, self.random.next(), Saved { stored: Claims::new(), upgrade_data });
         core.configure(Now { time: host.now, unix_ms: host.unix_ms }, host.now, &plan, &self.config);
         Some(Process { core, registry, plan, next_observation: host.now, next_tests: host.now })
     }
@@ -135,8 +135,8 @@ impl Feature for ManyServices {
         ensure(missed.is_empty(), || format!("on node {}, a full pass changes {missed:?}", host.id.node))
     }
 
-    fn hand_over(&mut self, process: &mut Process, host: &mut Host<'_>) -> HandOver {
-        process.core.hand_over(host.now)
+    fn upgrade_data(&mut self, process: &mut Process, host: &mut Host<'_>) -> UpgradeData {
+        process.core.upgrade_data(host.now)
     }
 
     fn tick(&mut self, _: &mut Processes<Process>, _: &World) -> Checked {
@@ -174,7 +174,7 @@ impl ManyServices {
         }
         let port = FIRST_PORT + number as u16;
         if self.connect(host.id.node, port).has_failed() {
-            server.report(Evidence::Failed(Failure::Refused), settings, host.now);
+            server.report(Evidence::Failed(ServerFailure::Refused), settings, host.now);
         } else {
             server.report(Evidence::Works, settings, host.now);
             match self.faults.get(&port) {

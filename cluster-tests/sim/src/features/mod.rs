@@ -27,5 +27,5 @@ pub const ALL: &[Registration] = &[
     Registration::of::<fitness::Fitness>(),
     Registration::of::<many_services::ManyServices>(),
     Registration::of::<server_failures::ServerFailures>(),
-    Registration::of::<verdict::Verdict>(),
+    Registration::of::<verdict::ClientVerdict>(),
 ];

@@ -14,7 +14,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_daemon::features::probes::SavedFailure;
 use cygnet_daemon::features::probes::core::Core;
-use cygnet_daemon::features::probes::target::{Outcome, Target, Test};
+use cygnet_daemon::features::probes::target::{ProbeFate, Target, Test};
 use cygnet_daemon::types::probes::{Port, ServedClients, Stage};
 use cygnet_daemon::types::report::{NodeReport, Phase};
 use cygnet_ha::vip::Role;
@@ -91,7 +91,7 @@ impl Feature for Probes {
     const MUTATIONS: &'static [(&'static str, u64)] = &[("ProbeAsPeer", 0), ("LostIsDropped", 4)];
 
     type Process = Prober;
-    type HandOver = (Vec<SavedFailure>, Option<Time>);
+    type UpgradeData = (Vec<SavedFailure>, Option<Time>);
 
     fn new(plan: &Plan, mut random: Random, mutation: Option<&'static str>) -> Option<Self> {
         let is_scripted = plan.classes.is_empty();
@@ -115,7 +115,7 @@ impl Feature for Probes {
         SETTLED
     }
 
-    fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::HandOver>) -> Option<Prober> {
+    fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::UpgradeData>) -> Option<Prober> {
         let (saved, drops_since) = handed.unwrap_or_default();
         let takes_part = !host.is_witness() && self.older != Some(host.id.node);
         let firewall = self.firewall(host.id.node);
@@ -149,7 +149,7 @@ impl Feature for Probes {
         report.probes = (host.view.phase != Phase::Starting).then(|| process.core.report(host.now));
     }
 
-    fn hand_over(&mut self, process: &mut Prober, _: &mut Host<'_>) -> Self::HandOver {
+    fn upgrade_data(&mut self, process: &mut Prober, _: &mut Host<'_>) -> Self::UpgradeData {
         (process.core.save(), process.drops_since)
     }
 
@@ -263,11 +263,11 @@ impl Probes {
             };
             let is_lost = self.deaf.contains(&round.sender) || self.random.per_mille(self.loss_per_mille);
             let outcome = match self.firewall(node).admits(source) {
-                _ if is_lost && self.mutation != Some("LostIsDropped") => Outcome::Lost,
-                true if !is_lost => Outcome::Passed,
-                _ => Outcome::Stopped(Stage::Input),
+                _ if is_lost && self.mutation != Some("LostIsDropped") => ProbeFate::Lost,
+                true if !is_lost => ProbeFate::Passed,
+                _ => ProbeFate::Stopped(Stage::Input),
             };
-            process.drops_since.take_if(|_| source.is_some() && outcome == Outcome::Passed);
+            process.drops_since.take_if(|_| source.is_some() && outcome == ProbeFate::Passed);
             outcomes.push(outcome);
         }
         let served = self.served.get(&round.sender).cloned().unwrap_or_default();

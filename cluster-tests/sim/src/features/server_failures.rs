@@ -15,9 +15,9 @@ use cygnet_daemon::features::health::ForwardedFlows;
 use cygnet_daemon::features::health::core::{Core, OBSERVE_INTERVAL};
 use cygnet_daemon::features::health::peers::Duty;
 use cygnet_daemon::features::health::port_test::schedule::PortResult;
-use cygnet_daemon::features::health::saved::{Claims, HandOver, Saved};
+use cygnet_daemon::features::health::saved::{Claims, Saved, UpgradeData};
 use cygnet_daemon::types::health::HealthReport;
-use cygnet_traffic::availability::{Evidence, Failure, State};
+use cygnet_traffic::availability::{Evidence, ServerFailure, State};
 use cygnet_traffic::balance::{Choice, FlowFacts, on_trial, serving};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::health::{Health, Now};
@@ -76,7 +76,7 @@ impl Feature for ServerFailures {
     const MUTATIONS: &'static [(&'static str, u64)] = &[(SKIP_PORT_TESTS, 0)];
 
     type Process = Process;
-    type HandOver = (HandOver, Seen);
+    type UpgradeData = (UpgradeData, Seen);
 
     fn new(plan: &Plan, mut random: Random, mutation: Option<&'static str>) -> Option<Self> {
         if mutation.is_none() && (plan.classes.is_empty() || !random.per_mille(200)) {
@@ -99,15 +99,15 @@ impl Feature for ServerFailures {
         })
     }
 
-    fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::HandOver>) -> Option<Process> {
+    fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::UpgradeData>) -> Option<Process> {
         if host.is_witness() {
             return None;
         }
-        let (hand_over, seen) = handed.unzip();
+        let (upgrade_data, seen) = handed.unzip();
         let source = SourceAddress::Fixed([10, 3, 0, 9].into());
         let clients = ClientTable::new(64);
         let plan = Registry::new(1).plan(&self.config, &clients, &|_, _| Admin::Ready, &|_, _| Ok(source));
-        let mut core = Core::new(host.now, self.random.next(), Saved { stored: Claims::new(), hand_over });
+        let mut core = Core::new(host.now, self.random.next(), Saved { stored: Claims::new(), upgrade_data });
         core.configure(Now { time: host.now, unix_ms: host.unix_ms }, host.now, &plan, &self.config);
         let service = Arc::clone(&plan.services[0]);
         let seen = Seen { steps_without_return: 0, ..seen.unwrap_or_default() };
@@ -129,8 +129,8 @@ impl Feature for ServerFailures {
         if self.is_running() { self.serve(process, host) } else { self.refuse(process, host) }
     }
 
-    fn hand_over(&mut self, process: &mut Process, host: &mut Host<'_>) -> Self::HandOver {
-        (process.core.hand_over(host.now), process.seen)
+    fn upgrade_data(&mut self, process: &mut Process, host: &mut Host<'_>) -> Self::UpgradeData {
+        (process.core.upgrade_data(host.now), process.seen)
     }
 
     fn tick(&mut self, _: &mut Processes<Process>, world: &World) -> Checked {
@@ -211,7 +211,7 @@ impl ServerFailures {
         }
         let has_long_flow = process.seen.responded == Some(self.phase - 1);
         if has_long_flow || gets_new_flow {
-            service.report(FIRST, Evidence::Failed(Failure::Refused), host.now);
+            service.report(FIRST, Evidence::Failed(ServerFailure::Refused), host.now);
             process.seen.refused = Some(self.phase);
         }
         let flow = FlowFacts { has_responses: true, waited: Duration::ZERO };

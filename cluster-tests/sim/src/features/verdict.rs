@@ -28,7 +28,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const DOWN_STEPS_MAX: u64 = 3 + WORSEN_AFTER.as_secs();
 const CLEAR_STEPS_MAX: u64 = 1 + MINUTE.as_secs();
 
-pub struct Verdict {
+pub struct ClientVerdict {
     server_fails: bool,
     phase_ends: Time,
     random: Random,
@@ -52,12 +52,12 @@ pub struct Streak {
     steps: u64,
 }
 
-impl Feature for Verdict {
+impl Feature for ClientVerdict {
     const NAME: &'static str = "verdict";
     const MUTATIONS: &'static [(&'static str, u64)] = &[(FORGET_VOTES, 0), (JUDGE_ON_STANDBY, 0)];
 
     type Process = Process;
-    type HandOver = (String, Time, Streak);
+    type UpgradeData = (String, Time, Streak);
 
     fn new(_: &Plan, mut random: Random, mutation: Option<&'static str>) -> Option<Self> {
         let takes_part = mutation.is_some() || random.per_mille(200);
@@ -74,7 +74,7 @@ impl Feature for Verdict {
         Duration::from_secs(30)
     }
 
-    fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::HandOver>) -> Option<Process> {
+    fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::UpgradeData>) -> Option<Process> {
         if host.is_witness() {
             return None;
         }
@@ -110,8 +110,8 @@ impl Feature for Verdict {
         process.check(before, now, host)
     }
 
-    fn hand_over(&mut self, process: &mut Process, host: &mut Host<'_>) -> Self::HandOver {
-        let json = serde_json::to_string(&process.judge.hand_over()).unwrap_or_default();
+    fn upgrade_data(&mut self, process: &mut Process, host: &mut Host<'_>) -> Self::UpgradeData {
+        let json = serde_json::to_string(&process.judge.upgrade_data()).unwrap_or_default();
         (json, process.now(host), process.streak)
     }
 
@@ -129,7 +129,7 @@ impl Feature for Verdict {
     }
 }
 
-impl Verdict {
+impl ClientVerdict {
     fn clients(&self) -> Vec<Sample> {
         let result = if self.server_fails {
             ClientResult::Failed(FailureCause::Status(500))

@@ -81,7 +81,7 @@ impl Feature for View {
     const MUTATIONS: &'static [(&'static str, u64)] = &[(HIDE_UPGRADE, 88), (HIDE_STOPPED_LOG, 2)];
 
     type Process = Observer;
-    type HandOver = ();
+    type UpgradeData = ();
 
     fn new(_: &Plan, _: Random, mutation: Option<&'static str>) -> Option<Self> {
         Some(Self { mutation, absences: BTreeMap::new(), stopped: BTreeMap::new() })
@@ -137,7 +137,7 @@ impl Feature for View {
         }
     }
 
-    fn hand_over(&mut self, _: &mut Observer, _: &mut Host<'_>) {}
+    fn upgrade_data(&mut self, _: &mut Observer, _: &mut Host<'_>) {}
 
     fn tick(&mut self, _: &mut Processes<Observer>, world: &World) -> Checked {
         let now = world.now;

@@ -55,14 +55,14 @@ impl World {
             (self.random.pick(operations).copied(), self.random.between(1, self.nodes.len() as u64));
         let Some(operation) = operation.filter(|operation| self.is_allowed(*operation, node)) else { return };
         self.history.push(format!("{} ms: {operation:?} {node}", self.now.ms()));
-        let hand_over = Input::Move { ticket: 0, request: MoveRequest::default() };
+        let upgrade_data = Input::Move { ticket: 0, request: MoveRequest::default() };
         match operation {
-            DrainOrReady if self.holds(node) => self.input(node, [hand_over]),
+            DrainOrReady if self.holds(node) => self.input(node, [upgrade_data]),
             DrainOrReady => {
                 self.node(node).is_drained ^= true;
                 self.input(node, [self.readiness(node)]);
             }
-            Switchover => self.input(node, [hand_over]),
+            Switchover => self.input(node, [upgrade_data]),
             Upgrade => {
                 (self.node(node).is_busy, self.node(node).weight) =
                     (true, self.random.between(50, 200) as u16);

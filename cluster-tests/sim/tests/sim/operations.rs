@@ -7,7 +7,7 @@ use cygnet_base::coverage;
 use cygnet_daemon::shared::view::{Peer, Presence};
 use cygnet_sim::Options;
 use cygnet_sim::disk::Health;
-use cygnet_sim::operation::{Failure, Upgrade};
+use cygnet_sim::operation::{Upgrade, UpgradeFailure};
 use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
 
@@ -39,7 +39,7 @@ fn watch(world: &mut World, check: impl Fn(&World)) -> Vec<Presence> {
 
 #[test]
 fn an_upgrade_keeps_the_address_and_is_no_loss_whether_it_succeeds_or_fails() {
-    for (seed, failure) in (0..).zip([None, Some(Failure::Withdraws), Some(Failure::Crashes)]) {
+    for (seed, failure) in (0..).zip([None, Some(UpgradeFailure::Withdraws), Some(UpgradeFailure::Crashes)]) {
         let mut world = settled(seed);
         let before = world.in_charge(1).unwrap().id;
         world.upgrade(1, Upgrade { opens: Duration::from_secs(6), failure, ..Upgrade::USUAL });

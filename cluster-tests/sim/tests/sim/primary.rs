@@ -118,7 +118,7 @@ fn the_standby_knows_of_a_deposed_primary_when_it_takes_over() {
 
 #[test]
 fn a_lone_holder_keeps_its_choice_through_an_upgrade_without_the_file() {
-    play(BEHIND_VIP, &[primary::HAND_OVER_NO_CLAIMS], |pair| {
+    play(BEHIND_VIP, &[primary::UPGRADE_NO_CLAIMS], |pair| {
         pair.0.stop(2, true);
         pair.fail_over()?;
         pair.0.node(1).directory.remove(FILE).unwrap();
@@ -130,7 +130,7 @@ fn a_lone_holder_keeps_its_choice_through_an_upgrade_without_the_file() {
 
 #[test]
 fn a_lone_holder_serves_one_of_two_primaries_throughout_an_upgrade() {
-    play(BEHIND_VIP, &[primary::HAND_OVER_NO_ROLE], |pair| {
+    play(BEHIND_VIP, &[primary::UPGRADE_NO_ROLE], |pair| {
         pair.0.stop(2, true);
         pair.change(&[Change::Set(1, State::Primary)], 10)?;
         pair.0.upgrade(1, Upgrade::USUAL);
@@ -141,7 +141,7 @@ fn a_lone_holder_serves_one_of_two_primaries_throughout_an_upgrade() {
 
 #[test]
 fn a_standby_keeps_its_choice_among_two_primaries_through_an_upgrade() {
-    play(BEHIND_VIP, &[primary::HAND_OVER_DOUBT], |pair| {
+    play(BEHIND_VIP, &[primary::UPGRADE_DOUBT], |pair| {
         pair.change(&[Change::Set(1, State::Primary)], 5)?;
         pair.0.upgrade(2, Upgrade::USUAL);
         pair.run(4)?;
@@ -214,7 +214,7 @@ fn a_node_that_starts_alone_does_not_wait_for_the_other_one_if_there_is_only_one
 
 #[test]
 fn writers_wait_at_the_end_of_a_split_and_through_an_upgrade() {
-    play(BEHIND_VIP, &[primary::IGNORE_SPLIT_END, primary::HAND_OVER_NO_WAIT], |pair| {
+    play(BEHIND_VIP, &[primary::IGNORE_SPLIT_END, primary::UPGRADE_NO_WAIT], |pair| {
         pair.0.part(&LINKS);
         pair.cut_adverts(&LINKS);
         pair.change(&[Change::Hide(1, 1), Change::Hide(2, 0), Change::Set(1, State::Primary)], 12)?;
@@ -308,7 +308,7 @@ fn switchovers_need_no_operator() {
 
 #[test]
 fn an_exchange_of_names_during_an_upgrade_does_not_exchange_the_roles() {
-    play(BEHIND_VIP, &[primary::HAND_OVER_NAMES_ONLY], |pair| {
+    play(BEHIND_VIP, &[primary::UPGRADE_NAMES_ONLY], |pair| {
         for (node, names) in [(2, 1), (1, 0)] {
             pair.0.upgrade(node, Upgrade { opens: Duration::from_secs(3), ..Upgrade::USUAL });
             pair.run(2)?;

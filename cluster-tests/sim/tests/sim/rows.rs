@@ -174,7 +174,7 @@ fn switchover_keeps_all_connections_with_a_slow_kernel() {
             let old = stage.world.machine(before);
             let flows: Vec<_> = old.kernel.connections(0, old.clock.at(now)).copied().collect();
             let new = &stage.world.machine(holder).kernel;
-            assert!(!flows.is_empty() && flows.iter().all(|flow| new.sends_on(0, flow)), "{what}: {flows:?}");
+            assert!(!flows.is_empty() && flows.iter().all(|flow| new.forwards(0, flow)), "{what}: {flows:?}");
             stage.run(12_000);
             stage.is_on(holder, &what);
             assert_eq!(stage.world.oldest_move(), Duration::ZERO, "{what}: it has not ended");

@@ -37,7 +37,7 @@ pub struct Settings {
 
 /// The result of a run.
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
+pub struct DatagramTotals {
     /// Flows that got all their responses.
     pub whole: u64,
     /// Responses that clients compared, duplicates included.
@@ -54,7 +54,7 @@ pub struct Outcome {
     pub failures: Vec<String>,
 }
 
-impl Outcome {
+impl DatagramTotals {
     /// Describes the result.
     #[must_use]
     pub fn text(&self) -> String {
@@ -83,9 +83,9 @@ impl Outcome {
 ///
 /// # Errors
 /// If a socket cannot be made, or a task fails; what went wrong with datagrams is in the outcome.
-pub async fn run(settings: Settings, front: SocketAddr, servers: &Servers) -> Result<Outcome> {
+pub async fn run(settings: Settings, front: SocketAddr, servers: &Servers) -> Result<DatagramTotals> {
     let places = Arc::new(Semaphore::new(settings.at_once));
-    let (mut tasks, mut outcome) = (JoinSet::new(), Outcome::default());
+    let (mut tasks, mut outcome) = (JoinSet::new(), DatagramTotals::default());
     // Finished clients keep listening for a while: no other client's datagram may reach them.
     let mut finished = Finished::default();
     for flow in 0..settings.flows {
@@ -107,7 +107,7 @@ pub async fn run(settings: Settings, front: SocketAddr, servers: &Servers) -> Re
     Ok(outcome)
 }
 
-fn add(outcome: &mut Outcome, finished: &mut Finished, done: Done) {
+fn add(outcome: &mut DatagramTotals, finished: &mut Finished, done: Done) {
     outcome.responses += done.responses;
     outcome.bytes += done.bytes;
     outcome.longest = outcome.longest.max(done.longest);

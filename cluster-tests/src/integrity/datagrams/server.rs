@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use super::exchange::Exchange;
-use super::{Outcome, Settings};
+use super::{DatagramTotals, Settings};
 
 /// How often a server checks for late responses that are due, and whether it must stop.
 const LOOK: Duration = Duration::from_millis(5);
@@ -30,7 +30,7 @@ struct Shared {
     at: SocketAddr,
     is_dead: AtomicBool,
     is_over: AtomicBool,
-    seen: Mutex<Outcome>,
+    seen: Mutex<DatagramTotals>,
     /// The last flow that came from each source address.
     ports: Mutex<BTreeMap<SocketAddr, u64>>,
 }
@@ -63,7 +63,7 @@ impl Servers {
     }
 
     /// Adds the servers' counts and failures to the outcome.
-    pub(super) fn add_to(&self, outcome: &mut Outcome) {
+    pub(super) fn add_to(&self, outcome: &mut DatagramTotals) {
         for (shared, _) in &self.threads {
             let seen = lock(&shared.seen);
             outcome.questions += seen.questions;

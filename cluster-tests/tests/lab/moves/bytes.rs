@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::figures::{figure, is_benchmark};
 use cygnet_lab::inside;
-use cygnet_lab::integrity::{At, Dress, Outcome, Servers, Settings, run};
+use cygnet_lab::integrity::{At, Dress, Servers, Settings, StreamTotals, run};
 use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, VIP};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -59,7 +59,7 @@ fn play(
     settings: &Settings,
     port: u16,
     servers: &Arc<Servers>,
-) -> JoinHandle<Result<Outcome>> {
+) -> JoinHandle<Result<StreamTotals>> {
     let (settings, front, servers) = (settings.clone(), At::Tcp((VIP, port).into()), Arc::clone(servers));
     clients.spawn(async move { run(&settings, &front, &servers).await })
 }

@@ -9,7 +9,7 @@ use raft::{INVALID_ID, ProgressState, StateRole};
 
 use super::{AppliedEntry, Core, CoreError, NotProposed, Output, Rejected, WITNESS_PRIORITY};
 use crate::consensus::store::{Batch, LogStore};
-use crate::state::{Command, Kind, Outcome};
+use crate::state::{Command, EntryEffect, Kind};
 
 /// A change of members: Raft's configuration change and the matching command for the state, in one entry.
 pub(super) struct Change {
@@ -139,7 +139,7 @@ impl<S: LogStore> Core<S> {
         if self.node.raft.has_pending_conf() {
             return Err(NotProposed::Busy);
         }
-        // A leader that leaves hands over first.
+        // A leader that leaves transfers its role first.
         if change.kind == ConfChangeType::RemoveNode
             && change.node == self.settings.id
             && self.voters().len() > 1
@@ -175,7 +175,7 @@ impl<S: LogStore> Core<S> {
         let change = ConfChangeV2::decode(entry.data.as_slice()).map_err(garbled)?;
         if !change.context.is_empty() {
             let (origin, outcome) = self.state.apply_bytes(entry.index, &change.context)?;
-            let refused = !matches!(outcome, Outcome::Members { .. });
+            let refused = !matches!(outcome, EntryEffect::Members { .. });
             output.applied.push(AppliedEntry { index: entry.index, origin, outcome });
             if refused {
                 return Ok(());
@@ -204,7 +204,7 @@ impl<S: LogStore> Core<S> {
             })
     }
 
-    /// A witness that leads hands over to a node with traffic that has all entries.
+    /// A witness that leads transfers its role to a node with traffic that has all entries.
     pub(super) fn transfer_leadership_away(&mut self) {
         if self.is_leader() && self.is_witness(self.settings.id) {
             self.transfer_leadership_to(None);

@@ -118,7 +118,7 @@ fn torture(nodes: u64, witnesses: &[u64], seed: u64) {
         .run_until(SETTLED, Group::settled)
         .unwrap_or_else(|| panic!("seed {seed}: no progress after healing"));
     let version = group.core(1).state().version();
-    // A leader that is about to hand over refuses, so the proposal is repeated with the next one.
+    // A leader that is about to transfer its role refuses, so the proposal is repeated with the next one.
     let took = group.run_until(SETTLED, |group| {
         if let Some(leader) = group.leader().filter(|_| group.all_at_version(version)) {
             group.put(leader, "after");

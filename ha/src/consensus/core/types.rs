@@ -5,7 +5,7 @@ use raft::eraftpb::Message;
 
 use super::lineage::TERM_STEPS;
 use crate::consensus::store::StoreError;
-use crate::state::{ApplyError, Origin, Outcome, PutConfig, SnapshotError, State};
+use crate::state::{ApplyError, EntryEffect, Origin, PutConfig, SnapshotError, State};
 
 /// How to create the log if there is none.
 #[derive(Clone, Debug, Default)]
@@ -100,7 +100,7 @@ pub struct AppliedEntry {
     /// The proposer.
     pub origin: Option<Origin>,
     /// The effect of the entry.
-    pub outcome: Outcome,
+    pub outcome: EntryEffect,
 }
 
 /// The result of [`super::Core::advance`].

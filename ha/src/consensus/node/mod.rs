@@ -48,7 +48,7 @@ use super::reads::Reads;
 use super::status::{CoreView, UPGRADE_REASON};
 use super::store::LogStore;
 use crate::state::snapshot::is_too_new;
-use crate::state::{Command, Kind, Members, Origin, Outcome, State, Version};
+use crate::state::{Command, EntryEffect, Kind, Members, Origin, State, Version};
 
 /// Maximum ticks made up for after a pause (a stopped process, a suspended machine). More would look to Raft like a
 /// dead leader.
@@ -283,12 +283,12 @@ impl<S: LogStore, R> Node<S, R> {
             self.follow_state(false, now);
             self.report_lost_configuration(ran);
         }
-        if restored || applied.iter().any(|entry| matches!(entry.outcome, Outcome::Members { .. })) {
+        if restored || applied.iter().any(|entry| matches!(entry.outcome, EntryEffect::Members { .. })) {
             self.follow_members()?;
         }
         self.store_members();
         // Only entries with clients can come thousands of times a second.
-        if applied.iter().any(|entry| !matches!(entry.outcome, Outcome::Clients(_))) {
+        if applied.iter().any(|entry| !matches!(entry.outcome, EntryEffect::Clients(_))) {
             self.follow_state(true, now);
         }
         for entry in &applied {
@@ -439,6 +439,7 @@ impl<S: LogStore, R> Node<S, R> {
     pub fn suspend(&mut self, now: Time) {
         self.save();
         self.drop_core(UPGRADE_REASON);
+        Arc::make_mut(&mut self.view).is_suspended = true;
         // The batch in flight may be in the log already; applying it twice is harmless.
         self.records.requeue_if_lost(now, |_| true);
     }
@@ -488,7 +489,9 @@ impl<S: LogStore, R> Node<S, R> {
         }
         (self.leader, self.leaderless, self.rounds, self.out.again) = (None, None, 0, false);
         let view = Arc::make_mut(&mut self.view);
-        (view.leader, view.stopped) = (None, Some(reason.to_owned()));
+        view.leader = None;
+        view.stopped = Some(reason.to_owned());
+        view.is_suspended = false;
         self.stopped = Some(reason.to_owned());
         self.refuse_changes(reason);
         self.refuse_reads(reason);

@@ -11,7 +11,7 @@ use crate::consensus::core::Core;
 use crate::consensus::limits::{LEADERLESS_REPORT_DELAY, SLOW_REPORT_INTERVAL, SLOW_TURN};
 use crate::consensus::rotation::SETTLED;
 use crate::consensus::status::{CoreView, Unusable};
-use crate::state::{Outcome, State};
+use crate::state::{EntryEffect, State};
 
 impl<S: LogStore, R> Node<S, R> {
     pub(super) fn emit_event(&mut self, severity: Severity, what: impl Into<String>, why: impl Into<String>) {
@@ -65,13 +65,13 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Reports the outcomes that matter to operators: the end of a trial, and requested keys.
-    pub(super) fn report_outcome(&mut self, outcome: &Outcome) {
+    pub(super) fn report_outcome(&mut self, outcome: &EntryEffect) {
         let (subject, severity, what, why) = match outcome {
-            Outcome::Confirmed { version, author } => {
+            EntryEffect::Confirmed { version, author } => {
                 let what = format!("configuration v{version} was confirmed");
                 ("config", Severity::Info, what, format!("by {author}"))
             }
-            Outcome::Returned { version, back_to, unasked } => {
+            EntryEffect::Returned { version, back_to, unasked } => {
                 let (severity, how, why) = match unasked {
                     true => (
                         Severity::Warning,
@@ -84,13 +84,13 @@ impl<S: LogStore, R> Node<S, R> {
                 let what = format!("configuration v{trial} {how}; v{back_to} is back, as v{version}");
                 ("config", severity, what, why.to_owned())
             }
-            Outcome::TicketKeyAnnounced { number, author, .. } if !author.is_empty() => {
+            EntryEffect::TicketKeyAnnounced { number, author, .. } if !author.is_empty() => {
                 let seconds = SETTLED.as_secs();
                 let what = format!("ticket key {number} will encrypt session tickets in {seconds} s");
                 (SUBJECT, Severity::Info, what, format!("by {author}"))
             }
             // Scheduled rotations are not reported.
-            Outcome::TicketKeyUsed { number: 1, .. } => {
+            EntryEffect::TicketKeyUsed { number: 1, .. } => {
                 let what = "the nodes share the keys of session tickets".to_owned();
                 let why = "a TLS session can be resumed on any node".to_owned();
                 (SUBJECT, Severity::Info, what, why)
@@ -144,6 +144,7 @@ impl<S: LogStore, R> Node<S, R> {
                 voters: core.voters().to_vec(),
                 matched: core.voters().iter().chain(core.learners()).filter_map(matched).collect(),
                 stopped: None,
+                is_suspended: false,
                 fetching: core.is_waiting() || core.is_incomplete(),
                 removed: self.is_removed(),
                 last: core.last(),

@@ -1,7 +1,9 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::state::{Command, ConfirmConfig, Kind, Outcome, PutConfig, ReturnConfig, SnapshotError, State};
+use crate::state::{
+    Command, ConfirmConfig, EntryEffect, Kind, PutConfig, ReturnConfig, SnapshotError, State,
+};
 
 fn put(name: &str, replace: bool) -> Command {
     let (name, encrypted, author) = (name.to_owned(), vec![7; 99], "anna".to_owned());
@@ -20,7 +22,7 @@ fn config(names: &[&str], confirm_within_ms: Option<u64>) -> Command {
 
 fn apply(state: &mut State, command: &Command) -> Result<(), Refusal> {
     match state.apply(state.index() + 1, command).unwrap() {
-        Outcome::Refused(refusal) => Err(refusal),
+        EntryEffect::Refused(refusal) => Err(refusal),
         _ => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::state::{Command, Kind, Origin, Outcome, SnapshotError, State};
+use crate::state::{Command, EntryEffect, Kind, Origin, SnapshotError, State};
 
 fn event(sequence: u64, what: &str) -> Event {
     let (subject, kind, why) = ("vip www".to_owned(), "active".to_owned(), String::new());
@@ -26,10 +26,10 @@ fn sequences(chronicle: &Chronicle) -> Vec<(u64, u64)> {
 fn duplicate_events_are_dropped_and_a_restart_begins_a_new_sequence() {
     let mut state = State::default();
     let mut put = |index, node, batch| state.apply(index, &entry(node, batch)).unwrap();
-    assert_eq!(put(1, 1, batch(7, 1..=3)), Outcome::Events { new: 3 });
-    assert_eq!(put(2, 1, batch(7, 2..=4)), Outcome::Events { new: 1 });
-    assert_eq!(put(3, 2, batch(9, 1..=1)), Outcome::Events { new: 1 });
-    assert_eq!(put(4, 1, batch(8, 1..=1)), Outcome::Events { new: 1 });
+    assert_eq!(put(1, 1, batch(7, 1..=3)), EntryEffect::Events { new: 3 });
+    assert_eq!(put(2, 1, batch(7, 2..=4)), EntryEffect::Events { new: 1 });
+    assert_eq!(put(3, 2, batch(9, 1..=1)), EntryEffect::Events { new: 1 });
+    assert_eq!(put(4, 1, batch(8, 1..=1)), EntryEffect::Events { new: 1 });
     let all = vec![(1, 1), (1, 2), (1, 3), (1, 4), (2, 1), (1, 1)];
     assert_eq!(sequences(state.chronicle()), all);
     assert_eq!(state.chronicle().after(4).map(|event| event.number).collect::<Vec<_>>(), [5, 6]);
@@ -40,7 +40,7 @@ fn duplicate_events_are_dropped_and_a_restart_begins_a_new_sequence() {
 fn events_without_an_origin_are_ignored() {
     let mut state = State::default();
     let command = Command::new(Kind::Events(batch(1, 1..=3)));
-    assert_eq!(state.apply(1, &command), Ok(Outcome::Events { new: 0 }));
+    assert_eq!(state.apply(1, &command), Ok(EntryEffect::Events { new: 0 }));
     assert!(state.chronicle().is_empty());
 }
 
@@ -87,7 +87,11 @@ fn long_text_is_truncated_at_a_character_within_the_entry_limit() {
     let command = entry(1, EventBatch { life: 1, events: more });
     assert!(command.check().is_err());
     let mut state = State::default();
-    assert_eq!(state.apply(1, &command), Ok(Outcome::Events { new: 0 }), "a bad batch counts for nothing");
+    assert_eq!(
+        state.apply(1, &command),
+        Ok(EntryEffect::Events { new: 0 }),
+        "a bad batch counts for nothing"
+    );
 }
 
 #[test]

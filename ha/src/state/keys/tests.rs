@@ -1,5 +1,5 @@
 use super::*;
-use crate::state::{Command, Kind, Outcome, SnapshotError, State};
+use crate::state::{Command, EntryEffect, Kind, SnapshotError, State};
 
 fn announce(after: u64, hurry: bool) -> Command {
     let encrypted = vec![u8::try_from(after).unwrap() + 1; 108];
@@ -21,14 +21,14 @@ fn after(commands: &[Command]) -> State {
     let mut state = State::default();
     for (index, command) in (1..).zip(commands) {
         let outcome = state.apply(index, command).unwrap();
-        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+        assert!(!matches!(outcome, EntryEffect::Refused(_)), "{outcome:?}");
     }
     state
 }
 
 fn refused(state: &mut State, command: &Command) -> Refusal {
     match state.apply(state.index() + 1, command).unwrap() {
-        Outcome::Refused(refusal) => refusal,
+        EntryEffect::Refused(refusal) => refusal,
         outcome => panic!("{outcome:?}"),
     }
 }
@@ -70,7 +70,7 @@ fn early_rotation_uses_the_key_that_is_already_announced() {
     let mut state = after(&[announce(0, false), switch(1), announce(1, false)]);
     let encrypted = state.tickets().next().unwrap().encrypted.clone();
     let outcome = state.apply(4, &announce(0, true)).unwrap();
-    assert!(matches!(outcome, Outcome::TicketKeyAnnounced { number: 2, .. }), "{outcome:?}");
+    assert!(matches!(outcome, EntryEffect::TicketKeyAnnounced { number: 2, .. }), "{outcome:?}");
     assert!(state.tickets().hurries());
     assert_eq!(state.tickets().next().unwrap().encrypted, encrypted);
     state.apply(5, &switch(2)).unwrap();

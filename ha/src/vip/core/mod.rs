@@ -59,10 +59,11 @@ use super::election::{Preemption, Reason};
 use super::peers::Peers;
 use super::peers::message::{PeerMessage, PeerStatus};
 use super::ranking::LostServices;
+use super::role::Role;
 use super::router::{FAILURES_MAX, PREEMPTION_GRACE, PROBE_SPACING, Routers};
 use super::shared::Node;
 use super::takeover::Blocker;
-use super::{MovedView, Role, VipView};
+use super::view::{MovedView, VipView};
 use crate::spread::SpreadView;
 
 /// Maximum time between two updates, because the peers' status messages expire without any input.

@@ -11,9 +11,9 @@ use cygnet_base::vip::{PeerNode, Protocol, VipSettings};
 use cygnet_netlink::wire::Mac;
 
 use super::*;
-use crate::vip::Role;
 use crate::vip::holder::{self, Link};
 use crate::vip::peers::message::{PeerMessage, PeerStatus, RouterStatus};
+use crate::vip::role::Role;
 use crate::vip::router::resigns;
 
 const VIPS: [IpAddr; 2] = [

@@ -27,7 +27,7 @@ pub struct DriverSettings {
     pub own_fixed: Vec<IpAddr>,
     /// Sends election messages to the peers; `None` if there are none.
     pub send_message: Option<SendMessage>,
-    /// The names of the addresses that a predecessor process holds and hands over; `None` without one. They are not
+    /// The names of the addresses that a predecessor process holds and passes on; `None` without one. They are not
     /// stale, and this process begins as Active. It sends no election messages until [`VipHandle::on_predecessor_ended`], and its
     /// guard is inactive until [`VipHandle::arm`].
     pub succeeds: Option<BTreeSet<String>>,

@@ -127,7 +127,7 @@ impl VipHandle {
         self.senders.ready.send_modify(|known| (known.ready, known.reason) = (ready, reason.to_owned()));
     }
 
-    /// Sets why no peer may hand an address over to this node yet; empty: peers may. The address of a dead node is
+    /// Sets why no peer may move an address to this node yet; empty: peers may. The address of a dead node is
     /// still taken.
     pub fn set_not_yet(&self, why: &str) {
         self.senders.ready.send_if_modified(|known| {
@@ -146,7 +146,7 @@ impl VipHandle {
         });
     }
 
-    /// While deferred, this node neither preempts nor gives way to a preferred node. It still takes an address that is handed over, or that has no holder.
+    /// While deferred, this node neither preempts nor gives way to a preferred node. It still takes an address that is moved to it, or that has no holder.
     pub fn defer_preemption(&self, is_deferred: bool) {
         self.senders.ready.send_if_modified(|known| {
             std::mem::replace(&mut known.defers_preemption, is_deferred) != is_deferred
@@ -216,7 +216,7 @@ impl VipHandle {
         let _ = self.senders.messages.try_send((from, message));
     }
 
-    /// Hands addresses over to a peer, which takes and announces each before this node releases it. An address that
+    /// Moves addresses to a peer, which takes and announces each before this node releases it. An address that
     /// cannot move stays here, with the reason. Returns within some seconds.
     pub async fn move_addresses(&self, what: MoveRequest) -> MoveReply {
         let (reply, response) = oneshot::channel();

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::conflicts::{own_macs, probed};
 use super::kernel_state::{self, Seen, Sources};
-use crate::vip::Conflict;
+use crate::vip::takeover::Conflict;
 use crate::vip::watch::claim;
 
 /// How long a machine may take to respond.

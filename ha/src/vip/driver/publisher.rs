@@ -14,9 +14,9 @@ use super::context::Context;
 use super::routing::Routing;
 use super::spreading::Spreading;
 use super::steering::Steering;
-use crate::vip::VipView;
 use crate::vip::router::VirtualRouter;
 use crate::vip::shared::RouterId;
+use crate::vip::view::VipView;
 
 /// The parts of the driver that contribute to a view.
 pub(super) struct ViewSources<'a> {

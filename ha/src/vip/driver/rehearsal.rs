@@ -18,9 +18,9 @@ use tokio::task::spawn_blocking;
 use super::conflicts::{has_own_network, uses_neighbour_discovery};
 use super::kernel_state::presence;
 use super::route_plan::{Planned, plan};
-use crate::vip::Blocker;
 use crate::vip::core::{Input, RouterId};
 use crate::vip::router::VirtualRouter;
+use crate::vip::takeover::Blocker;
 
 /// The pause after a rehearsal, in multiples of its duration, and its limits. This bounds the cost on a host with a
 /// large routing table, or one whose network changes constantly.

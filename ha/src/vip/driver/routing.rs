@@ -26,8 +26,8 @@ use super::context::Context;
 use super::kernel::KERNEL_TIMEOUT;
 use super::route_plan::{Planned, confine, plan};
 use super::virtual_macs::VirtualMacs;
-use crate::vip::Role;
 use crate::vip::core::{RouterId, VipCore, VirtualRouter};
+use crate::vip::role::Role;
 
 const NOT_COMPARED: Fault = Fault::warning(
     "vip",

@@ -26,7 +26,7 @@ use super::context::Context;
 use crate::spread::{Layout, SUCCESSOR_HEAR_TIMEOUT, SpreadRole, SpreadView};
 use crate::vip::core::Input;
 
-/// How long the rules of a process that has handed over wait for those of its successor.
+/// How long the rules of a process that was replaced wait for those of its successor.
 const SUCCESSOR_TIMEOUT: Duration = SUCCESSOR_HEAR_TIMEOUT.saturating_mul(2);
 const SUCCESSOR_POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -21,9 +21,9 @@ use super::context::Context;
 use super::interfaces::Interfaces;
 use super::kernel::KERNEL_TIMEOUT;
 use super::kernel_state;
-use crate::vip::Role;
 use crate::vip::core::{RouterId, VipCore, VirtualRouter};
 use crate::vip::holder::Presence;
+use crate::vip::role::Role;
 
 /// The links of all virtual routers.
 #[derive(Default)]

@@ -14,7 +14,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 
 use super::{Action, Backup, Election, PreviousHolder, Reason, State};
-use crate::vip::Role;
+use crate::vip::role::Role;
 
 /// The holders that the state of this node allows it to preempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub enum Preemption {
 }
 
 impl Election {
-    /// Sets the time beyond the configured delay in which a worse holder may hand over before it is preempted.
+    /// Sets the time beyond the configured delay in which a worse holder may move the address before it is preempted.
     pub fn set_grace(&mut self, grace: Duration) {
         self.preempt_timer.grace = grace;
     }

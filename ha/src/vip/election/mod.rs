@@ -19,7 +19,7 @@ use cygnet_netlink::wire::Message;
 pub use cluster::Preemption;
 pub use reason::{Rank, Reason};
 
-use super::Role;
+use super::role::Role;
 
 /// A timer that is less late than this was delayed by the scheduler, not by a freeze. That happens on a busy machine
 /// without real-time scheduling, and may exceed the time that a Backup waits (36 ms at an interval of 10 ms).
@@ -29,11 +29,11 @@ pub const STALL_MIN: Duration = Duration::from_millis(200);
 /// most 100 adverts and announcements a second; the response to a claim within the pause is sent at its end.
 pub const CLAIM_RESPONSE_SPACING: Duration = Duration::from_millis(10);
 
-/// A router that hands over to us advertises until it receives our advert. For this long, or one interval if that is
+/// A router that moves its address to us advertises until it receives our advert. For this long, or one interval if that is
 /// less, its adverts may have crossed ours. A busy machine delays them by some tens of milliseconds.
 pub const CROSSING_MAX: Duration = Duration::from_millis(200);
 
-/// The router that has handed over to us, and until when its adverts count as stale.
+/// The router that was replaced to us, and until when its adverts count as stale.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PreviousHolder {
     from: IpAddr,
@@ -71,7 +71,7 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, Default)]
 struct PreemptTimer {
     since: Option<Time>,
-    /// Extra time in which a holder that knows that it is worse can hand over.
+    /// Extra time in which a holder that knows that it is worse can move the address.
     grace: Duration,
     preemption: Preemption,
 }
@@ -170,9 +170,9 @@ struct Active {
     response_pending: bool,
     /// The length of a freeze, after which we listen until `advert_due` for a router that has taken over.
     frozen: Option<Duration>,
-    /// The router that we are handing over to.
+    /// The router that we are moving the address to.
     new_holder: Option<IpAddr>,
-    /// The router that has handed over to us.
+    /// The router that was replaced to us.
     old_holder: Option<PreviousHolder>,
     /// VRRP: the shorter interval from before, and for how many adverts it still counts.
     former: Option<(Duration, u8)>,
@@ -194,7 +194,7 @@ impl Active {
 pub struct Election {
     rules: Rules,
     state: State,
-    /// We have handed over on purpose, or could not keep the address, so its holder is not preempted.
+    /// We have moved the address away on purpose, or could not keep the address, so its holder is not preempted.
     stands_back: bool,
     preempt_timer: PreemptTimer,
     /// A takeover needs the group's consent.

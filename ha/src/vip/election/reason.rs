@@ -92,11 +92,11 @@ pub enum Reason {
     Died(IpAddr),
     /// The active node has reported over the cluster link that it released the address.
     Released(IpAddr),
-    /// The active node hands over to this one.
+    /// The active node moves the address to this one.
     Requested(IpAddr),
     /// The predecessor process on this node held the address.
     Upgraded,
-    /// This node has handed over to another.
+    /// This node has moved the address to another.
     MovedTo(IpAddr),
     /// The process did not run for too long.
     Stalled {

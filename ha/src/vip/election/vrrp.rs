@@ -50,7 +50,7 @@ use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 
 use super::{Action, Backup, Election, Reason, Rules, State};
-use crate::vip::Role;
+use crate::vip::role::Role;
 
 /// Priority in the advert of an Active router that resigns.
 pub const PRIORITY_RESIGNS: u8 = 0;

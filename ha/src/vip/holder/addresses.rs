@@ -13,7 +13,7 @@ use cygnet_base::vip::{Mode, VipSettings, shown};
 
 use super::retry::Retry;
 use super::{Action, Presence};
-use crate::vip::Blocker;
+use crate::vip::takeover::Blocker;
 
 /// One address.
 #[derive(Clone, Debug)]

@@ -66,7 +66,8 @@ pub use types::{Action, AdvertInterface, Link, Presence};
 
 use super::election::settings::protocol_settings;
 use super::election::{self, Election, Preemption, Reason};
-use super::{Blocker, Role};
+use super::role::Role;
+use super::takeover::Blocker;
 
 /// Minimum interval for restoring an address, in case another daemon keeps removing it.
 pub const READD_SPACING: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Action;
 use super::addresses::{Addresses, shown_interfaces};
-use crate::vip::Role;
+use crate::vip::role::Role;
 
 /// A virtual address where the kernel has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

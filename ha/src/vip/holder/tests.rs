@@ -523,7 +523,7 @@ fn frozen_holder_leaves_a_removed_address_to_a_claimant() {
 }
 
 #[test]
-fn handover_goes_only_to_the_successor_and_is_not_preempted() {
+fn move_goes_only_to_the_successor_and_is_not_preempted() {
     let (mut holder, start) = active();
     holder.set_new_holder(Some(PEER)).expect("active");
     let other = IpAddr::from([192, 0, 2, 7]);
@@ -547,7 +547,7 @@ fn handover_goes_only_to_the_successor_and_is_not_preempted() {
 }
 
 #[test]
-fn holder_keeps_the_address_if_the_handover_gets_no_response() {
+fn holder_keeps_the_address_if_the_move_gets_no_response() {
     let (mut holder, start) = active();
     holder.set_new_holder(Some(PEER)).expect("active");
     holder.set_new_holder(None).expect("active");

@@ -17,11 +17,13 @@ use super::resets::Resets;
 use super::side::Side;
 use super::takeover::request_takeover;
 use super::{NewHolder, NewHolderAction, OldHolder, OldHolderAction, required_rules};
+use crate::vip::assignment::Delivery;
 use crate::vip::peers::Peers;
 use crate::vip::peers::message::{PeerMessage, PeerStatus};
 use crate::vip::peers::move_message::{FLOWS_PER_MESSAGE, MoveMessage, WireMove};
+use crate::vip::role::Role;
 use crate::vip::shared::{Listed, MoveRules, Node, Order, OwnFlows, RuleChange, RulesUpdate, SavedMove, Vip};
-use crate::vip::{Delivery, ForwardingView, MovedView, Role};
+use crate::vip::view::{ForwardingView, MovedView};
 
 /// The steps that wait until the kernel has the required rules.
 #[derive(Default)]

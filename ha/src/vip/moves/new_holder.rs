@@ -242,7 +242,7 @@ impl NewHolder {
     }
 
     fn abort(&mut self, now: Time) {
-        // After an unplanned move nothing was handed over before the address came.
+        // After an unplanned move nothing was forwarded before the address came.
         self.step = if self.is_unplanned { Step::Ended } else { Step::Aborted };
         self.next_poll = Some(now);
     }

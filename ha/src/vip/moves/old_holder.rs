@@ -124,7 +124,7 @@ pub struct OldHolder {
     sent: u64,
     confirmed: Option<u64>,
     numbered: u64,
-    /// New connections may be handed over; not if the new holder is about to give the address back.
+    /// New connections may be forwarded; not if the new holder is about to give the address back.
     may_forward_new: bool,
     drain_policy: DrainPolicy,
     /// The number of connections at the move.

@@ -72,7 +72,7 @@ pub struct PeerStatus {
     /// The sender's spread and routed addresses.
     #[prost(message, repeated, tag = "9")]
     pub spread: Vec<Report>,
-    /// The worst [`crate::vip::Shortfall`] of all routers, for versions that rank whole nodes. The oldest do not send it.
+    /// The worst [`crate::vip::takeover::Shortfall`] of all routers, for versions that rank whole nodes. The oldest do not send it.
     #[prost(uint32, optional, tag = "14")]
     pub shortfall: Option<u32>,
     /// The first MACs of the sender's links, one after the other.
@@ -112,7 +112,7 @@ pub struct RouterStatus {
     /// The source of its adverts over IPv6, where it advertises over both families; else empty.
     #[prost(string, tag = "5")]
     pub second_source: String,
-    /// The router will not preempt although it may be better, for instance after it has handed the address over.
+    /// The router will not preempt although it may be better, for instance after it has moved the address away.
     #[prost(bool, tag = "6")]
     pub stands_back: bool,
     /// The configured priority; 0 if unknown.
@@ -136,7 +136,7 @@ pub struct RouterStatus {
     /// The number of lost services behind the address or its sync group. Released versions do not send it.
     #[prost(uint32, optional, tag = "13")]
     pub lost: Option<u32>,
-    /// The sender's [`crate::vip::Shortfall`] as their holder.
+    /// The sender's [`crate::vip::takeover::Shortfall`] as their holder.
     #[prost(uint32, tag = "14")]
     pub shortfall: u32,
     /// The network drops the packets with a client's address that another node passes to the sender.

@@ -22,14 +22,14 @@ use message::PeerStatus;
 
 use super::election::Reason;
 use super::election::carp::priority_of;
-use crate::vip::Role;
+use super::role::Role;
 use crate::vip::holder::Holder;
 use crate::vip::ranking::{Comparison, Contact, RANK_LOW, Ranking};
 
 /// Maximum interval between two status messages.
 pub const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The interval while a peer is unreachable: after it connects, it hands nothing over until it has our status.
+/// The interval while a peer is unreachable: after it connects, it moves no address until it has our status.
 pub const STATUS_RETRY: Duration = Duration::from_millis(100);
 
 /// A status older than this is stale: four were missed.
@@ -262,7 +262,7 @@ impl Peers {
         }
     }
 
-    /// Whether a peer stands by, and has not handed this virtual router over on purpose.
+    /// Whether a peer stands by, and has not moved this virtual router away on purpose.
     #[must_use]
     pub fn would_preempt(&self, now: Time, id: u64, vip: &str) -> bool {
         self.known.get(&id).is_some_and(|known| standby(now, known, vip).is_some())

@@ -116,7 +116,7 @@ impl Damper {
         }
     }
 
-    /// The peer to which a holder must hand the address over now.
+    /// The peer to which a holder must move the address now.
     pub fn due_move(&mut self, now: Time, ranking: &Ranking) -> Option<u64> {
         if !self.yields(now, true) || self.last_move.is_some_and(|last| now.since(last) < RETRY_DELAY) {
             return None;

@@ -12,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Shortfall;
 pub use damper::{BETTER_FOR, Cause, Contact, Damper, RANK_LOW, WORSE_FOR};
 
-/// The kind of the event in which a holder says why it hands an address over.
+use super::takeover::Shortfall;
+
+/// The kind of the event in which a holder says why it moves an address.
 pub const MOVE_EVENT: &str = "hand-over";
 
 /// The faults of a node. The fields are compared in their order, and less is better.

@@ -89,7 +89,7 @@ fn a_confirmed_fault_moves_the_address_at_once_but_only_to_a_better_node() {
 }
 
 #[test]
-fn handover_to_the_better_node_is_retried() {
+fn move_to_the_better_node_is_retried() {
     let mut damper = Damper::default();
     let (ranking, contact) = beside(1, 0);
     let mut attempts = Vec::new();

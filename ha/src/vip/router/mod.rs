@@ -49,6 +49,7 @@ use reporter::Reporter;
 pub(crate) use send_failures::FAILURES_MAX;
 use send_failures::SendFailures;
 
+use super::assignment::Assignment;
 use super::election::Reason;
 use super::election::vrrp::PRIORITY_RESIGNS;
 use super::holder::{Action, Holder, Link};
@@ -56,10 +57,10 @@ use super::moves::{self, CONTEST_MAX, KeptConnections};
 use super::peers::Peers;
 use super::peers::message::{PeerStatus, RouterStatus};
 use super::peers::move_message::WireMove;
+use super::role::Role;
 use super::shared::{Input, InterfaceState, Node, Order, RouterId, SavedMove, SpreadState, Vip};
-use super::takeover::Blocker;
-use super::view::MovedView;
-use super::{Assignment, PeerTerms, Role, TakeoverView, VipView};
+use super::takeover::{Blocker, TakeoverView};
+use super::view::{MovedView, PeerTerms, VipView};
 
 /// After this time an address is announced or removed without the rules of a move, because the kernel may take seconds
 /// to apply them.

@@ -23,9 +23,9 @@ pub(super) struct Reclaim {
     is_needed: bool,
     /// The end of the current [`RECLAIM_DELAY`].
     delayed_until: Option<Time>,
-    /// See [`crate::vip::VipView::split_ends`].
+    /// See [`crate::vip::view::VipView::split_ends`].
     split_ends: u32,
-    /// See [`crate::vip::PeerTerms::ended`].
+    /// See [`crate::vip::view::PeerTerms::ended`].
     peer_terms_ended: u32,
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 
-use crate::vip::Role;
 use crate::vip::peers::message::PeerMessage;
+use crate::vip::role::Role;
 use crate::vip::shared::{Node, Vip};
 
 /// A router that has not joined the election by then reports the role `down`. Local hooks need a role after each start.

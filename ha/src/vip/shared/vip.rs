@@ -6,9 +6,11 @@ use cygnet_base::vip::{Mode, VipSettings};
 
 use super::input::{InterfaceState, RouterId};
 use super::node::Node;
+use crate::vip::assignment::{Assignment, Delivery};
 use crate::vip::election::Reason;
 use crate::vip::holder::Holder;
-use crate::vip::{Assignment, Blocker, Delivery, Role};
+use crate::vip::role::Role;
+use crate::vip::takeover::Blocker;
 
 /// Whether the address is spread or routed, or was until recently. Its connections then stay where they are, whichever
 /// node holds it.

@@ -30,8 +30,8 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::Role;
 use super::holder::Holder;
+use super::role::Role;
 
 /// How long the members of a group may have different roles, beside [`SPLIT_TIMEOUT_INTERVALS`].
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -87,7 +87,7 @@ impl Group {
     }
 
     /// The next step, with the member that it is for; to be called again when it is done, until there is none. `moving`: some
-    /// of the members are being handed over to another node.
+    /// of the members are being moved to another node.
     pub fn step(
         &mut self,
         now: Time,

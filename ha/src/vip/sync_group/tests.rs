@@ -302,7 +302,7 @@ fn planned_move_of_one_member_draws_the_others_along() {
 }
 
 #[test]
-fn partial_handover_is_given_back_if_the_other_members_do_not_follow() {
+fn partial_move_is_given_back_if_the_other_members_do_not_follow() {
     let mut node = Node::standby(2);
     (0..2).for_each(|which| node.receive(which, 50));
     node.each(0, |holder, now| holder.take(now, PEER).expect("it stands by"));

@@ -167,7 +167,7 @@ fn final_advert_of_a_preempted_holder_makes_no_second_holder() {
         watcher.receive(300, B, &advert(150));
         assert_eq!(watcher.receive(301, A, &advert(100)).events, [], "its last word");
         assert_eq!((watcher.holder(), watcher.router(0).rivals.len()), (Some(ip(B)), 0));
-        // An immediate handover back: the other router may send a final advert too.
+        // An immediate move back: the other router may send a final advert too.
         watcher.receive(400, A, &advert(200));
         assert_eq!(watcher.receive(401, B, &advert(150)).events, []);
         assert_eq!((watcher.holder(), watcher.router(0).rivals.len()), (Some(ip(A)), 0));

@@ -29,7 +29,7 @@ type Name = (u8, String, String);
 
 /// A verdict on the packet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Verdict {
+enum FirewallVerdict {
     Accept,
     Drop,
     Return,
@@ -47,7 +47,7 @@ enum Known {
 }
 
 /// A rule: whether it matches the packet (`None`: unknown), and its verdict.
-type Rule = (Option<bool>, Verdict);
+type Rule = (Option<bool>, FirewallVerdict);
 
 /// The nftables rules of other programs.
 #[derive(Debug, Default, Hash)]
@@ -95,8 +95,8 @@ impl Firewall {
             .iter()
             .filter(|((family, ..), _)| [BOTH, Family::from(address) as u8].contains(family));
         let mut dropping = chains.filter(|(name, drops)| match self.follow(name, DEPTH_MAX) {
-            Verdict::Accept => false,
-            Verdict::Drop => true,
+            FirewallVerdict::Accept => false,
+            FirewallVerdict::Drop => true,
             _ => *drops,
         });
         dropping.next().map(|((family, table, chain), _)| {
@@ -115,26 +115,26 @@ impl Firewall {
 
     /// Follows a chain. `Accept`: the packet may be accepted; `Drop`: it is dropped for sure; `Return`: it reaches the
     /// end.
-    fn follow(&self, name: &Name, depth: usize) -> Verdict {
+    fn follow(&self, name: &Name, depth: usize) -> FirewallVerdict {
         if depth == 0 {
-            return Verdict::Accept;
+            return FirewallVerdict::Accept;
         }
         let next = |chain: &String| self.follow(&(name.0, name.1.clone(), chain.clone()), depth - 1);
         for (fits, verdict) in self.rules.get(name).into_iter().flatten() {
             let (outcome, ends) = match verdict {
-                Verdict::Jump(chain) => (next(chain), false),
-                Verdict::GoTo(chain) => (next(chain), true),
+                FirewallVerdict::Jump(chain) => (next(chain), false),
+                FirewallVerdict::GoTo(chain) => (next(chain), true),
                 other => (other.clone(), true),
             };
             match outcome {
                 _ if *fits == Some(false) => {}
-                Verdict::Accept => return Verdict::Accept,
-                Verdict::Drop if fits.is_some() => return Verdict::Drop,
-                Verdict::Return if fits.is_some() && ends => return Verdict::Return,
+                FirewallVerdict::Accept => return FirewallVerdict::Accept,
+                FirewallVerdict::Drop if fits.is_some() => return FirewallVerdict::Drop,
+                FirewallVerdict::Return if fits.is_some() && ends => return FirewallVerdict::Return,
                 _ => {}
             }
         }
-        Verdict::Return
+        FirewallVerdict::Return
     }
 }
 
@@ -181,16 +181,16 @@ fn rule(body: &[u8], interfaces: &BTreeSet<String>) -> Option<(Name, Rule)> {
                 continue;
             }
             "reject" => {
-                verdict = Some(Verdict::Drop);
+                verdict = Some(FirewallVerdict::Drop);
                 continue;
             }
             "target" if attribute(data, 1).and_then(text).as_deref() == Some("REJECT") => {
-                verdict = Some(Verdict::Drop);
+                verdict = Some(FirewallVerdict::Drop);
                 continue;
             }
             "lookup" if number(data, 3) == Some(0) => {
                 // A map of verdicts: any of them.
-                (verdict, fits) = (Some(Verdict::Accept), fits.filter(|fits| !fits));
+                (verdict, fits) = (Some(FirewallVerdict::Accept), fits.filter(|fits| !fits));
                 continue;
             }
             "immediate" | "payload" | "fib" | "rt" => {
@@ -281,15 +281,15 @@ fn old_state(info: &[u8]) -> Option<bool> {
     (asks == STATE_ONLY).then_some((states & OURS != 0) != (inverted & STATE_ONLY != 0))
 }
 
-fn decision(verdict: &[u8]) -> Option<Verdict> {
+fn decision(verdict: &[u8]) -> Option<FirewallVerdict> {
     let chain = || attribute(verdict, 2).and_then(text);
     match number(verdict, 1)?.cast_signed() {
-        0 => Some(Verdict::Drop),
-        -3 => Some(Verdict::Jump(chain()?)),
-        -4 => Some(Verdict::GoTo(chain()?)),
-        -5 => Some(Verdict::Return),
+        0 => Some(FirewallVerdict::Drop),
+        -3 => Some(FirewallVerdict::Jump(chain()?)),
+        -4 => Some(FirewallVerdict::GoTo(chain()?)),
+        -5 => Some(FirewallVerdict::Return),
         // NFT_CONTINUE.
         -1 => None,
-        _ => Some(Verdict::Accept),
+        _ => Some(FirewallVerdict::Accept),
     }
 }

@@ -292,7 +292,7 @@ fn an_old_connection_goes_on_through_the_new_holder_and_a_new_one_is_handed_over
         let index = |host| inside(host, || crate::base::sys::interface_index("eth0").expect("eth0"));
         let (a, b) = (index("a"), index("b"));
         // The new holder is ready before it has the address on the link.
-        let mut taker = inside("b", || {
+        let mut new_holder = inside("b", || {
             let mut steer = Steer::open().expect("nf_tables");
             steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
             ip("address add 192.0.2.100/32 dev lo");
@@ -302,7 +302,7 @@ fn an_old_connection_goes_on_through_the_new_holder_and_a_new_one_is_handed_over
             std::thread::spawn(move || serve(&listener, b'b'));
             steer
         });
-        let mut giver = inside("a", || {
+        let mut old_holder = inside("a", || {
             let mut steer = Steer::open().expect("nf_tables");
             let to = Neighbour { interface: a, ..to(2) };
             steer.forward_new(address(VIP), &to, NewFlows::New).expect("handing over");
@@ -314,13 +314,13 @@ fn an_old_connection_goes_on_through_the_new_holder_and_a_new_one_is_handed_over
         assert_eq!(ask(&mut old), b'a', "the old one stays");
         // The address moves.
         inside("a", || {
-            giver.suppress_arp(address(VIP), address("192.0.2.1")).expect("quiet");
+            old_holder.suppress_arp(address(VIP), address("192.0.2.1")).expect("quiet");
             ip("address add 192.0.2.100/32 dev lo");
             ip("address del 192.0.2.100/32 dev eth0");
         });
         inside("b", || {
             ip("address add 192.0.2.100/32 dev eth0");
-            taker.allow_arp(address(VIP)).expect("speaks");
+            new_holder.allow_arp(address(VIP)).expect("speaks");
             ip("address del 192.0.2.100/32 dev lo");
         });
         ip("neigh flush all");

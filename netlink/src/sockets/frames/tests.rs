@@ -19,7 +19,7 @@ fn frame(from: Mac, to: Mac, protocol: u8, destination: Ipv4Addr) -> Vec<u8> {
 }
 
 /// Receives frames until one of protocol 99 to the service arrives.
-fn judged(frames: &mut Frames, verdict: Verdict) -> Vec<Vec<u8>> {
+fn judged(frames: &mut Frames, verdict: FrameDecision) -> Vec<Vec<u8>> {
     let (start, mut seen) = (Instant::now(), Vec::new());
     loop {
         let turn = frames
@@ -29,7 +29,7 @@ fn judged(frames: &mut Frames, verdict: Verdict) -> Vec<Vec<u8>> {
                 verdict
             })
             .expect("no error");
-        let expected = if verdict == Verdict::Drop { 0 } else { turn.received };
+        let expected = if verdict == FrameDecision::Drop { 0 } else { turn.received };
         assert_eq!((turn.sent, turn.lost), (expected, 0));
         if let Some(end) = seen.iter().position(|frame| frame[23] == 99) {
             seen.truncate(end);
@@ -59,7 +59,7 @@ fn frames_for_the_service_come_in_and_no_others() {
                 peer.send(&frame(from, mac, protocol, other)).expect("sent");
             }
             peer.send(&frame(from, mac, 99, SERVICE)).expect("sent");
-            let seen: Vec<_> = judged(&mut ours, Verdict::Drop).iter().map(|frame| frame[23]).collect();
+            let seen: Vec<_> = judged(&mut ours, FrameDecision::Drop).iter().map(|frame| frame[23]).collect();
             assert_eq!(seen, expected, "all TCP: {all_tcp}");
         }
     });
@@ -73,7 +73,7 @@ fn frame_is_forwarded_or_replied_to_according_to_the_verdict() {
         let peer = frames("right", ethernet::IPV4);
         let from = Mac([2, 0, 0, 0, 0, 9]);
         for (verdict, length) in
-            [(Verdict::Forward, 60), (Verdict::Answer(42), 42), (Verdict::Answer(999), 60)]
+            [(FrameDecision::Forward, 60), (FrameDecision::Answer(42), 42), (FrameDecision::Answer(999), 60)]
         {
             let sent = frame(from, ours.mac(), 17, SERVICE);
             peer.send(&sent).expect("sent");

@@ -27,7 +27,7 @@ pub trait Wire {
 
 /// The reason why a call returned no data.
 #[derive(Debug)]
-pub struct Failure {
+pub struct TlsFailure {
     /// The library's code. `WANT_READ` means that more input is needed, which is no error.
     pub code: ErrorCode,
     /// Details, if it is an error.
@@ -81,7 +81,7 @@ impl Channel {
     ///
     /// # Errors
     /// The handshake is not complete.
-    pub fn handshake(&mut self, wire: &mut dyn Wire) -> Result<(), Failure> {
+    pub fn handshake(&mut self, wire: &mut dyn Wire) -> Result<(), TlsFailure> {
         // SAFETY: the session is alive, and its BIO has its wire.
         self.call(wire, |ssl| unsafe { ffi::SSL_do_handshake(ssl) }).map(drop)
     }
@@ -90,7 +90,7 @@ impl Channel {
     ///
     /// # Errors
     /// No data: an incomplete record, the end (`ZERO_RETURN`), or an error.
-    pub fn read(&mut self, wire: &mut dyn Wire, plain: &mut [u8]) -> Result<usize, Failure> {
+    pub fn read(&mut self, wire: &mut dyn Wire, plain: &mut [u8]) -> Result<usize, TlsFailure> {
         let length = c_int::try_from(plain.len()).unwrap_or(c_int::MAX);
         // SAFETY: as above; the library writes at most `length` octets to `plain`.
         self.call(wire, |ssl| unsafe { ffi::SSL_read(ssl, plain.as_mut_ptr().cast(), length) })
@@ -100,7 +100,7 @@ impl Channel {
     ///
     /// # Errors
     /// Nothing was encrypted.
-    pub fn write(&mut self, wire: &mut dyn Wire, plain: &[u8]) -> Result<usize, Failure> {
+    pub fn write(&mut self, wire: &mut dyn Wire, plain: &[u8]) -> Result<usize, TlsFailure> {
         let length = c_int::try_from(plain.len()).unwrap_or(c_int::MAX);
         // SAFETY: as above; the library reads at most `length` octets of `plain`.
         self.call(wire, |ssl| unsafe { ffi::SSL_write(ssl, plain.as_ptr().cast(), length) })
@@ -127,7 +127,7 @@ impl Channel {
         &mut self,
         mut wire: &mut dyn Wire,
         call: impl FnOnce(*mut ffi::SSL) -> c_int,
-    ) -> Result<usize, Failure> {
+    ) -> Result<usize, TlsFailure> {
         let ssl = self.ssl.as_ptr();
         // SAFETY: the session is alive, so its BIO is too. The BIO's data is the address of this frame's
         // `wire` during the call, and null after it.
@@ -146,7 +146,7 @@ impl Channel {
         // SAFETY: the session is alive, and this was its last call.
         let code = ErrorCode::from_raw(unsafe { ffi::SSL_get_error(ssl, result) });
         let has_reason = code == ErrorCode::SSL || code == ErrorCode::SYSCALL;
-        Err(Failure { code, stack: has_reason.then(ErrorStack::get) })
+        Err(TlsFailure { code, stack: has_reason.then(ErrorStack::get) })
     }
 }
 

@@ -9,7 +9,7 @@ use openssl::ex_data::Index;
 use openssl::ssl::{ErrorCode, Ssl, SslRef};
 use openssl_sys as ffi;
 
-use super::Failure;
+use super::TlsFailure;
 
 /// A result of a step of the handshake. The levels are 0 for Initial, 1 for Handshake and 2 for 1-RTT.
 pub enum Output {
@@ -67,7 +67,7 @@ pub fn begin(ssl: &mut SslRef, parameters: &[u8]) -> Result<(), ErrorStack> {
 }
 
 /// Continues the handshake with the peer's next bytes. The outputs count even after a failure.
-pub fn advance(ssl: &mut SslRef, input: &[u8]) -> (Vec<Output>, Result<(), Failure>) {
+pub fn advance(ssl: &mut SslRef, input: &[u8]) -> (Vec<Output>, Result<(), TlsFailure>) {
     let session = ssl.as_ptr();
     // SAFETY: the session is alive and ours alone, and the library copies the input.
     let code = unsafe {
@@ -79,7 +79,7 @@ pub fn advance(ssl: &mut SslRef, input: &[u8]) -> (Vec<Output>, Result<(), Failu
             Some(ErrorCode::SSL)
         }
     };
-    let failure = code.map(|code| Failure { code, stack: (code == ErrorCode::SSL).then(ErrorStack::get) });
+    let failure = code.map(|code| TlsFailure { code, stack: (code == ErrorCode::SSL).then(ErrorStack::get) });
     (with_outputs(ssl, std::mem::take).unwrap_or_default(), failure.map_or(Ok(()), Err))
 }
 

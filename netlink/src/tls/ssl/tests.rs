@@ -6,7 +6,7 @@ use openssl::pkey::PKey;
 use openssl::ssl::{ErrorCode, Ssl, SslContext, SslMethod, SslVerifyMode};
 use openssl::x509::X509;
 
-use super::{Channel, Failure, Wire, server};
+use super::{Channel, TlsFailure, Wire, server};
 
 /// The bytes in both directions that one side has sent and the other has not read.
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Pair {
             let (channel, memory) = &mut self.0[from];
             match channel.handshake(memory) {
                 Ok(()) => {}
-                Err(Failure { code: ErrorCode::WANT_READ, .. }) => done = false,
+                Err(TlsFailure { code: ErrorCode::WANT_READ, .. }) => done = false,
                 Err(failure) => panic!("{failure:?}"),
             }
             let flight = std::mem::take(&mut memory.output);

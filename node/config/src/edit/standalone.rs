@@ -12,7 +12,6 @@ use crate::load::cluster;
 use crate::model::{LIST_FILE, Member, NodeConfig};
 use crate::text::bounded;
 use crate::text::problem::Report;
-use crate::values::relative_path;
 
 /// The name of a new standalone node's cluster. A pair that grows from it keeps the name, because its secrets are bound to it.
 const CLUSTER: &str = "cygnet";
@@ -61,9 +60,9 @@ fn resolve_reported(text: &str, directory: &Path) -> Option<String> {
     document.values().for_each(|value| strings(value, &mut values));
     values.sort_by_key(|value| value.span().start);
     let candidates: Vec<_> = values.iter().filter_map(|value| Candidate::of(value, directory)).collect();
-    let reported = |(start, what): &(usize, String)| {
+    let reported = |(start, path): &(usize, String)| {
         let first = candidates.partition_point(|candidate| candidate.span.start < *start);
-        (first..candidates.len()).find(|at| what.contains(&candidates[*at].complaint))
+        (first..candidates.len()).find(|at| candidates[*at].path == *path)
     };
     let mut found: Vec<usize> = faults.iter().filter_map(reported).collect();
     found.sort_unstable();
@@ -80,8 +79,8 @@ fn resolve_reported(text: &str, directory: &Path) -> Option<String> {
 /// A string that may be a relative path.
 struct Candidate {
     span: std::ops::Range<usize>,
-    /// The parser's message if it is one.
-    complaint: String,
+    /// The string without its prefix.
+    path: String,
     /// The replacement, as TOML.
     absolute: String,
 }
@@ -98,7 +97,7 @@ impl Candidate {
         let absolute: PathBuf = directory.join(path).components().collect();
         let absolute = absolute.to_str().filter(|path| path.starts_with('/'))?;
         let absolute = Value::String(format!("{prefix}{absolute}")).to_string();
-        Some(Self { span: value.span(), complaint: relative_path(path).what, absolute })
+        Some(Self { span: value.span(), path: path.to_owned(), absolute })
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn warnings(service: &Service) -> Vec<Problem> {
     for (index, policy) in service.policies.iter().enumerate() {
         found.policy(&format!("policy[#{}]", index + 1), policy);
     }
-    let problems = found.0.into_iter().map(|(key, Fault { what, remedy })| {
+    let problems = found.0.into_iter().map(|(key, Fault { what, remedy, .. })| {
         Problem::new(CLUSTER_FILE, format!("{}[{}].{key}", service.table(), service.name), what, remedy)
     });
     problems.collect()

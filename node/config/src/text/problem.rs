@@ -80,11 +80,13 @@ impl fmt::Display for Problem {
 pub(crate) struct Fault {
     pub(crate) what: String,
     pub(crate) remedy: String,
+    /// The path, if the fault is that it is relative.
+    pub(crate) relative_path: Option<String>,
 }
 
 impl Fault {
     pub(crate) fn new(what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { what: what.into(), remedy: remedy.into() }
+        Self { what: what.into(), remedy: remedy.into(), relative_path: None }
     }
 }
 
@@ -94,12 +96,9 @@ pub(crate) struct Report<'t> {
     text: &'t str,
     problems: Vec<Problem>,
     needs: Needs,
-    /// Set if only relative paths are of interest: each with its byte offset and the text of its fault.
+    /// Set if only relative paths are of interest: each after the byte offset of its fault.
     relative_paths: Option<Vec<(usize, String)>>,
 }
-
-/// The end of the fault for a relative path.
-pub(crate) const NOT_ABSOLUTE: &str = "is not an absolute path";
 
 impl<'t> Report<'t> {
     pub(crate) fn new(text: &'t str, file: &'t str) -> Self {
@@ -115,12 +114,12 @@ impl<'t> Report<'t> {
 
     /// Records a fault at a byte range of the text. Faults beyond [`PROBLEMS_MAX`] are dropped.
     pub(crate) fn add(&mut self, at: &Range<usize>, key: impl Into<String>, fault: Fault) {
-        if let Some(paths) = self.relative_paths.as_mut().filter(|_| fault.what.contains(NOT_ABSOLUTE)) {
-            paths.push((at.start, fault.what.clone()));
+        if let Some(paths) = &mut self.relative_paths {
+            paths.extend(fault.relative_path.clone().map(|path| (at.start, path)));
         }
         if !self.is_full() {
             let (line, column) = position(self.text, at.start);
-            let Fault { what, remedy } = fault;
+            let Fault { what, remedy, .. } = fault;
             self.problems.push(Problem { line, column, ..Problem::new(self.file, key, what, remedy) });
         }
     }

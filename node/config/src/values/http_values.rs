@@ -91,7 +91,7 @@ pub fn list_entry(of: ListOf, line: &str) -> Result<String, String> {
         ListOf::Suffixes => suffix(line),
         ListOf::Networks => network(line).map(|network| network.to_string()),
     };
-    entry.map_err(|Fault { what, remedy }| format!("{what}; {remedy}"))
+    entry.map_err(|Fault { what, remedy, .. }| format!("{what}; {remedy}"))
 }
 
 pub(crate) fn network(given: &str) -> Checked<IpNet> {

@@ -62,7 +62,7 @@ pub(super) fn name(value: &DeValue<'_>) -> Checked<String> {
 
 /// The cause and remedy if a name is invalid.
 pub fn name_problem(name: &str) -> Option<(String, String)> {
-    name_text(name).err().map(|Fault { what, remedy }| (what, remedy))
+    name_text(name).err().map(|Fault { what, remedy, .. }| (what, remedy))
 }
 
 pub(super) fn name_text(name: &str) -> Checked<()> {
@@ -132,9 +132,12 @@ pub(super) fn path_text(path: &str, bytes_max: usize) -> Checked<PathBuf> {
     Ok(PathBuf::from(path))
 }
 
-pub(super) fn relative_path(path: &str) -> Fault {
+fn relative_path(path: &str) -> Fault {
     let remedy = "begin it with `/`: a daemon has no meaningful working directory";
-    Fault::new(format!("{} {}", quoted(path), crate::text::problem::NOT_ABSOLUTE), remedy)
+    Fault {
+        relative_path: Some(path.to_owned()),
+        ..Fault::new(format!("{} is not an absolute path", quoted(path)), remedy)
+    }
 }
 
 /// A log destination, or `None` for `"off"`.

@@ -92,9 +92,9 @@ impl Transparent {
 
 impl Lifecycle for Transparent {
     const NAME: &'static str = "transparent";
-    type HandOver = ();
+    type UpgradeData = ();
 
-    fn hand_over(&self) {}
+    fn upgrade_data(&self) {}
 
     async fn close(self: Arc<Self>, end: End) {
         let rules = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();

@@ -262,9 +262,9 @@ async fn run_until_stopped(
         tokio::select! {
             why = signals.end() => break (why.to_owned(), false),
             fault = tasks.join_next() => break (describe_fault(fault), true),
-            Some(handover) = retirement.recv() => {
-                let relay = relay_signals(node, handover.successor_pid());
-                retire(node, tasks, end, task, handover, &mut signals).await;
+            Some(upgrade) = retirement.recv() => {
+                let relay = relay_signals(node, upgrade.successor_pid());
+                retire(node, tasks, end, task, upgrade, &mut signals).await;
                 return match relay {
                     Some(relay) => relay.await?,
                     None => Ok(()),

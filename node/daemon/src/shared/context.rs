@@ -61,9 +61,9 @@ pub(crate) struct NodeContext {
 
 impl Lifecycle for NodeContext {
     const NAME: &'static str = "lost_nodes";
-    type HandOver = BTreeSet<u64>;
+    type UpgradeData = BTreeSet<u64>;
 
-    fn hand_over(&self) -> BTreeSet<u64> {
+    fn upgrade_data(&self) -> BTreeSet<u64> {
         self.view().lost()
     }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! stop:     addresses leave --> finish --> tasks end --> close(Stop)
-//! upgrade:  not is_busy --> hand_over --> the new process starts with it --> tasks end --> close(Retire) --> it is in charge
+//! upgrade:  not is_busy --> upgrade_data --> the new process starts with it --> tasks end --> close(Retire) --> it is in charge
 //! ```
 //! State that must outlast a crash is in a file (`state_files`), the log or the kernel. The hand-over has what the new process needs
 //! before it is in charge, or what would be outdated after a restart.
@@ -42,7 +42,7 @@ pub(crate) trait Lifecycle: Send + Sync + 'static {
     const NAME: &'static str;
 
     /// The state for the new process of an upgrade. The default stands in if the old program does not send it.
-    type HandOver: Serialize + DeserializeOwned + Default;
+    type UpgradeData: Serialize + DeserializeOwned + Default;
 
     /// Whether an upgrade has to wait. Must not last.
     fn is_busy(&self) -> bool {
@@ -55,21 +55,21 @@ pub(crate) trait Lifecycle: Send + Sync + 'static {
     }
 
     /// Called just before the log closes for the new process. The upgrade may still fail.
-    fn hand_over(&self) -> Self::HandOver;
+    fn upgrade_data(&self) -> Self::UpgradeData;
 
     /// Saves the files, after the tasks have ended.
     fn close(self: Arc<Self>, end: End) -> impl Future<Output = ()> + Send;
 }
 
 /// The hand-overs of all features, as they are sent.
-pub type HandOvers = Map<String, Value>;
+pub type FeatureData = Map<String, Value>;
 
 /// The state that the old process of an upgrade has left; empty at a normal start.
 #[derive(Debug, Default)]
 pub(crate) struct Inherited {
     /// The virtual routers whose addresses the old process holds; `None` if there is no old process.
     pub(crate) held: Option<BTreeSet<String>>,
-    pub(crate) features: HandOvers,
+    pub(crate) features: FeatureData,
 }
 
 impl Inherited {
@@ -78,7 +78,7 @@ impl Inherited {
     }
 
     /// The hand-over of a feature; `None` at a normal start.
-    pub(crate) fn of<F: Lifecycle>(&self) -> Option<F::HandOver> {
+    pub(crate) fn of<F: Lifecycle>(&self) -> Option<F::UpgradeData> {
         self.held.as_ref()?;
         let sent = match F::NAME {
             UNNESTED => Some(Value::Object(self.features.clone())),
@@ -111,7 +111,7 @@ impl<F: Lifecycle> AnyFeature for F {
     }
 
     fn encode(&self) -> serde_json::Result<Value> {
-        serde_json::to_value(self.hand_over())
+        serde_json::to_value(self.upgrade_data())
     }
 
     fn finishing(&self) -> BoxFuture<'_, ()> {
@@ -137,8 +137,8 @@ impl Features {
         self.0.iter().any(|feature| feature.delays_upgrade())
     }
 
-    pub(crate) fn hand_over(&self) -> serde_json::Result<HandOvers> {
-        let mut all = HandOvers::new();
+    pub(crate) fn upgrade_data(&self) -> serde_json::Result<FeatureData> {
+        let mut all = FeatureData::new();
         for feature in &self.0 {
             match (feature.name(), feature.encode()?) {
                 (_, Value::Null) => {}

@@ -97,7 +97,7 @@ pub(crate) fn check(node: &NodeConfig, text: &str) -> Result<Checked, String> {
 }
 
 /// The effect of a change of the replicated state on the running configuration.
-pub(crate) enum Verdict {
+pub(crate) enum ChangeEffect {
     /// The configuration is running already, or there is none.
     Known,
     /// The new configuration runs from now on.
@@ -107,16 +107,16 @@ pub(crate) enum Verdict {
 }
 
 /// Decides whether to run the replicated configuration. `running` is the current state.
-pub(crate) fn evaluate(node: &NodeConfig, replicated: &Replicated, running: &Running) -> Verdict {
+pub(crate) fn evaluate(node: &NodeConfig, replicated: &Replicated, running: &Running) -> ChangeEffect {
     let current = replicated.configuration.current();
     // Comparing the version number is not enough: after a recovery another text may have the same one. The
     // node's file does not change while the node runs, but something that a configuration lacked may exist
     // now.
     let same = current == running.made_from.configuration.current();
     if current.is_none() || (same && running.problem.is_none()) {
-        return Verdict::Known;
+        return ChangeEffect::Known;
     }
-    check(node, &replicated.text()).map(Box::new).map_or_else(Verdict::Refused, Verdict::Runs)
+    check(node, &replicated.text()).map(Box::new).map_or_else(ChangeEffect::Refused, ChangeEffect::Runs)
 }
 
 impl Running {

@@ -20,7 +20,7 @@ use super::lifecycle::{End, Lifecycle};
 use super::saved_file::RETRY_DELAY;
 
 /// Maximum total size of the files that an upgrade passes on. Escaped, they fit into a message of any released version.
-const HAND_OVER_BYTES_MAX: usize = 384 * 1024;
+const UPGRADE_BYTES_MAX: usize = 384 * 1024;
 
 /// The block size of the usual file systems.
 const BLOCK_BYTES: usize = 4096;
@@ -38,22 +38,22 @@ pub(crate) struct StateFiles {
 
 impl Lifecycle for StateFiles {
     const NAME: &'static str = "unwritten_files";
-    type HandOver = Unwritten;
+    type UpgradeData = Unwritten;
 
     /// The smallest files go first. The old process sends them again when it has closed all features.
-    fn hand_over(&self) -> Unwritten {
+    fn upgrade_data(&self) -> Unwritten {
         let size = |content: &Option<String>| content.as_ref().map_or(0, String::len);
         let mut files = Vec::from_iter(self.unwritten.borrow().clone());
         files.sort_by_key(|(_, content)| size(content));
         let mut total = 0;
         files.retain(|(name, content)| {
             total += size(content);
-            if total > HAND_OVER_BYTES_MAX {
+            if total > UPGRADE_BYTES_MAX {
                 tracing::warn!(
                     "{name} can neither be written nor passed on, so the new process gets an older state"
                 );
             }
-            total <= HAND_OVER_BYTES_MAX
+            total <= UPGRADE_BYTES_MAX
         });
         files.into_iter().collect()
     }
@@ -217,12 +217,12 @@ mod tests {
         old.write_json("a", &2).unwrap_err();
         assert_eq!((old.read_json::<u8>("a"), &*on_disk(&old, "a")), (2, "1"));
 
-        let new = StateFiles::new(folder.path(), old.hand_over());
+        let new = StateFiles::new(folder.path(), old.upgrade_data());
         new.retry();
         assert_eq!((new.read_json::<u8>("a"), &*on_disk(&new, "a")), (2, "1"));
         fs::remove_dir(obstacle).unwrap();
         new.retry();
-        assert_eq!((&*on_disk(&new, "a"), new.hand_over()), ("2", Unwritten::new()));
+        assert_eq!((&*on_disk(&new, "a"), new.upgrade_data()), ("2", Unwritten::new()));
     }
 
     #[test]
@@ -265,14 +265,14 @@ mod tests {
         block(&files, "new");
         files.write_json("new", &2).unwrap_err();
         files.inherit(&first, &of(&[("added", "3"), ("new", "1"), ("old", "3")]));
-        assert_eq!(files.hand_over(), of(&[("added", "3"), ("new", "2"), ("old", "3")]));
+        assert_eq!(files.upgrade_data(), of(&[("added", "3"), ("new", "2"), ("old", "3")]));
     }
 
     #[test]
-    fn a_file_that_is_too_large_for_a_hand_over_does_not_displace_the_others() {
-        let large = Some("x".repeat(HAND_OVER_BYTES_MAX));
+    fn a_file_that_is_too_large_for_an_upgrade_does_not_displace_the_others() {
+        let large = Some("x".repeat(UPGRADE_BYTES_MAX));
         let all = [("a", large), ("b", Some("1".to_owned())), ("c", None)];
         let files = StateFiles::new(Path::new(""), all.map(|(name, it)| (name.to_owned(), it)).into());
-        assert_eq!(Vec::from_iter(files.hand_over().into_keys()), ["b", "c"]);
+        assert_eq!(Vec::from_iter(files.upgrade_data().into_keys()), ["b", "c"]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_traffic::availability::Failure;
+use cygnet_traffic::availability::ServerFailure;
 use cygnet_traffic::hash::hash_of_name;
 use cygnet_traffic::health::{ActiveReport, Claim};
 use cygnet_traffic::plan::RequestFailure;
@@ -98,7 +98,7 @@ pub struct FailedServer {
 /// An outage without its times, which mean nothing to another process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedOutage {
-    pub failure: Failure,
+    pub failure: ServerFailure,
     pub is_out: bool,
     pub may_be_back: bool,
 }

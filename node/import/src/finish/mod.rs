@@ -10,7 +10,7 @@ use cygnet_config::{
     mistyped_addresses, parse_cluster, parse_node,
 };
 
-use outcome::Outcome;
+use outcome::ImportResult;
 
 use crate::context::Context;
 use crate::draft::{OutputFile, Table};
@@ -21,7 +21,7 @@ use crate::pair::Node;
 use crate::protection;
 use crate::prune::{itemize, prune};
 
-pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, Error> {
+pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<ImportResult, Error> {
     let Context { files, mut notes, mut draft, .. } = context;
     files.excess.clone().map_or(Ok(()), Err)?;
     check_limits(&draft.cluster)?;
@@ -57,7 +57,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
     files.extend(nodes.iter().map(|node| print(&format!("{}/node.toml", node.name), &node.table)));
     files.append(&mut draft.files);
     let (virtual_addresses, services) = (draft.cluster.tables("vip").len(), draft.cluster.services().count());
-    Ok(Outcome { files, virtual_addresses, services, sites, notes: notes.finish(), steps: draft.steps })
+    Ok(ImportResult { files, virtual_addresses, services, sites, notes: notes.finish(), steps: draft.steps })
 }
 
 /// Refuses a draft that no pruning would bring within the limits of a cluster.

@@ -2,11 +2,11 @@
 
 use super::summary::SiteSummary;
 use crate::draft::OutputFile;
-use crate::report::{Note, Severity, Verdict};
+use crate::report::{Disposition, Note, Severity};
 
 /// The files of an import, and its report.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outcome {
+pub struct ImportResult {
     /// The files, beginning with `cluster.toml`.
     pub files: Vec<OutputFile>,
     /// The number of `[[vip]]` in the cluster file.
@@ -21,7 +21,7 @@ pub struct Outcome {
     pub steps: Vec<String>,
 }
 
-impl Outcome {
+impl ImportResult {
     /// The text of an output file.
     #[must_use]
     pub fn text(&self, path: &str) -> Option<&str> {
@@ -41,7 +41,7 @@ impl Outcome {
     }
 
     /// The notes with one verdict.
-    pub fn notes_with(&self, verdict: Verdict) -> impl Iterator<Item = &Note> {
+    pub fn notes_with(&self, verdict: Disposition) -> impl Iterator<Item = &Note> {
         self.notes.iter().filter(move |note| note.verdict == verdict)
     }
 }

@@ -4,4 +4,4 @@ pub(crate) mod counters;
 pub(crate) mod notes;
 pub(crate) mod secrets;
 
-pub use notes::{Directive, Note, Notes, Severity, Verdict};
+pub use notes::{Directive, Disposition, Note, Notes, Severity};

@@ -33,7 +33,7 @@ pub struct Use(usize);
 /// What became of a directive, from harmless to serious.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub enum Disposition {
     /// Cygnet does the same.
     Translated,
     /// The directive had no effect, or Cygnet reaches its purpose without it.
@@ -44,7 +44,7 @@ pub enum Verdict {
     Lost,
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for Disposition {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::Translated => "translated",
@@ -76,12 +76,12 @@ pub enum Severity {
 }
 
 impl Severity {
-    fn verdict(self) -> Verdict {
+    fn verdict(self) -> Disposition {
         match self {
-            Self::Translated => Verdict::Translated,
-            Self::NotNeeded => Verdict::NotNeeded,
-            Self::Minor | Self::Different => Verdict::Different,
-            Self::Lost | Self::Broken | Self::Open => Verdict::Lost,
+            Self::Translated => Disposition::Translated,
+            Self::NotNeeded => Disposition::NotNeeded,
+            Self::Minor | Self::Different => Disposition::Different,
+            Self::Lost | Self::Broken | Self::Open => Disposition::Lost,
         }
     }
 }
@@ -95,7 +95,7 @@ pub struct Note {
     /// The directive, without passwords.
     pub directive: String,
     /// What became of it.
-    pub verdict: Verdict,
+    pub verdict: Disposition,
     /// The verdict in finer steps, which order the report.
     pub severity: Severity,
     /// The difference, the reason or the consequence; empty if the directive is translated.
@@ -106,7 +106,7 @@ impl Note {
     /// Whether the directive is lost because its servers speak FastCGI. No change of the directive helps then.
     #[must_use]
     pub fn needs_fastcgi(&self) -> bool {
-        self.verdict == Verdict::Lost && self.message.contains(FASTCGI)
+        self.verdict == Disposition::Lost && self.message.contains(FASTCGI)
     }
 }
 
@@ -302,7 +302,7 @@ impl Notes {
     /// The notes in the order of reading, at least one for each directive. A whole file is listed only if there is something to say.
     #[must_use]
     pub fn finish(&self) -> Vec<Note> {
-        let is_shown = |note: &Note| note.at.line > 0 || note.verdict != Verdict::Translated;
+        let is_shown = |note: &Note| note.at.line > 0 || note.verdict != Disposition::Translated;
         self.records.iter().flat_map(Record::notes).filter(is_shown).collect()
     }
 }

@@ -7,9 +7,9 @@ use std::fmt::Write;
 use std::path::Path;
 use std::{env, fs};
 
-use crate::{Error, Files, Outcome, Sources, Verdict, import};
+use crate::{Disposition, Error, Files, ImportResult, Sources, import};
 
-fn run(folder: &Path) -> Result<Outcome, Error> {
+fn run(folder: &Path) -> Result<ImportResult, Error> {
     let mut sources = Sources::new(folder);
     for path in Files::new(folder).matching("*", folder).unwrap() {
         if path.ends_with("environment") {
@@ -24,7 +24,7 @@ fn run(folder: &Path) -> Result<Outcome, Error> {
 }
 
 /// Without a virtual address, all cases have the same node file, so it is left out.
-fn describe(outcome: &Outcome) -> String {
+fn describe(outcome: &ImportResult) -> String {
     let is_shown = |text: &str| outcome.virtual_addresses > 0 || !text.contains("lb1/node.toml");
     let mut text = String::new();
     for file in outcome.files.iter().filter(|file| is_shown(&file.path)) {
@@ -32,7 +32,7 @@ fn describe(outcome: &Outcome) -> String {
         writeln!(text, "==> {}{private}\n{}", file.path, String::from_utf8_lossy(&file.content)).unwrap();
     }
     text.push_str("==> notes\n");
-    for note in outcome.notes.iter().filter(|note| note.verdict != Verdict::Translated) {
+    for note in outcome.notes.iter().filter(|note| note.verdict != Disposition::Translated) {
         writeln!(text, "{note}").unwrap();
     }
     for step in outcome.steps.iter().filter(|step| is_shown(step)) {

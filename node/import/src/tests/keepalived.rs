@@ -8,7 +8,7 @@ use std::time::Duration;
 use cygnet_config::model::Vip;
 
 use super::import_texts;
-use crate::{File, Outcome, Sources, Verdict};
+use crate::{Disposition, File, ImportResult, Sources};
 
 pub(super) fn instance(lines: &str) -> String {
     format!(
@@ -16,11 +16,11 @@ pub(super) fn instance(lines: &str) -> String {
     )
 }
 
-fn import(text: &str) -> Outcome {
+fn import(text: &str) -> ImportResult {
     import_texts(&[("keepalived.conf", text)]).unwrap()
 }
 
-fn vip(outcome: &Outcome) -> Vip {
+fn vip(outcome: &ImportResult) -> Vip {
     cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap().vips.remove(0)
 }
 
@@ -73,7 +73,7 @@ fn an_instance_behind_a_missing_brace_is_reported_as_lost() {
     let first = instance("").replacen("\n\n}", "", 1);
     let outcome = import(&format!("{first}{}", instance("").replace(".9", ".10")));
     assert_eq!(outcome.virtual_addresses, 1);
-    assert!(outcome.notes_with(Verdict::Lost).any(|note| note.directive == "192.0.2.10"));
+    assert!(outcome.notes_with(Disposition::Lost).any(|note| note.directive == "192.0.2.10"));
 }
 
 #[test]
@@ -88,14 +88,14 @@ fn endless_expansion_is_refused_with_its_line() {
 #[test]
 fn a_single_unicast_peer_is_reported_as_incomplete() {
     let outcome = import(&instance("unicast_peer {\n10.0.0.2\n}"));
-    assert!(outcome.notes_with(Verdict::Different).any(|note| note.message.starts_with("`peers` lacks")));
+    assert!(outcome.notes_with(Disposition::Different).any(|note| note.message.starts_with("`peers` lacks")));
     let outcome = import(&instance("unicast_src_ip 10.0.0.1/24\nunicast_peer {\n10.0.0.2/24\n}"));
-    assert_eq!(outcome.notes_with(Verdict::Different).count(), 0);
+    assert_eq!(outcome.notes_with(Disposition::Different).count(), 0);
     assert!(outcome.text("lb2/node.toml").unwrap().contains("\"10.0.0.2:7300\""));
 }
 
 /// The command of the only hook, with the environment of an event.
-fn hook_command(outcome: &Outcome, kind: &str) -> Command {
+fn hook_command(outcome: &ImportResult, kind: &str) -> Command {
     let cluster = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap();
     let (program, arguments) = cluster.hooks[0].command.split_first().unwrap();
     let mut command = Command::new(program);
@@ -167,7 +167,7 @@ fn the_priority_is_the_one_that_keepalived_advertises_while_all_is_well() {
 #[test]
 fn a_file_that_ends_inside_a_block_is_reported() {
     let outcome = import(instance("").trim_end_matches(['}', '\n']));
-    assert!(outcome.notes_with(Verdict::Lost).any(|note| note.directive == "end of file"));
+    assert!(outcome.notes_with(Disposition::Lost).any(|note| note.directive == "end of file"));
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_virtual_server_keeps_its_ports_and_the_choice_of_its_scheduler() {
         let reals = "real_server 10.0.0.1 0 {\nweight 1\n}\nreal_server 10.0.0.2 0 {\nweight 5\n}\n\
                      real_server 10.0.0.3 0 {\nweight 0\n}";
         let outcome = import(&format!("{}virtual_server {head} {{\n{lines}\n{reals}\n}}\n", instance("")));
-        assert_eq!(outcome.notes_with(Verdict::Lost).collect::<Vec<_>>(), [] as [&crate::Note; 0]);
+        assert_eq!(outcome.notes_with(Disposition::Lost).collect::<Vec<_>>(), [] as [&crate::Note; 0]);
         let service = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "")
             .unwrap()
             .services

@@ -5,7 +5,7 @@ use cygnet_config::model::{ClusterConfig, Service};
 use super::import_texts;
 use crate::context::Context;
 use crate::output::render::Itemized;
-use crate::{File, Outcome, Severity, Table};
+use crate::{File, ImportResult, Severity, Table};
 
 const HOSTS: usize = 300;
 
@@ -13,13 +13,13 @@ fn lines(line: impl Fn(usize) -> String) -> String {
     (0..HOSTS).map(line).collect::<Vec<_>>().join("\n") + "\n"
 }
 
-fn parsed(outcome: Outcome) -> (Outcome, ClusterConfig) {
+fn parsed(outcome: ImportResult) -> (ImportResult, ClusterConfig) {
     let cluster = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap();
     (outcome, cluster)
 }
 
 /// Imports a frontend with these lines, and the backends `b0` to `b299` and `rest`. `b7` has further lines.
-fn haproxy(frontend: &str, of_seventh: &str) -> (Outcome, ClusterConfig) {
+fn haproxy(frontend: &str, of_seventh: &str) -> (ImportResult, ClusterConfig) {
     let further = |n| if n == 7 { of_seventh } else { "" };
     let backends = lines(|n| format!("backend b{n}\n server a 10.0.0.1:{}\n{}", n + 1, further(n)));
     let text = format!(
@@ -42,7 +42,7 @@ fn statuses(service: &Service) -> Vec<Option<u16>> {
     service.rules.iter().map(|rule| rule.respond).collect()
 }
 
-fn directives(outcome: &Outcome, severity: Severity) -> Vec<&str> {
+fn directives(outcome: &ImportResult, severity: Severity) -> Vec<&str> {
     outcome.notes.iter().filter(|note| note.severity == severity).map(|note| &*note.directive).collect()
 }
 

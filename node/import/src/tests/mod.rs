@@ -11,10 +11,10 @@ mod scripts;
 mod sessions;
 mod sites;
 
-use crate::{File, Outcome, Sources, import};
+use crate::{File, ImportResult, Sources, import};
 
 /// Imports texts, each with its file name.
-pub(crate) fn import_texts(texts: &[(&str, &str)]) -> Result<Outcome, crate::Error> {
+pub(crate) fn import_texts(texts: &[(&str, &str)]) -> Result<ImportResult, crate::Error> {
     let mut sources = Sources::new("/nonexistent");
     for (name, text) in texts {
         sources.add(File::decode(name, text.as_bytes())?, None)?;

@@ -3,15 +3,15 @@
 use cygnet_config::model::{ClusterConfig, TlsVersion};
 
 use super::import_texts;
-use crate::{Outcome, Severity};
+use crate::{ImportResult, Severity};
 
-fn import(name: &str, text: &str) -> (Outcome, ClusterConfig) {
+fn import(name: &str, text: &str) -> (ImportResult, ClusterConfig) {
     let outcome = import_texts(&[(name, text)]).unwrap();
     let cluster = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap();
     (outcome, cluster)
 }
 
-fn messages(outcome: &Outcome, severity: Severity) -> Vec<&str> {
+fn messages(outcome: &ImportResult, severity: Severity) -> Vec<&str> {
     outcome.notes.iter().filter(|note| note.severity == severity).map(|note| note.message.as_str()).collect()
 }
 

@@ -5,10 +5,10 @@ use std::path::Path;
 use cygnet_config::model::{ClusterConfig, Rule};
 
 use crate::context::Context;
-use crate::{Outcome, Severity, Table, Value, Verdict};
+use crate::{Disposition, ImportResult, Severity, Table, Value};
 
 /// Imports two services, of which `change` spoils the first.
-fn import(change: impl FnOnce(&mut Table, crate::Directive)) -> Outcome {
+fn import(change: impl FnOnce(&mut Table, crate::Directive)) -> ImportResult {
     let mut context = Context::new(Path::new("/"));
     let file = crate::File::decode("f", b"").unwrap();
     for (line, name) in [(1, "first"), (2, "second")] {
@@ -24,8 +24,8 @@ fn import(change: impl FnOnce(&mut Table, crate::Directive)) -> Outcome {
     outcome
 }
 
-fn lost(outcome: &Outcome) -> Vec<&str> {
-    outcome.notes_with(Verdict::Lost).map(|note| note.directive.as_str()).collect()
+fn lost(outcome: &ImportResult) -> Vec<&str> {
+    outcome.notes_with(Disposition::Lost).map(|note| note.directive.as_str()).collect()
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn http(service: &mut Table) -> &mut Table {
     service.set_table("http", Table::default()).table_mut("http").unwrap().set("balance", "request", None)
 }
 
-fn model(outcome: &Outcome) -> ClusterConfig {
+fn model(outcome: &ImportResult) -> ClusterConfig {
     cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap()
 }
 

@@ -1,7 +1,7 @@
 //! A tracked script is understood whole, kept as a command, or lost.
 
 use super::keepalived::instance;
-use crate::{File, Sources, Verdict};
+use crate::{Disposition, File, Sources};
 
 /// What becomes of a script beside an HAProxy on port 8443: `lost`, `not needed`, or the keys of its check.
 fn result(script: &str) -> String {
@@ -17,7 +17,7 @@ fn result(script: &str) -> String {
     let Some((_, check)) = outcome.text("cluster.toml").unwrap().split_once("[vip.check]") else {
         return verdict.to_string();
     };
-    assert_eq!(verdict, Verdict::Different, "{script}");
+    assert_eq!(verdict, Disposition::Different, "{script}");
     check.lines().skip(1).take_while(|line| !line.starts_with("interval")).collect::<Vec<_>>().join(", ")
 }
 
@@ -110,7 +110,7 @@ fn a_script_that_only_one_node_tracks_is_lost() {
     {
         let outcome = super::import_texts(&[("lb1.conf", files[0]), ("lb2.conf", files[1])]).unwrap();
         assert_eq!(outcome.text("cluster.toml").unwrap().contains("[vip.check]"), has_check);
-        assert_eq!(outcome.notes.iter().any(|note| note.verdict == Verdict::Lost), !has_check);
+        assert_eq!(outcome.notes.iter().any(|note| note.verdict == Disposition::Lost), !has_check);
     }
 }
 

@@ -3,15 +3,15 @@
 use cygnet_config::model::{ClusterConfig, Rule, Service};
 
 use super::import_texts;
-use crate::{Outcome, Verdict};
+use crate::{Disposition, ImportResult};
 
-fn import(name: &str, text: &str) -> (Outcome, ClusterConfig) {
+fn import(name: &str, text: &str) -> (ImportResult, ClusterConfig) {
     let outcome = import_texts(&[(name, text)]).unwrap();
     let cluster = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap();
     (outcome, cluster)
 }
 
-fn nginx(servers: &str) -> (Outcome, ClusterConfig) {
+fn nginx(servers: &str) -> (ImportResult, ClusterConfig) {
     import(
         "nginx.conf",
         &format!("http {{\n{}\n}}\n", servers.replace("PASS", "proxy_pass http://10.0.0.1;")),
@@ -120,7 +120,7 @@ fn a_lost_login_is_one_loss() {
         "server { location = /c { internal; proxy_pass_request_body off; proxy_pass http://$sso; }
         location / { auth_request /c; error_page 401 =302 https://login.test/; PASS } }",
     );
-    let lost: Vec<_> = outcome.notes_with(Verdict::Lost).map(|note| &*note.directive).collect();
+    let lost: Vec<_> = outcome.notes_with(Disposition::Lost).map(|note| &*note.directive).collect();
     assert_eq!(lost, ["auth_request /c"]);
 }
 
@@ -150,7 +150,7 @@ fn haproxy_trusts_a_proxy_only_if_no_earlier_rule_has_judged_the_peer() {
             usize::from(is_trusted),
             "{text}"
         );
-        assert_eq!(outcome.notes_with(Verdict::Lost).count(), usize::from(!is_trusted), "{text}");
+        assert_eq!(outcome.notes_with(Disposition::Lost).count(), usize::from(!is_trusted), "{text}");
     }
 }
 

@@ -9,7 +9,7 @@ use cygnet_daemon::types::certificates::{StoredCertificate, StoredCertificates};
 
 use super::{PutArgs, delete, put};
 use crate::cli::Session;
-use crate::cli::exit::{Exit, Outcome};
+use crate::cli::exit::{CommandResult, Exit};
 use crate::cli::output::{Cell, ColumnSpec, Table, moment, or_dash};
 
 /// `cygnet password`.
@@ -51,7 +51,7 @@ struct FileArgs {
     file: PathBuf,
 }
 
-pub(in crate::cli) fn run(args: &PasswordArgs, session: &mut Session<'_>) -> Outcome {
+pub(in crate::cli) fn run(args: &PasswordArgs, session: &mut Session<'_>) -> CommandResult {
     let parts = |FileArgs { name, file }: &FileArgs| PutArgs {
         name: name.clone(),
         password: Some(file.clone()),
@@ -75,7 +75,7 @@ fn stored(session: &Session<'_>) -> Result<(Vec<StoredCertificate>, usize), ApiE
     Ok((certificates, sealed))
 }
 
-fn list(session: &mut Session<'_>) -> Outcome {
+fn list(session: &mut Session<'_>) -> CommandResult {
     let (passwords, sealed) = stored(session)?;
     if session.screen.write_if_json(&serde_json::json!({ "passwords": passwords, "unreadable": sealed }))? {
         return Ok(Exit::Ok);
@@ -97,7 +97,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-fn remove(name: &str, yes: bool, session: &mut Session<'_>) -> Outcome {
+fn remove(name: &str, yes: bool, session: &mut Session<'_>) -> CommandResult {
     // The route would also delete a certificate of this name.
     if !stored(session)?.0.iter().any(|kept| kept.name == name) {
         let error = format!("this node knows no password {}", shortened(name));

@@ -20,7 +20,7 @@ use cygnet_daemon::types::configuration::{
 };
 
 use super::super::Session;
-use super::super::exit::{Exit, Outcome, Stop};
+use super::super::exit::{CommandResult, Exit, Stop};
 use super::super::output::printable;
 use super::{describe_pending_confirmation, lint_notes, print_difference, shared_files, stale, supervision};
 
@@ -105,7 +105,7 @@ impl ChangeOptions {
     }
 }
 
-pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResult {
     let options = &args.options;
     let (text, difference) = shared_files::read_and_compare(&args.file, session)?;
     if let Some(expected) = options.if_version.filter(|expected| *expected != difference.version) {
@@ -183,7 +183,7 @@ fn name_authorities(cluster: &ClusterConfig, session: &mut Session<'_>) -> Resul
     Ok(())
 }
 
-fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>) -> Outcome {
+fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>) -> CommandResult {
     let checked: ConfigChecked = session.client.post("/v1/config/check", text)?;
     let objections = cygnet_daemon::operations::configuration::routes::objections(&checked.peers);
     if !objections.is_empty() {
@@ -207,7 +207,7 @@ fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>
     Ok(if difference.changed { Exit::Differs } else { Exit::Ok })
 }
 
-pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> CommandResult {
     let options = &args.options;
     let mut request = RollBack {
         version: args.version,
@@ -244,7 +244,7 @@ pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Outcom
     }
 }
 
-pub(super) fn confirm(version: Option<u64>, session: &mut Session<'_>) -> Outcome {
+pub(super) fn confirm(version: Option<u64>, session: &mut Session<'_>) -> CommandResult {
     let request = ConfirmConfig { version, author: session.author.to_owned() };
     let confirmed: ConfigConfirmed = session.client.post("/v1/config/confirm", &request)?;
     session.screen.json_or_line(&confirmed, &format!("v{} is confirmed", confirmed.version))?;
@@ -257,7 +257,7 @@ fn finish(
     working: Option<BTreeSet<String>>,
     options: &ChangeOptions,
     session: &mut Session<'_>,
-) -> Outcome {
+) -> CommandResult {
     let is_supervised = options.auto && applied.changed && applied.confirmation.is_some();
     if is_supervised && let Some(working) = working {
         supervision::begin(applied.version, working, session)?;

@@ -10,7 +10,7 @@ use cygnet_daemon::types::configuration::{ConfigText, ConfigVersion};
 use cygnet_traffic::plan::{ExplainedPolicy, Explanation, Query, explain};
 
 use crate::cli::Session;
-use crate::cli::exit::{Exit, Outcome};
+use crate::cli::exit::{CommandResult, Exit};
 
 #[derive(Debug, Args)]
 pub(super) struct ExplainArgs {
@@ -33,7 +33,7 @@ pub(super) struct ExplainArgs {
     to: Option<IpAddr>,
 }
 
-pub(super) fn run(args: &ExplainArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ExplainArgs, session: &mut Session<'_>) -> CommandResult {
     let ConfigText { text, file, .. } = match &args.file {
         Some(path) => super::read(path)?,
         None => {

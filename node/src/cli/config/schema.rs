@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use cygnet_config::{FileKind, json_schema};
 
 use crate::cli::Session;
-use crate::cli::exit::{Exit, Outcome};
+use crate::cli::exit::{CommandResult, Exit};
 
 #[derive(Debug, Args)]
 pub(super) struct SchemaArgs {
@@ -19,7 +19,7 @@ enum Kind {
     Node,
 }
 
-pub(super) fn run(args: &SchemaArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &SchemaArgs, session: &mut Session<'_>) -> CommandResult {
     let kind = match args.kind {
         Kind::Cluster => FileKind::Cluster,
         Kind::Node => FileKind::Node,

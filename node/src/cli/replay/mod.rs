@@ -22,7 +22,7 @@ use timeline::Replay;
 
 use super::Session;
 use super::config::read;
-use super::exit::{Exit, Outcome, Stop};
+use super::exit::{CommandResult, Exit, Stop};
 use super::output::Screen;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
@@ -52,7 +52,7 @@ pub(super) struct ReplayArgs {
     own: Vec<IpAddr>,
 }
 
-pub(super) fn run(args: &ReplayArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ReplayArgs, session: &mut Session<'_>) -> CommandResult {
     let screen = &mut session.screen;
     match replay(args, screen) {
         // With JSON, every line is an object, including errors.
@@ -64,7 +64,7 @@ pub(super) fn run(args: &ReplayArgs, session: &mut Session<'_>) -> Outcome {
     }
 }
 
-fn replay(args: &ReplayArgs, screen: &mut Screen<'_>) -> Outcome {
+fn replay(args: &ReplayArgs, screen: &mut Screen<'_>) -> CommandResult {
     let vips = read_vips(&args.config)?;
     let name = args.capture.display().to_string();
     let unreadable =

@@ -7,7 +7,7 @@ use cygnet_ha::vip::driver::{Moved, NotMoved};
 use serde::Serialize;
 
 use super::Session;
-use super::exit::{Exit, Outcome, Stop};
+use super::exit::{CommandResult, Exit, Stop};
 use super::output::{Cell, Table};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
@@ -140,7 +140,7 @@ fn addresses(result: &SwitchedOver) -> Vec<String> {
     moved.chain(result.refused.iter().map(|kept| &kept.vip)).cloned().collect()
 }
 
-pub(super) fn run(args: &SwitchoverArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &SwitchoverArgs, session: &mut Session<'_>) -> CommandResult {
     let Status { facts, .. } = session.client.get("/v1/status")?;
     let requests = Requests { args, facts: &facts };
     let plan = plan::plan(&facts, args.to.as_deref(), &args.vip, |node| requests.held_by(node, session))?;

@@ -16,7 +16,7 @@ use super::terminal::FullScreen;
 use super::{INTERVAL_MIN, TopArgs, source, view};
 use crate::cli::Session;
 use crate::cli::client::Client;
-use crate::cli::exit::{Exit, Outcome};
+use crate::cli::exit::{CommandResult, Exit};
 
 /// The longest time between two frames, so that ages go on.
 const TICK: Duration = Duration::from_millis(250);
@@ -30,7 +30,7 @@ enum Message {
     Quit,
 }
 
-pub(super) fn run(args: &TopArgs, session: &Session<'_>) -> Outcome {
+pub(super) fn run(args: &TopArgs, session: &Session<'_>) -> CommandResult {
     let (client, every) = (&session.client, args.every);
     // An unreachable node and a wrong filter are errors of the command, before the screen is taken.
     let overview = source::overview(client, None, &source::Search::default())?;

@@ -26,7 +26,7 @@ use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 use super::Session;
 use super::connections::ViewArgs;
-use super::exit::Outcome;
+use super::exit::CommandResult;
 
 /// The shortest interval. With many connections, each refresh costs the workers some time.
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -55,7 +55,7 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
     if is_fit { Ok(time) } else { Err("write 500ms to 10s".to_owned()) }
 }
 
-pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> CommandResult {
     if session.screen.is_json() {
         let remedy = "use `cygnet connections list -o json` and `cygnet status -o json`";
         return Err(ApiError::new(ErrorCode::Usage, "this view is for people", remedy).into());

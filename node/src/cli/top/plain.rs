@@ -10,7 +10,7 @@ use cygnet_daemon::types::responses::ResponseCount;
 
 use super::{TopArgs, source};
 use crate::cli::connections::{empty_message, fetch, silent, table};
-use crate::cli::exit::{Exit, Outcome, Stop};
+use crate::cli::exit::{CommandResult, Exit, Stop};
 use crate::cli::output::{Cell, Colour, ColumnSpec, Format, Screen, Table, moment, printable};
 use crate::cli::{Session, counts, status};
 
@@ -31,7 +31,7 @@ const ROWS_MIN: usize = 5;
 const FRAME_LINES: usize = 4;
 
 /// Prints the text once, or with `--for` after every interval.
-pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> CommandResult {
     let start = Instant::now();
     loop {
         let get = |path: &str| session.client.get_unless(path, args.every, std::future::pending());

@@ -7,7 +7,7 @@ use cygnet_daemon::features::watch_mode::has_successor;
 use cygnet_daemon::reporting::status::{Status, Vips};
 
 use crate::cli::Session;
-use crate::cli::exit::{Exit, Outcome};
+use crate::cli::exit::{CommandResult, Exit};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet vip check www\n\n\
@@ -21,7 +21,7 @@ pub(super) struct CheckArgs {
     unless_last: bool,
 }
 
-pub(super) fn run(args: &CheckArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &CheckArgs, session: &mut Session<'_>) -> CommandResult {
     let mut response: Vips = session.client.get("/v1/vips")?;
     response.vips.retain(|vip| args.name.as_ref().is_none_or(|name| *name == vip.name));
     if response.vips.is_empty() {

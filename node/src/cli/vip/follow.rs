@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::cli::Session;
 use crate::cli::client::with_query;
-use crate::cli::exit::{Exit, Outcome, Stop};
+use crate::cli::exit::{CommandResult, Exit, Stop};
 use crate::cli::output::{Colour, Screen, moment, printable};
 use crate::cli::when::now;
 
@@ -57,7 +57,7 @@ impl State {
     }
 }
 
-pub(super) fn run(args: &FollowArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &FollowArgs, session: &mut Session<'_>) -> CommandResult {
     let end = args.time.map(|time| Instant::now() + time);
     // Only events from now on are printed.
     let mut after = fetch_events(u64::MAX, session)?.last;

@@ -8,7 +8,7 @@ mod table;
 use clap::{Args, Subcommand};
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{CommandResult, Exit};
 use super::replay::{self, ReplayArgs};
 use check::CheckArgs;
 use cygnet_daemon::reporting::status::Vips;
@@ -47,7 +47,7 @@ enum Verb {
     Replay(ReplayArgs),
 }
 
-pub(super) fn run(args: &VipArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &VipArgs, session: &mut Session<'_>) -> CommandResult {
     match &args.verb {
         Some(Verb::Replay(args)) => replay::run(args, session),
         Some(Verb::Check(args)) => check::run(args, session),
@@ -56,7 +56,7 @@ pub(super) fn run(args: &VipArgs, session: &mut Session<'_>) -> Outcome {
     }
 }
 
-fn show_status(session: &mut Session<'_>) -> Outcome {
+fn show_status(session: &mut Session<'_>) -> CommandResult {
     let response: Vips = session.client.get("/v1/vips")?;
     if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);

@@ -3,7 +3,7 @@
 
 mod certificates;
 mod files;
-mod hand_over;
+mod new_process;
 mod reload;
 mod sites;
 mod user;

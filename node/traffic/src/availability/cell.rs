@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::evidence::{Evidence, Failure};
+use super::evidence::{Evidence, ServerFailure};
 use super::policy::{self, Outage, State, Trial};
 use super::rules::Rules;
 
@@ -137,7 +137,7 @@ fn encode(outage: Option<Outage>) -> u64 {
 fn decode(word: u64) -> Option<Outage> {
     let trial = TRIAL.decode(word).checked_sub(1)?;
     Some(Outage {
-        failure: Failure::ALL[FAILURE.decode(word) as usize],
+        failure: ServerFailure::ALL[FAILURE.decode(word) as usize],
         last: Time(LAST.decode(word) * TICK_NANOS),
         length: Duration::from_nanos(LENGTH.decode(word) * TICK_NANOS),
         trial: Trial::ALL[trial as usize],
@@ -151,7 +151,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
     const RULES: Rules =
         Rules { blacklist: SECOND, restart_time: SECOND, trial_interval: SECOND, can_retry: true };
-    const REFUSED: Evidence = Evidence::Failed(Failure::Refused);
+    const REFUSED: Evidence = Evidence::Failed(ServerFailure::Refused);
 
     #[test]
     fn failures_add_up_however_frequent_they_are_and_only_a_new_state_is_a_change() {
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn an_outage_of_ten_years_keeps_its_failure_and_its_state() {
-        for failure in Failure::ALL {
+        for failure in ServerFailure::ALL {
             let cell = Availability::default();
             let end = Time::ZERO + SECOND * 315_360_000;
             for now in [Time::ZERO, Time::ZERO + SECOND, end] {

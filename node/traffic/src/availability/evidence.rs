@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// An observation about one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
-    Failed(Failure),
+    Failed(ServerFailure),
     /// The server has accepted a connection, sent a datagram, or passed its checks.
     Works,
     /// Its port has stopped refusing, or the operator has made it ready. Only a client can confirm that.
@@ -16,7 +16,7 @@ pub enum Evidence {
     TrialBegan,
     /// The failure that another node or an earlier process has found.
     Inherited {
-        failure: Failure,
+        failure: ServerFailure,
         is_out: bool,
     },
 }
@@ -24,7 +24,7 @@ pub enum Evidence {
 /// How a server has failed a client. The names are part of the nodes' reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Failure {
+pub enum ServerFailure {
     /// Nothing listens at the address, as during a restart.
     Refused,
     /// The connect has timed out, or the network has reported an error.
@@ -35,7 +35,7 @@ pub enum Failure {
     Silent,
 }
 
-impl Failure {
+impl ServerFailure {
     pub(super) const ALL: [Self; 4] = [Self::Refused, Self::Unreachable, Self::Tls, Self::Silent];
 
     /// Classifies an error that is the server's.
@@ -49,7 +49,7 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for ServerFailure {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::Refused => "it has refused a client",

@@ -20,7 +20,7 @@ mod policy;
 mod rules;
 
 pub use cell::{Availability, Change, RESOLUTION};
-pub use evidence::{Evidence, Failure};
+pub use evidence::{Evidence, ServerFailure};
 pub use fixed::FixedBlacklist;
 pub use policy::{Outage, State, Trial};
 pub use rules::{RESPONSE_TIMEOUT, Rules};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::evidence::{Evidence, Failure};
+use super::evidence::{Evidence, ServerFailure};
 use super::rules::Rules;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum State {
 /// The failures of a server since it last worked. A good server has no outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
-    pub failure: Failure,
+    pub failure: ServerFailure,
     /// The time of the latest failure.
     pub last: Time,
     /// The time from the first failure to the latest one.
@@ -94,7 +94,7 @@ pub(super) fn next(outage: Option<Outage>, evidence: Evidence, rules: &Rules, no
     }
 }
 
-fn after_failure(outage: Option<Outage>, failure: Failure, rules: &Rules, now: Time) -> Outage {
+fn after_failure(outage: Option<Outage>, failure: ServerFailure, rules: &Rules, now: Time) -> Outage {
     let first = Outage { failure, last: now, length: Duration::ZERO, trial: Trial::Scheduled };
     let Some(outage) = outage else { return first };
     // Two restarts of an idle server are not one long outage.
@@ -104,7 +104,7 @@ fn after_failure(outage: Option<Outage>, failure: Failure, rules: &Rules, now: T
     }
     Outage {
         // Hosts limit their ICMP errors, so silence does not contradict a refusal.
-        failure: if failure == Failure::Silent { outage.failure } else { failure },
+        failure: if failure == ServerFailure::Silent { outage.failure } else { failure },
         // Each worker reads the clock once in a turn, so reports can arrive out of order.
         last: now.max(outage.last),
         length: outage.age(now),

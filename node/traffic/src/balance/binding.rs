@@ -6,7 +6,7 @@
 use cygnet_config::model::{Algorithm, HashOf, Role, Service, Transport};
 
 use super::attempt::Client;
-use crate::availability::{Failure, Rules, Trial};
+use crate::availability::{Rules, ServerFailure, Trial};
 use crate::plan::{Admin, Admission, ServerPlan, ServicePlan};
 
 /// Why a client belongs to a server.
@@ -71,7 +71,7 @@ impl Binding {
             // A connection waits for the restart by itself, and needs no other client's evidence.
             let decides_itself = service.settings.transport == Transport::Tcp;
             // A client that was idle during the outage keeps its server.
-            let may_be_back = outage.failure == Failure::Refused && outage.trial != Trial::Scheduled;
+            let may_be_back = outage.failure == ServerFailure::Refused && outage.trial != Trial::Scheduled;
             if decides_itself || may_be_back {
                 return true;
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 
 use super::binding::Binding;
-use crate::availability::{Failure, RESPONSE_TIMEOUT, Rules, State};
+use crate::availability::{RESPONSE_TIMEOUT, Rules, ServerFailure, State};
 use crate::plan::{ServerPlan, ServicePlan};
 
 /// The facts about an open flow that its fate depends on.
@@ -34,7 +34,7 @@ impl FlowFacts {
             return false;
         }
         let rules = Rules::of(settings);
-        if outage.failure != Failure::Silent || !self.has_responses {
+        if outage.failure != ServerFailure::Silent || !self.has_responses {
             return outage.state(&rules, now) != State::OnTrial && !self.waits_for_restart(service, server);
         }
         // Strangers can make an idle server look silent, so the flow needs a missing response of its own.

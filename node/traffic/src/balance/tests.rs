@@ -10,7 +10,7 @@ use cygnet_config::parse_cluster;
 
 use super::*;
 use crate::availability::Evidence::{self, Failed, Inherited, MayBeBack, Works};
-use crate::availability::Failure::{Refused, Silent, Unreachable};
+use crate::availability::ServerFailure::{Refused, Silent, Unreachable};
 use crate::availability::State::{self, Failing, Good, OnTrial, Out};
 use crate::clients::ClientTable;
 use crate::plan::{Admin, Registry, ServicePlan, SourceAddress};

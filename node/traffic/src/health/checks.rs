@@ -15,7 +15,7 @@ pub use inherited::Inherited;
 use inherited::fingerprint;
 pub use standby::ActiveReport;
 
-use super::verdict::{Flip, Outcome, State, Verdict};
+use super::verdict::{CheckHistory, CheckOutcome, Flip, State};
 
 /// Maximum number of checks in progress. Each has a socket, and lasts as long as its timeout if the server is silent:
 /// at 1 s, that allows 256 silent servers a second. Further checks wait, the longest overdue first.
@@ -108,7 +108,7 @@ struct Target {
     check: Arc<Check>,
     /// Identifies this target: results of an earlier one with the same name do not count.
     serial: u64,
-    verdict: Verdict,
+    verdict: CheckHistory,
     report: ActiveReport,
     /// When the next check is due; `None`: one is in progress.
     due: Option<Time>,
@@ -221,8 +221,8 @@ impl Checks {
         let due = now + self.random_fraction(FIRST_CHECK_SPREAD.min(check.interval));
         self.due.insert((due, key.clone()));
         let verdict = match self.inherited.as_ref().map(|it| it.state(key, &address, check.role())) {
-            None | Some(State::Unknown) => Verdict::default(),
-            Some(state) => Verdict::assumed(now, state),
+            None | Some(State::Unknown) => CheckHistory::default(),
+            Some(state) => CheckHistory::assumed(now, state),
         };
         Target {
             address,
@@ -328,7 +328,7 @@ impl Checks {
     }
 
     /// Records the outcome of a check.
-    pub fn result(&mut self, now: Time, ticket: &Ticket, outcome: Outcome) -> Option<Flip> {
+    pub fn result(&mut self, now: Time, ticket: &Ticket, outcome: CheckOutcome) -> Option<Flip> {
         self.in_flight = self.in_flight.saturating_sub(1);
         let key = (Arc::clone(&ticket.service), Arc::clone(&ticket.server));
         let shorter = self.next_random();
@@ -338,39 +338,46 @@ impl Checks {
         }
         if let Some((since, passes)) = &mut target.suspected {
             let counts =
-                target.began >= *since && (outcome.has_passed() || matches!(outcome, Outcome::Full(_)));
+                target.began >= *since && (outcome.has_passed() || matches!(outcome, CheckOutcome::Full(_)));
             *passes = if counts { passes.saturating_add(1) } else { 0 };
         }
         if let Some(due) = target.regular_due.take()
             && ticket.is_extra
-            && matches!(outcome, Outcome::Failed(_) | Outcome::Skipped(_))
+            && matches!(outcome, CheckOutcome::Failed(_) | CheckOutcome::Skipped(_))
         {
             target.due = Some(due);
             self.due.insert((due, key));
             return None;
         }
         match &outcome {
-            Outcome::Passed(took) | Outcome::MultiPrimary(took) => {
+            CheckOutcome::Passed(took) | CheckOutcome::MultiPrimary(took) => {
                 (target.passed, target.took) = (target.passed + 1, Some(*took));
             }
-            Outcome::OtherRole(_) | Outcome::Superseded(_) | Outcome::Full(_) => target.passed += 1,
-            Outcome::Failed(_) | Outcome::NotReady(_) | Outcome::Starting(_) => target.failed += 1,
-            Outcome::Skipped(_) => target.not_asked += 1,
+            CheckOutcome::OtherRole(_) | CheckOutcome::Superseded(_) | CheckOutcome::Full(_) => {
+                target.passed += 1
+            }
+            CheckOutcome::Failed(_) | CheckOutcome::NotReady(_) | CheckOutcome::Starting(_) => {
+                target.failed += 1
+            }
+            CheckOutcome::Skipped(_) => target.not_asked += 1,
         }
         target.last = match &outcome {
-            Outcome::Skipped(_) => target.last,
-            Outcome::Passed(took) | Outcome::MultiPrimary(took) => {
+            CheckOutcome::Skipped(_) => target.last,
+            CheckOutcome::Passed(took) | CheckOutcome::MultiPrimary(took) => {
                 Some(LastCheck { ended: now, took: *took, has_passed: true })
             }
             _ => {
-                let has_passed =
-                    matches!(outcome, Outcome::OtherRole(_) | Outcome::Superseded(_) | Outcome::Full(_));
+                let has_passed = matches!(
+                    outcome,
+                    CheckOutcome::OtherRole(_) | CheckOutcome::Superseded(_) | CheckOutcome::Full(_)
+                );
                 Some(LastCheck { ended: now, took: now.since(target.began), has_passed })
             }
         };
         let rules = (target.check.rise, target.check.fall);
         let was_resting = target.agrees_with_active();
-        let is_first_failure = !target.verdict.state().has_failed() && matches!(outcome, Outcome::Failed(_));
+        let is_first_failure =
+            !target.verdict.state().has_failed() && matches!(outcome, CheckOutcome::Failed(_));
         let flip = target.verdict.take((target.began, now), rules, outcome);
         let counts = |flip: &Flip| flip.from != State::Unknown && !(flip.from.serves() && flip.to.serves());
         target.flips += u64::from(flip.as_ref().is_some_and(counts));
@@ -400,7 +407,7 @@ impl Checks {
 
     /// The verdict on a server, by service and name; `None` if it is not checked.
     #[must_use]
-    pub fn verdict(&self, key: &(Arc<str>, Arc<str>)) -> Option<&Verdict> {
+    pub fn verdict(&self, key: &(Arc<str>, Arc<str>)) -> Option<&CheckHistory> {
         self.targets.get(key).map(|target| &target.verdict)
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use crate::availability::{Failure, RESPONSE_TIMEOUT};
+use crate::availability::{RESPONSE_TIMEOUT, ServerFailure};
 
 /// A server is silent if this many new flows have waited for the timeout, while another server has responded to one.
 const SILENT_FLOWS_MIN: u64 = 3;
@@ -36,7 +36,7 @@ pub struct Sample {
     /// ICMP errors.
     pub errors: u64,
     /// The cause of the current outage.
-    pub failure: Option<Failure>,
+    pub failure: Option<ServerFailure>,
     pub is_on_trial: bool,
 }
 
@@ -123,7 +123,7 @@ impl Traffic {
     fn record(&mut self, sample: Sample, has_responses: bool, now: Time) -> bool {
         let last = std::mem::replace(&mut self.last, sample);
         let flows = sample.flows.saturating_sub(last.flows);
-        let has_silent_outage = sample.failure == Some(Failure::Silent);
+        let has_silent_outage = sample.failure == Some(ServerFailure::Silent);
         // Linux sends one ICMP error a second, so further refused flows would pass for silence, or for one-way traffic.
         let may_refuse = sample.failure.is_some() && !has_silent_outage && !sample.is_on_trial;
         if sample.errors != last.errors || may_refuse {

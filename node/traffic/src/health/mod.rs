@@ -26,4 +26,4 @@ pub use password::{PASSWORD_BYTES_MAX, Password};
 pub use pool::{
     Cause, Claim, Decision, Health, Link, Member, Now, Peers, Pool, RETURN_TIME, Rules, Terms, Writers,
 };
-pub use verdict::{Flip, Outcome, Row, State, Verdict};
+pub use verdict::{CheckHistory, CheckOutcome, Flip, Row, State};

@@ -34,7 +34,7 @@ pub use self::memory::CheckMemory;
 pub use self::sentinels::{HostLookup, Lookup, SentinelAccess};
 use super::password::Password;
 use super::protocol::{Healthy, Unhealthy, printable};
-use super::verdict::Outcome;
+use super::verdict::CheckOutcome;
 use crate::plan::{Ready, SourceAddress};
 use crate::proxy::{is_local, proxy_protocol};
 use crate::tls::{CertificateError, ClientContext, TlsError};
@@ -111,7 +111,7 @@ const HANDSHAKE: u8 = 1;
 const GREETING: u8 = 2;
 const RESPONSE: u8 = 3;
 
-enum Failure {
+enum CheckFailure {
     /// The server does not work.
     Server(String),
     /// The verdict of a protocol.
@@ -120,20 +120,20 @@ enum Failure {
     Local(String),
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for CheckFailure {
     fn from(error: io::Error) -> Self {
         let text = error_text(&error);
         if is_local(&error) { Self::Local(text) } else { Self::Server(text) }
     }
 }
 
-impl From<Unhealthy> for Failure {
+impl From<Unhealthy> for CheckFailure {
     fn from(unhealthy: Unhealthy) -> Self {
         Self::Unhealthy(unhealthy)
     }
 }
 
-impl From<TlsError> for Failure {
+impl From<TlsError> for CheckFailure {
     fn from(error: TlsError) -> Self {
         Self::Server(format!("TLS: {error}"))
     }
@@ -148,7 +148,7 @@ fn error_text(error: &io::Error) -> String {
 }
 
 /// Checks a server, and gives up after the check's timeout.
-pub async fn probe(target: &Target) -> Outcome {
+pub async fn probe(target: &Target) -> CheckOutcome {
     let began = Instant::now();
     let stage = Arc::new(AtomicU8::new(CONNECT));
     let (checked, reached) = (target.clone(), Arc::clone(&stage));
@@ -170,23 +170,27 @@ pub async fn probe(target: &Target) -> Outcome {
                 drop(overrun_permit);
             });
         }
-        Err(Failure::Server(timeout_reason(stage, target)))
+        Err(CheckFailure::Server(timeout_reason(stage, target)))
     });
     let took = began.elapsed();
     match result {
         Ok(Healthy::Serving) => {
-            sentinels::objection(target).await.map_or(Outcome::Passed(took), Outcome::Superseded)
+            sentinels::objection(target).await.map_or(CheckOutcome::Passed(took), CheckOutcome::Superseded)
         }
-        Ok(Healthy::MultiPrimary) => Outcome::MultiPrimary(took),
-        Err(Failure::Server(reason) | Failure::Unhealthy(Unhealthy::Failed(reason))) => {
+        Ok(Healthy::MultiPrimary) => CheckOutcome::MultiPrimary(took),
+        Err(CheckFailure::Server(reason) | CheckFailure::Unhealthy(Unhealthy::Failed(reason))) => {
             target.memory.forget_redis();
-            Outcome::Failed(truncate_reason(reason))
+            CheckOutcome::Failed(truncate_reason(reason))
         }
-        Err(Failure::Unhealthy(Unhealthy::NotReady(reason))) => Outcome::NotReady(truncate_reason(reason)),
-        Err(Failure::Unhealthy(Unhealthy::Starting(reason))) => Outcome::Starting(truncate_reason(reason)),
-        Err(Failure::Unhealthy(Unhealthy::Full(reason))) => Outcome::Full(truncate_reason(reason)),
-        Err(Failure::Unhealthy(Unhealthy::OtherRole(reason))) => Outcome::OtherRole(reason),
-        Err(Failure::Local(reason)) => Outcome::Skipped(truncate_reason(reason)),
+        Err(CheckFailure::Unhealthy(Unhealthy::NotReady(reason))) => {
+            CheckOutcome::NotReady(truncate_reason(reason))
+        }
+        Err(CheckFailure::Unhealthy(Unhealthy::Starting(reason))) => {
+            CheckOutcome::Starting(truncate_reason(reason))
+        }
+        Err(CheckFailure::Unhealthy(Unhealthy::Full(reason))) => CheckOutcome::Full(truncate_reason(reason)),
+        Err(CheckFailure::Unhealthy(Unhealthy::OtherRole(reason))) => CheckOutcome::OtherRole(reason),
+        Err(CheckFailure::Local(reason)) => CheckOutcome::Skipped(truncate_reason(reason)),
     }
 }
 
@@ -199,8 +203,8 @@ pub(super) async fn http_status(target: &Target) -> Option<Result<u16, String>> 
     let request = async { http::status(reach(target, start, &stage).await?.0, check, target).await };
     match request.await {
         Ok(status) => Some(Ok(status)),
-        Err(Failure::Server(reason)) => Some(Err(truncate_reason(reason))),
-        Err(Failure::Local(_) | Failure::Unhealthy(_)) => None,
+        Err(CheckFailure::Server(reason)) => Some(Err(truncate_reason(reason))),
+        Err(CheckFailure::Local(_) | CheckFailure::Unhealthy(_)) => None,
     }
 }
 
@@ -234,8 +238,8 @@ fn truncate_reason(mut reason: String) -> String {
     reason
 }
 
-async fn run_check(target: &Target, stage: &AtomicU8) -> Result<Healthy, Failure> {
-    let start = *target.start.as_ref().map_err(|reason| Failure::Server(reason.to_string()))?;
+async fn run_check(target: &Target, stage: &AtomicU8) -> Result<Healthy, CheckFailure> {
+    let start = *target.start.as_ref().map_err(|reason| CheckFailure::Server(reason.to_string()))?;
     match &target.check.kind {
         CheckKind::Protocol(checked) => return dialog::run_check(checked, target, start, stage).await,
         CheckKind::Udp(send_expect) => {
@@ -262,7 +266,7 @@ async fn run_check(target: &Target, stage: &AtomicU8) -> Result<Healthy, Failure
         CheckKind::Patroni(check) => {
             http::check_patroni(reach(target, start, stage).await?.0, check, target).await?;
         }
-        CheckKind::Command(_) => return Err(Failure::Local("a command is no network check".to_owned())),
+        CheckKind::Command(_) => return Err(CheckFailure::Local("a command is no network check".to_owned())),
         CheckKind::Grpc(service) => {
             grpc::run_check(reach(target, start, stage).await?.0, service.as_deref(), target).await?;
         }
@@ -275,7 +279,7 @@ async fn reach(
     target: &Target,
     start: SourceAddress,
     stage: &AtomicU8,
-) -> Result<(Stream, Addresses), Failure> {
+) -> Result<(Stream, Addresses), CheckFailure> {
     let (stream, addresses) = connect(target, start).await?;
     if target.tls.is_some() {
         return Ok((secure(stream, target, stage).await?, addresses));
@@ -296,7 +300,7 @@ type Stream = Box<dyn Bytes>;
 
 /// Checks only whether the port is open, without completing the connect. Databases lock clients out that
 /// connect and send nothing, and other programs log them. So it needs no PROXY protocol header either.
-async fn check_port(target: &Target, start: SourceAddress) -> Result<(), Failure> {
+async fn check_port(target: &Target, start: SourceAddress) -> Result<(), CheckFailure> {
     match &target.address {
         Endpoint::Inet(address) => Ok(syn_probe(*address, origin(start)).await.map(drop)?),
         // A Unix socket can only be checked by a full connect.
@@ -323,7 +327,7 @@ fn origin(start: SourceAddress) -> Origin {
 }
 
 /// Opens a connection on which the server expects a request or a TLS handshake.
-async fn connect(target: &Target, start: SourceAddress) -> Result<(Stream, Addresses), Failure> {
+async fn connect(target: &Target, start: SourceAddress) -> Result<(Stream, Addresses), CheckFailure> {
     let (mut stream, addresses) = open(&target.address, start).await?;
     if target.proxy_protocol {
         stream.write_all(&proxy_protocol::check_header(target.proxy_v1, addresses)).await?;
@@ -331,7 +335,7 @@ async fn connect(target: &Target, start: SourceAddress) -> Result<(Stream, Addre
     Ok((stream, addresses))
 }
 
-async fn open(address: &Endpoint, start: SourceAddress) -> Result<(Stream, Addresses), Failure> {
+async fn open(address: &Endpoint, start: SourceAddress) -> Result<(Stream, Addresses), CheckFailure> {
     match address {
         Endpoint::Inet(address) => {
             let socket = stream::connect(*address, origin(start))?;
@@ -349,7 +353,7 @@ async fn open(address: &Endpoint, start: SourceAddress) -> Result<(Stream, Addre
 }
 
 /// Performs the TLS handshake, with the settings of the check, or else with those of the connections to this server.
-async fn secure(stream: Stream, target: &Target, stage: &AtomicU8) -> Result<Stream, Failure> {
+async fn secure(stream: Stream, target: &Target, stage: &AtomicU8) -> Result<Stream, CheckFailure> {
     Ok(Box::new(handshake(tls_session(target)?, stream, stage).await?))
 }
 
@@ -359,7 +363,7 @@ async fn secure_leniently(
     stream: Stream,
     target: &Target,
     stage: &AtomicU8,
-) -> Result<(Stream, Option<String>), Failure> {
+) -> Result<(Stream, Option<String>), CheckFailure> {
     let mut ssl = tls_session(target)?;
     let verifies = ssl.verify_mode().contains(SslVerifyMode::PEER);
     // The library still verifies the chain and the name, and keeps the result.
@@ -377,12 +381,12 @@ async fn secure_leniently(
     Ok((Box::new(stream), fault.map(|fault| format!("TLS: {}", TlsError::Certificate(fault)))))
 }
 
-fn tls_session(target: &Target) -> Result<Ssl, Failure> {
+fn tls_session(target: &Target) -> Result<Ssl, CheckFailure> {
     let Some(context) = &target.tls else {
-        return Err(Failure::Local("the health check has no TLS settings".to_owned()));
+        return Err(CheckFailure::Local("the health check has no TLS settings".to_owned()));
     };
     // An error in our own settings says nothing about the server.
-    let context = context.as_ref().map_err(|reason| Failure::Local(reason.to_string()))?;
+    let context = context.as_ref().map_err(|reason| CheckFailure::Local(reason.to_string()))?;
     let name = target.tls_name.clone().or_else(|| Some(target.address.inet()?.ip().to_string()));
     let is_http2 = match target.check.kind {
         CheckKind::Grpc(_) => true,
@@ -397,12 +401,12 @@ fn tls_session(target: &Target) -> Result<Ssl, Failure> {
     Ok(context.for_host(host).ssl(name.as_deref(), alpn)?)
 }
 
-async fn handshake(ssl: Ssl, stream: Stream, stage: &AtomicU8) -> Result<SslStream<Stream>, Failure> {
+async fn handshake(ssl: Ssl, stream: Stream, stage: &AtomicU8) -> Result<SslStream<Stream>, CheckFailure> {
     stage.store(HANDSHAKE, Ordering::Relaxed);
     let mut stream = SslStream::new(ssl, stream).map_err(TlsError::from)?;
     if let Err(error) = Pin::new(&mut stream).connect().await {
         return Err(match error.io_error() {
-            Some(error) => Failure::Server(format!("during the TLS handshake: {}", error_text(error))),
+            Some(error) => CheckFailure::Server(format!("during the TLS handshake: {}", error_text(error))),
             None => TlsError::of(stream.ssl(), &error, false).into(),
         });
     }
@@ -411,7 +415,7 @@ async fn handshake(ssl: Ssl, stream: Stream, stage: &AtomicU8) -> Result<SslStre
 }
 
 /// Reads the next bytes; returns 0 at the end of the stream.
-async fn read(stream: &mut Stream, buffer: &mut [u8]) -> Result<usize, Failure> {
+async fn read(stream: &mut Stream, buffer: &mut [u8]) -> Result<usize, CheckFailure> {
     Ok(stream.read(buffer).await?)
 }
 
@@ -436,7 +440,7 @@ async fn converse(
     send_expect: &SendExpect,
     target: &Target,
     stage: &AtomicU8,
-) -> Result<(), Failure> {
+) -> Result<(), CheckFailure> {
     let dialog = async {
         exchange(&mut stream, send_expect).await?;
         steps::run_steps(&mut stream, &target.check.steps, stage).await
@@ -446,7 +450,7 @@ async fn converse(
     result
 }
 
-async fn exchange(stream: &mut Stream, send_expect: &SendExpect) -> Result<(), Failure> {
+async fn exchange(stream: &mut Stream, send_expect: &SendExpect) -> Result<(), CheckFailure> {
     send(stream, &send_expect.send).await?;
     let mut response = Vec::with_capacity(send_expect.expect.len());
     while response.len() < send_expect.expect.len() {
@@ -461,18 +465,18 @@ async fn exchange(stream: &mut Stream, send_expect: &SendExpect) -> Result<(), F
     Ok(())
 }
 
-fn unexpected(response: &[u8], send_expect: &SendExpect) -> Failure {
+fn unexpected(response: &[u8], send_expect: &SendExpect) -> CheckFailure {
     let expected = printable(&send_expect.expect);
-    Failure::Server(match response {
+    CheckFailure::Server(match response {
         [] => format!("the connection ended without \"{expected}\""),
         _ => format!("answered \"{}\" instead of \"{expected}\"", printable(response)),
     })
 }
 
 /// Opens a UDP socket that is connected to the server.
-fn upstream(target: &Target, start: SourceAddress) -> Result<UdpSocket, Failure> {
+fn upstream(target: &Target, start: SourceAddress) -> Result<UdpSocket, CheckFailure> {
     let Endpoint::Inet(address) = target.address else {
-        return Err(Failure::Local("UDP checks do not support Unix sockets".to_owned()));
+        return Err(CheckFailure::Local("UDP checks do not support Unix sockets".to_owned()));
     };
     let origin = match start.address() {
         Some(source) => udp::Origin::Own(source),
@@ -481,7 +485,7 @@ fn upstream(target: &Target, start: SourceAddress) -> Result<UdpSocket, Failure>
     Ok(UdpSocket::from_std(udp::Upstream::connect(address, origin)?.into())?)
 }
 
-async fn datagram(socket: &UdpSocket, send_expect: &SendExpect) -> Result<(), Failure> {
+async fn datagram(socket: &UdpSocket, send_expect: &SendExpect) -> Result<(), CheckFailure> {
     socket.send(&send_expect.send).await?;
     let mut buffer = [0; READ_BYTES];
     let count = socket.recv(&mut buffer).await?;
@@ -491,7 +495,7 @@ async fn datagram(socket: &UdpSocket, send_expect: &SendExpect) -> Result<(), Fa
     }
     let shown = &response[..count.min(send_expect.expect.len().max(1))];
     Err(match shown {
-        [] => Failure::Server("answered with an empty datagram".to_owned()),
+        [] => CheckFailure::Server("answered with an empty datagram".to_owned()),
         shown => unexpected(shown, send_expect),
     })
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 /// The outcome of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CheckOutcome {
     /// The server works; with the time that the check took.
     Passed(Duration),
     /// The server works, and is one of several writers by design, as a node of Galera is.
@@ -38,7 +38,7 @@ pub enum Outcome {
     Skipped(String),
 }
 
-impl Outcome {
+impl CheckOutcome {
     /// Whether the server has passed.
     #[must_use]
     pub fn has_passed(&self) -> bool {
@@ -106,7 +106,7 @@ pub struct Row {
 
 /// The state, and the checks that led to it.
 #[derive(Clone, Debug, Default)]
-pub struct Verdict {
+pub struct CheckHistory {
     state: State,
     since: Time,
     row: Row,
@@ -126,7 +126,7 @@ pub struct Verdict {
     is_conclusive: bool,
 }
 
-impl Verdict {
+impl CheckHistory {
     /// Starts in a state that was found before, as by the process before an upgrade.
     #[must_use]
     pub fn assumed(now: Time, state: State) -> Self {
@@ -210,30 +210,30 @@ impl Verdict {
         &mut self,
         (began, now): (Time, Time),
         (rise, fall): (u32, u32),
-        outcome: Outcome,
+        outcome: CheckOutcome,
     ) -> Option<Flip> {
-        self.is_unable = matches!(outcome, Outcome::Skipped(_));
-        self.seen_in_other_role = matches!(outcome, Outcome::OtherRole(_)).then_some(began);
+        self.is_unable = matches!(outcome, CheckOutcome::Skipped(_));
+        self.seen_in_other_role = matches!(outcome, CheckOutcome::OtherRole(_)).then_some(began);
         if outcome.has_passed() {
-            (self.has_role, self.is_multi_primary) = (true, matches!(outcome, Outcome::MultiPrimary(_)));
+            (self.has_role, self.is_multi_primary) = (true, matches!(outcome, CheckOutcome::MultiPrimary(_)));
         }
         let recovery = if self.state.has_failed() { rise } else { 1 };
         let (found, needed, reason) = match outcome {
-            Outcome::Skipped(reason) => {
+            CheckOutcome::Skipped(reason) => {
                 if self.state == State::Unknown {
                     self.reason = Some(Arc::from(format!("this node cannot check it: {reason}")));
                 }
                 return None;
             }
-            Outcome::Full(_) if self.row.found == State::OtherRole => (State::OtherRole, recovery, None),
-            Outcome::Passed(_) | Outcome::MultiPrimary(_) => (State::Up, rise, None),
-            Outcome::Full(reason) => (State::Full, rise, Some(reason)),
-            Outcome::OtherRole(reason) | Outcome::Superseded(reason) => {
+            CheckOutcome::Full(_) if self.row.found == State::OtherRole => (State::OtherRole, recovery, None),
+            CheckOutcome::Passed(_) | CheckOutcome::MultiPrimary(_) => (State::Up, rise, None),
+            CheckOutcome::Full(reason) => (State::Full, rise, Some(reason)),
+            CheckOutcome::OtherRole(reason) | CheckOutcome::Superseded(reason) => {
                 (State::OtherRole, recovery, Some(reason))
             }
-            Outcome::Starting(reason) => (State::Starting, 1, Some(reason)),
-            Outcome::NotReady(reason) => (State::Down, 1, Some(reason)),
-            Outcome::Failed(reason) => (State::Down, fall, Some(reason)),
+            CheckOutcome::Starting(reason) => (State::Starting, 1, Some(reason)),
+            CheckOutcome::NotReady(reason) => (State::Down, 1, Some(reason)),
+            CheckOutcome::Failed(reason) => (State::Down, fall, Some(reason)),
         };
         self.responds_since = (found != State::Down).then(|| self.responds_since.unwrap_or(now));
         self.last_response = self.responds_since.map(|_| began).or(self.last_response);
@@ -280,14 +280,14 @@ mod tests {
     use super::State::{Down, Full, OtherRole, Starting, Unknown, Up};
     use super::*;
 
-    const PASSED: Outcome = Outcome::Passed(Duration::ZERO);
+    const PASSED: CheckOutcome = CheckOutcome::Passed(Duration::ZERO);
 
-    fn failed() -> Outcome {
-        Outcome::Failed("HTTP 503 instead of 200-399".into())
+    fn failed() -> CheckOutcome {
+        CheckOutcome::Failed("HTTP 503 instead of 200-399".into())
     }
 
     /// The state after each of these outcomes, with `rise = 2` and `fall = 3`.
-    fn states<const N: usize>(verdict: &mut Verdict, outcomes: [Outcome; N]) -> [State; N] {
+    fn states<const N: usize>(verdict: &mut CheckHistory, outcomes: [CheckOutcome; N]) -> [State; N] {
         outcomes.map(|outcome| {
             verdict.take((Time(1), Time(2)), (2, 3), outcome);
             verdict.state()
@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn the_first_check_decides_and_later_changes_need_consecutive_results() {
-        let mut verdict = Verdict::default();
+        let mut verdict = CheckHistory::default();
         assert_eq!(states(&mut verdict, [failed(), PASSED, failed(), PASSED]), [Down; 4]);
         assert!(verdict.is_uncertain() && verdict.reason().is_some(), "it is still down for that reason");
         assert_eq!(states(&mut verdict, [PASSED]), [Up]);
@@ -310,13 +310,13 @@ mod tests {
     #[test]
     fn a_state_that_the_server_reports_counts_at_once() {
         let reports = [
-            (Outcome::NotReady("not in the primary component".into()), Down),
-            (Outcome::Starting("LOADING".into()), Starting),
-            (Outcome::OtherRole("it is a replica".into()), OtherRole),
+            (CheckOutcome::NotReady("not in the primary component".into()), Down),
+            (CheckOutcome::Starting("LOADING".into()), Starting),
+            (CheckOutcome::OtherRole("it is a replica".into()), OtherRole),
         ];
         for (outcome, state) in reports {
             assert_eq!(
-                states(&mut Verdict::default(), [PASSED, outcome, PASSED, PASSED]),
+                states(&mut CheckHistory::default(), [PASSED, outcome, PASSED, PASSED]),
                 [Up, state, state, Up]
             );
         }
@@ -324,7 +324,8 @@ mod tests {
 
     #[test]
     fn a_replica_that_dies_is_down_since_its_death() {
-        let (mut verdict, replica) = (Verdict::default(), || Outcome::OtherRole("it is a replica".into()));
+        let (mut verdict, replica) =
+            (CheckHistory::default(), || CheckOutcome::OtherRole("it is a replica".into()));
         assert_eq!(states(&mut verdict, [replica(), failed(), failed()]), [OtherRole; 3]);
         verdict.take((Time(8), Time(9)), (2, 3), failed());
         assert_eq!((verdict.state(), verdict.since()), (Down, Time(9)));
@@ -333,13 +334,13 @@ mod tests {
 
     #[test]
     fn a_full_server_keeps_its_last_known_role() {
-        let full = || Outcome::Full("too many clients".into());
-        let mut primary = Verdict::default();
+        let full = || CheckOutcome::Full("too many clients".into());
+        let mut primary = CheckHistory::default();
         assert_eq!(states(&mut primary, [PASSED, full(), full(), full()]), [Up, Full, Full, Full]);
         assert!(primary.has_role() && !primary.is_uncertain());
-        let mut replica = Verdict::default();
+        let mut replica = CheckHistory::default();
         assert_eq!(
-            states(&mut replica, [Outcome::OtherRole("it is a replica".into()), full(), full()]),
+            states(&mut replica, [CheckOutcome::OtherRole("it is a replica".into()), full(), full()]),
             [OtherRole; 3]
         );
         assert_eq!(states(&mut replica, [PASSED, full()]), [OtherRole, Full], "promoted, and filled at once");
@@ -350,9 +351,9 @@ mod tests {
 
     #[test]
     fn a_skipped_check_does_not_change_the_state() {
-        let mut verdict = Verdict::default();
+        let mut verdict = CheckHistory::default();
         assert!(verdict.is_awaited());
-        assert_eq!(states(&mut verdict, [Outcome::Skipped("no descriptors".into())]), [Unknown]);
+        assert_eq!(states(&mut verdict, [CheckOutcome::Skipped("no descriptors".into())]), [Unknown]);
         assert!(!verdict.is_awaited());
     }
 
@@ -364,7 +365,7 @@ mod tests {
         fn the_state_changes_exactly_at_rise_or_fall(
             outcomes in prop::collection::vec(any::<bool>(), 1..200), rise in 1..5_u32, fall in 1..5_u32,
         ) {
-            let mut verdict = Verdict::default();
+            let mut verdict = CheckHistory::default();
             let mut row: Vec<bool> = Vec::new();
             let mut up = None;
             for (at, passes) in outcomes.into_iter().enumerate() {

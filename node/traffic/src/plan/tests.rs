@@ -7,7 +7,7 @@ use cygnet_config::model::{Acl, AclEntry, AclMatch, ClusterConfig, Http, Quirks,
 
 use super::*;
 use crate::access::geo;
-use crate::availability::{Evidence, Failure};
+use crate::availability::{Evidence, ServerFailure};
 use crate::clients::ClientTable;
 
 /// A configuration with one service `web` and servers `s0`, `s1`, ... at the given addresses.
@@ -145,7 +145,7 @@ fn a_slot_of_pen_keeps_its_figures_and_its_blacklisting_at_another_address() {
     let first = plan_of(&registry, &config, &clients);
     let service = &first.services[0];
     service.servers[0].state.shard(0).connected.add(5);
-    service.report(0, Evidence::Failed(Failure::Refused), now);
+    service.report(0, Evidence::Failed(ServerFailure::Refused), now);
     config.services[0].servers[0].address = at(3).into();
     let second = plan_of(&registry, &config, &clients);
     let service = &second.services[0];

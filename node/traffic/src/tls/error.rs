@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use cygnet_config::{CLUSTER_FILE, Problem};
-use cygnet_netlink::tls::ssl::Failure;
+use cygnet_netlink::tls::ssl::TlsFailure;
 use openssl::error::ErrorStack;
 use openssl::ssl::{ErrorCode, SslRef};
 use openssl::x509::X509VerifyResult;
@@ -115,7 +115,7 @@ impl TlsError {
     }
 
     /// Classifies the failure of a session that reads and writes memory buffers.
-    pub(super) fn of_failure(ssl: &SslRef, failure: &Failure, handshake_done: bool) -> Self {
+    pub(super) fn of_failure(ssl: &SslRef, failure: &TlsFailure, handshake_done: bool) -> Self {
         let reason = failure.stack.as_ref().map_or_else(|| "no further details".to_owned(), error_text);
         Self::judge(ssl, failure.code, reason, handshake_done)
     }

@@ -199,7 +199,7 @@ impl ServerContext {
     }
 
     /// Adds the certificates that a new process would not find in their files. Blocks on these.
-    pub fn hand_over(&self, certificates: &mut InheritedCertificates) {
+    pub fn export_for_upgrade(&self, certificates: &mut InheritedCertificates) {
         let loaded = self.0.loaded.load_full();
         for entry in loaded.entries().filter(|entry| entry.has_changed_files()) {
             certificates.add(entry, &self.0.served.load());

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cygnet_netlink::tls::ssl::{Channel, Failure};
+use cygnet_netlink::tls::ssl::{Channel, TlsFailure};
 use openssl::ssl::{ErrorCode, NameType, Ssl};
 
 use super::acme::ACME_TLS;
@@ -434,8 +434,8 @@ fn fill(
     while taken < plain.len() {
         match channel.read(wire, &mut plain[taken..]) {
             Ok(read) => taken += read,
-            Err(Failure { code: ErrorCode::WANT_READ, .. }) => return (taken, None),
-            Err(Failure { code: ErrorCode::ZERO_RETURN, .. }) => return (taken, Some(Ok(()))),
+            Err(TlsFailure { code: ErrorCode::WANT_READ, .. }) => return (taken, None),
+            Err(TlsFailure { code: ErrorCode::ZERO_RETURN, .. }) => return (taken, Some(Ok(()))),
             Err(failure) => return (taken, Some(Err(TlsError::of_failure(channel.ssl(), &failure, true)))),
         }
         if wire.input.is_empty() && channel.ssl().pending() == 0 {

@@ -105,7 +105,7 @@ pub(super) trait Balancers {
     /// Replaces the running processes.
     fn upgrade(&mut self) -> Result<()>;
     /// Moves the addresses to lb2.
-    fn hand_over(&mut self) -> Result<()>;
+    fn move_address(&mut self) -> Result<()>;
 
     /// Applies a change of the virtual addresses.
     fn apply_addresses(&mut self, setup: &Setup) -> Result<()> {

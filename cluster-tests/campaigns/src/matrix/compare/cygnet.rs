@@ -124,7 +124,7 @@ impl Balancers for CygnetNodes {
         BALANCERS.into_iter().rev().try_for_each(|node| self.command(node, &["upgrade"]))
     }
 
-    fn hand_over(&mut self) -> Result<()> {
+    fn move_address(&mut self) -> Result<()> {
         let [from, to] = BALANCERS;
         self.stop_keepalived(from)?;
         self.active = to;

@@ -54,7 +54,7 @@ const NOTHING: Event = Event {
 
 /// keepalived stays stopped on the former holder, so a watched address has no standby.
 const PLANNED_MOVE: Event =
-    Event { is_move: true, leaves_fault: true, run: |stage| stage.balancers.hand_over(), ..NOTHING };
+    Event { is_move: true, leaves_fault: true, run: |stage| stage.balancers.move_address(), ..NOTHING };
 
 const LOSSLESS_MOVE: Event = Event { is_move: true, is_lossless: true, ..NOTHING };
 
@@ -336,7 +336,7 @@ pub(super) const EVENTS: &[Event] = &[
         prepare: shorten_timers,
         run: |stage| {
             stage.wait(6)?;
-            stage.balancers.hand_over()
+            stage.balancers.move_address()
         },
         ..PLANNED_MOVE
     },
@@ -360,7 +360,7 @@ pub(super) const EVENTS: &[Event] = &[
         applies_to: is_basic_or_kernel,
         run: |stage| {
             stage.replace("lb2")?;
-            stage.balancers.hand_over()
+            stage.balancers.move_address()
         },
         ..LOSSLESS_MOVE
     },
@@ -373,7 +373,7 @@ pub(super) const EVENTS: &[Event] = &[
             stage.clients.log_in("leaving", Login::Admitted)?;
             stage.reconfigure(|setup| setup.users.retain(|user| *user != "leaving"))?;
             stage.wait(2)?;
-            stage.balancers.hand_over()?;
+            stage.balancers.move_address()?;
             stage.wait(2)?;
             stage.clients.log_in("leaving", Login::Refused)
         },
@@ -386,7 +386,7 @@ pub(super) const EVENTS: &[Event] = &[
         prepare: |setup| setup.is_in_cloud = true,
         run: |stage| {
             let began = Instant::now();
-            stage.balancers.hand_over()?;
+            stage.balancers.move_address()?;
             // Only Cygnet's command waits for the API.
             stage.wait(API_TIME.saturating_sub(began.elapsed()).as_secs())
         },

@@ -140,7 +140,7 @@ impl Balancers for PeerNodes {
         self.reload_haproxy()
     }
 
-    fn hand_over(&mut self) -> Result<()> {
+    fn move_address(&mut self) -> Result<()> {
         self.nodes.get_mut(BALANCERS[0]).context("the node does not run")?.keepalived.stop()
     }
 

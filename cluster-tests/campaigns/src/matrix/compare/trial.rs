@@ -46,7 +46,7 @@ pub(super) struct Trial {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Outcome {
+enum RequestResult {
     Measured(Box<Trial>),
     Starved(String),
 }
@@ -64,8 +64,8 @@ pub(super) fn run_isolated(
     let output = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn_held()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
     match serde_json::from_slice(&output.stdout)? {
-        Outcome::Measured(trial) => Ok(*trial),
-        Outcome::Starved(cause) => Err(ShortOfCpu(cause).into()),
+        RequestResult::Measured(trial) => Ok(*trial),
+        RequestResult::Starved(cause) => Err(ShortOfCpu(cause).into()),
     }
 }
 
@@ -98,14 +98,14 @@ pub fn trial(arguments: &TrialArguments) -> Result<()> {
 
 /// The clients compete for the CPU like all programs of the lab, so their delay stands for all. Time on the run queue
 /// does not suit: threads that wake as often as these collect much of it without being late.
-fn measure_unless_starved(stage: &mut Stage, event: &Event) -> Result<Outcome> {
+fn measure_unless_starved(stage: &mut Stage, event: &Event) -> Result<RequestResult> {
     let delay = stage.clients.watch_delay();
     let trial = measure(stage, event);
     let delay = *delay.borrow();
     if delay > MAX_DELAY {
-        return Ok(Outcome::Starved(format!("the clients were {} ms late", delay.as_millis())));
+        return Ok(RequestResult::Starved(format!("the clients were {} ms late", delay.as_millis())));
     }
-    Ok(Outcome::Measured(Box::new(trial?)))
+    Ok(RequestResult::Measured(Box::new(trial?)))
 }
 
 fn measure(stage: &mut Stage, event: &Event) -> Result<Trial> {

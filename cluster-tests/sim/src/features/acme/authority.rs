@@ -7,7 +7,7 @@ use cygnet_base::time::Time;
 use cygnet_config::model::KeyType;
 use cygnet_daemon::features::acme::record::{Account, Chain, Challenge, ChallengeKind};
 use cygnet_daemon::features::acme::step::{
-    Cause, OrderStatus, Outcome, Rejection, Scope, Step, StepError, Task,
+    Cause, OrderStatus, Rejection, Scope, Step, StepError, StepResult, Task,
 };
 
 /// The name that fails every validation.
@@ -74,7 +74,7 @@ impl Authority {
         task: &Task,
         unix: i64,
         validates: Time,
-    ) -> Result<Outcome, StepError> {
+    ) -> Result<StepResult, StepError> {
         let refused = |reason: &str| StepError::new(Cause::Refused, reason);
         self.requests += 1;
         match &task.step {
@@ -95,7 +95,7 @@ impl Authority {
             Step::Register => {
                 self.accounts += 1;
                 let (url, email) = (format!("account-{}", self.accounts), task.authority.email.clone());
-                return Ok(Outcome::Registered(Account {
+                return Ok(StepResult::Registered(Account {
                     url,
                     credentials: String::new(),
                     email,
@@ -114,7 +114,7 @@ impl Authority {
             }
             Step::QueryWindow(_) => {
                 let (start, end) = self.window.ok_or_else(|| refused("no ARI"))?;
-                return Ok(Outcome::Window { start, end, retry_after: Duration::from_secs(3600) });
+                return Ok(StepResult::Window { start, end, retry_after: Duration::from_secs(3600) });
             }
             Step::ReadOrder(known)
             | Step::Validate(known)
@@ -124,7 +124,7 @@ impl Authority {
                 let order = order.filter(|order| known.key == key_of(&order.url));
                 let order = order.ok_or_else(|| refused("no such order"))?;
                 match (&task.step, &order.status) {
-                    (Step::ReadOrder(_), status) => return Ok(Outcome::Status(status.clone(), None)),
+                    (Step::ReadOrder(_), status) => return Ok(StepResult::Status(status.clone(), None)),
                     (Step::Validate(_), OrderStatus::Pending(_)) => {
                         order.validation.get_or_insert_with(|| (validates, known.challenges.clone()));
                     }
@@ -143,16 +143,16 @@ impl Authority {
                         return order
                             .chain
                             .clone()
-                            .map(Outcome::Downloaded)
+                            .map(StepResult::Downloaded)
                             .ok_or_else(|| refused("not issued"));
                     }
                 }
             }
         }
-        Ok(Outcome::Done)
+        Ok(StepResult::Done)
     }
 
-    fn place(&mut self, task: &Task, key_type: KeyType, replaces: Option<String>) -> Outcome {
+    fn place(&mut self, task: &Task, key_type: KeyType, replaces: Option<String>) -> StepResult {
         let url = format!("order-{}", self.orders.len());
         let is_ready = self.reuses_validations && self.issued().next().is_some();
         let status = if is_ready { OrderStatus::Ready } else { OrderStatus::Pending(task.names.clone()) };
@@ -166,7 +166,7 @@ impl Authority {
             };
             [ChallengeKind::Http, ChallengeKind::Dns, ChallengeKind::TlsAlpn].map(challenge).to_vec()
         };
-        let placed = Outcome::Placed {
+        let placed = StepResult::Placed {
             url: url.clone(),
             key: key_of(&url),
             offers: task.names.iter().filter(|_| !is_ready).map(offer).collect(),

@@ -14,7 +14,7 @@ use cygnet_daemon::features::acme::core::{Action, Renewer};
 use cygnet_daemon::features::acme::duty::Inputs;
 use cygnet_daemon::features::acme::ledger::FILE;
 use cygnet_daemon::features::acme::record::{Challenge, ChallengeKind};
-use cygnet_daemon::features::acme::step::{Cause, Outcome, Step, StepError, Task};
+use cygnet_daemon::features::acme::step::{Cause, Step, StepError, StepResult, Task};
 use cygnet_daemon::shared::view::ClusterView;
 use cygnet_daemon::types::acme::AcmeCertificate;
 use cygnet_daemon::types::report::{NodeReport, Phase};
@@ -83,7 +83,7 @@ pub struct Process {
 struct Call {
     task: Task,
     due: Time,
-    result: Option<Result<Outcome, StepError>>,
+    result: Option<Result<StepResult, StepError>>,
 }
 
 impl Feature for Acme {
@@ -91,7 +91,7 @@ impl Feature for Acme {
     const MUTATIONS: &'static [(&'static str, u64)] = &[(RENEW_WITHOUT_HOLDER, 2)];
 
     type Process = Process;
-    type HandOver = ();
+    type UpgradeData = ();
 
     fn new(plan: &Plan, mut random: Random, mutation: Option<&'static str>) -> Option<Self> {
         let is_scripted = plan.classes.is_empty();
@@ -168,7 +168,7 @@ impl Feature for Acme {
         report.acme = process.renewer.report();
     }
 
-    fn hand_over(&mut self, _: &mut Process, _: &mut Host<'_>) {}
+    fn upgrade_data(&mut self, _: &mut Process, _: &mut Host<'_>) {}
 
     fn tick(&mut self, processes: &mut Processes<Process>, world: &World) -> Checked {
         self.draw_event(processes, world);
@@ -272,7 +272,7 @@ impl Acme {
         let has_returned = |call: &mut Call| call.result.is_some() && call.due <= host.now;
         for Call { task, result, .. } in process.calls.extract_if(.., has_returned).collect::<Vec<_>>() {
             let Some(result) = result else { continue };
-            if let Ok(Outcome::Downloaded(chain)) = &result {
+            if let Ok(StepResult::Downloaded(chain)) = &result {
                 self.promises.on_downloaded(chain, host);
             }
             self.with_core(process, host, |renewer, inputs| renewer.finish(&task.id, result, inputs));

@@ -145,7 +145,7 @@ impl Feature for Alerts {
     ];
 
     type Process = Drivers;
-    type HandOver = ();
+    type UpgradeData = ();
 
     fn new(plan: &Plan, mut random: Random, mutation: Option<&'static str>) -> Option<Self> {
         // Most promises hold only where faults do not crowd each other.
@@ -210,7 +210,7 @@ impl Feature for Alerts {
         is_finishing(host) && !drivers.cores.as_ref().is_some_and(has_finished)
     }
 
-    fn hand_over(&mut self, _: &mut Drivers, _: &mut Host<'_>) {}
+    fn upgrade_data(&mut self, _: &mut Drivers, _: &mut Host<'_>) {}
 
     fn end(&mut self, drivers: Drivers, host: &mut Host<'_>, end: End) {
         let Some(mut cores) = drivers.cores else { return };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use cygnet_base::time::Time;
-use cygnet_traffic::health::Outcome;
+use cygnet_traffic::health::CheckOutcome;
 
 use crate::random::Random;
 use crate::world::World;
@@ -119,13 +119,13 @@ impl Databases {
         self.unreached.get(&(node, db)).is_none_or(|last| *last < time)
     }
 
-    pub fn outcome(&self, state: State) -> Outcome {
+    pub fn outcome(&self, state: State) -> CheckOutcome {
         match state {
-            State::Primary if self.are_equal => Outcome::MultiPrimary(Duration::ZERO),
-            State::Primary => Outcome::Passed(Duration::ZERO),
-            State::Replica => Outcome::OtherRole("it is a replica".to_owned()),
-            State::Starting => Outcome::Starting("it recovers".to_owned()),
-            State::Dead | State::Silent => Outcome::Failed("no connection".to_owned()),
+            State::Primary if self.are_equal => CheckOutcome::MultiPrimary(Duration::ZERO),
+            State::Primary => CheckOutcome::Passed(Duration::ZERO),
+            State::Replica => CheckOutcome::OtherRole("it is a replica".to_owned()),
+            State::Starting => CheckOutcome::Starting("it recovers".to_owned()),
+            State::Dead | State::Silent => CheckOutcome::Failed("no connection".to_owned()),
         }
     }
 

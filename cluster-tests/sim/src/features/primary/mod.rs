@@ -15,11 +15,11 @@ use cygnet_config::model::ClusterConfig;
 use cygnet_config::parse_cluster;
 use cygnet_daemon::features::health::core::{Core, OBSERVE_INTERVAL};
 use cygnet_daemon::features::health::peers::Duty;
-use cygnet_daemon::features::health::saved::{Claims, FILE, HandOver, Saved};
+use cygnet_daemon::features::health::saved::{Claims, FILE, Saved, UpgradeData};
 use cygnet_daemon::shared::view::Presence;
 use cygnet_daemon::types::report::{NodeReport, Phase, Unfit};
 use cygnet_traffic::clients::ClientTable;
-use cygnet_traffic::health::{Now, Outcome, Terms, Ticket};
+use cygnet_traffic::health::{CheckOutcome, Now, Terms, Ticket};
 use cygnet_traffic::plan::{Admin, Admission, Registry, SourceAddress};
 
 use self::databases::{Databases, Db, State};
@@ -43,11 +43,11 @@ const VERSIONS_PER_RENAME: u64 = 3;
 pub const FORGET_CLAIMS: &str = "ForgetClaims";
 pub const FORGET_DEPOSED: &str = "ForgetDeposed";
 pub const STORE_NAME_ONLY: &str = "StoreNameOnly";
-pub const HAND_OVER_NO_CLAIMS: &str = "HandOverNoClaims";
-pub const HAND_OVER_NAMES_ONLY: &str = "HandOverNamesOnly";
-pub const HAND_OVER_NO_WAIT: &str = "HandOverNoWait";
-pub const HAND_OVER_NO_ROLE: &str = "HandOverNoRole";
-pub const HAND_OVER_DOUBT: &str = "HandOverDoubt";
+pub const UPGRADE_NO_CLAIMS: &str = "UpgradeNoClaims";
+pub const UPGRADE_NAMES_ONLY: &str = "UpgradeNamesOnly";
+pub const UPGRADE_NO_WAIT: &str = "UpgradeNoWait";
+pub const UPGRADE_NO_ROLE: &str = "UpgradeNoRole";
+pub const UPGRADE_DOUBT: &str = "UpgradeDoubt";
 pub const AWAIT_NO_PEER: &str = "AwaitNoPeer";
 pub const FORGET_LOST_PEERS: &str = "ForgetLostPeers";
 pub const DISTRUST_OTHER_VERSIONS: &str = "DistrustOtherVersions";
@@ -83,7 +83,7 @@ pub struct Process {
     /// When it began to run. The core discards the results of earlier checks.
     configured: Time,
     /// The checks in progress, each with its end.
-    probes: Vec<(Time, Ticket, Db, Outcome)>,
+    probes: Vec<(Time, Ticket, Db, CheckOutcome)>,
     /// The last states of server 0, for [`MISDATE_RESULTS`].
     past: VecDeque<State>,
     next_observation: Time,
@@ -138,7 +138,7 @@ impl Feature for Primary {
     const MUTATIONS: &'static [(&'static str, u64)] = &[(DISTRUST_OTHER_VERSIONS, 8)];
 
     type Process = Process;
-    type HandOver = HandOver;
+    type UpgradeData = UpgradeData;
 
     fn new(plan: &Plan, mut random: Random, mutation: Option<&'static str>) -> Option<Self> {
         let is_scripted = plan.classes.is_empty();
@@ -162,13 +162,13 @@ impl Feature for Primary {
         })
     }
 
-    fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::HandOver>) -> Option<Process> {
+    fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::UpgradeData>) -> Option<Process> {
         if host.is_witness() {
             return None;
         }
         let stored: Claims = host.directory.read_json(FILE);
         let was_holder = handed.as_ref().is_some_and(|handed| handed.holds);
-        let mut saved = Saved { stored: stored.clone(), hand_over: handed };
+        let mut saved = Saved { stored: stored.clone(), upgrade_data: handed };
         let watch = self.promises.on_start(host, &saved);
         self.spoil(&mut saved);
         let mut process = Process {
@@ -229,8 +229,8 @@ impl Feature for Primary {
         }
     }
 
-    fn hand_over(&mut self, process: &mut Process, host: &mut Host<'_>) -> Self::HandOver {
-        process.core.hand_over(host.now)
+    fn upgrade_data(&mut self, process: &mut Process, host: &mut Host<'_>) -> Self::UpgradeData {
+        process.core.upgrade_data(host.now)
     }
 
     fn tick(&mut self, _: &mut Processes<Process>, world: &World) -> Checked {
@@ -268,8 +268,8 @@ impl Primary {
     }
 
     fn spoil(&self, saved: &mut Saved) {
-        let Saved { stored, hand_over } = saved;
-        let handed = hand_over.as_mut().and_then(|hand_over| hand_over.claims.as_mut());
+        let Saved { stored, upgrade_data } = saved;
+        let handed = upgrade_data.as_mut().and_then(|upgrade_data| upgrade_data.claims.as_mut());
         for claim in stored.values_mut().chain(handed.into_iter().flat_map(Claims::values_mut)) {
             match self.mutation {
                 Some(FORGET_DEPOSED) => claim.terms = Terms::default(),
@@ -277,13 +277,13 @@ impl Primary {
                 _ => {}
             }
         }
-        match (self.mutation, hand_over) {
+        match (self.mutation, upgrade_data) {
             (Some(FORGET_CLAIMS), None) => stored.clear(),
-            (Some(HAND_OVER_NO_CLAIMS), Some(hand_over)) => hand_over.claims = None,
-            (Some(HAND_OVER_NAMES_ONLY), Some(hand_over)) => hand_over.checked = None,
-            (Some(HAND_OVER_NO_WAIT), Some(hand_over)) => hand_over.writers_wait_ms = Some(0),
-            (Some(HAND_OVER_DOUBT), Some(hand_over)) => hand_over.doubts_primary = true,
-            (Some(HAND_OVER_NO_ROLE), Some(hand_over)) => hand_over.holds = false,
+            (Some(UPGRADE_NO_CLAIMS), Some(upgrade_data)) => upgrade_data.claims = None,
+            (Some(UPGRADE_NAMES_ONLY), Some(upgrade_data)) => upgrade_data.checked = None,
+            (Some(UPGRADE_NO_WAIT), Some(upgrade_data)) => upgrade_data.writers_wait_ms = Some(0),
+            (Some(UPGRADE_DOUBT), Some(upgrade_data)) => upgrade_data.doubts_primary = true,
+            (Some(UPGRADE_NO_ROLE), Some(upgrade_data)) => upgrade_data.holds = false,
             _ => {}
         }
     }
@@ -318,10 +318,10 @@ impl Primary {
         for (ended, ticket, db, mut outcome) in
             Vec::from_iter(process.probes.extract_if(.., |(ends, ..)| *ends <= host.now))
         {
-            if matches!(outcome, Outcome::OtherRole(_)) && ended >= process.configured {
+            if matches!(outcome, CheckOutcome::OtherRole(_)) && ended >= process.configured {
                 self.promises.on_replica_seen(&mut process.watch, host, db);
                 if self.mutation == Some(OVERLOOK_REPLICAS) {
-                    outcome = Outcome::Superseded("it is not the primary".to_owned());
+                    outcome = CheckOutcome::Superseded("it is not the primary".to_owned());
                 }
             }
             process.core.record(host.now, ticket, outcome);

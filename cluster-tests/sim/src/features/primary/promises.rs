@@ -121,16 +121,17 @@ impl Promises {
     pub(super) fn on_start(&mut self, host: &Host<'_>, saved: &Saved) -> Watch {
         let id = host.id.node;
         let node = self.nodes.entry(id).or_default();
-        if saved.hand_over.is_none() {
+        if saved.upgrade_data.is_none() {
             (node.split_end_ms, node.waits_since) = (None, None);
         }
-        if *saved.hand_over.as_ref().and_then(|it| it.claims.as_ref()).unwrap_or(&saved.stored) != node.claims
+        if *saved.upgrade_data.as_ref().and_then(|it| it.claims.as_ref()).unwrap_or(&saved.stored)
+            != node.claims
         {
             host.world.count("primary: limit: a node starts without its last claims");
             node.written = None;
             self.losses.values_mut().for_each(|loss| loss.known_to.retain(|node, _| *node != id));
         }
-        Watch::new(host, saved.hand_over.as_ref().map(|_| node.is_connected))
+        Watch::new(host, saved.upgrade_data.as_ref().map(|_| node.is_connected))
     }
 
     pub(super) fn on_replica_seen(&mut self, watch: &mut Watch, host: &Host<'_>, db: Db) {

@@ -90,7 +90,7 @@ fn restarted_member_remembers_the_member_list() {
 }
 
 #[test]
-fn leader_hands_over_before_its_removal() {
+fn leader_transfers_its_role_before_its_removal() {
     let mut group = first(5);
     group.run_until(SETTLED, |group| group.leader().is_some()).unwrap();
     join(&mut group, 2);

@@ -26,7 +26,7 @@ async fn another_process_of_a_node_takes_the_log_over_as_the_same_member() {
     wait("the clients everywhere", || cluster.up().all(|(_, seen)| seen.clients() == 100)).await;
     cluster.handle(leader).suspend().await.unwrap();
     let other = 3 - leader;
-    // Only a hand-over can cause this: alone, the other node wins no election.
+    // Only a leader transfer can cause this: alone, the other node wins no election.
     wait("the other node leads", || cluster.handle(other).status().leader == Some(other)).await;
     let (first, seen) = cluster.succeed(leader);
     wait("the state before", || seen.config() == "one" && seen.clients() == 100).await;

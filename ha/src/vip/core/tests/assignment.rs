@@ -1,7 +1,8 @@
 //! An address that a hook assigns.
 
 use super::*;
-use crate::vip::{Assignment, Blocker, Delivery, Shortfall};
+use crate::vip::assignment::{Assignment, Delivery};
+use crate::vip::takeover::{Blocker, Shortfall};
 
 #[test]
 fn a_failing_hook_lowers_the_rank_of_a_standby_and_never_that_of_the_holder() {

@@ -3,7 +3,7 @@
 use cygnet_netlink::wire::Mac;
 
 use super::*;
-use crate::vip::{Blocker, Shortfall, TakeoverView};
+use crate::vip::takeover::{Blocker, Shortfall, TakeoverView};
 
 const OWN_MAC: Mac = Mac([2, 0, 0, 0, 0, 1]);
 const PEER_MAC: Mac = Mac([2, 0, 0, 0, 0, 2]);

@@ -1,8 +1,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::vip::Role;
 use crate::vip::election::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, Preemption, ProtocolSettings};
+use crate::vip::role::Role;
 
 mod company;
 

@@ -13,7 +13,7 @@ use table::{CAPTURES, Capture};
 
 /// The events of a replay, in the notation of the table.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Outcome {
+struct ReplayEvents {
     /// Per virtual router.
     course: Vec<Vec<String>>,
     discards: Vec<String>,
@@ -42,7 +42,7 @@ fn change(change: Change) -> &'static str {
 }
 
 /// One event in the notation of the table; `at` is `12` for packet 12, `<12` for a timer that fired before it.
-fn record(outcome: &mut Outcome, at: &str, event: &WatchEvent) {
+fn record(outcome: &mut ReplayEvents, at: &str, event: &WatchEvent) {
     let (router, word) = match event {
         WatchEvent::Anomaly { source, anomaly, .. } => {
             let source = source.map(name).unwrap_or_default();
@@ -91,12 +91,13 @@ impl Believed {
 struct Replay {
     watcher: Watcher,
     believed: BTreeMap<usize, Believed>,
-    outcome: Outcome,
+    outcome: ReplayEvents,
 }
 
 impl Replay {
     fn new(capture: &Capture) -> Self {
-        let outcome = Outcome { course: vec![Vec::new(); capture.routers.len()], ..Outcome::default() };
+        let outcome =
+            ReplayEvents { course: vec![Vec::new(); capture.routers.len()], ..ReplayEvents::default() };
         let watcher =
             Watcher::new(vec![[192, 0, 2, 9].into()], capture.routers.iter().map(table::settings).collect());
         Self { watcher, believed: BTreeMap::new(), outcome }
@@ -152,7 +153,7 @@ impl Replay {
     }
 }
 
-fn replay(capture: &Capture) -> Outcome {
+fn replay(capture: &Capture) -> ReplayEvents {
     let path = crate::repository().join("netlink/fixtures/captures").join(capture.file);
     let file = std::fs::read(path.with_extension("pcap")).unwrap();
     let mut replay = Replay::new(capture);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use cygnet_base::vip::Protocol::{self, Carp, Vrrp2, Vrrp3};
 
 use super::super::WatchSettings;
-use super::Outcome;
+use super::ReplayEvents;
 
 pub(super) struct Watched {
     protocol: Protocol,
@@ -45,9 +45,9 @@ pub(super) fn settings(watched: &Watched) -> WatchSettings {
     }
 }
 
-pub(super) fn expected(capture: &Capture) -> Outcome {
+pub(super) fn expected(capture: &Capture) -> ReplayEvents {
     let owned = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect::<Vec<String>>();
-    Outcome {
+    ReplayEvents {
         course: capture.course.iter().map(|course| owned(course)).collect(),
         discards: owned(capture.discards),
         anomalies: owned(capture.anomalies),

@@ -21,7 +21,7 @@ use openssl::sha::sha256;
 use tokio::task::spawn_blocking;
 
 use super::record::{Account, Challenge, ChallengeKind, Order, SealedKey, account_id};
-use super::step::{Cause, OrderStatus, Outcome, Rejection, Scope, Step, StepError, Task};
+use super::step::{Cause, OrderStatus, Rejection, Scope, Step, StepError, StepResult, Task};
 use super::transport::Transport;
 use crate::base::secrets::passwords;
 use crate::features::hooks::command;
@@ -45,39 +45,39 @@ struct Session<'a> {
 }
 
 /// An error of the library, which the last response explains, or one of our own.
-enum Failure {
+enum AcmeFailure {
     Library(Error),
     Own(StepError),
 }
 
-impl From<Error> for Failure {
+impl From<Error> for AcmeFailure {
     fn from(error: Error) -> Self {
         Self::Library(error)
     }
 }
 
-impl From<StepError> for Failure {
+impl From<StepError> for AcmeFailure {
     fn from(error: StepError) -> Self {
         Self::Own(error)
     }
 }
 
 impl Client {
-    pub(super) async fn run(&self, task: &Task) -> Result<Outcome, StepError> {
+    pub(super) async fn run(&self, task: &Task) -> Result<StepResult, StepError> {
         let session = Session { client: self, task, transport: Transport::new(task.authority.tls.clone()) };
         let error = match session.run().await {
             Ok(outcome) => return Ok(outcome),
-            Err(Failure::Library(error)) => session.classify(&error).await,
-            Err(Failure::Own(error)) => error,
+            Err(AcmeFailure::Library(error)) => session.classify(&error).await,
+            Err(AcmeFailure::Own(error)) => error,
         };
         Err(StepError { reason: printable(&error.reason), ..error })
     }
 }
 
 impl Session<'_> {
-    async fn run(&self) -> Result<Outcome, Failure> {
+    async fn run(&self) -> Result<StepResult, AcmeFailure> {
         match &self.task.step {
-            Step::Register => self.register().await.map(Outcome::Registered),
+            Step::Register => self.register().await.map(StepResult::Registered),
             Step::PlaceOrder { key_type, replaces } => self.place_order(*key_type, replaces.as_deref()).await,
             Step::ReadOrder(order) => self.read_order(order).await,
             Step::AddDnsRecords(order) => self.edit_dns("add", &order.dns_challenges()).await,
@@ -86,19 +86,21 @@ impl Session<'_> {
             Step::Finalize(order) => {
                 let request = x509::signing_request(&self.key(order)?, &self.names()).map_err(refused)?;
                 self.order(order).await?.finalize_csr(&request).await?;
-                Ok(Outcome::Done)
+                Ok(StepResult::Done)
             }
             Step::Download(order) => {
                 let pem = self.order(order).await?.certificate().await?.unwrap_or_default();
                 // The error may be this node's clock, so the order stays open.
                 let chain = x509::check_chain(&pem, &self.key(order)?, &self.names());
-                Ok(Outcome::Downloaded(chain.map_err(|reason| StepError::new(Cause::Unavailable, reason))?))
+                Ok(StepResult::Downloaded(
+                    chain.map_err(|reason| StepError::new(Cause::Unavailable, reason))?,
+                ))
             }
             Step::QueryWindow(id) => {
                 let (info, retry_after) =
                     self.account().await?.renewal_info(&certificate_identifier(id)).await?;
                 let window = info.suggested_window;
-                Ok(Outcome::Window {
+                Ok(StepResult::Window {
                     start: window.start.unix_timestamp(),
                     end: window.end.unix_timestamp(),
                     retry_after,
@@ -107,7 +109,7 @@ impl Session<'_> {
         }
     }
 
-    async fn register(&self) -> Result<Account, Failure> {
+    async fn register(&self) -> Result<Account, AcmeFailure> {
         let authority = &self.task.authority;
         let email = authority.email.clone();
         if let Some(known) = &self.task.account {
@@ -133,7 +135,7 @@ impl Session<'_> {
         self.task.authority.contact().map(|email| format!("mailto:{email}"))
     }
 
-    async fn update_contact(&self) -> Result<(), Failure> {
+    async fn update_contact(&self) -> Result<(), AcmeFailure> {
         let contact = self.contact();
         let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
         Ok(self.account().await?.update_contacts(&contact).await?)
@@ -141,7 +143,9 @@ impl Session<'_> {
 
     /// Whether the authority refuses the account itself. Each one words that differently, so this tries to use it.
     async fn is_account_refused(&self) -> bool {
-        let Err(Failure::Library(Error::Api(problem))) = self.update_contact().await else { return false };
+        let Err(AcmeFailure::Library(Error::Api(problem))) = self.update_contact().await else {
+            return false;
+        };
         matches!(problem::kind(&problem), "unauthorized" | "accountDoesNotExist")
     }
 
@@ -155,7 +159,11 @@ impl Session<'_> {
         names.iter().filter(|name| !is_covered(name)).cloned().collect()
     }
 
-    async fn place_order(&self, key_type: KeyType, replaces: Option<&str>) -> Result<Outcome, Failure> {
+    async fn place_order(
+        &self,
+        key_type: KeyType,
+        replaces: Option<&str>,
+    ) -> Result<StepResult, AcmeFailure> {
         let (Task { id, authority, .. }, names) = (self.task, self.names());
         let objections = names.iter().filter_map(|name| Some((name.clone(), authority.objection(name)?)));
         let (named, reasons): (Vec<String>, Vec<String>) = objections.unzip();
@@ -197,10 +205,10 @@ impl Session<'_> {
                 offers.push(authorization.challenges.iter().filter_map(offer).collect());
             }
         }
-        Ok(Outcome::Placed { url, key, offers })
+        Ok(StepResult::Placed { url, key, offers })
     }
 
-    async fn read_order(&self, order: &Order) -> Result<Outcome, Failure> {
+    async fn read_order(&self, order: &Order) -> Result<StepResult, AcmeFailure> {
         let mut order = self.order(order).await?;
         let retry_after = self.transport.last_response().retry_after;
         let status = order.state().status;
@@ -229,10 +237,10 @@ impl Session<'_> {
                 })
             }
         };
-        Ok(Outcome::Status(status, retry_after))
+        Ok(StepResult::Status(status, retry_after))
     }
 
-    async fn validate(&self, order: &Order) -> Result<Outcome, Failure> {
+    async fn validate(&self, order: &Order) -> Result<StepResult, AcmeFailure> {
         let mut open = self.order(order).await?;
         let mut authorizations = open.authorizations();
         while let Some(mut authorization) = authorizations.next().await.transpose()? {
@@ -253,10 +261,10 @@ impl Session<'_> {
                 }
             }
         }
-        Ok(Outcome::Done)
+        Ok(StepResult::Done)
     }
 
-    async fn edit_dns(&self, verb: &str, challenges: &[Challenge]) -> Result<Outcome, Failure> {
+    async fn edit_dns(&self, verb: &str, challenges: &[Challenge]) -> Result<StepResult, AcmeFailure> {
         let program = &self.task.authority.dns;
         let Some(path) = program.first() else {
             return Err(refused("[[acme]] has no `dns` any more").into());
@@ -271,17 +279,17 @@ impl Session<'_> {
                 return Err(StepError { scope, ..refused(format!("{path} {verb} {record}: {error}")) }.into());
             }
         }
-        Ok(Outcome::Done)
+        Ok(StepResult::Done)
     }
 
-    async fn account(&self) -> Result<instant_acme::Account, Failure> {
+    async fn account(&self) -> Result<instant_acme::Account, AcmeFailure> {
         let account = self.task.account.as_ref().ok_or_else(|| refused("there is no account"))?;
         let credentials = open(&self.client.log, &account_id(&self.task.authority), &account.credentials)?;
         let builder = instant_acme::Account::builder_with_http(Box::new(self.transport.clone()));
         Ok(builder.from_credentials(serde_json::from_slice(&credentials).map_err(refused)?).await?)
     }
 
-    async fn order(&self, order: &Order) -> Result<instant_acme::Order, Failure> {
+    async fn order(&self, order: &Order) -> Result<instant_acme::Order, AcmeFailure> {
         Ok(self.account().await?.order(order.url.clone()).await?)
     }
 

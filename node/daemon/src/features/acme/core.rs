@@ -22,7 +22,7 @@ use super::ledger::{FILE, Ledger, Unshared};
 use super::pace::Pace;
 use super::record::{Record, Renewal, account_id};
 use super::schedule;
-use super::step::{Cause, Outcome, Step, StepError, Task};
+use super::step::{Cause, Step, StepError, StepResult, Task};
 use super::wanted::{Demand, Wanted};
 use crate::base::age::age;
 use crate::base::api::types::{ApiError, ErrorCode};
@@ -296,7 +296,7 @@ impl Renewer {
     }
 
     /// Takes the result of an [`Action::Run`].
-    pub fn finish(&mut self, id: &str, result: Result<Outcome, StepError>, inputs: Inputs<'_>) {
+    pub fn finish(&mut self, id: &str, result: Result<StepResult, StepError>, inputs: Inputs<'_>) {
         let Some(task) = self.running.remove(id) else { return };
         let demand = Arc::clone(&self.demand);
         let context = Context { now: inputs.now, unix: inputs.unix, demand: &demand };

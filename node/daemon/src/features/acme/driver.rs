@@ -17,7 +17,7 @@ use super::core::{Action, Renewer};
 use super::duty::Inputs;
 use super::ledger::{FILE, Unshared};
 use super::publish::Publisher;
-use super::step::{Cause, Outcome, StepError, Task};
+use super::step::{Cause, StepError, StepResult, Task};
 use super::{Acme, Request};
 use crate::shared::context::NodeContext;
 use crate::types::acme::{AcmeCertificate, AcmeReport};
@@ -31,7 +31,7 @@ pub(crate) struct Driver {
     publisher: Publisher,
     renewer: Renewer,
     records: watch::Receiver<Arc<AcmeRecords>>,
-    steps: JoinSet<(String, Result<Outcome, StepError>)>,
+    steps: JoinSet<(String, Result<StepResult, StepError>)>,
     certificates: watch::Sender<Vec<AcmeCertificate>>,
     report: watch::Sender<AcmeReport>,
     requests: mpsc::Receiver<Request>,

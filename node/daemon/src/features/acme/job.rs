@@ -21,7 +21,7 @@ use cygnet_config::model::Authority;
 use super::ledger::Ledger;
 use super::record::{Account, Chain, Challenge, ChallengeKind, Issued, Order, Refusal, Renewal, Tried};
 use super::schedule;
-use super::step::{Cause, OrderStatus, Outcome, Rejection, Scope, Step, StepError, Task};
+use super::step::{Cause, OrderStatus, Rejection, Scope, Step, StepError, StepResult, Task};
 use super::wanted::{Demand, RETRY_AFTER_MAX};
 
 /// How often steps are repeated before an error counts, after 1, 2 and 4 s.
@@ -193,7 +193,7 @@ impl Job {
         &mut self,
         renewal: &mut Renewal,
         task: &Task,
-        result: Result<Outcome, StepError>,
+        result: Result<StepResult, StepError>,
         context: Context<'_>,
     ) -> Option<Effect> {
         let open = renewal.order.as_ref().map(|order| &order.url);
@@ -208,14 +208,14 @@ impl Job {
                 return result.err().map(|error| Effect::DnsRecordsLeft(error.reason));
             }
             (_, Err(error)) => return self.on_error(renewal, task, error, context),
-            (_, Ok(Outcome::Registered(account))) => return Some(Effect::Account(account)),
-            (_, Ok(Outcome::Placed { url, key, offers })) => {
+            (_, Ok(StepResult::Registered(account))) => return Some(Effect::Account(account)),
+            (_, Ok(StepResult::Placed { url, key, offers })) => {
                 return self.on_placed(renewal, task, (url, key), offers, context);
             }
-            (_, Ok(Outcome::Status(status, delay))) => {
+            (_, Ok(StepResult::Status(status, delay))) => {
                 return self.on_status(renewal, task, status, delay, context);
             }
-            (_, Ok(Outcome::Downloaded(chain))) => return on_downloaded(renewal, chain, context.unix),
+            (_, Ok(StepResult::Downloaded(chain))) => return on_downloaded(renewal, chain, context.unix),
             (Step::AddDnsRecords(_), Ok(_)) => renewal.order.as_mut()?.has_dns_records = true,
             (step, Ok(_)) => {
                 self.progress.has_notified |= matches!(step, Step::Validate(_));
@@ -226,9 +226,9 @@ impl Job {
         None
     }
 
-    fn on_window(&mut self, renewal: &mut Renewal, id: &str, outcome: Option<Outcome>, now: Time) {
+    fn on_window(&mut self, renewal: &mut Renewal, id: &str, outcome: Option<StepResult>, now: Time) {
         let (suggested, delay) = match outcome {
-            Some(Outcome::Window { start, end, retry_after }) if start < end => {
+            Some(StepResult::Window { start, end, retry_after }) if start < end => {
                 (Some(schedule::within_window(id, start, end)), retry_after.clamp(QUERY_MIN, QUERY_MAX))
             }
             _ => (None, QUERY_AFTER_ERROR),

@@ -88,9 +88,9 @@ impl Acme {
 
 impl Lifecycle for Acme {
     const NAME: &'static str = "acme";
-    type HandOver = ();
+    type UpgradeData = ();
 
-    fn hand_over(&self) {}
+    fn upgrade_data(&self) {}
 
     /// Each write is in the log or in the file before its step runs.
     async fn close(self: Arc<Self>, _: End) {}

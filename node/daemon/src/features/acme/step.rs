@@ -38,7 +38,7 @@ pub enum Step {
 }
 
 #[derive(Clone, Debug)]
-pub enum Outcome {
+pub enum StepResult {
     Registered(Account),
     /// `offers` has the challenges for each name that needs validation.
     Placed {

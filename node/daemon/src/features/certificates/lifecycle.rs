@@ -12,13 +12,13 @@ pub(crate) struct CertificatesInUse(pub(crate) Arc<Traffic>);
 
 impl Lifecycle for CertificatesInUse {
     const NAME: &'static str = "certificates";
-    type HandOver = InheritedCertificates;
+    type UpgradeData = InheritedCertificates;
 
-    fn hand_over(&self) -> InheritedCertificates {
+    fn upgrade_data(&self) -> InheritedCertificates {
         let mut certificates = InheritedCertificates::default();
         let plan = self.0.workers.plan();
         let contexts = plan.services.iter().filter_map(|service| service.tls.as_ref()?.as_ref().ok());
-        aside(|| contexts.for_each(|context| context.hand_over(&mut certificates)));
+        aside(|| contexts.for_each(|context| context.export_for_upgrade(&mut certificates)));
         certificates
     }
 

@@ -57,7 +57,7 @@ impl OpenConnections {
         let watch = Watch {
             age: self.has_served_before.then(|| node.started.elapsed()),
             is_upgrade: node.is_upgrade(),
-            since_hand_over: self.old.youngest(),
+            since_upgrade: self.old.youngest(),
         };
         let count = move |traffic: &Traffic| {
             let (name, mut bound) = (&node.config.name, BTreeSet::new());

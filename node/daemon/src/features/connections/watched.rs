@@ -14,7 +14,7 @@ pub(super) struct Watch {
     pub(super) age: Option<Duration>,
     pub(super) is_upgrade: bool,
     /// The time since the last hand-over, while an old process runs.
-    pub(super) since_hand_over: Option<Duration>,
+    pub(super) since_upgrade: Option<Duration>,
 }
 
 impl Watch {
@@ -29,7 +29,7 @@ impl Watch {
                 "its process began {age} s ago, and needs {left} s more to rule out cookie or sticky clients of {name}"
             ));
         }
-        let is_leaving = self.since_hand_over.is_some_and(|since| since < RECONNECT_TIME);
+        let is_leaving = self.since_upgrade.is_some_and(|since| since < RECONNECT_TIME);
         (is_leaving && service.balances_requests())
             .then(|| format!("clients of {name} may send requests through its old process for some seconds"))
     }

@@ -16,7 +16,7 @@ use cygnet_traffic::health::probe::{HostLookup, Lookup};
 use tokio::sync::watch;
 
 use super::driver::{LOOKUP_TIMEOUT, build_resolver};
-use super::{Failure, lock};
+use super::{LookupFailure, lock};
 use crate::shared::context::NodeContext;
 
 /// A name that no check has needed for this long is forgotten, such as that of a former primary.
@@ -62,7 +62,7 @@ async fn look_up(node: Arc<NodeContext>, name: String, result: watch::Sender<Opt
     let found = found.map(|found| found.resolved.iter().map(|entry| entry.address).collect());
     result.send_modify(|known| {
         if found.is_ok() || !matches!(known, Some(Ok(_))) {
-            *known = Some(found.map_err(Failure::reason));
+            *known = Some(found.map_err(LookupFailure::reason));
         }
     });
 }

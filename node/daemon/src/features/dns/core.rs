@@ -18,7 +18,7 @@ use super::failover::Failover;
 use super::pending::{self, Pending, Saved};
 use super::schedule::{Schedule, Transition};
 use super::uses::{self, Uses};
-use super::{Failure, Found, OwnAddresses};
+use super::{Found, LookupFailure, OwnAddresses};
 use crate::shared::saved_file::SavedFile;
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::facts::NameFacts;
@@ -229,7 +229,7 @@ impl Tracker {
     /// Takes the results of an [`Action::LookUp`], or some of them.
     pub fn on_lookups(
         &mut self,
-        results: Vec<(String, Result<Found, Failure>)>,
+        results: Vec<(String, Result<Found, LookupFailure>)>,
         known: &OwnAddresses,
         inputs: Inputs<'_>,
     ) {
@@ -243,7 +243,7 @@ impl Tracker {
             if found.as_ref().is_err_and(|failure| !failure.is_temporary()) {
                 self.denials.on_denied(&name);
             }
-            let result = found.map_err(Failure::reason).and_then(|found| {
+            let result = found.map_err(LookupFailure::reason).and_then(|found| {
                 Ok((uses.accept(&found, &before, known, inputs.agreed)?, found.ttl.min(self.dns.max_ttl)))
             });
             if result.is_ok() {

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::core::{Action, Agreed, Inputs, POLL_INTERVAL, Tracker};
 use super::pending::{FILE, Saved};
 use super::resolver::Resolver;
-use super::{Failure, Found, HostNames, OwnAddresses, lock};
+use super::{Found, HostNames, LookupFailure, OwnAddresses, lock};
 use crate::features::health::Monitor;
 use crate::shared::context::NodeContext;
 use crate::shared::network::sources::{NetworkView, source_towards, virtual_addresses};
@@ -28,7 +28,7 @@ const KERNEL_TIMEOUT: Duration = Duration::from_secs(2);
 struct Driver {
     hosts: Arc<HostNames>,
     health: Arc<Monitor>,
-    lookups: JoinSet<(String, Result<Found, Failure>)>,
+    lookups: JoinSet<(String, Result<Found, LookupFailure>)>,
     /// Each yields whether it was committed.
     proposals: JoinSet<bool>,
 }

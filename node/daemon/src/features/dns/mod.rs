@@ -36,7 +36,7 @@ use denials::{Addresses, Denials};
 use other_family::Replacements;
 use pending::Saved;
 pub(crate) use preflight::{commit_resolved, objection};
-pub use resolver::{Failure, Found};
+pub use resolver::{Found, LookupFailure};
 pub use validate::OwnAddresses;
 
 use crate::features::health::Monitor;
@@ -147,9 +147,9 @@ impl HostNames {
 
 impl Lifecycle for HostNames {
     const NAME: &'static str = "withdrawn-addresses";
-    type HandOver = Addresses;
+    type UpgradeData = Addresses;
 
-    fn hand_over(&self) -> Addresses {
+    fn upgrade_data(&self) -> Addresses {
         lock(&self.withdrawn).clone()
     }
 

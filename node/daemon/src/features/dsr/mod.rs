@@ -77,9 +77,9 @@ impl DsrState {
 
 impl Lifecycle for DsrState {
     const NAME: &'static str = "dsr";
-    type HandOver = ();
+    type UpgradeData = ();
 
-    fn hand_over(&self) {}
+    fn upgrade_data(&self) {}
 
     /// Stops all services if another process of this node serves them from now on.
     async fn close(self: Arc<Self>, how: End) {

@@ -73,13 +73,13 @@ pub(crate) struct Handles {
 impl Lifecycle for Handles {
     const NAME: &'static str = "forward";
     /// The rules and the connections are in the kernel.
-    type HandOver = ();
+    type UpgradeData = ();
 
     async fn finish(&self) {
         self.state.flush().await;
     }
 
-    fn hand_over(&self) {}
+    fn upgrade_data(&self) {}
 
     async fn close(self: Arc<Self>, end: End) {
         if end == End::Stop {

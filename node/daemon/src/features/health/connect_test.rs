@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::{Endpoint, Transport};
 use cygnet_netlink::network::neighbour::Neighbour;
 use cygnet_netlink::sockets::stream::Origin;
-use cygnet_traffic::health::Outcome;
+use cygnet_traffic::health::CheckOutcome;
 use cygnet_traffic::health::probe::syn_probe;
 use cygnet_traffic::plan::ServicePlan;
 use rustix::io::Errno;
@@ -62,7 +62,7 @@ impl TestResult {
     }
 }
 
-impl From<TestResult> for Outcome {
+impl From<TestResult> for CheckOutcome {
     fn from(result: TestResult) -> Self {
         match result {
             TestResult::Passed => Self::Passed(Duration::ZERO),

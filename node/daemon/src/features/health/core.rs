@@ -14,8 +14,8 @@ use cygnet_config::size::Size;
 use cygnet_traffic::availability::{self, Evidence};
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::health::{
-    ActiveReport, Cause, CheckedServer, Checks, Decision, Flip, Health, Inherited, Now, Outcome, Pool, State,
-    Ticket, Verdict, Writers,
+    ActiveReport, Cause, CheckHistory, CheckOutcome, CheckedServer, Checks, Decision, Flip, Health,
+    Inherited, Now, Pool, State, Ticket, Writers,
 };
 use cygnet_traffic::plan::Plan;
 
@@ -23,7 +23,7 @@ use super::connect_test::{Results, TestResult, TestTarget};
 use super::peers::{Contact, Duty};
 use super::port_test::schedule::{Hosts, PortResult, PortTest, RecentErrors};
 use super::rotation::Rotation;
-use super::saved::{Claims, HandOver, Saved, follow_renames};
+use super::saved::{Claims, Saved, UpgradeData, follow_renames};
 use super::server::{ForwardedFlows, Server};
 use super::service::{EjectionChange, Service, Upstream, is_shared, key};
 use super::target::target;
@@ -101,14 +101,14 @@ pub struct Round {
 impl Core {
     /// `seed` has to differ between nodes, so that they do not check at the same moments.
     #[must_use]
-    pub fn new(now: Time, seed: u64, Saved { mut stored, hand_over }: Saved) -> Self {
-        let contact = Contact::new(now, hand_over.as_ref());
+    pub fn new(now: Time, seed: u64, Saved { mut stored, upgrade_data }: Saved) -> Self {
+        let contact = Contact::new(now, upgrade_data.as_ref());
         let (mut checks, mut inherited) = (Checks::new(seed), Vec::new());
         let mut inherited_tests = BTreeMap::new();
         let mut inherited_failures = Vec::new();
-        if let Some(hand_over) = hand_over {
-            checks = checks.inheriting(Inherited::new(hand_over.not_up(), hand_over.checked));
-            let HandOver { claims, primaries, former_primaries, failed_tests, failed, .. } = hand_over;
+        if let Some(upgrade_data) = upgrade_data {
+            checks = checks.inheriting(Inherited::new(upgrade_data.not_up(), upgrade_data.checked));
+            let UpgradeData { claims, primaries, former_primaries, failed_tests, failed, .. } = upgrade_data;
             inherited_failures = failed;
             inherited_tests = failed_tests;
             stored = claims.unwrap_or(stored);
@@ -145,7 +145,7 @@ impl Core {
 
     /// The state for a process that takes over now.
     #[must_use]
-    pub fn hand_over(&self, now: Time) -> HandOver {
+    pub fn upgrade_data(&self, now: Time) -> UpgradeData {
         let entry = |it: Upstream| Some((it.key.0.to_string(), it.key.1.to_string(), it.address.inet()?));
         let not_up = self.checks.not_up().into_iter();
         let states = Vec::from_iter(
@@ -156,7 +156,7 @@ impl Core {
             .services
             .iter()
             .flat_map(|it| it.plan.servers.iter().filter_map(|server| inherited::describe(&it.plan, server)));
-        HandOver {
+        UpgradeData {
             failed: failed.take(HANDED_FAILURES_MAX).collect(),
             claims: Some(self.claims()),
             down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
@@ -241,7 +241,7 @@ impl Core {
     /// The services and local programs for which the first checks or connect tests have yet to show whether they work.
     pub(super) fn awaited(&self) -> BTreeSet<String> {
         let programs = self.targets.keys().filter(|key| {
-            self.service(&key.0).is_none() && self.checks.verdict(key).is_some_and(Verdict::is_awaited)
+            self.service(&key.0).is_none() && self.checks.verdict(key).is_some_and(CheckHistory::is_awaited)
         });
         let services =
             self.services.iter().filter(|service| service.is_awaited(&self.checks, self.has_tested));
@@ -390,7 +390,7 @@ impl Core {
                     has_news |= server.refuses != refuses;
                     server.refuses = refuses;
                 }
-                let test = server.test.get_or_insert_with(|| Verdict::assumed(times.0, State::Up));
+                let test = server.test.get_or_insert_with(|| CheckHistory::assumed(times.0, State::Up));
                 has_news |= test.take(times, TEST_ROWS, outcome.into()).is_some() || test.is_uncertain();
             }
             if let Due::Only(due) = &mut self.due
@@ -495,7 +495,7 @@ impl Core {
         self.checks.start(now)
     }
 
-    pub fn record(&mut self, now: Time, ticket: Ticket, outcome: Outcome) {
+    pub fn record(&mut self, now: Time, ticket: Ticket, outcome: CheckOutcome) {
         let flip = self.checks.result(now, &ticket, outcome);
         let key = (ticket.service, ticket.server);
         if let Due::Only(services) = &mut self.due

@@ -7,7 +7,7 @@ use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_traffic::health::probe::{HostLookup, Target, probe};
-use cygnet_traffic::health::{EventLimit, Outcome, Ticket};
+use cygnet_traffic::health::{CheckOutcome, EventLimit, Ticket};
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -29,7 +29,7 @@ struct Driver {
     kept: Arc<KeptCertificates>,
     sessions: Arc<Sessions>,
     lookup: Arc<dyn HostLookup>,
-    in_progress: JoinSet<Outcome>,
+    in_progress: JoinSet<CheckOutcome>,
     tickets: HashMap<Id, Ticket>,
     passwords: Arc<Passwords>,
     event_limit: EventLimit,
@@ -115,14 +115,14 @@ impl Driver {
                 Some(target) => self.in_progress.spawn(self.check(target)),
                 None => self
                     .in_progress
-                    .spawn(async { Outcome::Skipped("it is not configured any more".to_owned()) }),
+                    .spawn(async { CheckOutcome::Skipped("it is not configured any more".to_owned()) }),
             };
             self.tickets.insert(task.id(), ticket);
         }
     }
 
     /// Reads the passwords of a check, and runs it.
-    fn check(&self, mut target: Arc<Target>) -> impl Future<Output = Outcome> + use<> {
+    fn check(&self, mut target: Arc<Target>) -> impl Future<Output = CheckOutcome> + use<> {
         let read = |source| {
             Arc::clone(&self.passwords).get(
                 source,
@@ -140,7 +140,7 @@ impl Driver {
             if let Some(password) = password {
                 match password.await {
                     Ok(password) => Arc::make_mut(&mut target).password = Some(password),
-                    Err(reason) => return Outcome::Skipped(reason),
+                    Err(reason) => return CheckOutcome::Skipped(reason),
                 }
             }
             if let Some(password) = sentinel_password {
@@ -165,11 +165,11 @@ impl Driver {
         self.passwords.keep_only(&Vec::from_iter(used), &self.node.events);
     }
 
-    fn record_result(&mut self, ended: Result<(Id, Outcome), JoinError>) {
-        let (id, outcome) =
-            ended.unwrap_or_else(|error| (error.id(), Outcome::Skipped(format!("internal error: {error}"))));
+    fn record_result(&mut self, ended: Result<(Id, CheckOutcome), JoinError>) {
+        let (id, outcome) = ended
+            .unwrap_or_else(|error| (error.id(), CheckOutcome::Skipped(format!("internal error: {error}"))));
         let Some(ticket) = self.tickets.remove(&id) else { return };
-        if let Outcome::Skipped(reason) = &outcome {
+        if let CheckOutcome::Skipped(reason) = &outcome {
             tracing::debug!(
                 service = &*ticket.service,
                 server = &*ticket.server,

@@ -4,7 +4,7 @@
 
 use cygnet_base::time::Time;
 use cygnet_config::model::Transport;
-use cygnet_traffic::availability::{Evidence, Failure, Rules, State, Trial};
+use cygnet_traffic::availability::{Evidence, Rules, ServerFailure, State, Trial};
 use cygnet_traffic::plan::{ServerPlan, ServicePlan, Streak};
 
 use crate::types::health::{FailedServer, ReportedOutage};
@@ -35,14 +35,15 @@ pub(super) fn describe_for_peers(
 ) -> Option<FailedServer> {
     let mut failed = describe(service, server)?;
     failed.outage = failed.outage.filter(|outage| {
-        needs_traffic(service, outage.failure) && (has_good_server || outage.failure == Failure::Refused)
+        needs_traffic(service, outage.failure)
+            && (has_good_server || outage.failure == ServerFailure::Refused)
     });
     (failed.outage.is_some() || failed.ejection.is_some()).then_some(failed)
 }
 
 /// Whether neither a health check nor a connect test finds such a failure, or its end.
-fn needs_traffic(service: &ServicePlan, failure: Failure) -> bool {
-    service.check.is_none() && (service.settings.transport == Transport::Udp || failure == Failure::Tls)
+fn needs_traffic(service: &ServicePlan, failure: ServerFailure) -> bool {
+    service.check.is_none() && (service.settings.transport == Transport::Udp || failure == ServerFailure::Tls)
 }
 
 pub(super) fn adopt_outage(service: &ServicePlan, position: usize, outage: ReportedOutage, now: Time) {

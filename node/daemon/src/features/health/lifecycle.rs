@@ -6,7 +6,7 @@ use std::time::Instant;
 use cygnet_config::model::NodeConfig;
 
 use super::Monitor;
-use super::saved::{FILE, HandOver, Saved};
+use super::saved::{FILE, Saved, UpgradeData};
 use crate::shared::lifecycle::{End, Inherited, Lifecycle};
 use crate::shared::state_files::StateFiles;
 
@@ -19,17 +19,17 @@ impl Monitor {
         inherited: &Inherited,
     ) -> Self {
         let holds = inherited.held.as_ref().is_some_and(|held| !held.is_empty());
-        let hand_over = inherited.of::<Self>().map(|hand_over| HandOver { holds, ..hand_over });
-        Self::new(config, started, Saved { stored: files.read_json(FILE), hand_over })
+        let upgrade_data = inherited.of::<Self>().map(|upgrade_data| UpgradeData { holds, ..upgrade_data });
+        Self::new(config, started, Saved { stored: files.read_json(FILE), upgrade_data })
     }
 }
 
 impl Lifecycle for Monitor {
     const NAME: &'static str = "health";
-    type HandOver = HandOver;
+    type UpgradeData = UpgradeData;
 
-    fn hand_over(&self) -> HandOver {
-        self.core().hand_over(self.now())
+    fn upgrade_data(&self) -> UpgradeData {
+        self.core().upgrade_data(self.now())
     }
 
     /// The claims are stored at each change.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use cygnet_base::events::Severity;
 use cygnet_config::model::{ClusterConfig, LocalCheck, TlsConnect, Vip};
 use cygnet_config::{CLUSTER_FILE, Problem};
-use cygnet_traffic::health::Outcome;
+use cygnet_traffic::health::CheckOutcome;
 use cygnet_traffic::health::probe::{Target, probe};
 use cygnet_traffic::plan::{Ready, SourceAddress, tls_of_check};
 use cygnet_traffic::tls::ClientContext;
@@ -40,13 +40,13 @@ pub(crate) fn problem(health: &Monitor, vip: &Vip) -> Option<String> {
 }
 
 /// Runs the command of a check. As with hooks, the reason has its last line unless the page is public: it may have a secret.
-pub(crate) async fn run_command(node: &NodeContext, words: &[String], timeout: Duration) -> Outcome {
+pub(crate) async fn run_command(node: &NodeContext, words: &[String], timeout: Duration) -> CheckOutcome {
     let began = Instant::now();
     let finished = command::run(words, Vec::new(), b"", timeout).await;
     let error = if has_public_page(node) { finished.error.clone() } else { finished.detailed_error() };
-    let Some(error) = error else { return Outcome::Passed(began.elapsed()) };
+    let Some(error) = error else { return CheckOutcome::Passed(began.elapsed()) };
     tracing::debug!(output = finished.output, "the command of a check has failed");
-    Outcome::Failed(error.replace(char::is_control, " ").chars().take(REASON_CHARS_MAX).collect())
+    CheckOutcome::Failed(error.replace(char::is_control, " ").chars().take(REASON_CHARS_MAX).collect())
 }
 
 /// The commands of checks that this node cannot run. Blocks on the file system.

@@ -9,7 +9,7 @@ use cygnet_base::time::Time;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::health::{Link, RETURN_TIME};
 
-use super::saved::HandOver;
+use super::saved::UpgradeData;
 use crate::shared::view::{ClusterView, Peer, Presence};
 use crate::types::health::{FailedServer, HealthReport};
 use crate::types::report::{NodeReport, Phase};
@@ -70,13 +70,14 @@ pub(super) struct Contact {
 
 impl Contact {
     /// After an upgrade, the node keeps its role, and its certainty or its doubt about the primaries.
-    pub(super) fn new(now: Time, previous: Option<&HandOver>) -> Self {
+    pub(super) fn new(now: Time, previous: Option<&UpgradeData>) -> Self {
         let link = match previous {
             None => Link::Awaited,
             Some(previous) if previous.doubts_primary => Link::Lost,
             Some(_) => Link::ClaimsOnly,
         };
-        let wait_ends = now + previous.filter(|it| it.doubts_primary).map_or(Duration::ZERO, HandOver::wait);
+        let wait_ends =
+            now + previous.filter(|it| it.doubts_primary).map_or(Duration::ZERO, UpgradeData::wait);
         let was_holder = previous.is_some_and(|previous| previous.holds);
         Self {
             link,

@@ -41,13 +41,13 @@ pub struct Saved {
     /// The content of the file. Without a readable one, the node learns the claims from the others.
     pub stored: Claims,
     /// `None` after a restart: all of it is outdated by then.
-    pub hand_over: Option<HandOver>,
+    pub upgrade_data: Option<UpgradeData>,
 }
 
 /// The state for a process that takes over at once. Released versions read these fields, or write some of them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct HandOver {
+pub struct UpgradeData {
     /// These replace the file, whose last write may be pending, or may have failed.
     pub claims: Option<Claims>,
     /// Servers that are down by the checks of this node: service and name.
@@ -73,7 +73,7 @@ pub struct HandOver {
     pub holds: bool,
 }
 
-impl HandOver {
+impl UpgradeData {
     /// The servers that are not up: service, name and state. `None`: down, or in another role.
     pub(super) fn not_up(&self) -> Vec<(String, String, Option<State>)> {
         match self.states.clone() {
@@ -98,10 +98,10 @@ mod tests {
     fn the_file_and_the_message_of_a_released_version_are_read() {
         let stored: Claims = serde_json::from_str(r#"{"db":{"server":"pg2","since_ms":7}}"#).unwrap();
         assert_eq!(stored["db"], Claim { server: "pg2".into(), since_ms: 7, ..Claim::default() });
-        let hand_over: HandOver =
+        let upgrade_data: UpgradeData =
             serde_json::from_str(r#"{"down":[["db","pg1"]],"doubts_primary":true}"#).unwrap();
-        assert_eq!(hand_over.not_up(), [("db".to_owned(), "pg1".to_owned(), None)]);
-        assert_eq!((hand_over.wait(), hand_over.claims), (RETURN_TIME, None));
+        assert_eq!(upgrade_data.not_up(), [("db".to_owned(), "pg1".to_owned(), None)]);
+        assert_eq!((upgrade_data.wait(), upgrade_data.claims), (RETURN_TIME, None));
     }
 
     #[test]

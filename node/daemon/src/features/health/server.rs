@@ -6,7 +6,7 @@ use cygnet_base::time::Time;
 use cygnet_config::model::{Service, Transport};
 use cygnet_traffic::availability;
 use cygnet_traffic::health::datagrams::{Sample, Traffic};
-use cygnet_traffic::health::{Decision, State, Verdict};
+use cygnet_traffic::health::{CheckHistory, Decision, State};
 use cygnet_traffic::plan::{ServerState, ServicePlan};
 
 use super::connect_test::TestTarget;
@@ -35,7 +35,7 @@ impl ForwardedFlows {
 #[derive(Default)]
 pub(super) struct Server {
     /// The verdict of the connect test, for a server without a health check.
-    pub(super) test: Option<Verdict>,
+    pub(super) test: Option<CheckHistory>,
     /// Whether its last failure was a refusal.
     pub(super) refuses: bool,
     /// The target of the connect test; `None` if the server gets no test.
@@ -95,7 +95,7 @@ impl Server {
 
     /// Whether a test that began less than `age` ago has found the server listening.
     pub(super) fn has_listened_within(&self, age: Duration, now: Time) -> bool {
-        let Some(row) = self.test.as_ref().map(Verdict::row) else { return false };
+        let Some(row) = self.test.as_ref().map(CheckHistory::row) else { return false };
         let has_passed = row.found == State::Up && row.count > 0;
         has_passed && now.since(row.last) < age && !matches!(self.tested, Some(TestTarget::Host(_)))
     }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_config::model::{DataPath, Endpoint, Role, Transport};
-use cygnet_traffic::availability::{self, Change, Evidence, Failure};
+use cygnet_traffic::availability::{self, Change, Evidence, ServerFailure};
 use cygnet_traffic::balance::Binding;
 use cygnet_traffic::health::datagrams::{self, Finding};
 use cygnet_traffic::health::{
-    ActiveReport, Cause, Checks, Decision, Health, Member, Now, Peers, Pool, Rules, State, Suspicion,
-    Verdict, Writers,
+    ActiveReport, Cause, CheckHistory, Checks, Decision, Health, Member, Now, Peers, Pool, Rules, State,
+    Suspicion, Writers,
 };
 use cygnet_traffic::plan::{Admin, Admission, ServerPlan, ServerState, ServicePlan, Streak};
 
@@ -198,7 +198,7 @@ impl Service {
             .chain(deposed.map(|(former, _)| (former.key.clone(), former.address.clone())))
     }
 
-    pub(super) fn verdict<'a>(&'a self, position: usize, checks: &'a Checks) -> Option<&'a Verdict> {
+    pub(super) fn verdict<'a>(&'a self, position: usize, checks: &'a Checks) -> Option<&'a CheckHistory> {
         match self.plan.check {
             Some(_) => checks.verdict(&key(&self.plan, &self.plan.servers[position])),
             None => self.servers[position].test.as_ref(),
@@ -266,7 +266,9 @@ impl Service {
         for ((server, finding), was_silent) in self.plan.servers.iter().zip(findings).zip(were_silent) {
             let (evidence, why) = match finding {
                 None => continue,
-                Some(Finding::Silent) => (Evidence::Failed(Failure::Silent), Failure::Silent.to_string()),
+                Some(Finding::Silent) => {
+                    (Evidence::Failed(ServerFailure::Silent), ServerFailure::Silent.to_string())
+                }
                 Some(Finding::Works) => (Evidence::Works, "it responds again".to_owned()),
             };
             let change = server.state.report(evidence, settings, worker_time);
@@ -310,12 +312,12 @@ impl Service {
                 *known = age.min(*known);
             };
             if let Some(outage) = server.state.outage(settings)
-                && outage.failure == Failure::Refused
+                && outage.failure == ServerFailure::Refused
                 && shares_source_with_clients(settings)
             {
                 add(worker_time.since(outage.last));
             }
-            if let Some(row) = checks.verdict(&key(&self.plan, server)).map(Verdict::row)
+            if let Some(row) = checks.verdict(&key(&self.plan, server)).map(CheckHistory::row)
                 && row.found == State::Down
             {
                 add(now.since(row.last));
@@ -359,9 +361,9 @@ impl Service {
             let own = &self.servers[position];
             if own.has_dead_host() && self.gets_clients(contact) {
                 // The host's return does not show that its program has started. The port test does.
-                self.plan.report(position, Evidence::Failed(Failure::Unreachable), worker_time);
+                self.plan.report(position, Evidence::Failed(ServerFailure::Unreachable), worker_time);
             } else if let Some(outage) = outage
-                && outage.failure != Failure::Tls
+                && outage.failure != ServerFailure::Tls
                 && own.has_listened_within(worker_time.since(outage.last), now)
             {
                 self.plan.report(position, Evidence::Works, worker_time);
@@ -579,7 +581,7 @@ fn end_drain(service: &ServicePlan, server: &ServerPlan, port_tests: &PortHistor
     server.state.passive.reset();
     let Some(outage) = server.state.outage(&service.settings) else { return };
     let needs_client =
-        matches!(outage.failure, Failure::Silent | Failure::Tls) || port_tests.is_inconclusive();
+        matches!(outage.failure, ServerFailure::Silent | ServerFailure::Tls) || port_tests.is_inconclusive();
     if service.check.is_none() && needs_client {
         server.state.report(Evidence::MayBeBack, &service.settings, worker_time);
     }

@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 use followers::{Followers, StoredFollowers};
 pub use queue::Id;
 use queue::{Queue, StoredQueue, Waiting};
-pub use retry::Failure;
+pub use retry::HookFailure;
 use turns::{Runner, Turns};
 
 use crate::shared::lifecycle::End;
@@ -381,7 +381,7 @@ impl Core {
     }
 
     /// Takes the result of an attempt, and returns the event to record.
-    pub fn ended(&mut self, run: &Run, result: Result<(), Failure>, now: Time) -> Option<Action> {
+    pub fn ended(&mut self, run: &Run, result: Result<(), HookFailure>, now: Time) -> Option<Action> {
         self.changes += 1;
         let queue = self.queues.get_mut(&run.hook.name);
         if !run.follows {

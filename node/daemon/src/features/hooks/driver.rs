@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::core::assignments::{Orders, Return};
-use super::core::{Action, Core, Failure, Inputs, Run, subject_of, subject_of_hook};
+use super::core::{Action, Core, HookFailure, Inputs, Run, subject_of, subject_of_hook};
 use super::message::{Message, Origin};
 use super::{Hooks, attempt};
 use crate::features::probes::Probes;
@@ -27,7 +27,7 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The attempts in progress.
 #[derive(Default)]
 struct Attempts {
-    tasks: JoinSet<(Run, Result<(), Failure>)>,
+    tasks: JoinSet<(Run, Result<(), HookFailure>)>,
     /// The hook and the subject of each attempt, and a sender that cancels it when dropped.
     cancels: Vec<((String, String), oneshot::Sender<()>)>,
     /// The queries and hand-overs in progress.

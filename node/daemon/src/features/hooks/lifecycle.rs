@@ -16,7 +16,7 @@ const FILE: &str = "hooks";
 
 impl Lifecycle for Hooks {
     const NAME: &'static str = "hooks";
-    type HandOver = ();
+    type UpgradeData = ();
 
     /// Waits until the hooks have run for this node's events.
     async fn finish(&self) {
@@ -37,7 +37,7 @@ impl Lifecycle for Hooks {
         }
     }
 
-    fn hand_over(&self) {}
+    fn upgrade_data(&self) {}
 
     async fn close(self: Arc<Self>, end: End) {
         self.with_inputs(true, Core::close);

@@ -39,7 +39,7 @@ use cygnet_ha::consensus::Status;
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::sync::watch;
 
-use self::core::{Core, Failure, HookState, short_reason, subject_of_hook};
+use self::core::{Core, HookFailure, HookState, short_reason, subject_of_hook};
 use message::{Message, Origin};
 pub use supervise::{SuperviseArgs, supervise};
 
@@ -71,7 +71,7 @@ pub(crate) struct Hooks {
 /// The result of an attempt.
 struct Delivery {
     /// The failure; `None` on success.
-    failed: Option<Failure>,
+    failed: Option<HookFailure>,
     /// The end of the command's output, or the server's response.
     output: String,
 }

@@ -8,7 +8,7 @@ use hyper::body::Bytes;
 use tokio::time::timeout;
 
 use super::Delivery;
-use super::core::Failure;
+use super::core::HookFailure;
 use super::message::Message;
 use crate::base::http_client::{self, HttpClient};
 
@@ -39,7 +39,7 @@ async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> R
     }
     let (head, body) =
         HttpClient::new(hook.tls.clone()).send(request, RESPONSE_BYTES_MAX).await?.into_parts();
-    let failed = (!head.status.is_success()).then(|| Failure {
+    let failed = (!head.status.is_success()).then(|| HookFailure {
         why: format!("{} responds with {}", http_client::host(&url), head.status),
         retry_after: http_client::retry_after(&head.headers),
     });
@@ -193,7 +193,7 @@ mod tests {
                 "{:?}",
                 delivery.failed
             );
-            if let Some(Failure { why, .. }) = delivery.failed {
+            if let Some(HookFailure { why, .. }) = delivery.failed {
                 assert!(why.contains("the certificate of 127.0.0.1 is refused"), "{why}");
             }
         }

@@ -12,9 +12,9 @@ pub(crate) struct RuleFilesInUse(pub(crate) Arc<Traffic>);
 impl Lifecycle for RuleFilesInUse {
     const NAME: &'static str = "rule_files";
     /// The keys are paths.
-    type HandOver = Attachments;
+    type UpgradeData = Attachments;
 
-    fn hand_over(&self) -> Attachments {
+    fn upgrade_data(&self) -> Attachments {
         Attachments(aside(|| self.0.workers.plan().former_rule_files()))
     }
 

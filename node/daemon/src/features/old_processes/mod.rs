@@ -30,9 +30,9 @@ use names::{Sessions, by_current_names, former_filters, rename};
 use query::{Count, Filter, Link, Request, Response};
 
 use crate::shared::context::Traffic;
-use crate::shared::handover::channel::{Channel, send_now};
-use crate::shared::handover::message::{Message, Name, Program};
-use crate::shared::handover::successor_machine::{Step, SuccessorMachine};
+use crate::shared::upgrade_protocol::channel::{Channel, send_now};
+use crate::shared::upgrade_protocol::message::{Message, Name, Program};
+use crate::shared::upgrade_protocol::successor_machine::{Step, SuccessorMachine};
 use crate::types::counts::Upstream;
 use crate::types::tally::Tally;
 use crate::types::upgrade::OldProcessView;

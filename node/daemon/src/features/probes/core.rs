@@ -12,7 +12,7 @@ use super::beacons::Beacons;
 use super::path::{Closed, Path, Proof, SavedFailure, probes_of};
 use super::status::describe;
 use super::takeover::TRIAL_TIME;
-use super::target::{Outcome, Round, Target};
+use super::target::{ProbeFate, Round, Target};
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::probes::{Port, ProbeReport, ServedClients, UnfollowedMove};
 use crate::types::report::NodeReport;
@@ -184,7 +184,7 @@ impl Core {
     }
 
     /// Records the outcome of each probe of a round, and the clients that its sender knows.
-    pub fn finish(&mut self, now: Time, round: &Round, outcomes: &[Outcome], served: Vec<ServedClients>) {
+    pub fn finish(&mut self, now: Time, round: &Round, outcomes: &[ProbeFate], served: Vec<ServedClients>) {
         let mut results: BTreeMap<Port, Vec<_>> = BTreeMap::new();
         for (probe, outcome) in round.probes.iter().zip(outcomes) {
             results.entry(probe.port).or_default().push((probe.test, *outcome));

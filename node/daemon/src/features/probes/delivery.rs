@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::target::{Outcome, Test};
+use super::target::{ProbeFate, Test};
 
 const INTERVAL: Duration = Duration::from_secs(6);
 /// The interval after a failed round.
@@ -41,10 +41,10 @@ impl Delivery {
         (now >= self.due).then_some([self.control, self.test, self.control, self.test]).into_iter().flatten()
     }
 
-    pub(super) fn record(&mut self, now: Time, results: &[(Test, Outcome)]) {
+    pub(super) fn record(&mut self, now: Time, results: &[(Test, ProbeFate)]) {
         let arrivals = |wanted: Test| {
             let of_kind = results.iter().filter(move |(test, _)| *test == wanted);
-            of_kind.map(|(_, outcome)| *outcome == Outcome::Passed)
+            of_kind.map(|(_, outcome)| *outcome == ProbeFate::Passed)
         };
         if arrivals(self.test).next().is_none() {
             return;
@@ -75,7 +75,7 @@ mod tests {
             let mut mtu = Delivery::of_full_size();
             for _ in 0..ROUNDS {
                 let (now, outcomes) =
-                    (mtu.due, arrive.map(|it| if it { Outcome::Passed } else { Outcome::Lost }));
+                    (mtu.due, arrive.map(|it| if it { ProbeFate::Passed } else { ProbeFate::Lost }));
                 mtu.record(now, &Vec::from_iter(mtu.due(now).zip(outcomes)));
             }
             mtu.fails()

@@ -26,7 +26,7 @@ use tokio::time::{sleep_until, timeout};
 
 use super::move_paths::MovePaths;
 use super::survey::{Host, Ports};
-use super::target::{Outcome, Round, Test};
+use super::target::{ProbeFate, Round, Test};
 use super::{Activity, Closed, Probes, State, endpoint, status, trace};
 use crate::shared::network::NetworkState;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
@@ -372,7 +372,7 @@ impl Driver {
         &mut self,
         probes: &Probes,
         round: &Round,
-    ) -> Option<(Vec<Outcome>, Vec<ServedClients>)> {
+    ) -> Option<(Vec<ProbeFate>, Vec<ServedClients>)> {
         let (packets, interfaces) = self.packets(probes, round)?;
         self.watch_ingress(&interfaces);
         let request = ProbeRequest { token: self.monitor.token(), packets: packets.clone() };

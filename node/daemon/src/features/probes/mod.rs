@@ -255,9 +255,9 @@ impl Probes {
 
 impl Lifecycle for Probes {
     const NAME: &'static str = "probes";
-    type HandOver = Vec<SavedFailure>;
+    type UpgradeData = Vec<SavedFailure>;
 
-    fn hand_over(&self) -> Vec<SavedFailure> {
+    fn upgrade_data(&self) -> Vec<SavedFailure> {
         self.state().core.save()
     }
 

@@ -11,7 +11,7 @@ use cygnet_base::time::Time;
 use cygnet_ha::vip::Role;
 
 use super::core::sends_probes;
-use super::target::{Outcome, Probe, Round, Target, Test, neutral, segment};
+use super::target::{Probe, ProbeFate, Round, Target, Test, neutral, segment};
 use crate::shared::peer::message::RANKING_LEVEL;
 use crate::shared::view::ClusterView;
 use crate::types::probes::Port;
@@ -116,12 +116,12 @@ impl MovePaths {
         None
     }
 
-    pub(super) fn finish(&mut self, now: Time, round: &Round, outcomes: &[Outcome]) {
+    pub(super) fn finish(&mut self, now: Time, round: &Round, outcomes: &[ProbeFate]) {
         for ((_, port), path) in self.paths.iter_mut().filter(|((sender, _), _)| *sender == round.sender) {
             let results = || round.probes.iter().zip(outcomes).filter(|(probe, _)| probe.port == *port);
             let passed = |test: Test| {
                 results()
-                    .filter(|(probe, outcome)| probe.test == test && **outcome == Outcome::Passed)
+                    .filter(|(probe, outcome)| probe.test == test && **outcome == ProbeFate::Passed)
                     .count()
             };
             let Some(hop @ Test::Hop(Some(source))) =
@@ -200,8 +200,10 @@ mod tests {
         );
         paths.retest(&view);
         while let Some(round) = paths.plan(Time::ZERO, &view, |_| Some(CLIENT)) {
-            let outcomes =
-                round.probes.iter().map(|it| if passes(it.test) { Outcome::Passed } else { Outcome::Lost });
+            let outcomes = round
+                .probes
+                .iter()
+                .map(|it| if passes(it.test) { ProbeFate::Passed } else { ProbeFate::Lost });
             paths.finish(Time::ZERO, &round, &Vec::from_iter(outcomes));
         }
         (paths.filtered().contains("www"), paths.blocked_source("www", 2).is_some())

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 
 use super::core::sends_probes;
-use super::target::{Access, Outcome, Probe, Round, Target, Test};
+use super::target::{Access, Probe, ProbeFate, Round, Target, Test};
 use crate::shared::view::ClusterView;
 use crate::types::probes::{Dropped, Port};
 
@@ -63,16 +63,16 @@ impl QuicPorts {
         Some(Round { sender: sender.id, probes: probes.collect() }).filter(|round| !round.probes.is_empty())
     }
 
-    pub(super) fn finish(&mut self, now: Time, round: &Round, outcomes: &[Outcome]) {
+    pub(super) fn finish(&mut self, now: Time, round: &Round, outcomes: &[ProbeFate]) {
         for (probes, outcomes) in round.probes.chunks_exact(2).zip(outcomes.chunks_exact(2)) {
             let Some(QuicPort { target, due, dropped }) = self.0.get_mut(&probes[1].port) else { continue };
-            *due = now + if outcomes.contains(&Outcome::Lost) { RETRY_INTERVAL } else { INTERVAL };
+            *due = now + if outcomes.contains(&ProbeFate::Lost) { RETRY_INTERVAL } else { INTERVAL };
             *dropped = match (outcomes[0], outcomes[1]) {
-                (Outcome::Passed, Outcome::Stopped(stage)) if !target.doubted.contains(&stage) => {
+                (ProbeFate::Passed, ProbeFate::Stopped(stage)) if !target.doubted.contains(&stage) => {
                     let tunnel = target.access == Access::Tunnel;
                     Some(Dropped { vip: target.vip.clone(), port: target.port, stage, tunnel })
                 }
-                (Outcome::Lost, Outcome::Stopped(_)) | (_, Outcome::Lost) => dropped.take(),
+                (ProbeFate::Lost, ProbeFate::Stopped(_)) | (_, ProbeFate::Lost) => dropped.take(),
                 _ => None,
             };
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::target::{Hops, Outcome, Target, Test, neutral, segment, sibling};
+use super::target::{Hops, ProbeFate, Target, Test, neutral, segment, sibling};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The failed rounds in a row after which a way is blocked.
@@ -69,18 +69,18 @@ impl Relay {
         tests
     }
 
-    pub(super) fn record(&mut self, now: Time, results: &[(Test, Outcome)]) {
+    pub(super) fn record(&mut self, now: Time, results: &[(Test, ProbeFate)]) {
         let (mut controls_arrive, mut clients_arrive) = (None, false);
         let mut segments_arrive = false;
         for &(test, outcome) in results {
-            let has_passed = outcome == Outcome::Passed;
+            let has_passed = outcome == ProbeFate::Passed;
             match test {
                 Test::Walk(_) => {
                     self.due = now + INTERVAL;
                     self.failed_walks = match outcome {
-                        Outcome::Passed => 0,
-                        Outcome::Stopped(_) => self.failed_walks.saturating_add(1),
-                        Outcome::Lost => self.failed_walks,
+                        ProbeFate::Passed => 0,
+                        ProbeFate::Stopped(_) => self.failed_walks.saturating_add(1),
+                        ProbeFate::Lost => self.failed_walks,
                     };
                 }
                 Test::Hop(None) => controls_arrive = Some(controls_arrive.unwrap_or(true) && has_passed),
@@ -92,7 +92,7 @@ impl Relay {
         }
         let mut hops = results.iter().filter(|(test, _)| matches!(test, Test::Hop(_))).peekable();
         if hops.peek().is_some() {
-            let is_lost = hops.all(|(_, outcome)| *outcome == Outcome::Lost);
+            let is_lost = hops.all(|(_, outcome)| *outcome == ProbeFate::Lost);
             self.lost_hops = if is_lost { self.lost_hops.saturating_add(1) } else { 0 };
         }
         if segments_arrive {

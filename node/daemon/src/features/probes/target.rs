@@ -153,7 +153,7 @@ impl Test {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ProbeFate {
     Passed,
     /// The probe has arrived, and this node has dropped it.
     Stopped(Stage),

@@ -9,19 +9,20 @@ use cygnet_ha::vip::Role;
 use cygnet_netlink::netfilter::probes::{Selection, Sign};
 
 use super::core::Core;
-use super::target::{Hops, Outcome, Probe, Target, Test};
+use super::target::{Hops, Probe, ProbeFate, Target, Test};
 use crate::shared::view::{ClusterView, Observation, PeerObservation, ViewTracker};
 use crate::types::probes::{Port, ProbeReport, Stage};
 use crate::types::report::NodeReport;
 
 const CLIENT: [u8; 4] = [198, 51, 100, 10];
 const STRANGER: [u8; 4] = [203, 0, 113, 5];
-const INPUT: Outcome = Outcome::Stopped(Stage::Input);
+const INPUT: ProbeFate = ProbeFate::Stopped(Stage::Input);
 
-type Firewall = fn(Test) -> Outcome;
-const OPEN: Firewall = |_| Outcome::Passed;
+type Firewall = fn(Test) -> ProbeFate;
+const OPEN: Firewall = |_| ProbeFate::Passed;
 const CLOSED: Firewall = |_| INPUT;
-const ALLOW_LIST: Firewall = |test| if test == Test::Client(CLIENT.into()) { Outcome::Passed } else { INPUT };
+const ALLOW_LIST: Firewall =
+    |test| if test == Test::Client(CLIENT.into()) { ProbeFate::Passed } else { INPUT };
 
 fn port() -> Port {
     Port { address: ([192, 0, 2, 100], 80).into(), udp: false }
@@ -115,7 +116,7 @@ impl Pair {
         let (usual, of_busy) = (self.firewalls[node], self.busy_port.filter(|_| node == 1).unwrap_or(OPEN));
         let firewall =
             |probe: &Probe| if probe.port == busy { of_busy(probe.test) } else { usual(probe.test) };
-        let outcomes: Vec<Outcome> = round.probes.iter().map(firewall).collect();
+        let outcomes: Vec<ProbeFate> = round.probes.iter().map(firewall).collect();
         core.finish(now, &round, &outcomes, served);
     }
 
@@ -176,7 +177,7 @@ fn a_node_is_testing_from_its_first_failed_probe_until_the_verdict() {
 #[test]
 fn a_standby_that_admits_only_the_other_node_is_found() {
     let mut pair = Pair::with_client();
-    pair.firewalls[1] = |test| if test == Test::Peer { Outcome::Passed } else { INPUT };
+    pair.firewalls[1] = |test| if test == Test::Peer { ProbeFate::Passed } else { INPUT };
     pair.run(13, &[]);
     assert_eq!(pair.closed(), [None, Some(true)]);
 }
@@ -218,8 +219,8 @@ fn an_allow_list_closes_nothing_and_costs_its_client_few_connections() {
 
 #[test]
 fn a_ban_of_the_only_client_and_lost_probes_close_nothing() {
-    let ban: Firewall = |test| if test == Test::Client(CLIENT.into()) { INPUT } else { Outcome::Passed };
-    let lossy: Firewall = |_| Outcome::Lost;
+    let ban: Firewall = |test| if test == Test::Client(CLIENT.into()) { INPUT } else { ProbeFate::Passed };
+    let lossy: Firewall = |_| ProbeFate::Lost;
     for firewall in [ban, lossy] {
         let mut pair = Pair::with_client();
         pair.firewalls[0] = firewall;
@@ -229,7 +230,7 @@ fn a_ban_of_the_only_client_and_lost_probes_close_nothing() {
 
 #[test]
 fn served_clients_move_neither_for_an_idle_port_nor_to_a_node_in_doubt() {
-    let drops_responses: Firewall = |_| Outcome::Stopped(Stage::Output);
+    let drops_responses: Firewall = |_| ProbeFate::Stopped(Stage::Output);
     for (standby, moves) in [(OPEN, true), (drops_responses, false)] {
         let mut pair = Pair::with_client();
         pair.busy_port = Some(standby);
@@ -266,7 +267,7 @@ fn a_common_fault_makes_no_node_worse_and_counts_when_clients_come() {
 #[test]
 fn a_response_that_is_dropped_counts_only_if_real_clients_confirm_it() {
     let mut pair = Pair::with_client();
-    pair.firewalls[0] = |_| Outcome::Stopped(Stage::Output);
+    pair.firewalls[0] = |_| ProbeFate::Stopped(Stage::Output);
     pair.assert_stays([None; 2], &[(Sign::Request, STRANGER)]);
     pair.run(6, &[(Sign::Request, STRANGER), (Sign::Admitted, STRANGER)]);
     assert_eq!(pair.closed(), [Some(true), None]);
@@ -290,7 +291,7 @@ fn a_holders_failure_outlasts_an_upgrade_and_a_test_that_cannot_repeat_it() {
 
 #[test]
 fn a_translation_of_local_destinations_on_both_nodes_moves_the_address_once() {
-    let translated: Firewall = |_| Outcome::Stopped(Stage::Translation);
+    let translated: Firewall = |_| ProbeFate::Stopped(Stage::Translation);
     let mut pair = Pair::with_client();
     pair.firewalls[0] = translated;
     pair.run(6, &[]);
@@ -306,7 +307,7 @@ fn a_translation_of_local_destinations_on_both_nodes_moves_the_address_once() {
 #[test]
 fn a_port_that_another_program_translates_and_serves_does_not_stall() {
     let mut pair = Pair::with_client();
-    pair.firewalls[0] = |_| Outcome::Stopped(Stage::Translation);
+    pair.firewalls[0] = |_| ProbeFate::Stopped(Stage::Translation);
     pair.run(20, &[(Sign::Request, CLIENT), (Sign::Response, CLIENT)]);
     assert_eq!(pair.report(0).stalls, []);
 }
@@ -326,7 +327,7 @@ fn a_standby_that_drops_one_of_the_served_clients_is_not_verified() {
 #[test]
 fn a_banned_client_is_no_longer_borrowed_or_held_against_a_standby() {
     let mut pair =
-        Pair::new([OPEN, |test| if test == Test::Client(CLIENT.into()) { INPUT } else { Outcome::Passed }]);
+        Pair::new([OPEN, |test| if test == Test::Client(CLIENT.into()) { INPUT } else { ProbeFate::Passed }]);
     pair.run(1, &[(Sign::Data, STRANGER)]);
     pair.serve();
     assert!(pair.report(1).unverified.is_some() && !pair.borrowed[1].is_empty());
@@ -417,10 +418,10 @@ fn many_strangers_make_a_stall_only_in_place_of_steady_traffic() {
 fn a_switch_that_drops_the_addresses_of_clients_costs_the_share() {
     let mut pair = Pair::with_client();
     (pair.targets[1].walks, pair.targets[1].hops) = (true, Hops::FromHolder);
-    pair.firewalls[1] = |test| if matches!(test, Test::Hop(_)) { Outcome::Lost } else { Outcome::Passed };
+    pair.firewalls[1] = |test| if matches!(test, Test::Hop(_)) { ProbeFate::Lost } else { ProbeFate::Passed };
     pair.assert_stays([None; 2], &[]);
     pair.firewalls[1] =
-        |test| if matches!(test, Test::Hop(Some(_))) { Outcome::Lost } else { Outcome::Passed };
+        |test| if matches!(test, Test::Hop(Some(_))) { ProbeFate::Lost } else { ProbeFate::Passed };
     pair.run(7, &[]);
     assert_eq!(pair.closed(), [None, Some(true)]);
 }
@@ -430,7 +431,8 @@ fn a_switch_that_passes_only_a_syn_costs_the_share() {
     let mut pair = Pair::with_client();
     pair.targets[1].walks = true;
     pair.targets[1].hops = Hops::FromHolder;
-    pair.firewalls[1] = |test| if matches!(test, Test::Segment(_)) { Outcome::Lost } else { Outcome::Passed };
+    pair.firewalls[1] =
+        |test| if matches!(test, Test::Segment(_)) { ProbeFate::Lost } else { ProbeFate::Passed };
     pair.run(7, &[]);
     assert_eq!(pair.closed(), [None, Some(true)]);
 }
@@ -439,7 +441,7 @@ fn a_switch_that_passes_only_a_syn_costs_the_share() {
 fn a_switch_that_drops_every_hop_is_reported_unless_clients_arrive() {
     let mut pair = Pair::with_client();
     (pair.targets[0].walks, pair.targets[0].hops) = (true, Hops::FromAll);
-    pair.firewalls[0] = |test| if matches!(test, Test::Hop(_)) { Outcome::Lost } else { Outcome::Passed };
+    pair.firewalls[0] = |test| if matches!(test, Test::Hop(_)) { ProbeFate::Lost } else { ProbeFate::Passed };
     pair.run(6, &[]);
     assert_eq!(pair.report(0).lost_hop, None);
     pair.run(6, &[]);
@@ -456,7 +458,7 @@ fn a_switch_that_drops_every_hop_is_reported_unless_clients_arrive() {
 #[test]
 fn a_client_verifies_a_node_only_for_a_while_when_probes_are_lost() {
     let mut pair = Pair::with_client();
-    pair.firewalls[0] = |_| Outcome::Lost;
+    pair.firewalls[0] = |_| ProbeFate::Lost;
     pair.run(3, &[]);
     pair.serve();
     assert!(pair.report(0).verified_ms.is_some());
@@ -514,9 +516,9 @@ fn a_stall_is_total_unless_a_ban_may_explain_it() {
         pair.run(15, &[(Sign::Request, CLIENT)]);
         pair.report(0).stalls.first().map(|stall| stall.is_total)
     };
-    let ban: Firewall = |test| if test == Test::Client(CLIENT.into()) { INPUT } else { Outcome::Passed };
-    assert_eq!(is_total(Selection::None, |_| Outcome::Lost), Some(true));
-    assert_eq!(is_total(Selection::ByClient, |_| Outcome::Lost), Some(false));
+    let ban: Firewall = |test| if test == Test::Client(CLIENT.into()) { INPUT } else { ProbeFate::Passed };
+    assert_eq!(is_total(Selection::None, |_| ProbeFate::Lost), Some(true));
+    assert_eq!(is_total(Selection::ByClient, |_| ProbeFate::Lost), Some(false));
     assert_eq!(is_total(Selection::ByClient, ban), None);
 }
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use cygnet_netlink::netfilter::probes::Point;
 
-use super::target::Outcome;
+use super::target::ProbeFate;
 use crate::types::probes::{ProbePacket, Purpose, Stage};
 
 /// `points`: each with the probe's destination there. `lacks_route`: whether this node has no route to an address.
@@ -14,34 +14,34 @@ pub(super) fn outcome(
     points: &[(Point, SocketAddr)],
     lacks_route: impl Fn(IpAddr) -> bool,
     is_server: impl Fn(SocketAddr) -> bool,
-) -> Outcome {
+) -> ProbeFate {
     let passed = |wanted: Point| points.iter().any(|(point, _)| *point == wanted);
     let prerouted = points.iter().find(|(point, _)| *point == Point::Prerouted).map(|(_, to)| *to);
     let is_proxied = packet.purpose == Purpose::Proxied;
     let redirected = prerouted.filter(|to| is_proxied && *to != packet.port.address);
     let stage = match packet.purpose {
-        Purpose::Hop | Purpose::Direct | Purpose::Walk if !passed(Point::Arrived) => return Outcome::Lost,
-        Purpose::Hop | Purpose::Direct => return Outcome::Passed,
-        Purpose::Walk if passed(Point::Leaving) => return Outcome::Passed,
+        Purpose::Hop | Purpose::Direct | Purpose::Walk if !passed(Point::Arrived) => return ProbeFate::Lost,
+        Purpose::Hop | Purpose::Direct => return ProbeFate::Passed,
+        Purpose::Walk if passed(Point::Leaving) => return ProbeFate::Passed,
         Purpose::Walk => Stage::Output,
         _ if !passed(Point::Arrived) && passed(Point::Ingress) => Stage::Ingress,
-        _ if !passed(Point::Arrived) => return Outcome::Lost,
+        _ if !passed(Point::Arrived) => return ProbeFate::Lost,
         // The kernel goes on forwarding for a moment after a service has changed to the proxy.
-        _ if redirected.is_some_and(is_server) => return Outcome::Lost,
+        _ if redirected.is_some_and(is_server) => return ProbeFate::Lost,
         _ if redirected.is_some() => Stage::Translation,
-        _ if passed(Point::Leaving) => return Outcome::Lost,
-        _ if passed(Point::SynAck) => return Outcome::Passed,
+        _ if passed(Point::Leaving) => return ProbeFate::Lost,
+        _ if passed(Point::SynAck) => return ProbeFate::Passed,
         _ if !passed(Point::Prerouted) => Stage::Prerouting,
         _ if !passed(Point::Routed) => Stage::Routing,
         _ if !passed(Point::Accepted) && is_proxied => Stage::Input,
         _ if !passed(Point::Accepted) => Stage::Forward,
-        _ if passed(Point::Reset) => return Outcome::Passed,
+        _ if passed(Point::Reset) => return ProbeFate::Passed,
         _ if packet.client.is_some_and(lacks_route) => Stage::RouteBack,
         _ if is_proxied && !packet.port.udp => Stage::Output,
         // The other probes get no response.
-        _ => return Outcome::Passed,
+        _ => return ProbeFate::Passed,
     };
-    Outcome::Stopped(stage)
+    ProbeFate::Stopped(stage)
 }
 
 #[cfg(test)]
@@ -70,8 +70,8 @@ mod tests {
                 [Point::Arrived, Point::Prerouted, Point::Routed, Point::Accepted].map(|it| (it, to));
             outcome(&packet, &points, |_| false, |it| it == server)
         };
-        assert_eq!(translated_to(address), Outcome::Passed);
-        assert_eq!(translated_to(server), Outcome::Lost);
-        assert_eq!(translated_to(SocketAddr::new(address.ip(), 81)), Outcome::Stopped(Stage::Translation));
+        assert_eq!(translated_to(address), ProbeFate::Passed);
+        assert_eq!(translated_to(server), ProbeFate::Lost);
+        assert_eq!(translated_to(SocketAddr::new(address.ip(), 81)), ProbeFate::Stopped(Stage::Translation));
     }
 }

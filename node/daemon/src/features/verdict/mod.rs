@@ -113,7 +113,7 @@ async fn run(handles: Handles) {
 
 impl Verdicts {
     pub(crate) fn new(node: Arc<NodeContext>, traffic: Option<Arc<Traffic>>) -> Self {
-        let HandOver { now, records, only_here } = node.inherited.of::<Self>().unwrap_or_default();
+        let UpgradeData { now, records, only_here } = node.inherited.of::<Self>().unwrap_or_default();
         // The new process of an upgrade may preempt like any other that starts. A holder has nothing to wait for.
         let holds = node.inherited.held.as_ref().is_some_and(|held| !held.is_empty());
         Self {
@@ -253,7 +253,7 @@ impl RecentClients {
 
 /// The state for the new process of an upgrade. The regulars follow in the state file.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct HandOver {
+pub(crate) struct UpgradeData {
     now: Time,
     records: BTreeMap<String, Record>,
     only_here: BTreeMap<String, String>,
@@ -261,13 +261,13 @@ pub(crate) struct HandOver {
 
 impl Lifecycle for Verdicts {
     const NAME: &'static str = "verdicts";
-    type HandOver = HandOver;
+    type UpgradeData = UpgradeData;
 
-    fn hand_over(&self) -> HandOver {
-        let records = self.records().hand_over();
+    fn upgrade_data(&self) -> UpgradeData {
+        let records = self.records().upgrade_data();
         let mut only_here = self.only_here.borrow().clone();
         only_here.retain(|service, _| records.contains_key(service));
-        HandOver { now: self.now(), records, only_here }
+        UpgradeData { now: self.now(), records, only_here }
     }
 
     async fn close(self: Arc<Self>, end: End) {

@@ -153,7 +153,7 @@ impl Record {
         }
     }
 
-    pub(super) fn hand_over(&self) -> Self {
-        Self { judge: self.judge.hand_over(), test: self.test.clone(), ..*self }
+    pub(super) fn upgrade_data(&self) -> Self {
+        Self { judge: self.judge.upgrade_data(), test: self.test.clone(), ..*self }
     }
 }

@@ -17,7 +17,7 @@ use crate::types::verdict::ServiceVotes;
 /// Maximum number of sites that are tested after a start or a change. Any other one is tested when it has a client.
 pub(super) const TESTED_SITES_MAX: usize = 32;
 /// Maximum number of services whose votes an upgrade passes on. Its message has a limit.
-const HANDED_SERVICES_MAX: usize = 16;
+const UPGRADE_SERVICES_MAX: usize = 16;
 /// Maximum number of services in the state file, where each takes up to 3 kB.
 const SAVED_SERVICES_MAX: usize = 2000;
 
@@ -135,12 +135,12 @@ impl Records {
     }
 
     /// The records of the worst services, and then of those with the latest clients.
-    pub(super) fn hand_over(&self) -> BTreeMap<String, Record> {
+    pub(super) fn upgrade_data(&self) -> BTreeMap<String, Record> {
         let mut all = Vec::from_iter(&self.by_name);
         all.sort_by_key(|(_, it)| Reverse((it.has_local_failure(), it.judge.level(), it.last_client)));
         all.into_iter()
-            .take(HANDED_SERVICES_MAX)
-            .map(|(name, record)| (name.clone(), record.hand_over()))
+            .take(UPGRADE_SERVICES_MAX)
+            .map(|(name, record)| (name.clone(), record.upgrade_data()))
             .collect()
     }
 }

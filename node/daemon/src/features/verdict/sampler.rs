@@ -60,7 +60,7 @@ fn step(handles: &Handles) {
         if round.clients.is_empty() && record.judge.is_idle() {
             continue;
         }
-        let duty = if record.fails_only_here() || is_explained(handles, &plan, service) {
+        let duty = if record.has_local_failure() || is_explained(handles, &plan, service) {
             Duty::Explained
         } else {
             duty_for(handles, &vips_of(&cluster, &referrers, &service.settings))

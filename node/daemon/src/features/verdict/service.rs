@@ -116,7 +116,7 @@ impl ServiceJudge {
 
     /// The part that the new process of an upgrade gets.
     #[must_use]
-    pub fn hand_over(&self) -> Self {
+    pub fn upgrade_data(&self) -> Self {
         let alarming = self.servers.iter().filter(|(_, judge)| judge.level() > Level::Ok);
         Self {
             regulars: Regulars::default(),

@@ -89,7 +89,8 @@ impl SiteTest {
         match self.result {
             Some(SiteTestResult::Failed(_)) => true,
             Some(SiteTestResult::Doubtful(_)) => self.must_pass,
-            Some(SiteTestResult::Passed(_) | SiteTestResult::Skipped(_) | SiteTestResult::NoServer) | None => false,
+            Some(SiteTestResult::Passed(_) | SiteTestResult::Skipped(_) | SiteTestResult::NoServer)
+            | None => false,
         }
     }
 
@@ -138,7 +139,8 @@ impl SiteTest {
     }
 
     pub fn on_clients(&mut self, has_failure: bool) {
-        self.is_wanted |= has_failure || matches!(self.result, None | Some(SiteTestResult::Skipped(_) | SiteTestResult::NoServer));
+        self.is_wanted |= has_failure
+            || matches!(self.result, None | Some(SiteTestResult::Skipped(_) | SiteTestResult::NoServer));
     }
 
     /// If a test is due: when the last one began, by which the tests take turns.

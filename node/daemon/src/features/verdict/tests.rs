@@ -160,7 +160,7 @@ fn an_alarm_outlasts_an_upgrade() {
     let mut service = Service::with_regulars(2);
     service.run(15, &results(2, 2, ERROR));
     service.judge =
-        serde_json::from_str(&serde_json::to_string(&service.judge.hand_over()).unwrap()).unwrap();
+        serde_json::from_str(&serde_json::to_string(&service.judge.upgrade_data()).unwrap()).unwrap();
     assert_eq!(service.run(600, &[]), Level::Down);
 }
 
@@ -231,7 +231,11 @@ fn a_local_failure_outlasts_an_outage_of_all_nodes_and_ends_when_the_test_passes
         (40, &SiteTestResult::Passed(String::new()), Elsewhere::Unknown, false, false),
     ] {
         assert!(try_test(&mut test, second, result, elsewhere));
-        assert_eq!((test.has_local_failure(), test.fails_only_here()), (is_local, is_only_here), "at {second}");
+        assert_eq!(
+            (test.has_local_failure(), test.fails_only_here()),
+            (is_local, is_only_here),
+            "at {second}"
+        );
     }
 }
 

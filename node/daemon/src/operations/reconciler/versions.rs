@@ -17,7 +17,7 @@ use crate::operations::configuration::shared_files::{copies, warnings};
 use crate::shared::context::NodeContext;
 use crate::shared::parsed;
 use crate::shared::replica::Replicated;
-use crate::shared::running::{Checked, Running, Verdict, check, evaluate};
+use crate::shared::running::{ChangeEffect, Checked, Running, check, evaluate};
 
 const LOG_DISARMED: Fault = Fault::alert("config", "is not written", "write another path in `log`");
 
@@ -35,10 +35,10 @@ impl Versions {
         replicated: Arc<Replicated>,
     ) -> Option<Vec<VipSettings>> {
         let mut verdict = evaluate(&self.node.config, &replicated, running);
-        if let (Verdict::Runs(checked), Some(current)) = (&verdict, replicated.configuration.current())
+        if let (ChangeEffect::Runs(checked), Some(current)) = (&verdict, replicated.configuration.current())
             && let Err(problem) = self.write_shared_files(current, checked)
         {
-            verdict = Verdict::Refused(problem);
+            verdict = ChangeEffect::Refused(problem);
         }
         let version = replicated.version();
         let by = author(&replicated);
@@ -48,8 +48,8 @@ impl Versions {
             running.digest = configuration.digest();
         }
         match verdict {
-            Verdict::Known => None,
-            Verdict::Runs(checked) => {
+            ChangeEffect::Known => None,
+            ChangeEffect::Runs(checked) => {
                 running.problem = None;
                 self.node.events.record(
                     Severity::Info,
@@ -60,7 +60,7 @@ impl Versions {
                 self.warn_of_restored_lists(&before, &running.made_from, &checked);
                 Some(self.apply_version(running, version, *checked))
             }
-            Verdict::Refused(problem) => {
+            ChangeEffect::Refused(problem) => {
                 let vips = if running.version == 0 { self.resume_last_version(running) } else { None };
                 let known = before.version() == version && running.problem.as_ref() == Some(&problem);
                 if !known || vips.is_some() {

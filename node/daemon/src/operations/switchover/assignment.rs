@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest wait for a hook. With the queries before it, a move fits into [`crate::base::api::REQUEST_TIME_MAX`].
 const WAIT_MAX: Duration = Duration::from_secs(70);
 /// The time for a hand-over, in either direction.
-const HAND_OVER_TIME: Duration = Duration::from_secs(5);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 const VERIFY_TIMEOUT: Duration = BEFORE_MOVE_TIMEOUT.saturating_add(Duration::from_secs(3));
 
 fn hooks_of(node: &NodeContext, vip: &str) -> Vec<Hook> {
@@ -58,7 +58,7 @@ pub(super) fn wait_limit(node: &NodeContext, vip: &str) -> Option<Duration> {
 pub(crate) fn extra_time(node: &NodeContext) -> Duration {
     let configured = node.running.borrow().configured.clone();
     let longest = configured.vips.iter().filter_map(|vip| wait_limit(node, &vip.name)).max();
-    longest.map_or(Duration::ZERO, |limit| VERIFY_TIMEOUT + limit + HAND_OVER_TIME)
+    longest.map_or(Duration::ZERO, |limit| VERIFY_TIMEOUT + limit + MOVE_TIMEOUT)
 }
 
 /// Refuses a move to a node on which `verify` fails now.
@@ -151,7 +151,7 @@ pub(super) async fn move_addresses(
 async fn complete(node: &NodeContext, vip: &str, to: &str, steps_before: Option<u64>) -> Option<HookOutcome> {
     let outcome = wait_for_hooks(node, vip, to, steps_before).await?;
     if matches!(outcome, HookOutcome::Failed(_)) {
-        let deadline = Instant::now() + HAND_OVER_TIME;
+        let deadline = Instant::now() + MOVE_TIMEOUT;
         while !holds(node, vip) && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
@@ -226,12 +226,12 @@ pub(crate) async fn leave(node: &NodeContext, rest_of_stop: Duration) -> Result<
     }
     systemd::extend_timeout(extra_time(node) + rest_of_stop);
     let before = node.view();
-    let handed_over = async {
+    let moved = async {
         let reply = vips.move_addresses(MoveRequest::default()).await;
         vips.wait_for_views().await;
         reply
     };
-    let Ok(reply) = timeout(HAND_OVER_TIME, handed_over).await else { return Ok(()) };
+    let Ok(reply) = timeout(MOVE_TIMEOUT, moved).await else { return Ok(()) };
     if reply.refused.is_empty() && !reply.moved.is_empty() {
         vips.set_ready(false, "it is being stopped");
     }

@@ -19,9 +19,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Upgrader;
 use super::predecessor::own_program;
 use crate::features::old_processes::{self, HandedProcess, OLD_PROCESSES_MAX};
-use crate::shared::handover::channel::{Channel, Received};
-use crate::shared::handover::message::{LEVEL, Message, Program};
-use crate::shared::handover::successor_machine::SuccessorMachine;
+use crate::shared::upgrade_protocol::channel::{Channel, Received};
+use crate::shared::upgrade_protocol::message::{LEVEL, Message, Program};
+use crate::shared::upgrade_protocol::successor_machine::SuccessorMachine;
 
 /// How long a start waits for the old processes to send their versions.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,8 +10,8 @@ use cygnet_ha::vip::driver::{SavedMove, VipHandle};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::shared::context::NodeContext;
-use crate::shared::handover::channel::Channel;
-use crate::shared::handover::message::Message;
+use crate::shared::upgrade_protocol::channel::Channel;
+use crate::shared::upgrade_protocol::message::Message;
 
 /// Sends the moves, if there are any. The elections of this process must have ended.
 pub(super) async fn send(node: &NodeContext, channel: &Channel) -> io::Result<()> {

@@ -25,13 +25,13 @@ use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::certificates::lifecycle::CertificatesInUse;
 use crate::features::old_processes::OLD_PROCESSES_MAX;
 use crate::shared::context::{NodeContext, Traffic};
-use crate::shared::handover::channel::{Channel, Received};
-use crate::shared::handover::message::{
-    Go, Held, LEVEL, MOVES_LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State,
-};
-use crate::shared::handover::predecessor_machine::{PredecessorMachine, Step};
 use crate::shared::lifecycle::Lifecycle as _;
 use crate::shared::peer::message::LASTING_MOVES_LEVEL;
+use crate::shared::upgrade_protocol::channel::{Channel, Received};
+use crate::shared::upgrade_protocol::message::{
+    Go, Held, LEVEL, MOVES_LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State,
+};
+use crate::shared::upgrade_protocol::predecessor_machine::{PredecessorMachine, Step};
 use crate::types::findings::named;
 use crate::types::report::Phase;
 use crate::types::upgrade::{Upgrade, Upgraded};
@@ -70,7 +70,7 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
     }
     wait_for_moves(&node).await;
     let held = held_vips(&node);
-    check_can_hand_over(&upgrader)?;
+    check_can_upgrade(&upgrader)?;
     check_server_files(&upgrader).await?;
     let program = request.binary.clone().unwrap_or_else(|| upgrader.state.started.program.clone());
     let file = match &request.binary {
@@ -169,7 +169,7 @@ async fn check_server_files(upgrader: &Upgrader) -> Result<(), ApiError> {
 
 /// The files whose former versions are in use.
 fn describe_unusable_files(upgrader: &Upgrader) -> Option<String> {
-    let omitted = Vec::from_iter(CertificatesInUse(upgrader.traffic.clone()?).hand_over().omitted);
+    let omitted = Vec::from_iter(CertificatesInUse(upgrader.traffic.clone()?).upgrade_data().omitted);
     let mut notes = Vec::new();
     if !omitted.is_empty() {
         notes.push(format!(
@@ -195,7 +195,7 @@ async fn wait_for_moves(node: &NodeContext) {
         let moves: Vec<usize> = views.iter().filter_map(moved_connections).collect();
         moves.is_empty() || moves.iter().any(|connections| *connections > 0)
     };
-    // A move that is still in progress is passed on, or [`check_can_hand_over`] reports it.
+    // A move that is still in progress is passed on, or [`check_can_upgrade`] reports it.
     let _ = tokio::time::timeout(MOVE_TIMEOUT, views.wait_for(is_calm)).await;
 }
 
@@ -243,7 +243,7 @@ fn describe_unlinked(node: &NodeContext) -> Option<String> {
 }
 
 /// Why a hand-over would lose something now.
-fn check_can_hand_over(upgrader: &Upgrader) -> Result<(), ApiError> {
+fn check_can_upgrade(upgrader: &Upgrader) -> Result<(), ApiError> {
     if let Some(error) = describe_move(&upgrader.node) {
         return Err(refusal(
             &error,
@@ -287,11 +287,11 @@ impl Predecessor {
             if step == Step::Introduce {
                 step = self.send_state().await;
             }
-            if step == Step::HandOver {
-                step = self.hand_over().await;
+            if step == Step::PassOn {
+                step = self.pass_on().await;
             }
             match step {
-                Step::Wait | Step::Introduce | Step::HandOver => {}
+                Step::Wait | Step::Introduce | Step::PassOn => {}
                 Step::Report => {
                     self.abort("it was a dry run").await;
                     return Ok(self.report(true));
@@ -392,7 +392,7 @@ impl Predecessor {
     }
 
     /// Sends the sockets, then closes the log for the new process.
-    async fn hand_over(&mut self) -> Step {
+    async fn pass_on(&mut self) -> Step {
         // A move may have begun while the new program started.
         if let Some(moving) = self.blocking_move() {
             return self.machine.failed(moving);
@@ -415,7 +415,7 @@ impl Predecessor {
         self.node.log.share_events().await;
         self.upgrader.publish_last_report();
         // Closing the log puts all other nodes out of contact, which the features must not pass on.
-        let features = match self.upgrader.features.hand_over() {
+        let features = match self.upgrader.features.upgrade_data() {
             Ok(features) => features,
             Err(error) => return self.machine.failed(format!("the state cannot be encoded: {error}")),
         };

@@ -14,9 +14,9 @@ use crate::base::process::systemd;
 use crate::features::old_processes::names::ServiceNames;
 use crate::features::old_processes::query;
 use crate::shared::context::{NodeContext, Traffic};
-use crate::shared::handover::channel::{Channel, Received};
-use crate::shared::handover::message::{Message, Program};
 use crate::shared::lifecycle::Lifecycle as _;
+use crate::shared::upgrade_protocol::channel::{Channel, Received};
+use crate::shared::upgrade_protocol::message::{Message, Program};
 
 /// How often the new process gets the number of remaining connections.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,8 +51,10 @@ impl Retirement {
         {
             tracing::warn!(%error, "cannot pass the connections of a move on to the new process");
         }
-        let released =
-            Message::Released { connections: open_connections(traffic), unwritten: node.files.hand_over() };
+        let released = Message::Released {
+            connections: open_connections(traffic),
+            unwritten: node.files.upgrade_data(),
+        };
         if let Err(error) = self.channel.send(&released, &[]).await {
             tracing::warn!(%error, successor = %self.successor, "cannot notify the new process that it has taken over");
         }

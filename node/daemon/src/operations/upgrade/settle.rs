@@ -11,10 +11,10 @@ use super::successor::Succession;
 use super::{Upgrader, moves};
 use crate::features::old_processes::{self, HandedProcess};
 use crate::shared::context::NodeContext;
-use crate::shared::handover::channel::{Channel, Received};
-use crate::shared::handover::message::{Go, Message, State};
-use crate::shared::handover::successor_machine::{Step, SuccessorMachine};
 use crate::shared::state_files::StateFiles;
+use crate::shared::upgrade_protocol::channel::{Channel, Received};
+use crate::shared::upgrade_protocol::message::{Go, Message, State};
+use crate::shared::upgrade_protocol::successor_machine::{Step, SuccessorMachine};
 
 /// How often to check whether everything is ready, besides every change.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

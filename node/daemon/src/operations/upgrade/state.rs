@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stop_waits_for_the_end_of_a_hand_over_and_no_other_begins() {
+    async fn a_stop_waits_for_the_end_of_an_upgrade_and_no_other_begins() {
         let api = std::fs::File::open("/dev/null").unwrap().into();
         let (upgrades, _retirement) = UpgradeState::new(Started::by(std::iter::empty()), api);
         let lock = upgrades.lock().unwrap();

@@ -20,11 +20,11 @@ use crate::base::api;
 use crate::base::process::systemd;
 use crate::features::old_processes::HandedProcess;
 use crate::operations::configuration::preflight::check_upgrade;
-use crate::shared::handover::channel::{Channel, Received};
-use crate::shared::handover::message::{Go, LEVEL, MOVES_LEVEL, Message, Name, State};
-use crate::shared::handover::successor_machine::{Step, SuccessorMachine};
 use crate::shared::lifecycle::Inherited;
 use crate::shared::running::check;
+use crate::shared::upgrade_protocol::channel::{Channel, Received};
+use crate::shared::upgrade_protocol::message::{Go, LEVEL, MOVES_LEVEL, Message, Name, State};
+use crate::shared::upgrade_protocol::successor_machine::{Step, SuccessorMachine};
 
 /// The option by which the running process starts this one. Standard input is the socket between them.
 pub(super) const SUCCESSOR: &str = "--successor";
@@ -272,7 +272,7 @@ mod tests {
     use cygnet_config::parse_node;
 
     use super::*;
-    use crate::shared::handover::message::Held;
+    use crate::shared::upgrade_protocol::message::Held;
     use crate::tests::fake::NODE;
 
     const CLUSTER: &str = "[[vip]]\nname = \"www\"\naddress = \"192.0.2.100\"\nprotocol = \"vrrp3\"\nid = 51\nmode = \"hold\"\n";

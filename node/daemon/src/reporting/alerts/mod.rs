@@ -51,9 +51,9 @@ pub(crate) struct Alerts {
 
 impl Lifecycle for Alerts {
     const NAME: &'static str = "alerts";
-    type HandOver = ();
+    type UpgradeData = ();
 
-    fn hand_over(&self) {}
+    fn upgrade_data(&self) {}
 
     async fn close(self: Arc<Self>, end: End) {
         if end != End::Withdraw {

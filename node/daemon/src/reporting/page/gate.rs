@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use cygnet_base::events::{EventLog, Severity};
 use cygnet_base::time::Time;
 use cygnet_config::model::Page;
-use cygnet_traffic::access::passwords::{Passwords, Verdict};
+use cygnet_traffic::access::passwords::{PasswordResult, Passwords};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use tokio::time::sleep;
@@ -115,12 +115,12 @@ impl Gate {
         }
         let is_right = loop {
             match passwords.check(authorization) {
-                Verdict::Accepted => break true,
-                Verdict::Rejected => break false,
-                Verdict::Pending | Verdict::Busy if began.elapsed() >= VERIFY_TIMEOUT => {
+                PasswordResult::Accepted => break true,
+                PasswordResult::Rejected => break false,
+                PasswordResult::Pending | PasswordResult::Busy if began.elapsed() >= VERIFY_TIMEOUT => {
                     return Err(Refusal::Busy);
                 }
-                Verdict::Pending | Verdict::Busy => sleep(VERIFY_INTERVAL).await,
+                PasswordResult::Pending | PasswordResult::Busy => sleep(VERIFY_INTERVAL).await,
             }
         };
         lock(&self.logins).end(from.into(), credentials, is_right);

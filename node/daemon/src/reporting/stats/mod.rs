@@ -150,9 +150,9 @@ impl Snapshot {
 
 impl Lifecycle for Statistics {
     const NAME: &'static str = "stats";
-    type HandOver = ();
+    type UpgradeData = ();
 
-    fn hand_over(&self) {}
+    fn upgrade_data(&self) {}
 
     /// Also frees the records, because an old process may run for weeks. A process that was never in charge has none.
     async fn close(self: Arc<Self>, _: End) {

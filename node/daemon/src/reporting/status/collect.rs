@@ -458,6 +458,6 @@ fn quorum_facts(status: &consensus::Status) -> QuorumFacts {
         leader: leader.map(|member| member.name.clone()),
         term: status.term,
         stopped: status.stopped.clone(),
-        upgrading: status.is_suspended(),
+        upgrading: status.is_suspended,
     }
 }

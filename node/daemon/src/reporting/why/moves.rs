@@ -171,7 +171,7 @@ fn silent_nodes(facts: &Facts) -> Vec<String> {
     silent.collect()
 }
 
-/// The previous holder before `taker`, and the event of its release, if there is one: a node that joins an
+/// The previous holder before `new_holder`, and the event of its release, if there is one: a node that joins an
 /// election as a standby releases nothing.
 fn previous_holder<'t>(
     events: &'t [ReportedEvent],

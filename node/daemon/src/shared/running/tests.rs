@@ -68,11 +68,11 @@ impl Log {
     }
 }
 
-fn runs(verdict: Verdict) -> Checked {
+fn runs(verdict: ChangeEffect) -> Checked {
     match verdict {
-        Verdict::Runs(checked) => *checked,
-        Verdict::Known => panic!("known"),
-        Verdict::Refused(problem) => panic!("refused: {problem}"),
+        ChangeEffect::Runs(checked) => *checked,
+        ChangeEffect::Known => panic!("known"),
+        ChangeEffect::Refused(problem) => panic!("refused: {problem}"),
     }
 }
 
@@ -95,7 +95,7 @@ fn problem(last: u16) -> ListenProblem {
 #[test]
 fn nothing_is_evaluated_before_the_first_configuration() {
     let replicated = Replicated::default();
-    assert!(matches!(evaluate(&node(), &replicated, &Running::default()), Verdict::Known));
+    assert!(matches!(evaluate(&node(), &replicated, &Running::default()), ChangeEffect::Known));
     let (ready, reason) = Running::default().readiness();
     assert!(!ready);
     assert_eq!(reason, "no configuration has been applied yet");
@@ -106,7 +106,7 @@ fn a_version_is_evaluated_once_even_after_a_drain() {
     let mut log = Log::new();
     let running = running(&log.put(TWO_ADDRESSES));
     let drained = log.drain();
-    assert!(matches!(evaluate(&node(), &drained, &running), Verdict::Known));
+    assert!(matches!(evaluate(&node(), &drained, &running), ChangeEffect::Known));
     assert_eq!(drained.admin("web", "s1"), plan::Admin::Drain);
 }
 
@@ -115,12 +115,12 @@ fn a_rejected_version_is_evaluated_again_and_so_is_the_next_one() {
     let mut log = Log::new();
     let mut running = running(&log.put(TWO_ADDRESSES));
     let bad = log.put(VIRTUAL_SOURCE);
-    let Verdict::Refused(problem) = evaluate(&node(), &bad, &running) else { panic!("it cannot run") };
+    let ChangeEffect::Refused(problem) = evaluate(&node(), &bad, &running) else { panic!("it cannot run") };
     assert!(problem.contains("\"10.0.0.1\" is virtual (vip www)"), "{problem}");
     running.made_from = bad;
     running.problem = Some(problem);
     assert!(running.readiness().0, "the old one goes on");
-    assert!(matches!(evaluate(&node(), &log.drain(), &running), Verdict::Refused(_)));
+    assert!(matches!(evaluate(&node(), &log.drain(), &running), ChangeEffect::Refused(_)));
     assert_eq!(runs(evaluate(&node(), &log.put(TWO_ADDRESSES), &running)).cluster.services.len(), 1);
 }
 
@@ -141,7 +141,7 @@ fn a_version_runs_once_its_missing_file_appears() {
     let text = format!("{vip}[vip.auth]\nkeys = [{{ id = 1, file = {key:?} }}]\n");
     let node = parse_node(&format!("interface = \"eth0\"\n{NODE}"), "node.toml").unwrap();
     let made_from = Log::new().put(&text);
-    let Verdict::Refused(problem) = evaluate(&node, &made_from, &Running::default()) else {
+    let ChangeEffect::Refused(problem) = evaluate(&node, &made_from, &Running::default()) else {
         panic!("no key")
     };
     let running = Running { made_from: Arc::clone(&made_from), problem: Some(problem), ..Running::default() };

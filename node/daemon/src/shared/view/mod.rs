@@ -204,7 +204,7 @@ impl Observation {
             version: status.version,
             running: None,
             log_problem: status.stopped.clone(),
-            is_suspended: status.is_suspended(),
+            is_suspended: status.is_suspended,
             leader: status.leader.filter(|_| status.quorum),
             is_removed: status.removed,
             peers: peers.collect(),

@@ -9,21 +9,21 @@ mod protection;
 mod robustness;
 mod sameness;
 
-use crate::{Error, File, Outcome, Program, Sources, Verdict};
+use crate::{Disposition, Error, File, ImportResult, Program, Sources};
 
-fn import_bytes(bytes: &[u8], environment: &[(&str, &str)]) -> Result<Outcome, Error> {
+fn import_bytes(bytes: &[u8], environment: &[(&str, &str)]) -> Result<ImportResult, Error> {
     let mut sources = Sources::new("/nonexistent");
     sources.environment = environment.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
     sources.add(File::decode("haproxy.cfg", bytes)?, Some(Program::Haproxy))?;
     crate::import(&sources)
 }
 
-fn import(text: &str) -> Outcome {
+fn import(text: &str) -> ImportResult {
     import_bytes(text.as_bytes(), &[]).unwrap()
 }
 
 /// Imports a file on a machine that has these further ones.
-fn import_with(text: &str, files: &[(&str, &[u8])]) -> Outcome {
+fn import_with(text: &str, files: &[(&str, &[u8])]) -> ImportResult {
     let root = tempfile::tempdir().unwrap();
     for (name, content) in files {
         std::fs::write(root.path().join(name), content).unwrap();
@@ -33,10 +33,10 @@ fn import_with(text: &str, files: &[(&str, &[u8])]) -> Outcome {
     crate::import(&sources).unwrap()
 }
 
-fn cluster(outcome: &Outcome) -> &str {
+fn cluster(outcome: &ImportResult) -> &str {
     outcome.text("cluster.toml").unwrap()
 }
 
-fn losses(outcome: &Outcome) -> String {
-    outcome.notes_with(Verdict::Lost).map(ToString::to_string).collect::<Vec<_>>().join("\n")
+fn losses(outcome: &ImportResult) -> String {
+    outcome.notes_with(Disposition::Lost).map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }

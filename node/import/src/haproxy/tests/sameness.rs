@@ -3,7 +3,7 @@
 use cygnet_config::model::{CheckKind, Forwarded, HttpVersion, SameSite, Service};
 
 use super::{cluster, import, losses};
-use crate::Outcome;
+use crate::ImportResult;
 
 const WEB: &str = "defaults\n mode http\nlisten web\n bind :80\n";
 const SERVERS: &str = " server a 10.0.0.1:80 cookie a\n server b 10.0.0.2:80 cookie b\n";
@@ -19,7 +19,7 @@ fn web(lines: &str) -> String {
     format!("{WEB} {lines}\n{SERVERS}")
 }
 
-fn assert_lost(outcome: &Outcome, part: &str) {
+fn assert_lost(outcome: &ImportResult, part: &str) {
     assert!(losses(outcome).contains(part), "no `{part}` in:\n{}", losses(outcome));
 }
 

@@ -7,10 +7,10 @@ use std::path::Path;
 use cygnet_config::model::Service;
 
 use super::losses;
-use crate::{File, Outcome, Sources};
+use crate::{File, ImportResult, Sources};
 
 /// Imports a server whose root is `/www`. An entry of `files` is a path, or `LINK>TARGET`.
-fn import(files: &[&str], directives: &str) -> (Outcome, Service) {
+fn import(files: &[&str], directives: &str) -> (ImportResult, Service) {
     let machine = tempfile::tempdir().unwrap();
     let table = "types { text/html html; text/css css; application/x-own png; }";
     for entry in files.iter().chain(&["/www/index.html", "/mime.types"]) {

@@ -10,7 +10,7 @@ mod stream;
 
 use super::{syntax, values};
 use crate::tests::import_texts;
-use crate::{File, Outcome, Verdict};
+use crate::{Disposition, File, ImportResult};
 
 fn words(text: &str) -> Result<Vec<Vec<String>>, String> {
     let file = File::decode("f", text.as_bytes()).unwrap();
@@ -19,14 +19,14 @@ fn words(text: &str) -> Result<Vec<Vec<String>>, String> {
         .map_err(|error| error.to_string())
 }
 
-fn import(http: &str) -> (Outcome, ClusterConfig) {
+fn import(http: &str) -> (ImportResult, ClusterConfig) {
     let outcome = import_texts(&[("nginx.conf", &format!("http {{\n{http}\n}}\n"))]).unwrap();
     let cluster = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap();
     (outcome, cluster)
 }
 
 /// The rules of a server that has these directives, and proxies all other requests.
-fn rules(directives: &str) -> (Outcome, Vec<Rule>) {
+fn rules(directives: &str) -> (ImportResult, Vec<Rule>) {
     let (outcome, mut cluster) =
         import(&format!("server {{ {directives}\nlocation / {{ proxy_pass http://10.0.0.1; }} }}"));
     (outcome, cluster.services.remove(0).rules)
@@ -129,7 +129,7 @@ fn a_restriction_without_a_translation_refuses_its_requests() {
         let (outcome, rules) = rules(&restriction.replace("PASS", "proxy_pass http://10.0.0.1;"));
         let first = rules.iter().find(|rule| !rule.when.path.is_empty()).unwrap();
         assert!(first.respond == Some(403) && first.unless_clients.is_empty(), "{restriction}: {first:?}");
-        assert!(outcome.notes_with(Verdict::Lost).count() > 0, "{restriction}");
+        assert!(outcome.notes_with(Disposition::Lost).count() > 0, "{restriction}");
     }
 }
 
@@ -206,7 +206,7 @@ fn surplus_redirects_become_one_refusal_and_the_other_rules_stay() {
     let (outcome, rules) = rules(&format!("{redirects} location /admin/ {{ deny all; }}"));
     assert!(rules.iter().any(|rule| rule.respond == Some(403)));
     assert_eq!(rules.iter().filter(|rule| rule.respond == Some(501)).count(), 1);
-    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 3));
+    assert_eq!(outcome.notes_with(Disposition::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 3));
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn failed_requests_take_a_server_out_as_the_upstream_says() {
             service.max_fails,
             service.fail_timeout.as_secs(),
             service.fail_statuses,
-            outcome.notes_with(Verdict::Lost).count(),
+            outcome.notes_with(Disposition::Lost).count(),
         )
     };
     assert_eq!(passive("server 10.0.0.1; server 10.0.0.2;", ""), (1, 10, vec![], 0));
@@ -260,7 +260,7 @@ fn the_check_of_an_upstream_becomes_that_of_its_service() {
     {
         assert!(text.contains(expected), "no {expected} in\n{text}");
     }
-    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 0);
+    assert_eq!(outcome.notes_with(Disposition::Lost).count(), 0);
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn a_dump_with_trailing_spaces_is_split_into_its_files() {
     let dump = "# configuration file /etc/nginx/nginx.conf: \nstream { include a; }\n\
                 # configuration file /etc/nginx/a: \nserver { listen 53; proxy_pass 10.0.0.1:53; }\n";
     let outcome = import_texts(&[("dump", dump)]).unwrap();
-    assert_eq!((outcome.services, outcome.notes_with(Verdict::Lost).count()), (1, 0));
+    assert_eq!((outcome.services, outcome.notes_with(Disposition::Lost).count()), (1, 0));
 }
 
 #[test]
@@ -293,12 +293,15 @@ fn a_file_from_inside_stream_is_recognized() {
 #[test]
 fn a_missing_directory_of_includes_is_lost() {
     let (outcome, _) = import("include /etc/nginx/conf.d/*.conf;");
-    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1);
+    assert_eq!(outcome.notes_with(Disposition::Lost).count(), 1);
 }
 
 /// The lost directives, each with its message.
-fn losses(outcome: &Outcome) -> Vec<String> {
-    outcome.notes_with(Verdict::Lost).map(|note| format!("{}: {}", note.directive, note.message)).collect()
+fn losses(outcome: &ImportResult) -> Vec<String> {
+    outcome
+        .notes_with(Disposition::Lost)
+        .map(|note| format!("{}: {}", note.directive, note.message))
+        .collect()
 }
 
 #[test]

@@ -3,10 +3,10 @@
 use cygnet_config::model::Service;
 
 use super::{import, losses};
-use crate::Outcome;
+use crate::ImportResult;
 
 /// A server with these directives and three locations, in which `PASS` is a `proxy_pass`.
-fn site(http: &str, server: &str) -> (Outcome, Service) {
+fn site(http: &str, server: &str) -> (ImportResult, Service) {
     let text = format!(
         "{http} server {{ {server} location /a/ {{ add_header A 1; PASS }} location /b/ {{ add_header B 1; PASS }} location / {{ PASS }} }}"
     );

@@ -1,10 +1,10 @@
 //! Port ranges, and routes by a TLS client's first message.
 
 use super::losses;
-use crate::Outcome;
+use crate::ImportResult;
 use crate::tests::import_texts;
 
-fn import(stream: &str) -> Outcome {
+fn import(stream: &str) -> ImportResult {
     import_texts(&[("nginx.conf", &format!("stream {{\n{stream}\n}}\n"))]).unwrap()
 }
 

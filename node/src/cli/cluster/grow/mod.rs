@@ -24,7 +24,7 @@ use super::draft::Draft;
 use super::network::Network;
 use super::parse_socket_address;
 use crate::cli::config::file_error;
-use crate::cli::exit::{Exit, Outcome, Stop};
+use crate::cli::exit::{CommandResult, Exit, Stop};
 use crate::cli::token::{TTL_DEFAULT, join_command};
 use crate::cli::{Session, reload, upgrade};
 use cygnet_daemon::base::api::Command;
@@ -83,7 +83,7 @@ struct Grown<'p> {
     join: Option<&'p str>,
 }
 
-pub(super) fn run(args: &GrowArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &GrowArgs, session: &mut Session<'_>) -> CommandResult {
     if session.client.is_remote() {
         return Err(ApiError::new(
             ErrorCode::Usage,

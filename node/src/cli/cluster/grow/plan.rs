@@ -109,7 +109,7 @@ impl Plan {
         obstacles.extend(missing_capabilities(setup));
         obstacles.extend(network_obstacles(&node, &running, &cluster, &configuration, session));
         if setup.standalone {
-            obstacles.extend(hand_over_obstacles(address, session));
+            obstacles.extend(upgrade_obstacles(address, session));
         }
 
         let mut warnings = bound_to_machine(&cluster, args.vip, &own_addresses);
@@ -223,7 +223,7 @@ fn network_obstacles(
 }
 
 /// Why a new process could not take over, or would serve less than the running one.
-fn hand_over_obstacles(address: SocketAddr, session: &Session<'_>) -> Vec<String> {
+fn upgrade_obstacles(address: SocketAddr, session: &Session<'_>) -> Vec<String> {
     let rehearsal = Upgrade { dry_run: true, author: session.author.to_owned(), ..Upgrade::default() };
     let mut obstacles = match upgrade::send(&rehearsal, session) {
         Ok(done) => done.notes,

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_import::{Host, Severity, Sources, Verdict};
+use cygnet_import::{Disposition, Host, Severity, Sources};
 use cygnet_netlink::network::kernel::Kernel;
 
-use crate::cli::exit::{Exit, Outcome};
+use crate::cli::exit::{CommandResult, Exit};
 use crate::cli::{Session, host_name};
 use report::Report;
 
@@ -60,7 +60,7 @@ fn parse_version(text: &str) -> Result<(u32, u32), &'static str> {
     cygnet_import::version(text).ok_or("write it as 2.8; `haproxy -v` prints it")
 }
 
-pub(super) fn run(args: &ImportArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn run(args: &ImportArgs, session: &mut Session<'_>) -> CommandResult {
     let (sources, warnings) = gather(args, session)?;
     let mut outcome = cygnet_import::import(&sources).map_err(api_error)?;
     outcome.steps.splice(0..0, warnings);
@@ -90,7 +90,7 @@ pub(super) fn run(args: &ImportArgs, session: &mut Session<'_>) -> Outcome {
     if !session.screen.write_if_json(&report)? {
         report.print(&mut session.screen)?;
     }
-    Ok(if outcome.notes_with(Verdict::Lost).next().is_some() { Exit::Differs } else { Exit::Ok })
+    Ok(if outcome.notes_with(Disposition::Lost).next().is_some() { Exit::Differs } else { Exit::Ok })
 }
 
 /// Reads the named files, or finds those of the machine. Returns them with warnings about the choice.

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use cygnet_import::draft::INSTALL_DIRECTORY;
 use cygnet_import::parts::PARTS_DIRECTORY;
-use cygnet_import::{Note, Outcome, Severity, SiteSummary, Sources, Verdict};
+use cygnet_import::{Disposition, ImportResult, Note, Severity, SiteSummary, Sources};
 use serde::Serialize;
 
 use crate::cli::output::{Colour, Screen};
@@ -52,7 +52,7 @@ pub(super) struct Report<'r> {
 
 impl<'r> Report<'r> {
     /// `directory` is where the files were written, if they were.
-    pub(super) fn new(sources: &'r Sources, outcome: &'r Outcome, directory: Option<&Path>) -> Self {
+    pub(super) fn new(sources: &'r Sources, outcome: &'r ImportResult, directory: Option<&Path>) -> Self {
         let shown = |directory: &Path, path: &str| {
             directory.strip_prefix(".").unwrap_or(directory).join(path).display().to_string()
         };
@@ -200,7 +200,7 @@ impl<'r> Report<'r> {
 }
 
 /// Only an import without losses leads straight to the change-over.
-fn last_step(outcome: &Outcome) -> &'static str {
+fn last_step(outcome: &ImportResult) -> &'static str {
     match outcome.severity() {
         Severity::Open | Severity::Broken => {
             "Do not change over yet. Rewrite what is listed under Open, Broken or Lost in a copy of the old files, and import that."
@@ -237,10 +237,10 @@ fn count(notes: &[Note]) -> Counts {
     let mut counts = Counts::default();
     for same in notes.chunk_by(|one, other| (&one.at, &one.directive) == (&other.at, &other.directive)) {
         *match same.iter().map(|note| note.verdict).max() {
-            Some(Verdict::Lost) => &mut counts.lost,
-            Some(Verdict::Different) => &mut counts.different,
-            Some(Verdict::NotNeeded) => &mut counts.not_needed,
-            Some(Verdict::Translated) | None => &mut counts.translated,
+            Some(Disposition::Lost) => &mut counts.lost,
+            Some(Disposition::Different) => &mut counts.different,
+            Some(Disposition::NotNeeded) => &mut counts.not_needed,
+            Some(Disposition::Translated) | None => &mut counts.translated,
         } += 1;
     }
     counts

@@ -19,7 +19,7 @@ use hash::{BASE64, PasswordHash};
 
 /// Maximum length of user and password together, bytes. The time for some hashes grows with the password.
 const CREDENTIALS_MAX: usize = 512;
-/// Maximum number of credentials that wait for the thread. Further ones are [`Verdict::Busy`].
+/// Maximum number of credentials that wait for the thread. Further ones are [`PasswordResult::Busy`].
 const QUEUE_MAX: usize = 64;
 /// The size of the tables of pending and of rejected credentials.
 const SLOTS: usize = 256;
@@ -33,7 +33,7 @@ static VERIFIER: LazyLock<Option<SyncSender<Attempt>>> = LazyLock::new(|| {
 
 /// The result for a request's credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PasswordResult {
     Accepted,
     Rejected,
     /// The hash is being computed; check again shortly.
@@ -105,30 +105,30 @@ impl Passwords {
 
     /// Checks the value of an `Authorization` header, without blocking.
     #[must_use]
-    pub fn check(self: &Arc<Self>, authorization: &[u8]) -> Verdict {
+    pub fn check(self: &Arc<Self>, authorization: &[u8]) -> PasswordResult {
         let mut buffer = [0; CREDENTIALS_MAX];
         let credentials = decode(authorization, &mut buffer);
         let Some((credentials, (name, _))) = credentials.and_then(|all| Some((all, split(all)?))) else {
-            return Verdict::Rejected;
+            return PasswordResult::Rejected;
         };
         // Zero marks an empty slot.
         let digest = self.hasher.hash_one(credentials).max(1);
         if self.users.get(name).is_some_and(|user| user.accepted.load(SeqCst) == digest) {
-            return Verdict::Accepted;
+            return PasswordResult::Accepted;
         }
         if self.rejected[slot(digest)].load(SeqCst) == digest {
-            return Verdict::Rejected;
+            return PasswordResult::Rejected;
         }
         let pending = &self.pending[slot(digest)];
         if pending.compare_exchange(0, digest, SeqCst, SeqCst).is_err() {
-            return Verdict::Pending;
+            return PasswordResult::Pending;
         }
         let attempt = Attempt { passwords: Arc::clone(self), credentials: credentials.into(), digest };
         if VERIFIER.as_ref().is_some_and(|queue| queue.try_send(attempt).is_ok()) {
-            return Verdict::Pending;
+            return PasswordResult::Pending;
         }
         pending.store(0, SeqCst);
-        Verdict::Busy
+        PasswordResult::Busy
     }
 }
 

@@ -26,11 +26,13 @@ fn basic(credentials: &str) -> Vec<u8> {
     format!("Basic {}", openssl::base64::encode_block(credentials.as_bytes())).into_bytes()
 }
 
-fn final_verdict(passwords: &Arc<Passwords>, authorization: &[u8]) -> Verdict {
+fn final_verdict(passwords: &Arc<Passwords>, authorization: &[u8]) -> PasswordResult {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         match passwords.check(authorization) {
-            Verdict::Pending if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(1)),
+            PasswordResult::Pending if Instant::now() < deadline => {
+                std::thread::sleep(Duration::from_millis(1))
+            }
             verdict => return verdict,
         }
     }
@@ -48,13 +50,13 @@ fn each_scheme_agrees_with_other_programs() {
 #[test]
 fn a_password_is_hashed_once_and_never_by_the_caller() {
     let passwords = parse(&format!("anna:{}:a comment", HASHES[0].1)).unwrap();
-    assert_eq!(passwords.check(&basic("anna:secret")), Verdict::Pending);
-    assert_eq!(final_verdict(&passwords, &basic("anna:secret")), Verdict::Accepted);
+    assert_eq!(passwords.check(&basic("anna:secret")), PasswordResult::Pending);
+    assert_eq!(final_verdict(&passwords, &basic("anna:secret")), PasswordResult::Accepted);
     for wrong in ["anna:wrong", "bob:secret", "anna:", ":"] {
-        assert_eq!(final_verdict(&passwords, &basic(wrong)), Verdict::Rejected, "{wrong}");
-        assert_eq!(passwords.check(&basic(wrong)), Verdict::Rejected, "{wrong}");
+        assert_eq!(final_verdict(&passwords, &basic(wrong)), PasswordResult::Rejected, "{wrong}");
+        assert_eq!(passwords.check(&basic(wrong)), PasswordResult::Rejected, "{wrong}");
     }
-    assert_eq!(passwords.check(&basic("anna:secret")), Verdict::Accepted);
+    assert_eq!(passwords.check(&basic("anna:secret")), PasswordResult::Accepted);
 }
 
 #[test]
@@ -62,7 +64,7 @@ fn malformed_credentials_cost_no_hash() {
     let passwords = parse(&format!("anna:{}", HASHES[0].1)).unwrap();
     let too_long = basic(&format!("anna:{}", "x".repeat(CREDENTIALS_MAX)));
     for header in [&b""[..], b"Basic", b"Basic !!!!", b"Bearer YW5uYTpzZWNyZXQ=", &basic("anna"), &too_long] {
-        assert_eq!(passwords.check(header), Verdict::Rejected);
+        assert_eq!(passwords.check(header), PasswordResult::Rejected);
     }
 }
 
@@ -86,8 +88,8 @@ fn a_file_may_have_the_lines_of_access_hash() {
     let passwords =
         parse(&format!("\"anna\" = \"{hash}\"\n\"a\\\\b = c\" = \"{hash}\"\nbob:{hash}")).unwrap();
     for user in ["anna", "a\\b = c", "bob"] {
-        assert_eq!(final_verdict(&passwords, &basic(&format!("{user}:secret"))), Verdict::Accepted);
+        assert_eq!(final_verdict(&passwords, &basic(&format!("{user}:secret"))), PasswordResult::Accepted);
     }
-    assert_eq!(final_verdict(&passwords, &basic("anna:wrong")), Verdict::Rejected);
+    assert_eq!(final_verdict(&passwords, &basic("anna:wrong")), PasswordResult::Rejected);
     assert!(parse("\"anna\" = \"secret\"").is_err());
 }

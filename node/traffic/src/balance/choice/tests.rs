@@ -6,7 +6,7 @@ use cygnet_config::model::{ClusterConfig, PenRules, Quirks, Server, Service};
 
 use super::*;
 use crate::access::Permits;
-use crate::availability::{Change, Evidence, Failure};
+use crate::availability::{Change, Evidence, ServerFailure};
 use crate::plan::tests::one_service;
 use crate::plan::{Registry, SourceAddress};
 
@@ -95,7 +95,7 @@ impl Bench {
 
 /// Returns whether the failure begins an outage.
 fn fail(service: &ServicePlan, server: usize, now: Time) -> bool {
-    service.report(server, Evidence::Failed(Failure::Refused), now) == Change::Failed
+    service.report(server, Evidence::Failed(ServerFailure::Refused), now) == Change::Failed
 }
 
 #[test]

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::access::Permits;
-use crate::availability::{Evidence, Failure};
+use crate::availability::{Evidence, ServerFailure};
 use crate::clients::ClientTable;
 use crate::plan::{Admin, Lease, Registry, SourceAddress};
 
@@ -75,7 +75,7 @@ fn known(server: usize) -> Client {
 
 impl Bench {
     fn blacklist(&self, server: usize) {
-        self.service.report(server, Evidence::Failed(Failure::Refused), NOW);
+        self.service.report(server, Evidence::Failed(ServerFailure::Refused), NOW);
     }
 
     /// Makes `count` connections to a server.

@@ -7,7 +7,7 @@ use cygnet_config::model::ClusterConfig;
 use proptest::prelude::*;
 
 use super::*;
-use crate::availability::{Evidence, Failure};
+use crate::availability::{Evidence, ServerFailure};
 use crate::clients::ClientTable;
 use crate::plan::Admission;
 use crate::plan::Lease;
@@ -131,7 +131,7 @@ fn a_server_is_not_tried_twice_for_one_connection() {
                     assert!(!tried.has(pick.server));
                     tried.add(pick.server);
                     order.push(pick.server);
-                    service.report(pick.server, Evidence::Failed(Failure::Refused), NOW);
+                    service.report(pick.server, Evidence::Failed(ServerFailure::Refused), NOW);
                 }
                 Err(why) => break why,
             }
@@ -147,9 +147,9 @@ fn blacklisted_servers_are_used_when_nothing_else_is_left() {
     for algorithm in [Algorithm::RoundRobin, Algorithm::LeastConnections] {
         let plan = plan(&config(3, algorithm), &["s2"]);
         let service = &plan.services[0];
-        service.report(0, Evidence::Failed(Failure::Refused), NOW);
+        service.report(0, Evidence::Failed(ServerFailure::Refused), NOW);
         assert!((0..5).all(|_| new_client(service).unwrap().server == 1));
-        service.report(1, Evidence::Failed(Failure::Refused), NOW);
+        service.report(1, Evidence::Failed(ServerFailure::Refused), NOW);
         let desperate = new_client(service).unwrap();
         assert!(desperate.last_resort && desperate.server != 2);
     }
@@ -189,7 +189,7 @@ fn a_server_whose_checks_fail_gets_no_clients_though_the_others_are_full_or_refu
         let plan = plan(&config, &[]);
         let service = &plan.services[0];
         service.servers[2].state.set_admission(Admission::Closed);
-        service.report(1, Evidence::Failed(Failure::Refused), NOW);
+        service.report(1, Evidence::Failed(ServerFailure::Refused), NOW);
         let first = new_client(service).unwrap();
         assert_eq!((first.server, first.last_resort), (0, false), "{algorithm:?}");
         let second = new_client(service).unwrap();
@@ -207,7 +207,7 @@ fn a_server_whose_checks_fail_gets_no_clients_though_the_others_are_full_or_refu
 fn one_client_tries_a_server_whose_blacklisting_has_expired() {
     let plan = plan(&config(2, Algorithm::RoundRobin), &[]);
     let service = &plan.services[0];
-    service.report(0, Evidence::Failed(Failure::Refused), NOW);
+    service.report(0, Evidence::Failed(ServerFailure::Refused), NOW);
     let over = NOW + REST;
     let servers: Vec<_> =
         (0..6).map(|_| pick(service, None, &Tried::default(), over).unwrap().server).collect();
@@ -222,7 +222,7 @@ fn no_client_of_a_data_port_tries_a_blacklisted_server() {
     config.services[0].servers.iter_mut().for_each(|server| server.same_port = true);
     let plan = plan(&config, &[]);
     let service = &plan.services[0];
-    service.report(0, Evidence::Failed(Failure::Refused), NOW);
+    service.report(0, Evidence::Failed(ServerFailure::Refused), NOW);
     let trials = |port| {
         let client = Client { port: Some(port), ..client([192, 0, 2, 7], None) };
         let picks = (0..6).map(|_| super::pick(service, &client, &Tried::default(), NOW + REST).unwrap());
@@ -350,7 +350,7 @@ proptest! {
         let (mut tried, mut leases) = (Tried::default(), Vec::new());
         for (n, now) in servers.iter().enumerate() {
             leases.extend((0..now.open).filter_map(|_| service.servers[n].state.reserve(0)));
-            if now.blacklisted { service.report(n, Evidence::Failed(Failure::Refused), NOW); }
+            if now.blacklisted { service.report(n, Evidence::Failed(ServerFailure::Refused), NOW); }
             if now.down { service.servers[n].state.set_admission(if tries_all { Admission::LastResort } else { Admission::Closed }); }
             if now.tried { tried.add(n); }
         }
@@ -401,7 +401,7 @@ fn the_lowest_available_priority_serves_and_equal_ones_share() {
     let (servers, _leases) = picks(service, 4);
     assert_eq!(servers.iter().filter(|server| **server == 1).count(), 2, "{servers:?}");
     assert!(servers.iter().all(|server| [1, 3].contains(server)), "{servers:?}");
-    service.report(3, Evidence::Failed(Failure::Refused), NOW);
+    service.report(3, Evidence::Failed(ServerFailure::Refused), NOW);
     let (mut next, _more) = picks(service, 6);
     next.sort_unstable();
     assert_eq!(next, [0, 0, 0, 2, 2, 2], "one is full, one is blacklisted: the next priority shares");
@@ -428,7 +428,7 @@ fn a_hashed_client_has_one_server_on_all_nodes_and_moves_only_when_that_goes() {
     let before = hashed(&one, by_address);
     assert_eq!(before, hashed(&other, by_address));
     assert_eq!(before, hashed(&one, |n| SocketAddr::new(by_address(n).ip(), 7)), "the port does not count");
-    one.services[0].report(2, Evidence::Failed(Failure::Refused), NOW);
+    one.services[0].report(2, Evidence::Failed(ServerFailure::Refused), NOW);
     for (before, after) in before.iter().zip(hashed(&one, by_address)) {
         assert!(after == *before || (*before == 2 && after != 2));
     }

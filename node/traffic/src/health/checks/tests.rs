@@ -4,10 +4,10 @@ use proptest::prelude::*;
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
-const PASSED: Outcome = Outcome::Passed(Duration::from_millis(1));
+const PASSED: CheckOutcome = CheckOutcome::Passed(Duration::from_millis(1));
 
-fn failed() -> Outcome {
-    Outcome::Failed("connection refused".into())
+fn failed() -> CheckOutcome {
+    CheckOutcome::Failed("connection refused".into())
 }
 
 fn check(interval: Duration) -> Arc<Check> {

@@ -35,7 +35,7 @@ pub use primary::Claim;
 use primary::Primary;
 pub use terms::Terms;
 
-use super::verdict::{State, Verdict};
+use super::verdict::{CheckHistory, State};
 use crate::balance::DECISION_TIMEOUT;
 use crate::plan::{self, Admission, Streak};
 
@@ -185,7 +185,7 @@ pub struct Member<'a> {
     /// The result of the passive check.
     pub streak: Streak,
     /// The verdict of the health check or, without one, of the connect test; `None` if the server cannot be tested.
-    pub verdict: Option<&'a Verdict>,
+    pub verdict: Option<&'a CheckHistory>,
     /// Whether the last connect test was refused, so that the host is alive and may still serve its sessions.
     pub refuses: bool,
     /// Whether the last check on another live node has passed.
@@ -262,7 +262,7 @@ impl Member<'_> {
     /// Whether this process has found the server in another role, and not in the right one since. The previous process may have
     /// seen a promotion, and sent clients there, after it had passed its states on.
     fn reports_other_role(&self) -> bool {
-        let row = self.verdict.map(Verdict::row);
+        let row = self.verdict.map(CheckHistory::row);
         self.state() == State::OtherRole && row.is_some_and(|row| row.count > 0 && !row.found.serves())
     }
 
@@ -273,7 +273,7 @@ impl Member<'_> {
         };
         let row = verdict.row();
         // The network must have worked during the failed checks. That it works now proves nothing.
-        let responded_meanwhile = |other: &Verdict| {
+        let responded_meanwhile = |other: &CheckHistory| {
             other.responds_since().is_some_and(|since| since <= row.before_last)
                 && other.row().last > row.first
         };
@@ -340,8 +340,8 @@ impl Pool {
         // Readers may use the primary, but writers must never reach a replica.
         let verdicts = || ours().filter(|it| !it.is_drained && it.has_route).filter_map(|it| it.verdict);
         let lacks_replica =
-            rules.role == Role::Replica && rules.tries_failed && !verdicts().any(Verdict::has_role);
-        let may_fall_back = lacks_replica && !verdicts().any(Verdict::is_awaited);
+            rules.role == Role::Replica && rules.tries_failed && !verdicts().any(CheckHistory::has_role);
+        let may_fall_back = lacks_replica && !verdicts().any(CheckHistory::is_awaited);
         let fallback = Fallback::among(members);
         let ejection = Ejection::among(rules, members);
         let group = Group {
@@ -357,7 +357,8 @@ impl Pool {
             ejection,
         };
         let mut decisions: Vec<Decision> = members.iter().map(|member| group.admit(member)).collect();
-        let is_multi_primary = ours().any(|member| member.verdict.is_some_and(Verdict::is_multi_primary));
+        let is_multi_primary =
+            ours().any(|member| member.verdict.is_some_and(CheckHistory::is_multi_primary));
         let are_equal = rules.primaries == Primaries::OneOfMany;
         if rules.role == Role::Primary
             && (are_equal || rules.primaries == Primaries::One && !is_multi_primary)
@@ -432,13 +433,13 @@ impl Group {
             _ if is_ejected => (Health::Down, Admission::Open),
             State::Up if member.is_untested => (Health::Unchecked, Admission::Open),
             State::Up => (Health::Up, Admission::Open),
-            State::Unknown if needs_role && member.verdict.is_some_and(Verdict::is_awaited) => {
+            State::Unknown if needs_role && member.verdict.is_some_and(CheckHistory::is_awaited) => {
                 (Health::Unchecked, Admission::Pending)
             }
             // This node cannot run the check, so it will never learn the role.
             State::Unknown if needs_role => (Health::Down, Admission::Closed),
             State::Unknown => (Health::Unchecked, Admission::Open),
-            State::Full if needs_role && !member.verdict.is_some_and(Verdict::has_role) => {
+            State::Full if needs_role && !member.verdict.is_some_and(CheckHistory::has_role) => {
                 (Health::Full, Admission::Closed)
             }
             State::Full if rules.is_ordered => (Health::Full, Admission::Open),

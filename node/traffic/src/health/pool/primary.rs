@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::terms::Terms;
 use super::{Cause, Decision, Health, Link, Member, Now, Peers};
-use crate::health::verdict::{Row, State, Verdict};
+use crate::health::verdict::{CheckHistory, Row, State};
 use crate::plan::{Admission, Role};
 
 /// The date of a choice that begins no term: a standby's, which no client has used.
@@ -193,7 +193,7 @@ impl Primary {
 
     fn clear_replicas(&mut self, election: &Election<'_>) {
         for member in election.eligible() {
-            let seen = member.verdict.and_then(Verdict::seen_as_replica);
+            let seen = member.verdict.and_then(CheckHistory::seen_as_replica);
             if election.are_equal || seen.is_some_and(|began| began >= self.learnt) {
                 self.terms.clear(member.address);
             }
@@ -324,16 +324,16 @@ impl Cause {
 
 impl Member<'_> {
     fn is_primary(&self) -> bool {
-        self.has_route && self.verdict.is_some_and(Verdict::has_role)
+        self.has_route && self.verdict.is_some_and(CheckHistory::has_role)
     }
 
     fn is_awaited(&self) -> bool {
-        self.has_route && self.verdict.is_some_and(Verdict::is_awaited)
+        self.has_route && self.verdict.is_some_and(CheckHistory::is_awaited)
     }
 
     /// The latest streak of checks, if this node can reach the server.
     fn row(&self) -> Option<Row> {
-        self.verdict.filter(|_| self.has_route).map(Verdict::row)
+        self.verdict.filter(|_| self.has_route).map(CheckHistory::row)
     }
 
     /// Whether this server and `writer` were primaries at the same time, rather than one after the other.
@@ -380,7 +380,7 @@ impl<'a> Election<'a> {
     /// Whether the last check has confirmed a replica. Its state alone lags behind a split by `fall` checks, and an upgrade
     /// restarts their count.
     fn is_known_replica(&self, member: &Member<'_>) -> bool {
-        let Some(row) = member.verdict.map(Verdict::row) else { return false };
+        let Some(row) = member.verdict.map(CheckHistory::row) else { return false };
         let is_inherited_in_split = row.count == 0 && self.peers.link.is_lost();
         member.state() == State::OtherRole && row.found == State::OtherRole && !is_inherited_in_split
     }

@@ -7,7 +7,7 @@ use cygnet_base::time::Time;
 use proptest::prelude::*;
 
 use super::*;
-use crate::health::Outcome;
+use crate::health::CheckOutcome;
 use crate::plan::Admission::{Closed, LastResort, Open, Pending};
 
 const CHECKED: Rules = Rules {
@@ -38,7 +38,7 @@ struct Node {
 struct Server {
     name: Arc<str>,
     address: String,
-    verdict: Verdict,
+    verdict: CheckHistory,
     tier: u32,
     is_drained: bool,
     is_blacklisted: bool,
@@ -77,13 +77,13 @@ impl Node {
     fn check(&mut self, rounds: &str) -> &mut Self {
         for (position, letter) in rounds.split(' ').flat_map(|round| round.chars().enumerate()) {
             let outcome = match letter {
-                'U' => Outcome::Passed(Duration::ZERO),
-                'M' => Outcome::MultiPrimary(Duration::ZERO),
-                'R' => Outcome::OtherRole("it is a replica".into()),
-                'X' => Outcome::Superseded("another primary".into()),
-                'F' => Outcome::Full("too many clients".into()),
-                'S' => Outcome::Starting("loading".into()),
-                'D' => Outcome::Failed("no response".into()),
+                'U' => CheckOutcome::Passed(Duration::ZERO),
+                'M' => CheckOutcome::MultiPrimary(Duration::ZERO),
+                'R' => CheckOutcome::OtherRole("it is a replica".into()),
+                'X' => CheckOutcome::Superseded("another primary".into()),
+                'F' => CheckOutcome::Full("too many clients".into()),
+                'S' => CheckOutcome::Starting("loading".into()),
+                'D' => CheckOutcome::Failed("no response".into()),
                 _ => continue,
             };
             self.now += 2;
@@ -326,7 +326,7 @@ fn a_replica_may_be_a_rival_unless_its_last_check_has_confirmed_it() {
     let mut node = Node::new(PRIMARY, 2);
     assert!(node.check("UR UD").pool.may_have_rival());
     assert!(!node.check("UR").pool.may_have_rival());
-    node.servers[1].verdict = Verdict::assumed(Time::ZERO, State::OtherRole);
+    node.servers[1].verdict = CheckHistory::assumed(Time::ZERO, State::OtherRole);
     node.link = Link::ClaimsOnly;
     assert!(!node.decide().pool.may_have_rival(), "an ordinary upgrade delays no writer");
     node.link = Link::Lost;
@@ -483,7 +483,7 @@ fn a_role_from_before_an_upgrade_ends_sessions_only_when_a_check_confirms_it() {
     let mut node = Node::new(PRIMARY, 2);
     node.servers
         .iter_mut()
-        .for_each(|server| server.verdict = Verdict::assumed(Time::ZERO, State::OtherRole));
+        .for_each(|server| server.verdict = CheckHistory::assumed(Time::ZERO, State::OtherRole));
     assert_eq!(node.decide().ending(), "");
     assert_eq!(node.check("RU").ending(), "a");
     assert_eq!(node.admissions(), [Closed, Closed]);

@@ -10,7 +10,7 @@ use tokio::net::UdpSocket;
 use tokio::task::spawn_blocking;
 
 use super::{
-    Addresses, CheckMemory, Failure, GREETING, READ_BYTES, RESPONSE, Stream, Target, close_gracefully,
+    Addresses, CheckFailure, CheckMemory, GREETING, READ_BYTES, RESPONSE, Stream, Target, close_gracefully,
     connect, reach, read, secure, secure_leniently, send, upstream,
 };
 use crate::health::protocol::{Dialog, Healthy, Session, Step, Stretch};
@@ -21,18 +21,18 @@ pub(super) async fn run_check(
     target: &Target,
     start: SourceAddress,
     stage: &AtomicU8,
-) -> Result<Healthy, Failure> {
+) -> Result<Healthy, CheckFailure> {
     if settings.datagrams {
         stage.store(RESPONSE, Ordering::Relaxed);
         return check_over_udp(&upstream(target, start)?, settings, target).await;
     }
     if let Some(reason) = target.memory.backoff() {
-        return Err(Failure::Server(reason));
+        return Err(CheckFailure::Server(reason));
     }
     let wants_tls = settings.protocol.negotiates_tls() && target.tls.is_some() && target.check.tls.is_some();
     // An error in our own settings must not break off a login.
     if let Some(Err(reason)) = &target.tls {
-        return Err(Failure::Local(reason.to_string()));
+        return Err(CheckFailure::Local(reason.to_string()));
     }
     let (stream, addresses) =
         if wants_tls { connect(target, start).await? } else { reach(target, start, stage).await? };
@@ -44,17 +44,17 @@ pub(super) async fn run_check(
     let result = run_dialog(stream, &mut dialog, settings, target, stage).await;
     target.memory.set_redis(dialog.session().redis);
     match &dialog.session().mysql.failure {
-        Some(first_reason) => Err(Failure::Server(first_reason.clone())),
+        Some(first_reason) => Err(CheckFailure::Server(first_reason.clone())),
         None => result,
     }
 }
 
 /// The failure for a TLS library error on this node during a login.
-fn library_failure(error: impl std::fmt::Display) -> Failure {
-    Failure::Local(format!("cannot compute the login: {error}"))
+fn library_failure(error: impl std::fmt::Display) -> CheckFailure {
+    CheckFailure::Local(format!("cannot compute the login: {error}"))
 }
 
-fn new_session(target: &Target, addresses: Addresses, wants_tls: bool) -> Result<Session, Failure> {
+fn new_session(target: &Target, addresses: Addresses, wants_tls: bool) -> Result<Session, CheckFailure> {
     let mut random = [0; 16];
     rand_bytes(&mut random).map_err(library_failure)?;
     Ok(Session {
@@ -74,7 +74,7 @@ async fn run_dialog(
     settings: &ProtocolCheck,
     target: &Target,
     stage: &AtomicU8,
-) -> Result<Healthy, Failure> {
+) -> Result<Healthy, CheckFailure> {
     let mut request = dialog.first();
     let mut buffer = [0; READ_BYTES];
     let verdict = loop {
@@ -118,16 +118,16 @@ async fn secure_mysql(
     stream: Stream,
     target: &Target,
     stage: &AtomicU8,
-) -> Result<(Stream, Option<String>), Failure> {
+) -> Result<(Stream, Option<String>), CheckFailure> {
     let secured = secure_leniently(stream, target, stage).await;
     match &secured {
-        Err(Failure::Server(reason)) => target.memory.back_off(reason),
+        Err(CheckFailure::Server(reason)) => target.memory.back_off(reason),
         _ => target.memory.end_backoff(),
     }
     secured
 }
 
-async fn derive_key(memory: &CheckMemory, stretch: Stretch) -> Result<[u8; 32], Failure> {
+async fn derive_key(memory: &CheckMemory, stretch: Stretch) -> Result<[u8; 32], CheckFailure> {
     if let Some(key) = memory.key(&stretch) {
         return Ok(key);
     }
@@ -140,7 +140,7 @@ async fn derive_key(memory: &CheckMemory, stretch: Stretch) -> Result<[u8; 32], 
 /// Closes the connection without sending anything, and waits for the server to close too. RabbitMQ logs each
 /// client that sends data, and treats a silent one as a health check. A server that hangs leaves the
 /// connection open.
-async fn close_and_wait(mut stream: Stream, settings: &ProtocolCheck) -> Result<(), Failure> {
+async fn close_and_wait(mut stream: Stream, settings: &ProtocolCheck) -> Result<(), CheckFailure> {
     let mut response = [0; READ_BYTES];
     let ended = async {
         stream.shutdown().await?;
@@ -162,7 +162,7 @@ async fn check_over_udp(
     socket: &UdpSocket,
     settings: &ProtocolCheck,
     target: &Target,
-) -> Result<Healthy, Failure> {
+) -> Result<Healthy, CheckFailure> {
     let addresses = Some((socket.local_addr()?, socket.peer_addr()?));
     let mut dialog = Dialog::new(settings, new_session(target, addresses, false)?);
     socket.send(&dialog.first()).await?;

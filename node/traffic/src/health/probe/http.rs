@@ -6,7 +6,7 @@ use memchr::memmem;
 use tokio::time::timeout;
 
 use super::{
-    CLOSE_TIMEOUT, DISCARD_MAX, Failure, READ_BYTES, Stream, Target, close_gracefully, http2, read, send,
+    CLOSE_TIMEOUT, CheckFailure, DISCARD_MAX, READ_BYTES, Stream, Target, close_gracefully, http2, read, send,
 };
 use crate::health::protocol::{patroni, printable};
 use crate::http::{ResponseBody, ResponseParser};
@@ -27,7 +27,11 @@ struct Response {
 
 impl Response {
     /// Reads the body until `is_enough` holds for it, it ends, or it has more than `limit` bytes.
-    async fn read_body(&mut self, limit: usize, is_enough: impl Fn(&[u8]) -> bool) -> Result<&[u8], Failure> {
+    async fn read_body(
+        &mut self,
+        limit: usize,
+        is_enough: impl Fn(&[u8]) -> bool,
+    ) -> Result<&[u8], CheckFailure> {
         let body = self.body.as_mut().map_err(|reason| malformed(reason))?;
         let mut buffer = [0; READ_BYTES];
         while !is_enough(&body.text) && !body.is_over() && body.text.len() <= limit {
@@ -46,11 +50,15 @@ impl Response {
     }
 }
 
-fn malformed(reason: &str) -> Failure {
-    Failure::Server(reason.to_owned())
+fn malformed(reason: &str) -> CheckFailure {
+    CheckFailure::Server(reason.to_owned())
 }
 
-pub(super) async fn run_check(stream: Stream, check: &HttpCheck, target: &Target) -> Result<(), Failure> {
+pub(super) async fn run_check(
+    stream: Stream,
+    check: &HttpCheck,
+    target: &Target,
+) -> Result<(), CheckFailure> {
     if target.http2 {
         let response = request_over_http2(stream, check, target).await?;
         check_status(response.status, check, target)?;
@@ -69,7 +77,7 @@ pub(super) async fn run_check(stream: Stream, check: &HttpCheck, target: &Target
     verdict
 }
 
-pub(super) async fn status(stream: Stream, check: &HttpCheck, target: &Target) -> Result<u16, Failure> {
+pub(super) async fn status(stream: Stream, check: &HttpCheck, target: &Target) -> Result<u16, CheckFailure> {
     if target.http2 {
         return Ok(request_over_http2(stream, check, target).await?.status);
     }
@@ -83,7 +91,7 @@ async fn request_over_http2(
     stream: Stream,
     check: &HttpCheck,
     target: &Target,
-) -> Result<http2::Response, Failure> {
+) -> Result<http2::Response, CheckFailure> {
     let host = check.host.clone().unwrap_or_else(|| authority(target));
     let mut request = http2::request(check.method.word(), &host, &check.path, target);
     for (name, value) in header_lines(check, target).lines().filter_map(|line| line.split_once(':')) {
@@ -93,7 +101,7 @@ async fn request_over_http2(
     http2::send(stream, request, Bytes::new(), is_enough).await
 }
 
-fn check_status(status: u16, check: &HttpCheck, target: &Target) -> Result<(), Failure> {
+fn check_status(status: u16, check: &HttpCheck, target: &Target) -> Result<(), CheckFailure> {
     if check.expect.has(status) {
         return Ok(());
     }
@@ -106,7 +114,7 @@ fn check_status(status: u16, check: &HttpCheck, target: &Target) -> Result<(), F
             reason += "one";
         }
     }
-    Err(Failure::Server(reason))
+    Err(CheckFailure::Server(reason))
 }
 
 /// Whether a body has the text that the check requires, if any.
@@ -114,9 +122,9 @@ fn has_text(body: &[u8], check: &HttpCheck) -> bool {
     check.contains.as_ref().is_none_or(|text| memmem::find(body, text.as_bytes()).is_some())
 }
 
-fn check_body(body: &[u8], check: &HttpCheck) -> Result<(), Failure> {
+fn check_body(body: &[u8], check: &HttpCheck) -> Result<(), CheckFailure> {
     let Some(text) = check.contains.as_ref().filter(|_| !has_text(body, check)) else { return Ok(()) };
-    Err(Failure::Server(format!("the response does not contain \"{}\"", printable(text.as_bytes()))))
+    Err(CheckFailure::Server(format!("the response does not contain \"{}\"", printable(text.as_bytes()))))
 }
 
 /// The default headers but `Host`, the login and the operator's headers, each with CRLF.
@@ -132,7 +140,7 @@ pub(super) async fn check_patroni(
     stream: Stream,
     check: &PatroniCheck,
     target: &Target,
-) -> Result<(), Failure> {
+) -> Result<(), CheckFailure> {
     let http = HttpCheck { path: patroni::path(check), ..HttpCheck::default() };
     let mut response = request(stream, &http, target).await?;
     let status = response.status;
@@ -156,7 +164,7 @@ fn request_text(check: &HttpCheck, target: &Target) -> String {
     text + "\r\n"
 }
 
-async fn request(mut stream: Stream, check: &HttpCheck, target: &Target) -> Result<Response, Failure> {
+async fn request(mut stream: Stream, check: &HttpCheck, target: &Target) -> Result<Response, CheckFailure> {
     send(&mut stream, request_text(check, target).as_bytes()).await?;
     let mut head = ResponseParser::default();
     let mut buffer = [0; READ_BYTES];

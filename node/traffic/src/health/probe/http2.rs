@@ -8,12 +8,12 @@ use http::request;
 use http::{HeaderMap, Request};
 use tokio::time::timeout;
 
-use super::{CLOSE_TIMEOUT, Failure, Stream, Target};
+use super::{CLOSE_TIMEOUT, CheckFailure, Stream, Target};
 
 /// The longest headers that are read, bytes.
 const HEADERS_MAX: u32 = 16 * 1024;
 
-impl From<h2::Error> for Failure {
+impl From<h2::Error> for CheckFailure {
     fn from(error: h2::Error) -> Self {
         error.into_io().map_or_else(|| Self::Server("does not speak HTTP/2".to_owned()), Self::from)
     }
@@ -39,9 +39,10 @@ pub(super) async fn send(
     request: request::Builder,
     body: Bytes,
     is_enough: impl Fn(&[u8]) -> bool,
-) -> Result<Response, Failure> {
-    let request =
-        request.body(()).map_err(|error| Failure::Local(format!("cannot build the request: {error}")))?;
+) -> Result<Response, CheckFailure> {
+    let request = request
+        .body(())
+        .map_err(|error| CheckFailure::Local(format!("cannot build the request: {error}")))?;
     let mut builder = Builder::new();
     builder.enable_push(false).max_header_list_size(HEADERS_MAX);
     let (client, mut connection) = builder.handshake::<_, Bytes>(stream).await?;
@@ -63,7 +64,7 @@ async fn exchange(
     request: Request<()>,
     body: Bytes,
     is_enough: impl Fn(&[u8]) -> bool,
-) -> Result<Response, Failure> {
+) -> Result<Response, CheckFailure> {
     let (response, mut send) = client.ready().await?.send_request(request, body.is_empty())?;
     if !body.is_empty() {
         send.send_data(body, true)?;

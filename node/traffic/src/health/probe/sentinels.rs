@@ -12,7 +12,7 @@ use cygnet_config::model::{CheckKind, Endpoint, ProtocolCheck};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{CONNECT, Failure, READ_BYTES, Target, close_gracefully, reach, read, send};
+use super::{CONNECT, CheckFailure, READ_BYTES, Target, close_gracefully, reach, read, send};
 use crate::health::password::Password;
 use crate::health::protocol::sentinel::{Opinion, Progress, Query};
 use crate::plan::{Ready, SourceAddress};
@@ -123,13 +123,17 @@ async fn target_at(sentinel: &Endpoint, server: &Target) -> Result<Target, Strin
     })
 }
 
-async fn query(settings: &ProtocolCheck, sentinel: &Endpoint, server: &Target) -> Result<Opinion, Failure> {
-    let target = &target_at(sentinel, server).await.map_err(Failure::Server)?;
+async fn query(
+    settings: &ProtocolCheck,
+    sentinel: &Endpoint,
+    server: &Target,
+) -> Result<Opinion, CheckFailure> {
+    let target = &target_at(sentinel, server).await.map_err(CheckFailure::Server)?;
     let (user, password) = match server.check.sentinel_password {
         Some(_) => (&settings.sentinel_user, &server.sentinels.password),
         None => (&settings.user, &server.password),
     };
-    let start = *target.start.as_ref().map_err(|reason| Failure::Server(reason.to_string()))?;
+    let start = *target.start.as_ref().map_err(|reason| CheckFailure::Server(reason.to_string()))?;
     let (mut stream, _) = reach(target, start, &AtomicU8::new(CONNECT)).await?;
     let name = settings.master_name.as_deref().unwrap_or_default();
     let mut query = Query::new(name, user.as_deref(), password.as_ref());
@@ -144,14 +148,14 @@ async fn query(settings: &ProtocolCheck, sentinel: &Endpoint, server: &Target) -
             Ok(Progress::More) => {}
             Ok(Progress::Send(request)) => send(&mut stream, &request).await?,
             Ok(Progress::Done(opinion)) => break Ok(opinion),
-            Err(reason) => break Err(Failure::Server(reason)),
+            Err(reason) => break Err(CheckFailure::Server(reason)),
         }
     };
     tokio::spawn(close_gracefully(stream, b""));
     result
 }
 
-impl Failure {
+impl CheckFailure {
     fn into_reason(self) -> String {
         match self {
             Self::Server(reason) | Self::Local(reason) => reason,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use cygnet_config::model::SendExpect;
 use memchr::memmem;
 
-use super::{Failure, READ_BYTES, RESPONSE, Stream, read};
+use super::{CheckFailure, READ_BYTES, RESPONSE, Stream, read};
 use crate::health::protocol::printable;
 
 /// The longest response that is searched for a text, in bytes.
@@ -15,7 +15,7 @@ pub(super) async fn run_steps(
     stream: &mut Stream,
     steps: &[SendExpect],
     stage: &AtomicU8,
-) -> Result<(), Failure> {
+) -> Result<(), CheckFailure> {
     let mut received = Vec::new();
     for SendExpect { send, expect } in steps {
         stage.fetch_add(1, Ordering::Relaxed);
@@ -40,9 +40,9 @@ pub(super) async fn run_steps(
     Ok(())
 }
 
-fn expectation_failure(expected: &[u8], received: &[u8], step: u8) -> Failure {
+fn expectation_failure(expected: &[u8], received: &[u8], step: u8) -> CheckFailure {
     let [expected, received] = [expected, received].map(printable);
-    Failure::Server(match received.as_str() {
+    CheckFailure::Server(match received.as_str() {
         "" => format!("the connection ended without \"{expected}\" in step {step}"),
         received => format!("answered \"{received}\" without \"{expected}\" in step {step}"),
     })

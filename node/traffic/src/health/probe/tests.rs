@@ -33,9 +33,9 @@ fn send_expect(send: &str, expect: &str) -> SendExpect {
     SendExpect { send: send.into(), expect: expect.into() }
 }
 
-fn failed(outcome: Outcome) -> String {
+fn failed(outcome: CheckOutcome) -> String {
     match outcome {
-        Outcome::Failed(reason) => reason,
+        CheckOutcome::Failed(reason) => reason,
         other => panic!("{other:?}"),
     }
 }
@@ -73,7 +73,7 @@ async fn serving(
 async fn an_expected_status_passes_and_the_connection_closes_cleanly() {
     let (address, served) = serving("HTTP/1.1 204 No Content\r\n\r\n", "\r\n\r\n").await;
     let outcome = probe(&target(address, http(), TEST_TIMEOUT)).await;
-    assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
+    assert!(matches!(outcome, CheckOutcome::Passed(_)), "{outcome:?}");
     let (request, end) = served.await.unwrap();
     let expected = format!("GET /health?full=1 HTTP/1.1\r\nHost: {address}\r\n");
     assert!(request.starts_with(&expected) && request.contains("\r\nConnection: close\r\n"), "{request}");
@@ -95,7 +95,7 @@ async fn without_default_headers_a_request_has_only_the_given_ones() {
     ] {
         let (address, served) = serving("HTTP/1.0 204 No Content\r\n\r\n", "\r\n\r\n").await;
         let outcome = probe(&target(address, CheckKind::Http(check), TEST_TIMEOUT)).await;
-        assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
+        assert!(matches!(outcome, CheckOutcome::Passed(_)), "{outcome:?}");
         assert_eq!(served.await.unwrap().0, expected);
     }
 }
@@ -137,7 +137,7 @@ async fn a_greeting_that_has_begun_is_awaited_beyond_the_timeout() {
     stream.read_exact(&mut received).await.unwrap();
     assert_eq!(String::from_utf8_lossy(&received), expected);
     stream.write_all(b"250 mx\r\n").await.unwrap();
-    assert!(matches!(checked.await.unwrap(), Outcome::Passed(_)));
+    assert!(matches!(checked.await.unwrap(), CheckOutcome::Passed(_)));
 }
 
 #[tokio::test]
@@ -153,7 +153,7 @@ async fn a_closed_port_fails_and_a_silent_server_times_out() {
     let silent = probe(&target(address, http(), SAFE_TIMEOUT)).await;
     assert_eq!(failed(silent), "no answer within 1s");
     let connects = probe(&target(address, CheckKind::Tcp(SendExpect::default()), TEST_TIMEOUT)).await;
-    assert!(matches!(connects, Outcome::Passed(_)), "{connects:?}");
+    assert!(matches!(connects, CheckOutcome::Passed(_)), "{connects:?}");
     drop(listener);
     // Bound, so that no other program gets the port, but not listening.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
@@ -171,7 +171,7 @@ async fn a_plain_tcp_check_is_invisible_to_the_application() {
     for _ in 0..300 {
         match probe(&asked).await {
             // Slow probes are counted: after a stall of 200 ms, the kernel's delayed ACK completes the handshake.
-            Outcome::Passed(took) => late += usize::from(took > SHORT / 2),
+            CheckOutcome::Passed(took) => late += usize::from(took > SHORT / 2),
             other => panic!("{other:?}"),
         }
     }
@@ -226,7 +226,7 @@ async fn a_banner_must_begin_as_expected() {
     let (address, served) = serving("+PONG\r\nmore", "PING\r\n").await;
     let outcome =
         probe(&target(address, CheckKind::Tcp(send_expect("PING\r\n", "+PONG")), TEST_TIMEOUT)).await;
-    assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
+    assert!(matches!(outcome, CheckOutcome::Passed(_)), "{outcome:?}");
     assert_eq!(served.await.unwrap().0, "PING\r\n");
     let (address, _served) = serving("-LOADING", "PING\r\n").await;
     let outcome =
@@ -264,7 +264,7 @@ async fn steps_run_in_order_and_a_failure_names_the_step() {
     };
     let (address, served) = serve(&["220 mx\r\n", "250-mx\r\n250 OK\r\n", "221 bye\r\n"]).await;
     let outcome = run_check(address, TEST_TIMEOUT).await;
-    assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
+    assert!(matches!(outcome, CheckOutcome::Passed(_)), "{outcome:?}");
     assert_eq!(served.await.unwrap(), "EHLO a\r\nQUIT\r\n");
     let (address, _served) = serve(&["220 mx\r\n", "250 OK\r\n"]).await;
     assert_eq!(
@@ -287,7 +287,7 @@ async fn a_server_that_is_slow_to_close_passes_at_once_and_gets_a_goodbye() {
         let checked = tokio::spawn(async move { probe(&target(address, asked, TEST_TIMEOUT)).await });
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.write_all(b"+OK\r\n").await.unwrap();
-        let Outcome::Passed(took) = checked.await.unwrap() else { panic!("it has answered") };
+        let CheckOutcome::Passed(took) = checked.await.unwrap() else { panic!("it has answered") };
         shortest = shortest.min(took);
         let mut received = [0; 6];
         stream.read_exact(&mut received).await.unwrap();
@@ -326,7 +326,7 @@ async fn an_amqp_check_sends_nothing_and_waits_for_the_broker_to_close() {
             received
         });
         let outcome = probe(&asked(address, TEST_TIMEOUT)).await;
-        assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
+        assert!(matches!(outcome, CheckOutcome::Passed(_)), "{outcome:?}");
         assert_eq!(served.await.unwrap().unwrap(), 0, "an end without a word");
     }
     let (address, _served) = serving("220 mx ESMTP\r\n", "").await;
@@ -345,7 +345,7 @@ async fn a_check_sends_a_proxy_header_without_a_client() {
     ] {
         let (address, served) = serving(response, until).await;
         let outcome = probe(&Target { proxy_protocol: true, ..target(address, kind, TEST_TIMEOUT) }).await;
-        assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
+        assert!(matches!(outcome, CheckOutcome::Passed(_)), "{outcome:?}");
         let received = served.await.unwrap().0;
         assert!(received.strip_prefix(HEADER).is_some_and(|after| after.starts_with(asked)), "{received:?}");
     }
@@ -364,8 +364,8 @@ async fn a_udp_check_needs_the_expected_response() {
             server.send_to(b"pong!", peer).await.unwrap();
         }
     });
-    assert!(matches!(probe(&run_check("pong")).await, Outcome::Passed(_)));
-    assert!(matches!(probe(&run_check("")).await, Outcome::Passed(_)), "any answer");
+    assert!(matches!(probe(&run_check("pong")).await, CheckOutcome::Passed(_)));
+    assert!(matches!(probe(&run_check("")).await, CheckOutcome::Passed(_)), "any answer");
     assert_eq!(failed(probe(&run_check("ok")).await), "answered \"po\" instead of \"ok\"");
     echo.await.unwrap();
     assert_eq!(failed(probe(&run_check("pong")).await), "connection refused", "the kernel says so by ICMP");
@@ -380,7 +380,7 @@ async fn a_local_error_is_not_a_server_failure() {
     let (_listener, address) = listening().await;
     let foreign = Ok(SourceAddress::Fixed(IpAddr::from([192, 0, 2, 1])));
     let asked = Target { start: foreign, ..target(address, http(), TEST_TIMEOUT) };
-    assert!(matches!(probe(&asked).await, Outcome::Skipped(_)));
+    assert!(matches!(probe(&asked).await, CheckOutcome::Skipped(_)));
     let nowhere = Target { start: Err("no source address".into()), ..target(address, http(), TEST_TIMEOUT) };
     assert_eq!(failed(probe(&nowhere).await), "no source address");
 }
@@ -423,7 +423,7 @@ async fn the_host_of_a_check_is_the_server_name_only_with_name_from_host() {
         check.host = Some(host.to_owned());
         let tls = Some(Ok(ClientContext::new(&connect).unwrap()));
         let outcome = probe(&Target { tls, ..target(address, CheckKind::Http(check), TEST_TIMEOUT) }).await;
-        assert_eq!(matches!(outcome, Outcome::Passed(_)), passes, "{outcome:?}");
+        assert_eq!(matches!(outcome, CheckOutcome::Passed(_)), passes, "{outcome:?}");
     }
 }
 
@@ -439,9 +439,9 @@ async fn a_tls_check_verifies_the_certificate_like_client_connections() {
     let good = run_check(http(), "server.test", &pki);
     assert_eq!(http::authority(&good), "server.test");
     let outcome = probe(&good).await;
-    assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
+    assert!(matches!(outcome, CheckOutcome::Passed(_)), "{outcome:?}");
     let handshake = probe(&run_check(CheckKind::Tls(SendExpect::default()), "server.test", &pki)).await;
-    assert!(matches!(handshake, Outcome::Passed(_)), "{handshake:?}");
+    assert!(matches!(handshake, CheckOutcome::Passed(_)), "{handshake:?}");
     let unknown = failed(probe(&run_check(http(), "server.test", &stranger)).await);
     assert!(unknown.starts_with("TLS: the peer's certificate: "), "{unknown}");
     let misnamed = failed(probe(&run_check(http(), "other.test", &pki)).await);
@@ -462,7 +462,7 @@ async fn an_http_check_sends_the_password() {
     let password = || Some(Password::of_file(b"s3cret").unwrap());
     let (address, served) = serving("HTTP/1.1 200 OK\r\n\r\n", "\r\n\r\n").await;
     let outcome = probe(&Target { password: password(), ..target(address, kind, TEST_TIMEOUT) }).await;
-    assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
+    assert!(matches!(outcome, CheckOutcome::Passed(_)), "{outcome:?}");
     let request = served.await.unwrap().0;
     assert!(request.contains("\r\nAuthorization: Basic Y3lnbmV0OnMzY3JldA==\r\n"), "{request}");
 }

@@ -59,7 +59,7 @@ pub(super) enum Healthy {
 
 const PASSED: Next = Ok(Step::Healthy(Healthy::Serving));
 
-/// Why a server has not passed. Each variant is the [`Outcome`](super::Outcome) of the same name.
+/// Why a server has not passed. Each variant is the [`CheckOutcome`](super::Outcome) of the same name.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Unhealthy {
     Failed(String),

@@ -9,7 +9,7 @@ use super::content::{Content, SharedContent};
 use super::request::Request;
 use super::response::Denial;
 use crate::access::is_unix;
-use crate::access::passwords::Verdict;
+use crate::access::passwords::PasswordResult;
 use crate::clients::Rates;
 
 /// A limit of requests for each client, with its counters.
@@ -40,9 +40,9 @@ pub(super) fn authenticate(file: Option<&SharedContent>, request: &Request<'_>) 
     let verdict = passwords.check(credentials);
     request.history.password.set(Some(verdict));
     match verdict {
-        Verdict::Accepted => Ok(()),
-        Verdict::Rejected => Err(Denial::Unauthorized),
-        Verdict::Pending => Err(Denial::PasswordPending),
-        Verdict::Busy => Err(Denial::PasswordsBusy),
+        PasswordResult::Accepted => Ok(()),
+        PasswordResult::Rejected => Err(Denial::Unauthorized),
+        PasswordResult::Pending => Err(Denial::PasswordPending),
+        PasswordResult::Busy => Err(Denial::PasswordsBusy),
     }
 }

@@ -8,7 +8,7 @@ use cygnet_base::time::Time;
 
 use super::PolicySet;
 use super::authentication::AuthResponse;
-use crate::access::passwords::Verdict;
+use crate::access::passwords::PasswordResult;
 
 /// The rules decide on a request again after each stage that it had to wait for, and find the stage's result here.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub struct History {
     /// The names of the files that were found for it, but that the policies had not permitted yet.
     pub files: Vec<PathBuf>,
     /// The verdict of the last password file that has checked the request's credentials.
-    pub password: Cell<Option<Verdict>>,
+    pub password: Cell<Option<PasswordResult>>,
     pub auth: Vec<AuthResponse>,
     /// Whether the directory of `files` had no file for it.
     pub lacks_file: bool,

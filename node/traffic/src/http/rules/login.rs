@@ -1,7 +1,7 @@
 //! The user of a request and the result of its logins, for the access log.
 
 use super::{AuthResponse, History};
-use crate::access::passwords::{Verdict, write_user};
+use crate::access::passwords::{PasswordResult, write_user};
 use crate::http::message::fields;
 use crate::http::{lines, wildcard};
 
@@ -21,9 +21,9 @@ impl Login {
     /// The result for the request with this head, if there is one. Appends the user's name to `user`, if it is known.
     pub fn of(history: &History, head: &[u8], user: &mut Vec<u8>) -> Option<Self> {
         let by_password = match history.password.get() {
-            Some(Verdict::Accepted) => Some(Self::Accepted),
-            Some(Verdict::Rejected) => Some(Self::WrongPassword),
-            Some(Verdict::Pending | Verdict::Busy) | None => None,
+            Some(PasswordResult::Accepted) => Some(Self::Accepted),
+            Some(PasswordResult::Rejected) => Some(Self::WrongPassword),
+            Some(PasswordResult::Pending | PasswordResult::Busy) | None => None,
         };
         if by_password.is_some() {
             // Credentials of another scheme are no guess at a password.

@@ -1,10 +1,10 @@
 //! The immutable plan, with its services, servers, routes and sites.
 
-mod hand_over;
 pub(super) mod renames;
 pub(super) mod routes;
 pub(super) mod schedule;
 pub(super) mod sites;
+mod upgrade;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;

@@ -385,14 +385,14 @@ impl Drop for Lease {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::availability::Failure;
+    use crate::availability::ServerFailure;
 
     #[test]
     fn a_closed_server_stays_closed_even_if_a_connection_succeeds() {
         let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
         let service = Service::new("web");
         server.set_admission(Admission::Closed);
-        server.report(Evidence::Failed(Failure::Refused), &service, Time::ZERO);
+        server.report(Evidence::Failed(ServerFailure::Refused), &service, Time::ZERO);
         let now = Time::ZERO + service.blacklist;
         assert_eq!(server.standing(now, &service), Standing::Closed, "no trial");
         assert_eq!(server.report(Evidence::Works, &service, now), Change::Recovered);

@@ -8,7 +8,7 @@ use cygnet_base::time::Time;
 use cygnet_config::model::{DataPath, Transport};
 use serde::{Deserialize, Serialize};
 
-use crate::availability::Failure;
+use crate::availability::ServerFailure;
 use crate::ending::By;
 use crate::outcome::Outcome;
 use crate::plan::{Admin, Distribution, Plan, Role, ServicePlan};
@@ -89,7 +89,7 @@ pub struct ServerStats {
     /// The remaining time on the blacklist in ms; `None` if the server is not blacklisted.
     pub blacklisted_ms: Option<u64>,
     /// How the server has failed, unless it has worked since.
-    pub failure: Option<Failure>,
+    pub failure: Option<ServerFailure>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_config::model::Transport;
-use cygnet_netlink::sockets::frames::Verdict;
+use cygnet_netlink::sockets::frames::FrameDecision;
 use cygnet_netlink::wire::arp::{self, Operation};
 use cygnet_netlink::wire::tcp::flag::{ACK, FIN, RST, SYN};
 use cygnet_netlink::wire::{Mac, ethernet, tcp, transit};
@@ -134,12 +134,17 @@ impl Core {
     }
 
     /// Handles a frame, and changes it into the one to be sent.
-    pub(super) fn frame(&mut self, frame: &mut [u8], tarpit: Option<&Tarpit<'_>>, now: Time) -> Verdict {
-        let Ok((header, payload)) = ethernet::Header::parse(frame) else { return Verdict::Drop };
+    pub(super) fn frame(
+        &mut self,
+        frame: &mut [u8],
+        tarpit: Option<&Tarpit<'_>>,
+        now: Time,
+    ) -> FrameDecision {
+        let Ok((header, payload)) = ethernet::Header::parse(frame) else { return FrameDecision::Drop };
         match header.ethertype {
             ethernet::ARP => match arp::Packet::parse(payload) {
                 Ok(packet) => self.arp(frame, &packet, tarpit, now),
-                Err(_) => Verdict::Drop,
+                Err(_) => FrameDecision::Drop,
             },
             ethernet::IPV4 if header.destination == self.mac => match transit::parse(payload) {
                 Ok(packet) if packet.destination == self.served.address => {
@@ -148,16 +153,16 @@ impl Core {
                     if self.is_ours(&packet) {
                         self.forward(frame, header, source, ports)
                     } else {
-                        Verdict::Drop
+                        FrameDecision::Drop
                     }
                 }
                 Ok(packet) if tarpit.is_some_and(|tarpit| tarpit(packet.destination)) => {
                     let answer = syn_ack(&packet);
                     self.tarpit_syn(frame, header, answer)
                 }
-                _ => Verdict::Drop,
+                _ => FrameDecision::Drop,
             },
-            _ => Verdict::Drop,
+            _ => FrameDecision::Drop,
         }
     }
 
@@ -220,9 +225,9 @@ impl Core {
         packet: &arp::Packet,
         tarpit: Option<&Tarpit<'_>>,
         now: Time,
-    ) -> Verdict {
+    ) -> FrameDecision {
         if packet.sender_mac == self.mac {
-            return Verdict::Drop;
+            return FrameDecision::Drop;
         }
         self.learn(packet, now);
         let last_request = packet.target_ip;
@@ -233,7 +238,7 @@ impl Core {
                 && tarpit.is_some_and(|tarpit| tarpit(last_request));
         // A gratuitous ARP needs no reply.
         if packet.operation != Operation::Request || packet.is_gratuitous() || !is_ours {
-            return Verdict::Drop;
+            return FrameDecision::Drop;
         }
         let reply = arp::Packet {
             operation: Operation::Reply,
@@ -282,23 +287,23 @@ impl Core {
         header: ethernet::Header,
         client: Ipv4Addr,
         ports: Option<(u16, u16)>,
-    ) -> Verdict {
+    ) -> FrameDecision {
         if self.bans.refuses(client.into()) {
             self.refused += 1;
-            return Verdict::Drop;
+            return FrameDecision::Drop;
         }
         let port = ports.map(|(source, _)| source).filter(|_| self.served.with_port);
-        let Some(position) = self.table.server(hash(client, port)) else { return Verdict::Drop };
-        let Some(neighbour) = self.servers.get_mut(position) else { return Verdict::Drop };
+        let Some(position) = self.table.server(hash(client, port)) else { return FrameDecision::Drop };
+        let Some(neighbour) = self.servers.get_mut(position) else { return FrameDecision::Drop };
         // A server that sends to the service's address does not have that address itself, and would return
         // the frame for ever.
-        let Some(mac) = neighbour.mac.filter(|mac| *mac != header.source) else { return Verdict::Drop };
+        let Some(mac) = neighbour.mac.filter(|mac| *mac != header.source) else { return FrameDecision::Drop };
         let onward = ethernet::Header { destination: mac, source: self.mac, ..header };
         if onward.write(frame).is_none() {
-            return Verdict::Drop;
+            return FrameDecision::Drop;
         }
         neighbour.bytes += (frame.len() - ethernet::HEADER) as u64;
-        Verdict::Forward
+        FrameDecision::Forward
     }
 
     fn tarpit_syn(
@@ -306,8 +311,8 @@ impl Core {
         frame: &mut [u8],
         header: ethernet::Header,
         answer: Option<[u8; tcp::PACKET]>,
-    ) -> Verdict {
-        let Some(answer) = answer.filter(|_| header.source.is_unicast()) else { return Verdict::Drop };
+    ) -> FrameDecision {
+        let Some(answer) = answer.filter(|_| header.source.is_unicast()) else { return FrameDecision::Drop };
         let back = ethernet::Header { destination: header.source, source: self.mac, ..header };
         write(frame, back, &answer)
     }
@@ -336,11 +341,11 @@ fn syn_ack(packet: &transit::Packet<'_>) -> Option<[u8; tcp::PACKET]> {
 }
 
 /// Turns the frame into a response, which must not be longer.
-fn write(frame: &mut [u8], header: ethernet::Header, payload: &[u8]) -> Verdict {
+fn write(frame: &mut [u8], header: ethernet::Header, payload: &[u8]) -> FrameDecision {
     let length = ethernet::HEADER + payload.len();
-    let Some(room) = frame.get_mut(ethernet::HEADER..length) else { return Verdict::Drop };
+    let Some(room) = frame.get_mut(ethernet::HEADER..length) else { return FrameDecision::Drop };
     room.copy_from_slice(payload);
-    if header.write(frame).is_some() { Verdict::Answer(length) } else { Verdict::Drop }
+    if header.write(frame).is_some() { FrameDecision::Answer(length) } else { FrameDecision::Drop }
 }
 
 /// An ARP request for a server. Our own address is left out (RFC 5227 section 2.1.1), so that no host caches

@@ -22,7 +22,7 @@ use super::forwarding::Forwarding;
 use super::handle::{InFlight, Owner, Signal};
 use super::outgoing::Outgoing;
 use super::own_response::OwnResponse;
-use super::route::{Route, Router, Routing, Verdict};
+use super::route::{Route, RouteDecision, Router, Routing};
 use super::sink::{ClientReuse, Progress, ResponseSink};
 use super::trace::Finished;
 use super::transaction::{Step, Transaction};
@@ -261,23 +261,25 @@ impl Exchange {
         tx.route = Some(route);
         tx.history.is_resumed = true;
         self.state = match verdict {
-            Verdict::Forward(criteria) => {
+            RouteDecision::Forward(criteria) => {
                 self.forwarding.begin(tx, criteria, client, local);
                 State::Forwarding
             }
-            Verdict::Authenticate(route, settings) => {
+            RouteDecision::Authenticate(route, settings) => {
                 State::Authenticating(Authentication::begin(*route, settings, tx, client, local))
             }
-            Verdict::Buffer => State::Buffering(Buffering::begin(tx, local)),
-            Verdict::Serve(request) => State::Serving(Serving::begin(request, tx, local)),
-            Verdict::Respond { body, reason, outcome } => {
+            RouteDecision::Buffer => State::Buffering(Buffering::begin(tx, local)),
+            RouteDecision::Serve(request) => State::Serving(Serving::begin(request, tx, local)),
+            RouteDecision::Respond { body, reason, outcome } => {
                 tx.outcome = Some(outcome);
                 let by = if reason.is_empty() { By::LocalResponse } else { By::Proxy };
                 tx.trace.end = Some(End::new(by, Phase::Request));
                 State::Responding(OwnResponse::new(body, reason))
             }
-            Verdict::Refuse(fault) => return self.fail(fault, End::new(By::Proxy, Phase::Request), local),
-            Verdict::Wait => {
+            RouteDecision::Refuse(fault) => {
+                return self.fail(fault, End::new(By::Proxy, Phase::Request), local);
+            }
+            RouteDecision::Wait => {
                 local.requests.sleeping.insert(tx.key);
                 State::Routing
             }

@@ -68,7 +68,7 @@ pub(super) struct Route {
     pub(super) host: Option<Host>,
 }
 
-pub(super) enum Verdict {
+pub(super) enum RouteDecision {
     Forward(Criteria),
     /// The proxy responds by itself, and the responder has the head. `reason` is empty unless that is an error.
     Respond {
@@ -167,7 +167,7 @@ impl Router {
         plan: &Plan,
         worker: &WorkerShared,
         now: Time,
-    ) -> (Route, Verdict) {
+    ) -> (Route, RouteDecision) {
         let Routing { request, connection, history, bans, head, responder } = routing;
         head.clear();
         let entry = entry(&mut self.clients, connection);
@@ -219,13 +219,13 @@ impl Router {
                 let why = NoServer { rate_limited: Some(client.peer().ip()), ..NoServer::default() };
                 events::no_server(site, worker, now, client.peer(), &why, None);
                 responder.reuse = ClientReuse::Forbidden;
-                Verdict::Refuse(TOO_MANY_CONNECTIONS)
+                RouteDecision::Refuse(TOO_MANY_CONNECTIONS)
             }
             Action::Forward(forward)
                 if forward.buffers && history.buffered.is_none() && may_buffer(&request) =>
             {
                 responder.edits.prepare(forward.response);
-                Verdict::Buffer
+                RouteDecision::Buffer
             }
             Action::Forward(forward) => {
                 if route.has_other_service() {
@@ -234,7 +234,7 @@ impl Router {
                 write_head(&request, &forward, (route.origin, history), client, head);
                 route.host = entry.host_for(service, head);
                 responder.edits.prepare(forward.response);
-                Verdict::Forward(Criteria { hash: forward.hash, is_rate_limited })
+                RouteDecision::Forward(Criteria { hash: forward.hash, is_rate_limited })
             }
             Action::Authenticate(subrequest) => {
                 entry.count_for_target(subrequest.service, worker);
@@ -243,12 +243,12 @@ impl Router {
                 let origin = route.origin;
                 let host = entry.host_for(subrequest.service, head);
                 let route = Route { generation, origin, host, ..Route::unknown(subrequest.service, client) };
-                Verdict::Authenticate(Box::new(route), Arc::clone(subrequest.settings))
+                RouteDecision::Authenticate(Box::new(route), Arc::clone(subrequest.settings))
             }
             Action::Serve(file, edits) => {
                 head.extend_from_slice(request.head);
                 responder.edits.prepare(edits);
-                Verdict::Serve(file)
+                RouteDecision::Serve(file)
             }
             Action::Respond(response) => {
                 responder.prepare_own(
@@ -256,9 +256,13 @@ impl Router {
                     response.headers,
                     response.needs_date.then(|| worker.clock.unix()),
                 );
-                Verdict::Respond { body: response.body, reason: response.reason, outcome: response.outcome }
+                RouteDecision::Respond {
+                    body: response.body,
+                    reason: response.reason,
+                    outcome: response.outcome,
+                }
             }
-            Action::Wait(_) => Verdict::Wait,
+            Action::Wait(_) => RouteDecision::Wait,
         };
         (route, verdict)
     }

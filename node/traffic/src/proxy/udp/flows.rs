@@ -13,7 +13,7 @@ use super::recent::DATAGRAM_BYTES_MAX;
 use super::sockets::{AfterFlow, Peer, SocketId, Sockets};
 use super::table::{FlowId, GRAIN, Key};
 use super::{Flow, Host, Token, Udp, is_transient};
-use crate::availability::{Evidence, Failure};
+use crate::availability::{Evidence, ServerFailure};
 use crate::balance::{Choice, NoServer, Pick, may_retry_datagram, refresh};
 use crate::ending::{By, End, Phase};
 use crate::log::{Kind, Record, Spans};
@@ -258,7 +258,7 @@ impl Udp {
         let (&key, flow) = listening.flows.get(id)?;
         let service = &listening.service;
         let server = &service.servers[flow.server];
-        let failure = Failure::of(error);
+        let failure = ServerFailure::of(error);
         let is_closed_port = flow.is_data && !is_local(error);
         let is_evidence = !service.settings.quirks.fixed_blacklist && !is_local(error) && !is_closed_port;
         if is_evidence {

@@ -14,14 +14,14 @@ use crate::proxy::reporting::events;
 use crate::proxy::worker_shared::WorkerShared;
 
 /// Why a connect failed.
-pub(crate) enum Failure {
+pub(crate) enum ConnectFailure {
     /// The server refused the connection, timed out, is unreachable, or failed in the TLS handshake.
     Server(io::Error),
     /// This node lacks descriptors, ports or a source address.
     Local(io::Error),
 }
 
-impl Failure {
+impl ConnectFailure {
     pub(crate) fn classify(error: io::Error) -> Self {
         if is_local(&error) { Self::Local(error) } else { Self::Server(error) }
     }
@@ -58,7 +58,7 @@ impl Failure {
             Self::Local(error) => events::connect_not_started(service, server, worker, now, error),
             Self::Server(error) => {
                 server.state.count_failure(self.cause(), service.max_fails(server), now);
-                let evidence = Evidence::Failed(availability::Failure::of(error));
+                let evidence = Evidence::Failed(availability::ServerFailure::of(error));
                 if service.report(position, evidence, now) == Change::Failed {
                     events::server_blacklisted(service, server, worker, now, error);
                 }
@@ -69,7 +69,7 @@ impl Failure {
 
 /// Whether nothing listens at the server's address, as during a restart.
 pub(super) fn is_refusal(error: &io::Error) -> bool {
-    availability::Failure::of(error) == availability::Failure::Refused
+    availability::ServerFailure::of(error) == availability::ServerFailure::Refused
 }
 
 /// Whether the cause of the error is on this node and not on the server.

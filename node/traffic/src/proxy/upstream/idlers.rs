@@ -10,7 +10,7 @@ use cygnet_config::model::{Endpoint, Transport};
 use cygnet_netlink::sockets::stream::{self, Origin};
 use rustix::net::sockopt;
 
-use super::failure::Failure;
+use super::failure::ConnectFailure;
 use super::source::connect_from;
 use crate::plan::{Admin, Lease, Plan, ServerPlan, ServicePlan, SourceAddress};
 use crate::proxy::io::reactor::{Ready, Token};
@@ -53,7 +53,7 @@ impl Idlers {
             if !idler.is_connected
                 && let Ok(Err(error)) | Err(error) = sockopt::socket_error(&idler.socket)
             {
-                idler.failed(&Failure::classify(error.into()), local);
+                idler.failed(&ConnectFailure::classify(error.into()), local);
             }
             self.remove(key);
         } else if ready.any(Ready::WRITE) && !idler.is_connected {
@@ -95,7 +95,7 @@ impl Idlers {
         });
         for key in late {
             if let Some(idler) = self.open.get(key) {
-                idler.failed(&Failure::timeout(idler.service.settings.connect_timeout), local);
+                idler.failed(&ConnectFailure::timeout(idler.service.settings.connect_timeout), local);
             }
             self.remove(key);
         }
@@ -136,7 +136,9 @@ impl Idlers {
                     self.remove(key);
                 }
             }
-            Err(error) => Failure::classify(error).record(&service, position, &local.worker, local.now),
+            Err(error) => {
+                ConnectFailure::classify(error).record(&service, position, &local.worker, local.now)
+            }
         }
     }
 
@@ -148,7 +150,7 @@ impl Idlers {
 
 impl Idler {
     /// Reports the failure. As with a client's connection, the server is then blacklisted for a while.
-    fn failed(&self, failure: &Failure, local: &WorkerLocal) {
+    fn failed(&self, failure: &ConnectFailure, local: &WorkerLocal) {
         failure.record(&self.service, self.position, &local.worker, local.now);
     }
 

@@ -31,7 +31,7 @@ use cygnet_netlink::sockets::stream::{self, Origin};
 use rustix::net::sockopt;
 
 use self::downstream::Downstream;
-use self::failure::{Failure, is_exhaustion, is_refusal};
+use self::failure::{ConnectFailure, is_exhaustion, is_refusal};
 pub(crate) use self::server::ServerConnection;
 use self::source::{connect_from, connect_from_any};
 use crate::availability::{Change, Evidence};
@@ -138,7 +138,7 @@ impl Upstream {
                 // A failed connect sets one of these flags, so a successful one needs no getsockopt(2).
                 let may_have_failed = socket.ready().any(Ready::ERROR.with(Ready::CLOSED));
                 match may_have_failed.then(|| socket.take_error()).flatten() {
-                    Some(error) => self.fail_over(&Failure::classify(error.into()), downstream, local),
+                    Some(error) => self.fail_over(&ConnectFailure::classify(error.into()), downstream, local),
                     None if socket.ready().any(Ready::WRITE) => self.on_connect(downstream, local),
                     None => Progress::Pending,
                 }
@@ -160,10 +160,10 @@ impl Upstream {
         let settings = &downstream.service.settings;
         match self.state {
             State::Connecting(_) => {
-                self.fail_over(&Failure::timeout(settings.connect_timeout), downstream, local)
+                self.fail_over(&ConnectFailure::timeout(settings.connect_timeout), downstream, local)
             }
             State::TlsHandshake(_) => {
-                self.fail_over(&Failure::tls("the handshake timed out"), downstream, local)
+                self.fail_over(&ConnectFailure::tls("the handshake timed out"), downstream, local)
             }
             State::Queued => {
                 self.cancel(downstream.service, local);
@@ -285,7 +285,7 @@ impl Upstream {
                         return refusal;
                     }
                     self.record_failure(&failure, downstream, local);
-                    if let Failure::Local(error) = failure {
+                    if let ConnectFailure::Local(error) = failure {
                         local_error = Some(error);
                     }
                 }
@@ -350,7 +350,7 @@ impl Upstream {
         match local.with_buffers(|buffers, _| attempt.tls_handshake(&mut buffers.scratch)) {
             Ok(tls::Handshake::NeedsInput) => Progress::Pending,
             Ok(tls::Handshake::Done) => self.establish(downstream, local),
-            Err(Failure::Server(error))
+            Err(ConnectFailure::Server(error))
                 if sends_host(self.server(downstream.service))
                     && !downstream.service.is_data_port(self.position as usize, downstream.port) =>
             {
@@ -412,7 +412,7 @@ impl Upstream {
     /// Gives up the current attempt, and tries the next server.
     fn fail_over(
         &mut self,
-        failure: &Failure,
+        failure: &ConnectFailure,
         downstream: &mut Downstream<'_>,
         local: &mut WorkerLocal,
     ) -> Progress {
@@ -426,9 +426,13 @@ impl Upstream {
 
     /// The end of a client whose server has failed it at a data port. That says nothing about the server, and no other
     /// one has the client's session. A firewall may turn the refusal into a timeout.
-    fn closed_data_port(&self, failure: &Failure, downstream: &mut Downstream<'_>) -> Option<Progress> {
+    fn closed_data_port(
+        &self,
+        failure: &ConnectFailure,
+        downstream: &mut Downstream<'_>,
+    ) -> Option<Progress> {
         let is_data_port = downstream.service.is_data_port(self.position as usize, downstream.port);
-        if !is_data_port || matches!(failure, Failure::Local(_)) {
+        if !is_data_port || matches!(failure, ConnectFailure::Local(_)) {
             return None;
         }
         downstream.lifecycle.on_connect_failure(failure.blame());
@@ -438,7 +442,7 @@ impl Upstream {
 
     fn record_failure(
         &mut self,
-        failure: &Failure,
+        failure: &ConnectFailure,
         downstream: &mut Downstream<'_>,
         local: &mut WorkerLocal,
     ) {
@@ -448,12 +452,12 @@ impl Upstream {
         if let Some(key) = downstream.logged() {
             local.log.on_connect_failure(key);
         }
-        if matches!(failure, Failure::Local(error) if is_exhaustion(error)) {
+        if matches!(failure, ConnectFailure::Local(error) if is_exhaustion(error)) {
             local.requests.pool.shrink();
         }
         let server = self.server(service);
         server.state.shard(local.worker.index).failed.add(1);
-        if matches!(failure, Failure::Server(error) if is_refusal(error)) {
+        if matches!(failure, ConnectFailure::Server(error) if is_refusal(error)) {
             self.choice.refused(service, position);
             if service.settings.needs_passed_check() {
                 server.state.suspect();
@@ -477,12 +481,12 @@ impl Upstream {
 
 impl Attempt {
     /// Sends the PROXY protocol header, and creates the TLS session, as far as the server expects them.
-    fn prepare(&mut self, server: &ServerPlan, downstream: &Downstream<'_>) -> Result<(), Failure> {
+    fn prepare(&mut self, server: &ServerPlan, downstream: &Downstream<'_>) -> Result<(), ConnectFailure> {
         if server.settings.proxy_protocol {
             self.send_proxy_header(server, downstream)?;
         }
         if let Some(context) = &server.tls {
-            let context = &context.as_ref().map_err(Failure::tls)?.for_host(downstream.host);
+            let context = &context.as_ref().map_err(ConnectFailure::tls)?.for_host(downstream.host);
             let alpn = match downstream.requester {
                 Requester::Connection(_) => downstream.alpn,
                 Requester::Exchange(_) if server.settings.http2 => Some(b"h2".as_slice()),
@@ -490,30 +494,34 @@ impl Attempt {
             };
             let name = server.address.inet().map(|address| address.ip().to_string());
             let session = Session::connect_offering(context, name.as_deref(), alpn);
-            self.stream.start_tls(session.map_err(Failure::tls)?);
+            self.stream.start_tls(session.map_err(ConnectFailure::tls)?);
         }
         Ok(())
     }
 
     /// A new socket can take the whole header, so a short write counts as a failure.
-    fn send_proxy_header(&mut self, server: &ServerPlan, downstream: &Downstream<'_>) -> Result<(), Failure> {
-        let destination = downstream.destination.address().map_err(Failure::Local)?;
+    fn send_proxy_header(
+        &mut self,
+        server: &ServerPlan,
+        downstream: &Downstream<'_>,
+    ) -> Result<(), ConnectFailure> {
+        let destination = downstream.destination.address().map_err(ConnectFailure::Local)?;
         let header = proxy_protocol::client_header(server.settings.proxy_v1, downstream.peer, destination);
         match self.stream.socket.send(&header, false) {
             Ok(count) if count == header.len() => Ok(()),
-            Ok(_) => {
-                Err(Failure::Server(io::Error::other("the PROXY protocol header could not be sent in full")))
-            }
-            Err(error) => Err(Failure::classify(error.into())),
+            Ok(_) => Err(ConnectFailure::Server(io::Error::other(
+                "the PROXY protocol header could not be sent in full",
+            ))),
+            Err(error) => Err(ConnectFailure::classify(error.into())),
         }
     }
 
     /// Continues the TLS handshake as far as the socket allows.
-    fn tls_handshake(&mut self, scratch: &mut Scratch) -> Result<tls::Handshake, Failure> {
-        let closed = || Failure::tls("the server closed the connection during the handshake");
+    fn tls_handshake(&mut self, scratch: &mut Scratch) -> Result<tls::Handshake, ConnectFailure> {
+        let closed = || ConnectFailure::tls("the server closed the connection during the handshake");
         loop {
             // The first step needs no input: it produces the ClientHello.
-            if let tls::Handshake::Done = self.stream.handshake_step(scratch).map_err(Failure::tls)? {
+            if let tls::Handshake::Done = self.stream.handshake_step(scratch).map_err(ConnectFailure::tls)? {
                 return Ok(tls::Handshake::Done);
             }
             self.stream.flush().map_err(|_| closed())?;
@@ -542,20 +550,22 @@ fn open_socket(
     server: &ServerPlan,
     downstream: &Downstream<'_>,
     local: &mut WorkerLocal,
-) -> Result<OwnedFd, Failure> {
+) -> Result<OwnedFd, ConnectFailure> {
     // Servers without a source address are never selected, because the kernel might choose a virtual address.
-    let source =
-        *server.source.as_ref().map_err(|reason| Failure::Local(io::Error::other(reason.to_string())))?;
+    let source = *server
+        .source
+        .as_ref()
+        .map_err(|reason| ConnectFailure::Local(io::Error::other(reason.to_string())))?;
     let fd = match &server.address {
         Endpoint::Inet(address) => {
             connect_tcp(server, server.target(*address, downstream.port), source, downstream, local)?
         }
-        Endpoint::Unix(path) => stream::connect_unix(path).map_err(Failure::classify)?,
+        Endpoint::Unix(path) => stream::connect_unix(path).map_err(ConnectFailure::classify)?,
         Endpoint::Range(_) | Endpoint::Named(_) => {
-            return Err(Failure::Local(io::ErrorKind::AddrNotAvailable.into()));
+            return Err(ConnectFailure::Local(io::ErrorKind::AddrNotAvailable.into()));
         }
     };
-    local.reactor.add_connection(&fd, downstream.requester.token()).map_err(Failure::Local)?;
+    local.reactor.add_connection(&fd, downstream.requester.token()).map_err(ConnectFailure::Local)?;
     Ok(fd)
 }
 
@@ -565,7 +575,7 @@ fn connect_tcp(
     source: SourceAddress,
     downstream: &Downstream<'_>,
     local: &mut WorkerLocal,
-) -> Result<OwnedFd, Failure> {
+) -> Result<OwnedFd, ConnectFailure> {
     let (service, client) = (downstream.service, downstream.peer.ip().to_canonical());
     let is_same_family = client.is_ipv4() == address.is_ipv4() && !client.is_unspecified();
     let origin = match source {
@@ -590,11 +600,11 @@ fn connect_tcp(
             connect_from(service, [origin, Origin::Kernel], connect, report)
         }
     };
-    let fd = connected.map_err(Failure::classify)?;
+    let fd = connected.map_err(ConnectFailure::classify)?;
     if let Some(time) = service.settings.keepalive_time {
-        set_keepalive_time(&fd, time).map_err(|error| Failure::Local(error.into()))?;
+        set_keepalive_time(&fd, time).map_err(|error| ConnectFailure::Local(error.into()))?;
     } else if service.settings.keepalive {
-        sockopt::set_socket_keepalive(&fd, true).map_err(|error| Failure::Local(error.into()))?;
+        sockopt::set_socket_keepalive(&fd, true).map_err(|error| ConnectFailure::Local(error.into()))?;
     }
     Ok(fd)
 }

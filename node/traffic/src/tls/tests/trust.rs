@@ -192,7 +192,7 @@ fn a_refused_list_delays_neither_another_list_nor_a_renewal_and_stays_out_after_
     assert!(old.lifetimes()[0].1.ends <= now() + 20 * DAY);
 
     let mut inherited = InheritedCertificates::default();
-    old.hand_over(&mut inherited);
+    old.export_for_upgrade(&mut inherited);
     let kept = Arc::new(KeptCertificates::default());
     kept.inherited.store(Arc::new(inherited));
     let (new, problems) =

@@ -47,7 +47,7 @@ pub struct Found {
 
 /// Why a lookup has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum LookupFailure {
     /// NXDOMAIN.
     NoName(String),
     /// The name has no records of the type.
@@ -58,7 +58,7 @@ pub enum Failure {
     NoResponse(String),
 }
 
-impl Failure {
+impl LookupFailure {
     /// Whether the name may exist nevertheless.
     pub(super) fn is_temporary(&self) -> bool {
         matches!(self, Self::ServFail(_) | Self::NoResponse(_))
@@ -99,7 +99,7 @@ impl Resolver {
         name: &str,
         before: &ResolvedAddresses,
         timeout: Duration,
-    ) -> Result<Found, Failure> {
+    ) -> Result<Found, LookupFailure> {
         self.resolve_in(self.family, name, before, timeout).await
     }
 
@@ -110,7 +110,7 @@ impl Resolver {
         name: &str,
         before: &ResolvedAddresses,
         timeout: Duration,
-    ) -> Result<Found, Failure> {
+    ) -> Result<Found, LookupFailure> {
         let lookup = Lookup { resolver: self, family, start: AtomicUsize::new(0) };
         let found = async {
             if name.starts_with('_') {
@@ -120,7 +120,10 @@ impl Resolver {
         };
         tokio::time::timeout(timeout, found).await.unwrap_or_else(|_| {
             let servers: Vec<String> = self.conf.nameservers.iter().map(|at| at.ip().to_string()).collect();
-            Err(Failure::NoResponse(format!("no response from {} within {timeout:?}", servers.join(", "))))
+            Err(LookupFailure::NoResponse(format!(
+                "no response from {} within {timeout:?}",
+                servers.join(", ")
+            )))
         })
     }
 
@@ -178,11 +181,11 @@ struct Lookup<'r> {
 
 impl Lookup<'_> {
     /// The addresses of `name` in `/etc/hosts`, or else those of the first candidate that has any.
-    async fn resolve_host(&self, name: &str, candidates: &[String]) -> Result<Found, Failure> {
+    async fn resolve_host(&self, name: &str, candidates: &[String]) -> Result<Found, LookupFailure> {
         if let Some(found) = self.resolver.look_up_hosts_file(self.family, name) {
             return Ok(found);
         }
-        let (mut failure, mut is_searching) = (None::<Failure>, true);
+        let (mut failure, mut is_searching) = (None::<LookupFailure>, true);
         for candidate in candidates {
             let is_searched = candidate != name;
             if is_searched && !is_searching {
@@ -193,15 +196,15 @@ impl Lookup<'_> {
                 Err(failed) => failed,
             };
             // The C library goes on to the next search domain after SERVFAIL, but not after a timeout or a refusal.
-            is_searching &= !(is_searched && matches!(failed, Failure::NoResponse(_)));
-            failure = failure.filter(Failure::is_temporary).or(Some(failed));
+            is_searching &= !(is_searched && matches!(failed, LookupFailure::NoResponse(_)));
+            failure = failure.filter(LookupFailure::is_temporary).or(Some(failed));
         }
-        Err(failure.unwrap_or_else(|| Failure::NoName("there is no name to query".to_owned())))
+        Err(failure.unwrap_or_else(|| LookupFailure::NoName("there is no name to query".to_owned())))
     }
 
     /// The addresses of one family: of the preferred one, unless it has none or only the other one has a route.
-    async fn addresses(&self, name: &str) -> Result<Found, Failure> {
-        let mut result = Err(Failure::NoData(String::new()));
+    async fn addresses(&self, name: &str) -> Result<Found, LookupFailure> {
+        let mut result = Err(LookupFailure::NoData(String::new()));
         for kind in Resolver::record_types(self.family) {
             let found = self.query_records(name, *kind).await.map(|(records, ttl)| {
                 let addresses = records.iter().filter_map(RData::ip_addr);
@@ -210,7 +213,7 @@ impl Lookup<'_> {
             match found {
                 Ok(found) if self.resolver.has_route(&found) => return Ok(found),
                 _ if result.is_ok() => {}
-                Ok(_) | Err(Failure::NoData(_)) => result = found,
+                Ok(_) | Err(LookupFailure::NoData(_)) => result = found,
                 // A lost response must not move the servers to the other family.
                 Err(_) => return found,
             }
@@ -219,7 +222,7 @@ impl Lookup<'_> {
     }
 
     /// The targets of SRV records, with one address each.
-    async fn resolve_srv(&self, name: &str, before: &ResolvedAddresses) -> Result<Found, Failure> {
+    async fn resolve_srv(&self, name: &str, before: &ResolvedAddresses) -> Result<Found, LookupFailure> {
         let (records, ttl) = self.query_records(name, RecordType::SRV).await?;
         let records = records.iter().filter_map(|record| match record {
             // The root stands for "there is no such service" (RFC 2782).
@@ -229,7 +232,7 @@ impl Lookup<'_> {
         let records: Vec<&SRV> = records.collect();
         if records.len() > LARGE_POOL_MAX {
             let reason = format!("it has {} SRV records, and {LARGE_POOL_MAX} is the limit", records.len());
-            return Err(Failure::NoData(reason));
+            return Err(LookupFailure::NoData(reason));
         }
         let mut all = Found { resolved: Vec::new(), ttl, is_own: true };
         for some in records.chunks(CONCURRENT_TARGETS_MAX) {
@@ -249,7 +252,11 @@ impl Lookup<'_> {
     }
 
     /// Resolves the target of an SRV record to one address, keeping the current one while it is still listed.
-    async fn resolve_srv_target(&self, srv: &SRV, before: &ResolvedAddresses) -> Result<Found, Failure> {
+    async fn resolve_srv_target(
+        &self,
+        srv: &SRV,
+        before: &ResolvedAddresses,
+    ) -> Result<Found, LookupFailure> {
         let target = srv.target.to_lowercase().to_ascii().trim_end_matches('.').to_owned();
         let found = self.resolve_host(&target, std::slice::from_ref(&target)).await?;
         let is_new =
@@ -265,9 +272,13 @@ impl Lookup<'_> {
     }
 
     /// The records at the end of a name's aliases, and the shortest time to live on the way.
-    async fn query_records(&self, name: &str, kind: RecordType) -> Result<(Vec<RData>, Duration), Failure> {
+    async fn query_records(
+        &self,
+        name: &str,
+        kind: RecordType,
+    ) -> Result<(Vec<RData>, Duration), LookupFailure> {
         let mut owner =
-            Name::from_ascii(format!("{name}.")).map_err(|error| Failure::NoName(error.to_string()))?;
+            Name::from_ascii(format!("{name}.")).map_err(|error| LookupFailure::NoName(error.to_string()))?;
         let (mut response, mut server) = self.query(&owner, kind).await?;
         let mut ttl = u32::MAX;
         for _ in 0..=ALIASES_MAX {
@@ -291,11 +302,11 @@ impl Lookup<'_> {
                 (response, server) = self.query(&owner, kind).await?;
             }
         }
-        Err(Failure::NoData(format!("it has no addresses, says {server}")))
+        Err(LookupFailure::NoData(format!("it has no addresses, says {server}")))
     }
 
     /// The first valid response of the name servers, in their order. NXDOMAIN is valid, and so final.
-    async fn query(&self, name: &Name, kind: RecordType) -> Result<(Message, IpAddr), Failure> {
+    async fn query(&self, name: &Name, kind: RecordType) -> Result<(Message, IpAddr), LookupFailure> {
         let (query, conf) = (Query::query(name.clone(), kind), &self.resolver.conf);
         let (mut reasons, mut is_servfail) = (Vec::new(), false);
         let servers =
@@ -304,7 +315,7 @@ impl Lookup<'_> {
             let server = address.ip();
             let reason = match self.resolver.name_server(address).exchange(&query, conf).await {
                 Ok(response) if response.metadata.response_code == ResponseCode::NXDomain => {
-                    return Err(Failure::NoName(format!("it does not exist, says {server}")));
+                    return Err(LookupFailure::NoName(format!("it does not exist, says {server}")));
                 }
                 Ok(response) if is_server_error(&response) => {
                     is_servfail = response.metadata.response_code == ResponseCode::ServFail;
@@ -313,7 +324,7 @@ impl Lookup<'_> {
                 Ok(response) if is_lame(&response) => "no recursion".to_owned(),
                 Ok(response) => match response.metadata.response_code {
                     ResponseCode::NoError => return Ok((response, server)),
-                    code => return Err(Failure::NoResponse(format!("{server}: {code}"))),
+                    code => return Err(LookupFailure::NoResponse(format!("{server}: {code}"))),
                 },
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                     self.start.store(position + 1, Ordering::Relaxed);
@@ -324,7 +335,7 @@ impl Lookup<'_> {
             reasons.push(format!("{server}: {reason}"));
         }
         let reason = reasons[..conf.nameservers.len()].join("; ");
-        Err(if is_servfail { Failure::ServFail(reason) } else { Failure::NoResponse(reason) })
+        Err(if is_servfail { LookupFailure::ServFail(reason) } else { LookupFailure::NoResponse(reason) })
     }
 }
 

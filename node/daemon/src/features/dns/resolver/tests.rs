@@ -86,7 +86,11 @@ async fn resolver(resolv_conf: &str, servers: &[Server]) -> Resolver {
     Resolver { conf, hosts: Hosts::default(), family: AddressFamily::default(), source: Box::new(source) }
 }
 
-async fn resolve(resolver: &Resolver, name: &str, before: &ResolvedAddresses) -> Result<Found, Failure> {
+async fn resolve(
+    resolver: &Resolver,
+    name: &str,
+    before: &ResolvedAddresses,
+) -> Result<Found, LookupFailure> {
     resolver.resolve(name, before, Duration::from_secs(30)).await
 }
 

@@ -15,7 +15,7 @@ use cygnet_base::events::{EventLog, Severity};
 use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::conntrack::Connection;
 use cygnet_netlink::netfilter::forward::find_endpoint;
-use cygnet_traffic::availability::{Change, Evidence, Failure};
+use cygnet_traffic::availability::{Change, Evidence, ServerFailure};
 use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServicePlan};
 
 use super::state::Listen;
@@ -60,11 +60,11 @@ impl<'p> Upstream<'p> {
 
     /// Reports a refusal, and records an event if it begins an outage.
     fn report_refusal(self, events: &EventLog, now: Time) {
-        let change = self.report(Evidence::Failed(Failure::Refused), now);
+        let change = self.report(Evidence::Failed(ServerFailure::Refused), now);
         if change == Change::Failed && self.server.state.reports.pass(now, EVENT_INTERVAL).is_some() {
             let subject = format!("service {}", self.service.name);
             let what = format!("server {} ({}) is blacklisted", self.server.name, self.address);
-            events.record(Severity::Warning, &subject, what, Failure::Refused.to_string());
+            events.record(Severity::Warning, &subject, what, ServerFailure::Refused.to_string());
         }
     }
 }

@@ -39,7 +39,7 @@ fn stranded(flows: &mut WatchedFlows, plan: &Plan, now: Time) -> Stranded {
     )
 }
 
-const REFUSED: Evidence = Evidence::Failed(Failure::Refused);
+const REFUSED: Evidence = Evidence::Failed(ServerFailure::Refused);
 
 #[test]
 fn all_flows_outlast_a_restart_and_leave_a_stopped_server_once_the_rules_have_replaced_it() {
@@ -79,7 +79,7 @@ fn a_flow_leaves_a_silent_server_unless_that_sends_anything() {
         let plan = plan("udp", "");
         let mut flows = WatchedFlows::default();
         let [first, _] = upstreams(&plan);
-        first.report(Evidence::Failed(Failure::Silent), at(0));
+        first.report(Evidence::Failed(ServerFailure::Silent), at(0));
         flows.request(at(5000), first, flow(first));
         assert_eq!(stranded(&mut flows, &plan, at(5900)), Stranded::default());
         if responds {

@@ -1,7 +1,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use cygnet_config::parse_cluster;
-use cygnet_traffic::availability::Failure;
+use cygnet_traffic::availability::ServerFailure;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::{Admin, Registry, RequestFailure, SourceAddress};
 
@@ -26,7 +26,7 @@ fn configure(core: &mut Core, registry: &Registry, time: Time, numbers: std::ops
 }
 
 fn new_core() -> Core {
-    Core::new(Time::ZERO, 1, Saved { stored: Claims::new(), hand_over: None })
+    Core::new(Time::ZERO, 1, Saved { stored: Claims::new(), upgrade_data: None })
 }
 
 fn servers(core: &Core) -> impl Iterator<Item = &Server> {
@@ -67,7 +67,7 @@ fn a_full_pass_changes_no_decision_of_a_large_configuration() {
             plan = configure(&mut core, &registry, time, 100..1300);
         }
         let service = &plan.services[hasher.hash_one(step) as usize % plan.services.len()];
-        service.report(0, Evidence::Failed(Failure::Refused), time);
+        service.report(0, Evidence::Failed(ServerFailure::Refused), time);
         core.invalidate();
         for ticket in core.start_checks(time) {
             let found = outcome(hasher.hash_one((&ticket.service, &ticket.server, period)));
@@ -113,7 +113,7 @@ fn a_failure_in_a_large_configuration_shows_until_the_server_works() {
     let plan = configure(&mut core, &Registry::new(1), Time::ZERO, 0..1200);
     let service = &plan.services[1199];
     let steps = [
-        (1, Some(Evidence::Failed(Failure::Tls)), Cause::Blacklist),
+        (1, Some(Evidence::Failed(ServerFailure::Tls)), Cause::Blacklist),
         (40, None, Cause::Blacklist),
         (41, Some(Evidence::Works), Cause::Check),
     ];
@@ -134,15 +134,15 @@ fn an_upgrade_keeps_an_outage_and_an_ejection() {
     let time = Time::ZERO + Duration::from_secs(1);
     let mut old = new_core();
     let plan = configure(&mut old, &Registry::new(1), Time::ZERO, 1..3);
-    plan.services[0].report(0, Evidence::Failed(Failure::Tls), time);
+    plan.services[0].report(0, Evidence::Failed(ServerFailure::Tls), time);
     plan.services[1].servers[0].state.count_failure(RequestFailure::Status(503), 1, time);
     old.poll(Now { time, unix_ms: 0 }, time).unwrap();
-    let message = serde_json::to_string(&old.hand_over(time)).unwrap();
+    let message = serde_json::to_string(&old.upgrade_data(time)).unwrap();
 
     let mut new = Core::new(
         Time::ZERO,
         1,
-        Saved { stored: Claims::new(), hand_over: serde_json::from_str(&message).unwrap() },
+        Saved { stored: Claims::new(), upgrade_data: serde_json::from_str(&message).unwrap() },
     );
     configure(&mut new, &Registry::new(1), Time::ZERO, 1..3);
     let causes: Vec<Cause> = servers(&new).map(|server| server.decision.cause).collect();
@@ -160,7 +160,7 @@ fn port_tests(services: u16, result: PortResult) -> Vec<u64> {
             seconds.push(second);
         }
         for service in plan.services.iter().filter(|service| !service.standing(0, time).is_excluded()) {
-            service.report(0, Evidence::Failed(Failure::Refused), time);
+            service.report(0, Evidence::Failed(ServerFailure::Refused), time);
         }
     }
     seconds
@@ -199,9 +199,9 @@ fn a_missing_refusal_shows_nothing_just_after_another_error_of_the_host() {
     for cause in ["a client", "a check", "none"] {
         let (mut core, plan) = shared_host(2, "check = { type = 'dns' }");
         let time = Time::ZERO + Duration::from_secs(9);
-        plan.services[0].report(0, Evidence::Failed(Failure::Refused), Time::ZERO);
+        plan.services[0].report(0, Evidence::Failed(ServerFailure::Refused), Time::ZERO);
         if cause == "a client" {
-            plan.services[1].report(0, Evidence::Failed(Failure::Refused), time);
+            plan.services[1].report(0, Evidence::Failed(ServerFailure::Refused), time);
         } else if cause == "a check" {
             let ticket = core.start_checks(time).remove(0);
             core.record(time, ticket, TestResult::Refused.into());
@@ -235,7 +235,7 @@ fn a_server_behind_a_router_stays_failed_while_its_host_reboots() {
     for off_from in [0, 7] {
         let (mut core, plan) = shared_host(1, "");
         let service = &plan.services[0];
-        service.report(0, Evidence::Failed(Failure::Refused), Time::ZERO);
+        service.report(0, Evidence::Failed(ServerFailure::Refused), Time::ZERO);
         for second in 0..=60 {
             let time = Time::ZERO + Duration::from_secs(second);
             let result = match second {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_config::model::{DataPath, Service};
-use cygnet_traffic::availability::{Evidence, Failure, Outage, Rules, Trial};
+use cygnet_traffic::availability::{Evidence, Outage, Rules, ServerFailure, Trial};
 use cygnet_traffic::plan::ServicePlan;
 
 use crate::features::health::connect_test::INTERVAL;
@@ -67,7 +67,7 @@ impl PortHistory {
             Trial::Due => true,
             Trial::Running => self.last_result == Some(PortResult::Open),
         };
-        if outage.failure == Failure::Silent || is_open {
+        if outage.failure == ServerFailure::Silent || is_open {
             return None;
         }
         let interval = INTERVAL.saturating_mul(2_u32.saturating_pow(self.misses_in(outage)));
@@ -118,14 +118,14 @@ impl PortHistory {
             PortResult::Refused { .. } | PortResult::Failed => 0,
             PortResult::Responded | PortResult::Open | PortResult::Unknown => misses.saturating_add(1),
         };
-        let has_refused = outage.failure == Failure::Refused;
+        let has_refused = outage.failure == ServerFailure::Refused;
         let is_known = has_refused && outage.outlasts_restart(&Rules::of(service));
         match result {
-            _ if is_host_dead => Some(Evidence::Failed(Failure::Unreachable)),
+            _ if is_host_dead => Some(Evidence::Failed(ServerFailure::Unreachable)),
             PortResult::Failed => None,
             // A firewall may refuse only the tests, so they must not postpone the trial by a client for ever.
             PortResult::Refused { .. } if is_known && !shares_source_with_clients(service) => None,
-            PortResult::Refused { .. } => Some(Evidence::Failed(Failure::Refused)),
+            PortResult::Refused { .. } => Some(Evidence::Failed(ServerFailure::Refused)),
             PortResult::Responded => Some(Evidence::Works),
             PortResult::Open if is_one_way => Some(Evidence::Works),
             PortResult::Open if misses == 0 => Some(Evidence::MayBeBack),

@@ -25,7 +25,7 @@ use cygnet_config::model::{ClusterConfig, Hook, Vip};
 use cygnet_ha::vip::Role;
 use serde::{Deserialize, Serialize};
 
-use super::retry::{Ended, Failure, Retry};
+use super::retry::{Ended, HookFailure, Retry};
 use super::{Action, Inputs, Run, role_of, short_reason, subject_of, synthetic_event};
 use crate::shared::view::{Peer, Presence};
 use crate::types::hooks::{Claim, Claims};
@@ -312,7 +312,7 @@ impl Followers {
         ready.filter_map(begin).take(free_slots).collect()
     }
 
-    pub(super) fn ended(&mut self, run: &Run, result: Result<(), Failure>, now: Time) -> Option<Action> {
+    pub(super) fn ended(&mut self, run: &Run, result: Result<(), HookFailure>, now: Time) -> Option<Action> {
         let key = (run.hook.name.clone(), run.event.subject.clone());
         if let Some(vip) = self.abandoned.remove(&key) {
             *self.steps.entry(vip).or_default() += 1;
@@ -470,7 +470,7 @@ impl Follower {
         Some(Run { hook, node, life, event, attempt, follows: true, repetition })
     }
 
-    fn ended(&mut self, run: &Run, result: Result<(), Failure>, now: Time) -> Option<Action> {
+    fn ended(&mut self, run: &Run, result: Result<(), HookFailure>, now: Time) -> Option<Action> {
         let (began, due) = self.running.take()?;
         self.last_ended = now;
         if result.is_err() && self.event.is_none() {
@@ -478,7 +478,8 @@ impl Follower {
             return None;
         }
         self.is_takeover_open &= result.is_err();
-        let describe = |it: &Failure| format!("hook {} has failed: {}", run.hook.name, short_reason(&it.why));
+        let describe =
+            |it: &HookFailure| format!("hook {} has failed: {}", run.hook.name, short_reason(&it.why));
         self.error = result.as_ref().err().map(describe);
         let ended = Ended { run, result, took: now.since(began), age: Some(now.since(due.since)) };
         let record = self.retry.ended(ended, now);

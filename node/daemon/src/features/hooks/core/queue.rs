@@ -13,7 +13,7 @@ use cygnet_ha::vip::Role;
 use cygnet_traffic::hash::hash_of_name;
 use serde::{Deserialize, Serialize};
 
-use super::retry::{Ended, Failure, PAUSE_MAX, Retry};
+use super::retry::{Ended, HookFailure, PAUSE_MAX, Retry};
 use super::roles::Roles;
 use super::{Action, Inputs, Run, role_of, subject_of, synthetic_event};
 use crate::types::hooks::{Progress, Turn};
@@ -455,7 +455,7 @@ impl Queue {
     pub(super) fn ended(
         &mut self,
         run: &Run,
-        result: Result<(), Failure>,
+        result: Result<(), HookFailure>,
         is_stopping: bool,
         now: Time,
     ) -> Option<Action> {

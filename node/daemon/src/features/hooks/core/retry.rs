@@ -18,13 +18,13 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 /// Why a run has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct HookFailure {
     pub why: String,
     /// The pause that the server requests before any further request.
     pub retry_after: Option<Duration>,
 }
 
-impl From<String> for Failure {
+impl From<String> for HookFailure {
     fn from(why: String) -> Self {
         Self { why, retry_after: None }
     }
@@ -33,7 +33,7 @@ impl From<String> for Failure {
 /// A run that has ended.
 pub(super) struct Ended<'r> {
     pub(super) run: &'r Run,
-    pub(super) result: Result<(), Failure>,
+    pub(super) result: Result<(), HookFailure>,
     pub(super) took: Duration,
     /// Time since the event became known here; `None`: it must not be retried.
     pub(super) age: Option<Duration>,
@@ -86,7 +86,7 @@ impl Retry {
         };
         let since = self.failing.take().map_or(now, |(since, _)| since);
         self.restart();
-        let Err(Failure { why, retry_after }) = result else {
+        let Err(HookFailure { why, retry_after }) = result else {
             let again = if run.attempt > 1 { format!(", at attempt {}", run.attempt) } else { String::new() };
             return Some(record(
                 Severity::Info,

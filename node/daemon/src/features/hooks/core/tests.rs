@@ -159,7 +159,7 @@ impl Rig {
     }
 
     fn fail(&mut self, run: &Run, retry_after: Option<Duration>) {
-        self.core.ended(run, Err(Failure { why: "no".to_owned(), retry_after }), self.now);
+        self.core.ended(run, Err(HookFailure { why: "no".to_owned(), retry_after }), self.now);
     }
 
     fn stop(&mut self) {

@@ -18,7 +18,7 @@ const INEXACT_HOLD: Duration = Duration::from_secs(600);
 
 /// Probes with the addresses of clients that stop on this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Failure {
+pub(super) struct PathFailure {
     /// The client that the other nodes test.
     pub(super) client: IpAddr,
     pub(super) stage: Stage,
@@ -49,7 +49,7 @@ pub(super) struct Comparison {
     pub(super) is_pending: bool,
 }
 
-impl Failure {
+impl PathFailure {
     pub(super) fn new(now: Time, client: IpAddr, stage: Stage, has_victims: bool) -> Self {
         Self {
             client,

@@ -26,7 +26,7 @@ use cygnet_ha::vip::Role;
 use cygnet_netlink::netfilter::probes::{Selection, Sign};
 use serde::{Deserialize, Serialize};
 
-use failure::{Comparison, Failure};
+use failure::{Comparison, PathFailure};
 use peer_probes::PeerProbes;
 use retests::Retests;
 use usage::{IN_USE_FOR, Usage};
@@ -37,7 +37,7 @@ use super::delivery::Delivery;
 use super::demand::{Demand, STALL_TIME};
 use super::relay::Relay;
 use super::takeover::Takeover;
-use super::target::{Access, Outcome, Probe, Target, Test, sibling};
+use super::target::{Access, Probe, ProbeFate, Target, Test, sibling};
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::probes::{Port, ProbeReport, ServedClients, Stage};
 
@@ -75,7 +75,7 @@ pub(super) struct Path {
     clients_due: Time,
     /// The probes of the other node have begun to stop.
     is_suspect: bool,
-    failure: Option<Failure>,
+    failure: Option<PathFailure>,
     takeover: Takeover,
     /// This standby admits only some of the clients that another node has served.
     drops_some_clients: bool,
@@ -91,7 +91,7 @@ pub(super) struct Path {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SavedFailure {
     served: ServedClients,
-    failure: Failure,
+    failure: PathFailure,
 }
 
 impl Path {
@@ -212,7 +212,8 @@ impl Path {
             self.usage.used = Some(now);
         }
         let is_tunnelled = self.target.access == Access::Tunnel;
-        let is_inbound = |failure: &mut Failure| !matches!(failure.stage, Stage::RouteBack | Stage::Output);
+        let is_inbound =
+            |failure: &mut PathFailure| !matches!(failure.stage, Stage::RouteBack | Stage::Output);
         match (sign, self.target.port.udp) {
             (Sign::Request, _) => {
                 self.last_arrival = Some(now);
@@ -317,12 +318,14 @@ impl Path {
         let peer = (now >= self.peer.due).then_some(Test::Peer);
         let clients = self.due_clients(now).into_iter().map(Test::Client);
         let relay = self.relay.due(now, &self.target, &self.served.clients, sender_holds);
-        let needs_ingress = matches!(self.peer.last, Some(Outcome::Lost | Outcome::Stopped(Stage::Ingress)))
-            || self.failure.as_ref().is_some_and(|failure| failure.stage == Stage::Ingress);
+        let needs_ingress =
+            matches!(self.peer.last, Some(ProbeFate::Lost | ProbeFate::Stopped(Stage::Ingress)))
+                || self.failure.as_ref().is_some_and(|failure| failure.stage == Stage::Ingress);
         let probe = |test| Probe { port: self.target.port, test, needs_ingress };
         let sizes = self.mtu.due(now).filter(|_| self.target.tests_mtu);
         let mut tests: Vec<Test> = peer.into_iter().chain(clients).chain(relay).chain(sizes).collect();
-        if self.target.has_virtual_mac && (self.peer.last == Some(Outcome::Lost) || self.virtual_mac.fails())
+        if self.target.has_virtual_mac
+            && (self.peer.last == Some(ProbeFate::Lost) || self.virtual_mac.fails())
         {
             tests.extend(self.virtual_mac.due(now));
         }
@@ -330,7 +333,7 @@ impl Path {
     }
 
     fn due_clients(&self, now: Time) -> Vec<IpAddr> {
-        let has_new_retest = self.retests.has_untested() && self.peer.last != Some(Outcome::Lost);
+        let has_new_retest = self.retests.has_untested() && self.peer.last != Some(ProbeFate::Lost);
         let is_due = now >= self.clients_due;
         let mut clients: Vec<IpAddr> = match &self.failure {
             Some(failure) if is_due => {
@@ -358,7 +361,7 @@ impl Path {
     /// An address to test with if the firewall drops the other node, and so would drop every client.
     fn arbitrary_client(&self) -> Option<IpAddr> {
         let is_dropped =
-            matches!(self.peer.last, Some(Outcome::Stopped(stage)) if self.drops_everyone_at(stage));
+            matches!(self.peer.last, Some(ProbeFate::Stopped(stage)) if self.drops_everyone_at(stage));
         is_dropped.then(|| sibling(self.target.port.address.ip()))
     }
 
@@ -373,12 +376,12 @@ impl Path {
     }
 
     /// Records the results of the probes from [`Self::due`].
-    pub(super) fn record(&mut self, now: Time, results: &[(Test, Outcome)]) {
+    pub(super) fn record(&mut self, now: Time, results: &[(Test, ProbeFate)]) {
         self.probed = now;
         self.relay.record(now, results);
         self.mtu.record(now, results);
         self.virtual_mac.record(now, results);
-        let of_client = |&(test, outcome): &(Test, Outcome)| match test {
+        let of_client = |&(test, outcome): &(Test, ProbeFate)| match test {
             Test::Client(client) => Some((client, outcome)),
             _ => None,
         };
@@ -388,27 +391,27 @@ impl Path {
         }
     }
 
-    fn record_peer(&mut self, now: Time, outcome: Outcome) {
-        let was_stopped = matches!(self.peer.last, Some(Outcome::Stopped(_)));
+    fn record_peer(&mut self, now: Time, outcome: ProbeFate) {
+        let was_stopped = matches!(self.peer.last, Some(ProbeFate::Stopped(_)));
         let has_changed = match outcome {
-            Outcome::Passed => was_stopped && self.failure.is_some(),
-            Outcome::Stopped(_) => !was_stopped && self.failure.is_none(),
-            Outcome::Lost => false,
+            ProbeFate::Passed => was_stopped && self.failure.is_some(),
+            ProbeFate::Stopped(_) => !was_stopped && self.failure.is_none(),
+            ProbeFate::Lost => false,
         };
         if has_changed {
             (self.is_suspect, self.clients_due) = (true, now);
         }
         self.peer.record(now, outcome);
-        if outcome == Outcome::Passed {
+        if outcome == ProbeFate::Passed {
             self.proven = Some(now);
         }
         self.peer.due = now
             + match outcome {
-                Outcome::Passed => self.calm_pause(FAST),
+                ProbeFate::Passed => self.calm_pause(FAST),
                 _ if self.peer.is_retrying() => RETRY,
-                Outcome::Stopped(_) if self.certain_failure().is_some() => FAST,
-                Outcome::Stopped(_) => self.calm_pause(SLOW),
-                Outcome::Lost => SLOW,
+                ProbeFate::Stopped(_) if self.certain_failure().is_some() => FAST,
+                ProbeFate::Stopped(_) => self.calm_pause(SLOW),
+                ProbeFate::Lost => SLOW,
             };
     }
 
@@ -417,27 +420,28 @@ impl Path {
         if self.target.may_count_probes && self.certain_failure().is_none() { SPARSE } else { usual }
     }
 
-    fn record_clients(&mut self, now: Time, results: &[(IpAddr, Outcome)]) {
+    fn record_clients(&mut self, now: Time, results: &[(IpAddr, ProbeFate)]) {
         let Some(&(client, first)) = results.first() else { return };
         self.retests.record(results);
-        let has = |wanted: Outcome| results.iter().any(|(_, outcome)| *outcome == wanted);
+        let has = |wanted: ProbeFate| results.iter().any(|(_, outcome)| *outcome == wanted);
         if !self.target.serves
             && self.served.clients.iter().all(|known| results.iter().any(|it| it.0 == *known))
         {
             self.drops_some_clients = results.iter().any(|(client, outcome)| {
-                matches!(outcome, Outcome::Stopped(_)) && self.served.clients.contains(client)
+                matches!(outcome, ProbeFate::Stopped(_)) && self.served.clients.contains(client)
             });
         }
         // A forwarded client also gets no response if its server sends none.
-        if has(Outcome::Passed) && self.target.selection == Selection::ByClient && !self.target.is_forwarded {
+        if has(ProbeFate::Passed) && self.target.selection == Selection::ByClient && !self.target.is_forwarded
+        {
             self.demand.on_probe_passed(|known| {
-                results.iter().any(|it| it.0 == known && matches!(it.1, Outcome::Stopped(_)))
+                results.iter().any(|it| it.0 == known && matches!(it.1, ProbeFate::Stopped(_)))
             });
         }
         let pause = match first {
-            _ if has(Outcome::Passed) => self.on_client_passed(now),
-            Outcome::Stopped(stage) if !has(Outcome::Lost) => self.on_clients_stopped(now, client, stage),
-            _ if self.peer.last == Some(Outcome::Lost) => SLOW,
+            _ if has(ProbeFate::Passed) => self.on_client_passed(now),
+            ProbeFate::Stopped(stage) if !has(ProbeFate::Lost) => self.on_clients_stopped(now, client, stage),
+            _ if self.peer.last == Some(ProbeFate::Lost) => SLOW,
             _ => FAST,
         };
         self.clients_due = now + pause;
@@ -460,14 +464,14 @@ impl Path {
             return SLOW;
         }
         let Some(failure) = &mut self.failure else {
-            self.failure = Some(Failure::new(now, client, stage, self.demand.lacks_response()));
+            self.failure = Some(PathFailure::new(now, client, stage, self.demand.lacks_response()));
             return RETRY;
         };
         failure.repeat(now, client, stage, &self.target);
         self.calm_pause(SLOW)
     }
 
-    fn certain_failure(&self) -> Option<&Failure> {
+    fn certain_failure(&self) -> Option<&PathFailure> {
         self.failure.as_ref().filter(|failure| failure.is_certain)
     }
 }

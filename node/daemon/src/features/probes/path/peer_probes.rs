@@ -3,7 +3,7 @@
 use cygnet_base::time::Time;
 
 use super::SLOW;
-use crate::features::probes::target::Outcome;
+use crate::features::probes::target::ProbeFate;
 
 /// After this many probes in a row that have not passed, the port is not verified.
 const MISSES_MAX: u32 = 3;
@@ -11,15 +11,15 @@ const MISSES_MAX: u32 = 3;
 #[derive(Debug, Default)]
 pub(super) struct PeerProbes {
     pub(super) due: Time,
-    pub(super) last: Option<Outcome>,
+    pub(super) last: Option<ProbeFate>,
     /// Since when none has passed, and how many.
     misses: Option<(Time, u32)>,
 }
 
 impl PeerProbes {
-    pub(super) fn record(&mut self, now: Time, outcome: Outcome) {
+    pub(super) fn record(&mut self, now: Time, outcome: ProbeFate) {
         let (since, count) = self.misses.unwrap_or((now, 0));
-        self.misses = (outcome != Outcome::Passed).then_some((since, count.saturating_add(1)));
+        self.misses = (outcome != ProbeFate::Passed).then_some((since, count.saturating_add(1)));
         self.last = Some(outcome);
     }
 
@@ -31,7 +31,7 @@ impl PeerProbes {
     pub(super) fn are_missing(&self, now: Time, proven: Option<Time>) -> bool {
         // A client may pass after the first miss. While probes are lost, nothing renews that proof on an idle port.
         let is_expired =
-            self.last == Some(Outcome::Lost) && proven.is_some_and(|at| now.since(at) >= SLOW * MISSES_MAX);
+            self.last == Some(ProbeFate::Lost) && proven.is_some_and(|at| now.since(at) >= SLOW * MISSES_MAX);
         self.misses.is_some_and(|(since, count)| count >= MISSES_MAX && (proven < Some(since) || is_expired))
     }
 }

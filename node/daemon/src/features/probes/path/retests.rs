@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use cygnet_base::coverage;
 
 use super::{CLIENTS_MAX, probes_of};
-use crate::features::probes::target::Outcome;
+use crate::features::probes::target::ProbeFate;
 use crate::shared::view::ClusterView;
 use crate::types::probes::{ClientTest, Port};
 
@@ -29,9 +29,9 @@ impl Retests {
         self.0.clear();
     }
 
-    pub(super) fn record(&mut self, results: &[(IpAddr, Outcome)]) {
-        for (client, outcome) in results.iter().filter(|(_, outcome)| *outcome != Outcome::Lost) {
-            self.0.entry(*client).and_modify(|result| *result = Some(*outcome == Outcome::Passed));
+    pub(super) fn record(&mut self, results: &[(IpAddr, ProbeFate)]) {
+        for (client, outcome) in results.iter().filter(|(_, outcome)| *outcome != ProbeFate::Lost) {
+            self.0.entry(*client).and_modify(|result| *result = Some(*outcome == ProbeFate::Passed));
         }
     }
 

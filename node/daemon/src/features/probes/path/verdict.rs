@@ -4,7 +4,7 @@ use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::probes::Selection;
 
 use super::Path;
-use crate::features::probes::target::{Access, Hops, Outcome, Target};
+use crate::features::probes::target::{Access, Hops, ProbeFate, Target};
 use crate::types::probes::{ClientTest, Dropped, Stage, Stall};
 
 /// A port that clients do not reach through this node.
@@ -98,7 +98,7 @@ impl Path {
     pub(super) fn total_stall(&self) -> Option<bool> {
         // The ACKs of a port that another program translates are not sampled. A probe that it sends to a server is lost.
         let is_translated =
-            matches!(self.peer.last, Some(Outcome::Stopped(Stage::Translation) | Outcome::Lost));
+            matches!(self.peer.last, Some(ProbeFate::Stopped(Stage::Translation) | ProbeFate::Lost));
         self.demand.stall().filter(|responds| self.target.may_stall && !(*responds && is_translated))
     }
 
@@ -115,7 +115,7 @@ impl Path {
             _ if self.drops_some_clients => {
                 return Proof::Unknown("it drops a client that another node has served");
             }
-            (_, Some(Outcome::Stopped(stage)), _) if is_missing => (stage, false),
+            (_, Some(ProbeFate::Stopped(stage)), _) if is_missing => (stage, false),
             _ if is_missing => return Proof::Unknown("probes from the other nodes do not arrive"),
             (_, _, Some(time)) => return Proof::Open(time),
             _ => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cygnet_base::names::FirstNames;
-use cygnet_traffic::health::Outcome;
+use cygnet_traffic::health::CheckOutcome;
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
@@ -19,36 +19,43 @@ const FINDINGS_SHOWN: usize = 8;
 pub struct TrialResult {
     pub server: String,
     /// The outcome of the new check.
-    pub outcome: Outcome,
+    pub outcome: CheckOutcome,
     /// Whether the server passes the running check, or accepts connections if there is none.
     pub passes_now: bool,
 }
 
 #[must_use]
-pub fn passes(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Passed(_) | Outcome::MultiPrimary(_))
+pub fn passes(outcome: &CheckOutcome) -> bool {
+    matches!(outcome, CheckOutcome::Passed(_) | CheckOutcome::MultiPrimary(_))
 }
 
 /// Derives the findings from the trial of one service.
 #[must_use]
 pub fn findings(service: &str, tried: &[TrialResult]) -> Vec<Finding> {
-    let may_pass = |one: &TrialResult| passes(&one.outcome) || matches!(one.outcome, Outcome::Skipped(_));
+    let may_pass =
+        |one: &TrialResult| passes(&one.outcome) || matches!(one.outcome, CheckOutcome::Skipped(_));
     let none_passes = !tried.iter().any(may_pass);
     // The servers by the kind of their finding, with the first reason.
     let mut groups: BTreeMap<(bool, &str), (Vec<&str>, &str)> = BTreeMap::new();
     for TrialResult { server, outcome, passes_now } in tried {
         let (kind, reason) = match outcome {
-            Outcome::Passed(_) | Outcome::MultiPrimary(_) => continue,
+            CheckOutcome::Passed(_) | CheckOutcome::MultiPrimary(_) => continue,
             // The check works, and so does the server.
-            Outcome::OtherRole(_) | Outcome::Superseded(_) | Outcome::Full(_) if !none_passes => continue,
-            Outcome::OtherRole(why) | Outcome::Superseded(why) | Outcome::Full(why) => {
+            CheckOutcome::OtherRole(_) | CheckOutcome::Superseded(_) | CheckOutcome::Full(_)
+                if !none_passes =>
+            {
+                continue;
+            }
+            CheckOutcome::OtherRole(why) | CheckOutcome::Superseded(why) | CheckOutcome::Full(why) => {
                 ((*passes_now, "would leave no server, not even"), why)
             }
-            Outcome::Skipped(why) => ((false, "could not be tried on"), why),
-            Outcome::Starting(why) | Outcome::Failed(why) | Outcome::NotReady(why) => match passes_now {
-                true => ((true, "would take out"), why),
-                false => ((false, "fails on"), why),
-            },
+            CheckOutcome::Skipped(why) => ((false, "could not be tried on"), why),
+            CheckOutcome::Starting(why) | CheckOutcome::Failed(why) | CheckOutcome::NotReady(why) => {
+                match passes_now {
+                    true => ((true, "would take out"), why),
+                    false => ((false, "fails on"), why),
+                }
+            }
         };
         groups.entry(kind).or_insert((Vec::new(), reason)).0.push(server);
     }
@@ -103,7 +110,7 @@ mod tests {
 
     use super::*;
 
-    fn decided(outcomes: &[(Outcome, bool)]) -> Result<Vec<String>, String> {
+    fn decided(outcomes: &[(CheckOutcome, bool)]) -> Result<Vec<String>, String> {
         let tried = outcomes.iter().cloned().enumerate();
         let tried = tried.map(|(at, (outcome, passes_now))| TrialResult {
             server: format!("s{at}"),
@@ -117,7 +124,8 @@ mod tests {
 
     #[test]
     fn a_failure_refuses_the_change_only_if_the_server_works_now() {
-        let (passed, failed) = (Outcome::Passed(Duration::ZERO), Outcome::Failed("no such user".into()));
+        let (passed, failed) =
+            (CheckOutcome::Passed(Duration::ZERO), CheckOutcome::Failed("no such user".into()));
         let refusal = "from lb1 and lb2, the new check of service db would take out s1: no such user";
         assert_eq!(decided(&[(passed, false), (failed.clone(), true)]), Err(refusal.into()));
         let note = "from lb1 and lb2, the new check of service db fails on s0: no such user";
@@ -126,8 +134,8 @@ mod tests {
 
     #[test]
     fn another_role_or_a_full_server_is_no_failure_unless_no_server_is_left() {
-        for outcome in [Outcome::OtherRole("replica".into()), Outcome::Full("too many".into())] {
-            let writer = (Outcome::MultiPrimary(Duration::ZERO), false);
+        for outcome in [CheckOutcome::OtherRole("replica".into()), CheckOutcome::Full("too many".into())] {
+            let writer = (CheckOutcome::MultiPrimary(Duration::ZERO), false);
             assert_eq!(decided(&[writer, (outcome.clone(), true)]), Ok(Vec::new()));
             assert!(decided(&[(outcome.clone(), true)]).unwrap_err().contains("no server"));
             assert_eq!(decided(&[(outcome, false)]).unwrap().len(), 1);

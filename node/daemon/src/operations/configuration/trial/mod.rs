@@ -16,7 +16,7 @@ use cygnet_config::model::{
 };
 use cygnet_config::shared_files::with_copies;
 use cygnet_traffic::clients::ClientTable;
-use cygnet_traffic::health::Outcome;
+use cygnet_traffic::health::CheckOutcome;
 use cygnet_traffic::health::probe::{Target, probe};
 use cygnet_traffic::plan::{Admin, Plan, Registry, ServicePlan, SourceAddress};
 use tokio::sync::Semaphore;
@@ -172,10 +172,10 @@ struct Candidate {
 impl Candidate {
     async fn run(self, permits: Arc<Semaphore>, deadline: Instant) -> TrialResult {
         let _permit = permits.acquire().await;
-        let late = |_| Outcome::Skipped(format!("the trial ends after {} s", TIMEOUT.as_secs()));
+        let late = |_| CheckOutcome::Skipped(format!("the trial ends after {} s", TIMEOUT.as_secs()));
         let outcome = match &self.new {
             Ok(target) => timeout_at(deadline, probe(target)).await.unwrap_or_else(late),
-            Err(why) => Outcome::Skipped(why.clone()),
+            Err(why) => CheckOutcome::Skipped(why.clone()),
         };
         let passes_now = match &self.running {
             Some(target) if !passes(&outcome) => {

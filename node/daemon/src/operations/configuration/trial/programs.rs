@@ -2,7 +2,7 @@
 //! start later, and an address stays with its last node.
 
 use cygnet_config::model::{ClusterConfig, LocalCheck, Vip};
-use cygnet_traffic::health::Outcome;
+use cygnet_traffic::health::CheckOutcome;
 use cygnet_traffic::health::probe::{Target, probe};
 use futures_util::future::join_all;
 use tokio::time::timeout;
@@ -37,10 +37,10 @@ pub(super) async fn run(manager: &ConfigManager, vips: Vec<Vip>) -> Vec<Finding>
     let mut checks = Vec::new();
     for (vip, target) in tokio::task::spawn_blocking(prepare).await.unwrap_or_default() {
         checks.push(async move {
-            let late = |_| Outcome::Skipped(format!("the trial ends after {} s", TIMEOUT.as_secs()));
+            let late = |_| CheckOutcome::Skipped(format!("the trial ends after {} s", TIMEOUT.as_secs()));
             let outcome = match target {
                 Ok(target) => timeout(TIMEOUT, check(manager, &target)).await.unwrap_or_else(late),
-                Err(why) => Outcome::Skipped(why),
+                Err(why) => CheckOutcome::Skipped(why),
             };
             findings(&vip, &[TrialResult { server: "its program".to_owned(), outcome, passes_now: false }])
         });
@@ -48,7 +48,7 @@ pub(super) async fn run(manager: &ConfigManager, vips: Vec<Vip>) -> Vec<Finding>
     join_all(checks).await.concat()
 }
 
-async fn check(manager: &ConfigManager, target: &Target) -> Outcome {
+async fn check(manager: &ConfigManager, target: &Target) -> CheckOutcome {
     match target.check.command() {
         Some(command) => local::run_command(&manager.node, command, target.check.timeout).await,
         None => probe(target).await,

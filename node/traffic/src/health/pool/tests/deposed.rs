@@ -72,7 +72,7 @@ fn a_deposed_primary_stays_so_through_a_restart_and_an_exchange_of_names() {
 fn a_host_name_can_return_to_a_former_primary() {
     let mut node = Node::new(PRIMARY, 1);
     for address in ["10.1.0.11:6379", "10.1.0.12:6379", "10.1.0.11:6379"] {
-        (node.servers[0].address, node.servers[0].verdict) = (address.into(), Verdict::default());
+        (node.servers[0].address, node.servers[0].verdict) = (address.into(), CheckHistory::default());
         assert_eq!(node.check("U").admissions(), [Open]);
     }
 }

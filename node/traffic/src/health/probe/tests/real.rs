@@ -74,7 +74,7 @@ impl Server {
         user: &str,
         password: Option<&str>,
         role: Role,
-    ) -> Outcome {
+    ) -> CheckOutcome {
         self.ask_over(None, protocol, user, password, role).await
     }
 
@@ -86,7 +86,7 @@ impl Server {
         user: &str,
         password: Option<&str>,
         role: Role,
-    ) -> Outcome {
+    ) -> CheckOutcome {
         let asked = ProtocolCheck { user: Some(user.to_owned()), role, ..ProtocolCheck::new(protocol) };
         let mut target = target(self.address, CheckKind::Protocol(asked), TEST_TIMEOUT);
         target.password = password.map(|password| Password::of_file(password.as_bytes()).unwrap());
@@ -104,8 +104,8 @@ impl Server {
     }
 }
 
-fn passed(outcome: &Outcome) {
-    assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
+fn passed(outcome: &CheckOutcome) {
+    assert!(matches!(outcome, CheckOutcome::Passed(_)), "{outcome:?}");
 }
 
 /// Checks a server that accepts connections but never responds, because it is stopped.
@@ -190,7 +190,7 @@ async fn a_check_logs_in_to_postgresql_with_its_password() {
     let run_check =
         async |user, password, role| server.run_check(ServerProtocol::PostgreSql, user, password, role).await;
     let began = Instant::now();
-    while !matches!(run_check("postgres", Some(PASSWORD), Role::Primary).await, Outcome::Passed(_)) {
+    while !matches!(run_check("postgres", Some(PASSWORD), Role::Primary).await, CheckOutcome::Passed(_)) {
         assert!(began.elapsed() < START, "{}", server.log());
     }
     let before = server.told_since("").await;
@@ -278,7 +278,7 @@ async fn a_grpc_check_gets_the_health_of_the_server_and_of_a_service() {
         let before = server.told_since("").await;
         passed(&run_check(None, TEST_TIMEOUT).await);
         let shop = run_check(Some("shop"), TEST_TIMEOUT).await;
-        assert_eq!(shop, Outcome::NotReady("says NOT_SERVING".to_owned()));
+        assert_eq!(shop, CheckOutcome::NotReady("says NOT_SERVING".to_owned()));
         let other = failed(run_check(Some("other"), TEST_TIMEOUT).await);
         assert_eq!(other, "does not know the service \"other\"");
         assert_eq!(server.told_since(&before).await, "", "it has a line about checks");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cygnet_config::model::ClusterConfig;
 
 use super::*;
-use crate::availability::{Evidence, Failure};
+use crate::availability::{Evidence, ServerFailure};
 use crate::clients::ClientTable;
 use crate::http::rules::History;
 use crate::plan::tests::plan_of;
@@ -402,7 +402,7 @@ fn the_health_url_follows_the_usable_servers() {
     node.expect(&[("GET /one", "200"), ("GET /two", "200")]);
     servers[0].state.set_admission(Admission::Closed);
     node.expect(&[("GET /one", "200"), ("GET /two", "503")]);
-    servers[1].state.report(Evidence::Failed(Failure::Refused), &Service::new("web"), node.now);
+    servers[1].state.report(Evidence::Failed(ServerFailure::Refused), &Service::new("web"), node.now);
     node.expect(&[("GET /one", "503")]);
 }
 

@@ -53,13 +53,13 @@ fn arp_frame(operation: Operation, sender: (Mac, Ipv4Addr), target: Ipv4Addr) ->
     };
     let mut frame = vec![0; 60];
     let header = ethernet::Header { destination: Mac::BROADCAST, source: sender.0, ethertype: ethernet::ARP };
-    assert_eq!(write(&mut frame, header, &packet.emit()), Verdict::Answer(ARP_FRAME));
+    assert_eq!(write(&mut frame, header, &packet.emit()), FrameDecision::Answer(ARP_FRAME));
     frame
 }
 
 fn hear(core: &mut Core, n: u8, now: Time) {
     let mut frame = arp_frame(Operation::Reply, (mac(n), server(n)), Ipv4Addr::UNSPECIFIED);
-    assert_eq!(core.frame(&mut frame, None, now), Verdict::Drop);
+    assert_eq!(core.frame(&mut frame, None, now), FrameDecision::Drop);
 }
 
 /// A frame with an IPv4 packet that begins with these ports, from the router to us.
@@ -91,14 +91,14 @@ fn syn_from(client: Ipv4Addr) -> Vec<u8> {
 fn goes_to(core: &mut Core, mut frame: Vec<u8>) -> Option<u8> {
     let before = frame.clone();
     match core.frame(&mut frame, None, at(1)) {
-        Verdict::Drop => None,
-        Verdict::Forward => {
+        FrameDecision::Drop => None,
+        FrameDecision::Forward => {
             let (header, payload) = ethernet::Header::parse(&frame).expect("a frame");
             assert_eq!((header.source, header.ethertype), (OWN, ethernet::IPV4));
             assert_eq!(payload, &before[ethernet::HEADER..], "nothing else has changed");
             Some(header.destination.0[5])
         }
-        Verdict::Answer(_) => panic!("no answer was asked for"),
+        FrameDecision::Answer(_) => panic!("no answer was asked for"),
     }
 }
 
@@ -106,7 +106,7 @@ fn goes_to(core: &mut Core, mut frame: Vec<u8>) -> Option<u8> {
 fn an_arp_request_for_the_service_gets_our_hardware_address() {
     let mut core = core(&[1]);
     let mut frame = arp_frame(Operation::Request, (ROUTER, CLIENT), SERVICE);
-    assert_eq!(core.frame(&mut frame, None, at(0)), Verdict::Answer(42));
+    assert_eq!(core.frame(&mut frame, None, at(0)), FrameDecision::Answer(42));
     let (header, payload) = ethernet::Header::parse(&frame).expect("a frame");
     assert_eq!(header, ethernet::Header { destination: ROUTER, source: OWN, ethertype: ethernet::ARP });
     let expected = arp::Packet {
@@ -128,7 +128,7 @@ fn arp_requests_for_other_addresses_are_ignored() {
         arp_frame(Operation::Request, (ROUTER, SERVICE), SERVICE),
         arp_frame(Operation::Request, (OWN, CLIENT), SERVICE),
     ] {
-        assert_eq!(core.frame(&mut frame, None, at(0)), Verdict::Drop);
+        assert_eq!(core.frame(&mut frame, None, at(0)), FrameDecision::Drop);
     }
 }
 
@@ -256,9 +256,9 @@ fn the_tarpit_replies_only_to_a_syn() {
     let mut core = ready(&[1]);
     let pit = server(200);
     let mut asks = arp_frame(Operation::Request, (ROUTER, CLIENT), pit);
-    assert_eq!(core.frame(&mut asks, Some(&tarpit), at(0)), Verdict::Answer(42));
+    assert_eq!(core.frame(&mut asks, Some(&tarpit), at(0)), FrameDecision::Answer(42));
     let mut syn = ip_frame((CLIENT, 4000), (pit, 25), transit::TCP, 0);
-    assert_eq!(core.frame(&mut syn, Some(&tarpit), at(0)), Verdict::Answer(54));
+    assert_eq!(core.frame(&mut syn, Some(&tarpit), at(0)), FrameDecision::Answer(54));
     let (header, payload) = ethernet::Header::parse(&syn).expect("a frame");
     assert_eq!((header.destination, header.source), (ROUTER, OWN));
     let packet = cygnet_netlink::wire::ip::parse(payload).expect("a right IP header");
@@ -276,19 +276,19 @@ fn the_tarpit_replies_only_to_a_syn() {
     for flags in [ACK, SYN | ACK, RST, FIN | SYN, 0] {
         let mut other = ip_frame((CLIENT, 4000), (pit, 25), transit::TCP, 0);
         other[14 + 20 + 13] = flags;
-        assert_eq!(core.frame(&mut other, Some(&tarpit), at(0)), Verdict::Drop, "{flags:#x}");
+        assert_eq!(core.frame(&mut other, Some(&tarpit), at(0)), FrameDecision::Drop, "{flags:#x}");
     }
     let mut datagram = ip_frame((CLIENT, 4000), (pit, 25), transit::UDP, 0);
-    assert_eq!(core.frame(&mut datagram, Some(&tarpit), at(0)), Verdict::Drop);
+    assert_eq!(core.frame(&mut datagram, Some(&tarpit), at(0)), FrameDecision::Drop);
     let mut off = ip_frame((CLIENT, 4000), (pit, 25), transit::TCP, 0);
-    assert_eq!(core.frame(&mut off, None, at(0)), Verdict::Drop, "no tarpit");
+    assert_eq!(core.frame(&mut off, None, at(0)), FrameDecision::Drop, "no tarpit");
 }
 
 #[test]
 fn the_tarpit_takes_no_servers_address() {
     let mut core = ready(&[201]);
     let mut asks = arp_frame(Operation::Request, (ROUTER, CLIENT), server(201));
-    assert_eq!(core.frame(&mut asks, Some(&tarpit), at(0)), Verdict::Drop);
+    assert_eq!(core.frame(&mut asks, Some(&tarpit), at(0)), FrameDecision::Drop);
 }
 
 proptest! {
@@ -307,7 +307,7 @@ proptest! {
         let length = start.len().min(frame.len());
         frame[..length].copy_from_slice(&start[..length]);
         let before = frame.len();
-        if let Verdict::Answer(length) = core.frame(&mut frame, Some(&tarpit), at(1)) {
+        if let FrameDecision::Answer(length) = core.frame(&mut frame, Some(&tarpit), at(1)) {
             prop_assert!(length <= before);
         }
     }

@@ -36,7 +36,7 @@ pub(super) enum Content {
     Large(File),
 }
 
-pub(super) enum Failure {
+pub(super) enum FileFailure {
     Root(io::Error),
     File(io::Error),
 }
@@ -48,14 +48,14 @@ pub(super) fn find(
     opened: &mut Option<OpenDirectory>,
     wanted: &Wanted,
     state_dir: Option<DirectoryId>,
-) -> Result<Option<Found>, Failure> {
+) -> Result<Option<Found>, FileFailure> {
     let directory = match opened {
         Some(directory) => directory,
-        None => opened.insert(OpenDirectory::at(root).map_err(|error| Failure::Root(error.into()))?),
+        None => opened.insert(OpenDirectory::at(root).map_err(|error| FileFailure::Root(error.into()))?),
     };
     Root { path: root, directory, link_targets: &wanted.directory.link_targets, state_dir }
         .find(wanted)
-        .map_err(Failure::File)
+        .map_err(FileFailure::File)
 }
 
 struct Opened {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::lookup::{Content, Failure, Found};
+use self::lookup::{Content, FileFailure, Found};
 use super::own_response::OwnResponse;
 use super::sink::{Progress, ResponseSink};
 use super::transaction::{Step, Transaction};
@@ -38,7 +38,7 @@ pub(super) struct Serving {
 }
 
 enum State {
-    Opening(Task<Result<Option<Found>, Failure>>),
+    Opening(Task<Result<Option<Found>, FileFailure>>),
     /// The directory has taken no job.
     Stalled,
     FromMemory(OwnResponse),
@@ -114,12 +114,12 @@ impl Serving {
         found: Found,
         tx: &mut Transaction,
         local: &mut WorkerLocal,
-    ) -> Result<Step, Failure> {
+    ) -> Result<Step, FileFailure> {
         if let Content::Large(file) = found.content {
             local.disk.discard(&self.root, file);
         }
         if tx.history.files.len() >= NAMES_CHECKED_MAX {
-            return Err(Failure::File(io::Error::other("its links keep changing")));
+            return Err(FileFailure::File(io::Error::other("its links keep changing")));
         }
         tx.history.files.extend(found.names);
         Ok(Step::Decide)
@@ -132,7 +132,7 @@ impl Serving {
         tx: &mut Transaction,
         sink: &mut impl ResponseSink,
         local: &mut WorkerLocal,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FileFailure> {
         tx.set_timeout(None, local);
         let (mut lines, now) = (Vec::with_capacity(256), local.worker.clock.unix());
         // Without the slash, the relative links of an index would lead to the directory above.
@@ -152,7 +152,7 @@ impl Serving {
             Content::Large(file) => {
                 let Some(permit) = local.worker.capacity.acquire_descriptor() else {
                     local.disk.discard(&self.root, file);
-                    return Err(Failure::File(rustix::io::Errno::MFILE.into()));
+                    return Err(FileFailure::File(rustix::io::Errno::MFILE.into()));
                 };
                 let body =
                     if tx.send_own_head(bytes.end - bytes.start, "", sink, local) { bytes } else { 0..0 };
@@ -167,8 +167,8 @@ impl Serving {
         Ok(())
     }
 
-    fn fail(&self, failure: &Failure, tx: &mut Transaction, local: &WorkerLocal) -> Step {
-        let (Failure::Root(error) | Failure::File(error)) = failure;
+    fn fail(&self, failure: &FileFailure, tx: &mut Transaction, local: &WorkerLocal) -> Step {
+        let (FileFailure::Root(error) | FileFailure::File(error)) = failure;
         if !self.has_servers || tx.responder.has_begun() {
             let path = tx.request().target().split(|byte| *byte == b'?').next().unwrap_or_default();
             let path = cygnet_config::shortened(&String::from_utf8_lossy(path));
@@ -179,10 +179,10 @@ impl Serving {
                 tx.outcome = Some(Outcome::Disk);
                 tx.fail(UNAVAILABLE, End::new(By::Exhausted, Phase::Data))
             }
-            Failure::File(_) if error.kind() == ErrorKind::PermissionDenied => {
+            FileFailure::File(_) if error.kind() == ErrorKind::PermissionDenied => {
                 self.lack(FORBIDDEN, By::Proxy, Outcome::Unreadable, tx)
             }
-            Failure::File(_) if error.kind() == ErrorKind::NotFound => {
+            FileFailure::File(_) if error.kind() == ErrorKind::NotFound => {
                 self.lack(NOT_FOUND, By::Proxy, Outcome::NotFound, tx)
             }
             _ => self.lack(UNAVAILABLE, By::Exhausted, Outcome::Disk, tx),
@@ -206,7 +206,7 @@ fn send_block(
     sink: &mut impl ResponseSink,
     buffers: &mut Buffers,
     local: &mut WorkerLocal,
-) -> Result<Step, Failure> {
+) -> Result<Step, FileFailure> {
     tx.count_spliced(reader.take_sent(), local);
     if !reader.is_done() {
         let (mut limit, was_waiting) = (sink.capacity(), reader.is_waiting());
@@ -223,7 +223,7 @@ fn send_block(
                 Spliced::Unavailable(most) => limit = limit.min(most),
             }
         }
-        match reader.read(limit, &mut buffers.plain, tx.key, &mut local.disk).map_err(Failure::File)? {
+        match reader.read(limit, &mut buffers.plain, tx.key, &mut local.disk).map_err(FileFailure::File)? {
             Some(block) => tx.send_own_data(block, sink, local),
             None => return wait_for_disk(was_waiting, tx, local),
         }
@@ -235,7 +235,11 @@ fn send_block(
     Ok(Step::End(Progress::Complete))
 }
 
-fn wait_for_disk(was_waiting: bool, tx: &mut Transaction, local: &mut WorkerLocal) -> Result<Step, Failure> {
+fn wait_for_disk(
+    was_waiting: bool,
+    tx: &mut Transaction,
+    local: &mut WorkerLocal,
+) -> Result<Step, FileFailure> {
     if !was_waiting {
         tx.set_timeout(Some(READ_TIMEOUT), local);
     }
@@ -246,12 +250,12 @@ fn wait_for_disk(was_waiting: bool, tx: &mut Transaction, local: &mut WorkerLoca
 pub(crate) fn find_file(root: &Path, wanted: &Wanted) -> io::Result<bool> {
     match lookup::find(root, &mut None, wanted, None) {
         Ok(found) => Ok(found.is_some()),
-        Err(Failure::Root(error) | Failure::File(error)) => Err(error),
+        Err(FileFailure::Root(error) | FileFailure::File(error)) => Err(error),
     }
 }
 
-fn no_response() -> Failure {
-    Failure::Root(io::Error::other("the disk does not respond"))
+fn no_response() -> FileFailure {
+    FileFailure::Root(io::Error::other("the disk does not respond"))
 }
 
 #[cfg(test)]

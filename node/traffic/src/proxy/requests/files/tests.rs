@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 use cygnet_config::model::Rule;
 use proptest::prelude::*;
 
-use super::lookup::{Content, Failure, find};
+use super::lookup::{Content, FileFailure, find};
 use crate::http::files::Directory;
 use crate::proxy::disk::DirectoryId;
 
@@ -42,7 +42,7 @@ fn tree() -> tempfile::TempDir {
 fn content(top: &tempfile::TempDir, path: &str) -> Option<String> {
     let wanted = Directory::of(&Rule::default()).wanted(path.as_bytes(), b"Accept-Encoding: gzip\r\n");
     let found = match find(&top.path().join("root"), &mut None, &wanted, None) {
-        Err(Failure::File(error)) if error.to_string().starts_with("a link leaves the directory") => None,
+        Err(FileFailure::File(error)) if error.to_string().starts_with("a link leaves the directory") => None,
         found => found.unwrap_or_else(|_| panic!("{path} fails")),
     };
     let Content::Small(bytes) = found?.content else { panic!("{path} is large") };

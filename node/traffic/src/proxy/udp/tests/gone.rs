@@ -3,7 +3,7 @@
 use cygnet_config::model::{Algorithm, ClientRate, Quirks};
 
 use super::*;
-use crate::availability::Failure;
+use crate::availability::ServerFailure;
 
 /// A server at an address where no other test opens sockets, so that its port stays closed when it is gone.
 fn mortal() -> UdpSocket {
@@ -225,7 +225,7 @@ fn a_flow_leaves_a_server_only_when_that_keeps_failing() {
     let service = stand.service();
     for expected in [&own, &other] {
         stand.pass(service.settings.connect_retry);
-        service.report(0, Evidence::Failed(Failure::Refused), stand.now);
+        service.report(0, Evidence::Failed(ServerFailure::Refused), stand.now);
         stand.say(&client, b"2", expected);
     }
 }
@@ -241,7 +241,7 @@ fn a_flow_that_has_waited_itself_leaves_a_failed_server_at_once_unless_it_is_sti
         stand.say(&client, b"2", &own);
         stand.pass(stand.config.services[0].connect_retry);
         let service = stand.service();
-        service.report(0, Evidence::Failed(Failure::Silent), stand.now);
+        service.report(0, Evidence::Failed(ServerFailure::Silent), stand.now);
         stand.say(&client, b"3", if sticky.is_some() { &own } else { &other });
     }
 }

@@ -151,7 +151,7 @@ async fn a_replica_of_redis_passes_once_it_has_synced_and_also_without_its_prima
             replica.becomes(target, expected).await;
         }
         let for_writers = probe(&check(Role::Primary)).await;
-        assert_eq!(for_writers, Outcome::OtherRole("it is a replica".to_owned()));
+        assert_eq!(for_writers, CheckOutcome::OtherRole("it is a replica".to_owned()));
     };
     all_become("Starting(\"has not synced").await;
     replica.run("redis-cli -p $PORT config set masterauth new").await;
@@ -245,7 +245,7 @@ async fn the_sentinel_with_the_newest_epoch_confirms_a_primary_and_silent_ones_f
     };
     let (all, began) = ([silent, behind.address, current.address], Instant::now());
     let reason = format!("the Sentinels report {} as the primary", new.address);
-    assert_eq!(probe(&check(&old, "main", &all)).await, Outcome::Superseded(reason));
+    assert_eq!(probe(&check(&old, "main", &all)).await, CheckOutcome::Superseded(reason));
     passed(&probe(&check(&new, "main", &all)).await);
     assert!(began.elapsed() < TEST_TIMEOUT, "a majority is enough");
 
@@ -300,7 +300,7 @@ async fn a_sentinel_can_have_a_name_and_its_own_login_and_can_report_a_name() {
         target
     });
     let reason = format!("the Sentinels report localhost:{} as the primary", new.address.port());
-    assert_eq!(probe(&of_old).await, Outcome::Superseded(reason));
+    assert_eq!(probe(&of_old).await, CheckOutcome::Superseded(reason));
     passed(&probe(&of_new).await);
     assert_eq!(of_new.memory.sentinel_failure(), None);
 }

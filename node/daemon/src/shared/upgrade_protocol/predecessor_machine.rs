@@ -36,7 +36,7 @@ pub enum Step {
     /// Send the state that the new process is to take over.
     Introduce,
     /// Send the sockets, close the log, and report that.
-    HandOver,
+    PassOn,
     /// Release everything except the connections.
     Release,
     /// Report that an upgrade would be possible.
@@ -121,7 +121,7 @@ impl PredecessorMachine {
             }
             (Phase::Prepares, Message::Prepared) => {
                 (self.phase, self.deadline) = (Phase::Takes, now + TAKE_MAX * self.factor);
-                Step::HandOver
+                Step::PassOn
             }
             (Phase::Takes, Message::Took) => {
                 self.phase = Phase::Over;
@@ -175,10 +175,10 @@ mod tests {
     const START: Time = Time(1_000_000_000);
 
     #[test]
-    fn a_hand_over_completes_step_by_step() {
+    fn an_upgrade_completes_step_by_step() {
         let mut machine = PredecessorMachine::new(START, false, 1);
         assert_eq!(machine.received(START, &here(LEVEL + 1)), Step::Introduce);
-        assert_eq!(machine.received(START, &Message::Prepared), Step::HandOver);
+        assert_eq!(machine.received(START, &Message::Prepared), Step::PassOn);
         assert_eq!(machine.deadline(), Some(START + TAKE_MAX));
         assert_eq!(machine.received(START, &Message::Took), Step::Release);
         assert_eq!((machine.deadline(), machine.lost("gone".into())), (None, Step::Wait));
@@ -216,7 +216,7 @@ mod tests {
     fn a_failure_before_the_log_is_closed_leaves_the_log_alone() {
         let mut machine = PredecessorMachine::new(START, false, 1);
         machine.received(START, &here(LEVEL));
-        assert_eq!(machine.received(START, &Message::Prepared), Step::HandOver);
+        assert_eq!(machine.received(START, &Message::Prepared), Step::PassOn);
         let failed = machine.failed("the listening sockets cannot be had".into());
         let why = "the listening sockets cannot be had".into();
         assert_eq!(failed, Step::Fail { why, is_log_closed: false });
@@ -239,21 +239,21 @@ mod tests {
             closes_log: bool,
         ) {
             let mut machine = PredecessorMachine::new(START, false, 1);
-            let (mut handed_over, mut ends) = (false, 0);
+            let (mut has_passed_on, mut ends) = (false, 0);
             for message in &messages {
                 match machine.received(START, message) {
-                    Step::HandOver => {
-                        handed_over = true;
+                    Step::PassOn => {
+                        has_passed_on = true;
                         if closes_log {
                             machine.closes_log(START);
                         }
                     }
                     Step::Release => {
-                        prop_assert!(handed_over && *message == Message::Took);
+                        prop_assert!(has_passed_on && *message == Message::Took);
                         ends += 1;
                     }
                     Step::Fail { is_log_closed, .. } => {
-                        prop_assert_eq!(is_log_closed, handed_over && closes_log);
+                        prop_assert_eq!(is_log_closed, has_passed_on && closes_log);
                         ends += 1;
                     }
                     Step::Wait | Step::Introduce | Step::Report => {}

@@ -143,7 +143,7 @@ mod tests {
     use std::io::{Read, Write};
 
     use super::*;
-    use crate::shared::handover::message::{Name, State};
+    use crate::shared::upgrade_protocol::message::{Name, State};
 
     #[tokio::test]
     async fn descriptors_arrive_with_their_message_and_long_messages_arrive_whole() {

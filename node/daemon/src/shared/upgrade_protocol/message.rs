@@ -24,7 +24,7 @@ use cygnet_config::model::{Endpoint, Transport};
 use cygnet_traffic::plan::ListenAt;
 use serde::{Deserialize, Serialize};
 
-use crate::shared::lifecycle::HandOvers;
+use crate::shared::lifecycle::FeatureData;
 use crate::shared::state_files::Unwritten;
 pub use crate::types::upgrade::Program;
 
@@ -94,7 +94,7 @@ pub struct Go {
     pub has_clients: bool,
     /// The state of each feature.
     #[serde(flatten)]
-    pub features: HandOvers,
+    pub features: FeatureData,
 }
 
 /// The purpose of a descriptor.
