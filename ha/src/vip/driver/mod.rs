@@ -67,6 +67,6 @@ pub use context::Cluster;
 pub use handle::VipHandle;
 pub use new_addresses::find_conflicts;
 pub use peer_link::SendMessage;
-pub use support::{VIPS_MAX, supported};
+pub use support::supported;
 
 pub use super::core::{MoveReply, MoveRequest, Moved, NotMoved, RemainingConnections, SavedMove};

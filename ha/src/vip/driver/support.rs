@@ -9,11 +9,9 @@ use cygnet_netlink::sockets::capture::FRAME_MAX;
 use cygnet_netlink::wire::carp;
 use cygnet_netlink::wire::vrrp::{Version, addresses_within};
 
-const LEFT_OUT: Fault = Fault::alert("vip", "is left out: this node cannot handle it", "correct its [[vip]]");
+use crate::vip::peers::message::VIPS_MAX;
 
-/// Maximum virtual routers on one node; further ones are refused with an event. VRRP has 255 identifiers on an
-/// interface; the driver looks through a list of this length for each advert.
-pub const VIPS_MAX: usize = 256;
+const LEFT_OUT: Fault = Fault::alert("vip", "is left out: this node cannot handle it", "correct its [[vip]]");
 
 /// This many addresses fit into an advert on every link (IPv6: 20 x 16 bytes).
 const ADDRESSES_ALWAYS_FIT: usize = 20;

@@ -63,7 +63,7 @@ use cygnet_base::vip::ADVSKEW_MAX;
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::carp::{AUTHLEN, Advertisement};
 
-use super::{Action, Backup, Election, Rank, Reason, Rules, State};
+use super::{Action, Backup, Election, ProtocolState, Rank, Reason, State};
 
 /// advbase and advskew of a bow-out (OpenBSD; every implementation takes it for the end).
 const BOW_OUT: u8 = 255;
@@ -196,7 +196,7 @@ impl Election {
     /// Sets whether this node wants to be replaced, even without preemption. A Master advertises the change at once.
     /// VRRP has no equivalent.
     pub fn demote(&mut self, now: Time, demoted: bool) -> Vec<Action> {
-        let Rules::Carp(rules) = &mut self.rules else { return Vec::new() };
+        let ProtocolState::Carp(rules) = &mut self.rules else { return Vec::new() };
         let demotion = u8::from(demoted);
         if std::mem::replace(&mut rules.demotion, demotion) == demotion {
             return Vec::new();
@@ -207,7 +207,7 @@ impl Election {
     /// Applies new settings; true if the adverts change. The password and the addresses may change in a running
     /// election. advbase may not, because it is a part of the rank.
     pub(super) fn retune_carp(&mut self, now: Time, new: Settings) -> bool {
-        let Rules::Carp(rules) = &mut self.rules else { return false };
+        let ProtocolState::Carp(rules) = &mut self.rules else { return false };
         let signs_anew = new.password != rules.settings.password || new.addresses != rules.settings.addresses;
         rules.settings.addresses = new.addresses;
         rules.settings.password = new.password;
@@ -217,7 +217,7 @@ impl Election {
 
     /// Handles a CARP advert.
     pub(super) fn carp_advert(&mut self, now: Time, source: IpAddr, advert: &Advertisement) -> Vec<Action> {
-        let Rules::Carp(rules) = &mut self.rules else { return Vec::new() };
+        let ProtocolState::Carp(rules) = &mut self.rules else { return Vec::new() };
         let mut addresses = rules.settings.addresses.iter();
         let has_family = addresses.any(|address| address.is_ipv4() == source.is_ipv4());
         if advert.vhid != rules.settings.vhid || !has_family {
@@ -241,7 +241,7 @@ impl Election {
         advert: &Advertisement,
         own: Rank,
     ) -> Vec<Action> {
-        let Rules::Carp(rules) = &self.rules else { return Vec::new() };
+        let ProtocolState::Carp(rules) = &self.rules else { return Vec::new() };
         let (preempt, delay, theirs) = (rules.settings.preempt, rules.settings.preempt_delay, rank(advert));
         // The final advert of a loser, or of a host that was frozen: the Master responds to it.
         if (advert.is_resignation() || own < theirs) && self.follows_another(now, source) {
@@ -281,10 +281,10 @@ impl Election {
         advert: &Advertisement,
         own: Rank,
     ) -> Vec<Action> {
-        if let Some(actions) = self.handle_non_claim(now, source, advert.is_resignation()) {
+        if let Some(actions) = self.handle_regardless_of_priority(now, source, advert.is_resignation()) {
             return actions;
         }
-        let Rules::Carp(rules) = &self.rules else { return Vec::new() };
+        let ProtocolState::Carp(rules) = &self.rules else { return Vec::new() };
         let (is_lower, theirs) = (source < rules.settings.source, rank(advert));
         let (reason, advskew) = match theirs.cmp(&own) {
             Ordering::Less => (Reason::Better { to: source, rank: theirs }, own.advskew),
@@ -296,7 +296,7 @@ impl Election {
             Ordering::Equal | Ordering::Greater => return self.respond_to_claim(now, false),
         };
         self.state = State::Backup(Backup { equal: theirs == own, ..Backup::new(now, Some(source)) });
-        let Rules::Carp(rules) = &mut self.rules else { return Vec::new() };
+        let ProtocolState::Carp(rules) = &mut self.rules else { return Vec::new() };
         // The loser's repeated claim, which makes the winner announce.
         let claim = rules.signed(own.advbase, advskew).map(Action::Send);
         std::iter::once(Action::BecomeStandby(reason)).chain(claim).collect()

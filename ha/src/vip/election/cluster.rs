@@ -70,7 +70,7 @@ impl Election {
         self.stands_back && self.role() == Role::Standby
     }
 
-    /// Stops preempting from the next start on, until this router becomes Active for another reason.
+    /// Stops preempting, until this router becomes Active for another reason, is stopped, or is allowed to again.
     pub fn stand_back(&mut self) {
         self.stands_back = true;
     }

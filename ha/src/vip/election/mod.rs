@@ -33,7 +33,7 @@ pub const CLAIM_RESPONSE_SPACING: Duration = Duration::from_millis(10);
 /// less, its adverts may have crossed ours. A busy machine delays them by some tens of milliseconds.
 pub const CROSSING_MAX: Duration = Duration::from_millis(200);
 
-/// The router that was replaced to us, and until when its adverts count as stale.
+/// The router that has moved the address to us, and until when its adverts count as stale.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PreviousHolder {
     from: IpAddr,
@@ -111,7 +111,7 @@ pub enum ProtocolSettings {
 
 /// The protocol-specific state.
 #[derive(Clone, Debug)]
-enum Rules {
+enum ProtocolState {
     Vrrp(vrrp::Router),
     Carp(carp::Host),
 }
@@ -120,8 +120,8 @@ enum Rules {
 macro_rules! both {
     ($rules:expr, $its:ident => $what:expr) => {
         match $rules {
-            Rules::Vrrp($its) => $what,
-            Rules::Carp($its) => $what,
+            ProtocolState::Vrrp($its) => $what,
+            ProtocolState::Carp($its) => $what,
         }
     };
 }
@@ -172,7 +172,7 @@ struct Active {
     frozen: Option<Duration>,
     /// The router that we are moving the address to.
     new_holder: Option<IpAddr>,
-    /// The router that was replaced to us.
+    /// The router that has moved the address to us.
     old_holder: Option<PreviousHolder>,
     /// VRRP: the shorter interval from before, and for how many adverts it still counts.
     former: Option<(Duration, u8)>,
@@ -192,7 +192,7 @@ impl Active {
 /// One virtual router of this node.
 #[derive(Clone, Debug)]
 pub struct Election {
-    rules: Rules,
+    rules: ProtocolState,
     state: State,
     /// We have moved the address away on purpose, or could not keep the address, so its holder is not preempted.
     stands_back: bool,
@@ -202,12 +202,12 @@ pub struct Election {
 }
 
 impl Election {
-    /// A election that has not joined the election yet.
+    /// An election in the state Initialize.
     #[must_use]
     pub fn new(settings: ProtocolSettings) -> Self {
         let rules = match settings {
-            ProtocolSettings::Vrrp(settings) => Rules::Vrrp(vrrp::Router::new(settings)),
-            ProtocolSettings::Carp(settings) => Rules::Carp(carp::Host::new(settings)),
+            ProtocolSettings::Vrrp(settings) => ProtocolState::Vrrp(vrrp::Router::new(settings)),
+            ProtocolSettings::Carp(settings) => ProtocolState::Carp(carp::Host::new(settings)),
         };
         let preempt_timer = PreemptTimer::default();
         Self { rules, state: State::Down, stands_back: false, preempt_timer, needs_consent: false }
@@ -236,7 +236,7 @@ impl Election {
             State::Down => None,
             State::Backup(Backup { request: Some(request), .. }) => Some(request.again),
             State::Backup(backup) => {
-                Some((backup.set + self.wait(backup)).max(backup.listens.unwrap_or_default()))
+                Some((backup.set + self.down_timer(backup)).max(backup.listens.unwrap_or_default()))
             }
             State::Active(active) if active.response_pending => {
                 Some(active.advert_due.min(active.respond_not_before))
@@ -404,7 +404,7 @@ impl Election {
         both!(&self.rules, rules => rules.down_interval())
     }
 
-    fn wait(&self, backup: &Backup) -> Duration {
+    fn down_timer(&self, backup: &Backup) -> Duration {
         match () {
             () if backup.resigned.is_some() => self.skew(),
             () if backup.equal => self.interval() * 3 / 2,
@@ -448,8 +448,14 @@ impl Election {
         if late <= self.down_interval().max(STALL_MIN) { Vec::new() } else { self.frozen(now, late) }
     }
 
-    /// An Active router's actions for an advert that is no claim; `None` if it is one.
-    fn handle_non_claim(&mut self, now: Time, source: IpAddr, resigns: bool) -> Option<Vec<Action>> {
+    /// An Active router's actions for an advert whose priority does not matter: a resignation, one that has crossed ours,
+    /// one after a freeze, or that of the target of a planned move, to which it yields. `None` for any other advert.
+    fn handle_regardless_of_priority(
+        &mut self,
+        now: Time,
+        source: IpAddr,
+        resigns: bool,
+    ) -> Option<Vec<Action>> {
         let State::Active(Active { frozen, old_holder, new_holder, .. }) = self.state else {
             return Some(Vec::new());
         };

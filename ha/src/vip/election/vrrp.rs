@@ -49,7 +49,7 @@ use cygnet_base::vip::PRIORITY_OWNER;
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 
-use super::{Action, Backup, Election, Reason, Rules, State};
+use super::{Action, Backup, Election, ProtocolState, Reason, State};
 use crate::vip::role::Role;
 
 /// Priority in the advert of an Active router that resigns.
@@ -184,19 +184,19 @@ impl Router {
 impl Election {
     /// Whether the router has the owner's priority, which always preempts.
     pub(super) fn is_owner(&self) -> bool {
-        matches!(&self.rules, Rules::Vrrp(rules) if rules.settings.priority == PRIORITY_OWNER)
+        matches!(&self.rules, ProtocolState::Vrrp(rules) if rules.settings.priority == PRIORITY_OWNER)
     }
 
     /// Returns to our own interval until an Active router advertises another.
     pub(super) fn forget_interval(&mut self) {
-        if let Rules::Vrrp(rules) = &mut self.rules {
+        if let ProtocolState::Vrrp(rules) = &mut self.rules {
             rules.active_interval = rules.interval();
         }
     }
 
     /// Handles a VRRP advert.
     pub(super) fn vrrp_advert(&mut self, now: Time, source: IpAddr, advert: &Advertisement) -> Vec<Action> {
-        let Rules::Vrrp(rules) = &self.rules else { return Vec::new() };
+        let ProtocolState::Vrrp(rules) = &self.rules else { return Vec::new() };
         let Settings { version, vrid, source: own, priority, .. } = rules.settings;
         if advert.version != version || advert.vrid != vrid || source.is_ipv4() != own.is_ipv4() {
             return Vec::new();
@@ -212,7 +212,7 @@ impl Election {
                 }
             }
         }
-        if let Rules::Vrrp(rules) = &mut self.rules {
+        if let ProtocolState::Vrrp(rules) = &mut self.rules {
             rules.checksum = rules.settings.checksum.unwrap_or(advert.checksum);
         }
         actions
@@ -220,7 +220,7 @@ impl Election {
 
     /// RFC 9568 section 6.4.2, "If an ADVERTISEMENT is received".
     fn vrrp_in_backup(&mut self, now: Time, source: IpAddr, advert: &Advertisement) {
-        let (Rules::Vrrp(rules), State::Backup(backup)) = (&mut self.rules, &mut self.state) else {
+        let (ProtocolState::Vrrp(rules), State::Backup(backup)) = (&mut self.rules, &mut self.state) else {
             return;
         };
         let Settings { priority: own, preempt, preempt_delay, .. } = rules.settings;
@@ -250,7 +250,9 @@ impl Election {
         advert: &Advertisement,
         own: (u8, IpAddr),
     ) -> Vec<Action> {
-        if let Some(actions) = self.handle_non_claim(now, source, advert.priority == PRIORITY_RESIGNS) {
+        if let Some(actions) =
+            self.handle_regardless_of_priority(now, source, advert.priority == PRIORITY_RESIGNS)
+        {
             return actions;
         }
         if (advert.priority, source) <= own {
@@ -268,7 +270,7 @@ impl Election {
 
     /// Whether the time that [`Election::poll_timeout`] named was over half an interval ago.
     pub(super) fn is_late(&self, now: Time) -> bool {
-        let Rules::Vrrp(rules) = &self.rules else { return false };
+        let ProtocolState::Vrrp(rules) = &self.rules else { return false };
         self.poll_timeout().is_some_and(|due| now.since(due) > rules.active_interval / 2)
     }
 
@@ -276,7 +278,7 @@ impl Election {
     /// router may have stalled too, for instance on the same machine, so a Backup waits one more interval. CARP
     /// counts in seconds, and needs no extension. False if no extension applies, or all are used up.
     pub fn kept_waiting(&mut self, now: Time) -> bool {
-        let (Rules::Vrrp(rules), State::Backup(backup)) = (&self.rules, &mut self.state) else {
+        let (ProtocolState::Vrrp(rules), State::Backup(backup)) = (&self.rules, &mut self.state) else {
             return false;
         };
         let listens =

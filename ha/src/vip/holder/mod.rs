@@ -9,7 +9,8 @@
 //! ```
 //!
 //! **A takeover** adds the addresses; if that worked, it announces them, and then advertises. The RFC has the advert first, but
-//! a node that cannot add an address must not claim it, and all three steps take under a millisecond.
+//! a node that cannot add an address must not claim it. The three steps usually take under a millisecond.
+//! In a move, the announcement also waits for the rules that keep the connections (`router/actions.rs`).
 //!
 //! **Giving up** removes the addresses, and then resigns. The other way round gains nothing (the new holder waits for its
 //! skew time anyway) and loses much: a peer with a short skew would add and announce the address while we still

@@ -144,7 +144,7 @@ impl KernelRules {
         // That process may have ended between two changes, so any rule may exist.
         self.applied = MoveRules {
             loopback: has_loopback,
-            new_connections: NewConnections::ForwardedSilently,
+            new_connections: NewConnections::ForwardedWithoutSynAck,
             forward: true,
         };
         self.is_unsure = true;

@@ -102,7 +102,7 @@ enum Step {
 #[derive(Clone, Debug)]
 pub struct OldHolder {
     step: Step,
-    /// Another program has moved the address.
+    /// The address has left without a planned move: by an election, or by another daemon.
     is_unplanned: bool,
     /// The neighbours have learnt the new holder's MAC.
     is_new_holder_known: bool,
@@ -144,7 +144,7 @@ impl OldHolder {
         Self::begin_with(now, false, MoveMessage::Prepare)
     }
 
-    /// Begins a move after another program has taken the address from this node.
+    /// Begins a move after an election or another daemon has taken the address from this node.
     #[must_use]
     pub fn begin_unplanned(now: Time) -> (Self, Vec<OldHolderAction>) {
         Self::begin_with(now, true, MoveMessage::Lost)
@@ -228,12 +228,14 @@ impl OldHolder {
             Step::Preparing => (self.is_unplanned, NewConnections::Served),
             Step::Back | Step::Ended => (false, NewConnections::Served),
             Step::Settling(_) => (self.is_unplanned, NewConnections::Forwarded),
-            Step::SendingChanges | Step::TakingOver => (self.is_unplanned, NewConnections::ForwardedSilently),
+            Step::SendingChanges | Step::TakingOver => {
+                (self.is_unplanned, NewConnections::ForwardedWithoutSynAck)
+            }
             // The address may return without notice, so new connections must not be forwarded.
             Step::Kept { .. } if self.is_unplanned && self.is_new_holder_known => {
                 (lingers, NewConnections::KnownForwarded)
             }
-            Step::Kept { .. } => (lingers, NewConnections::ForwardedSilently),
+            Step::Kept { .. } => (lingers, NewConnections::ForwardedWithoutSynAck),
             Step::Failed => (false, NewConnections::KnownForwarded),
         };
         let new_connections = if self.may_forward_new { new_connections } else { NewConnections::Served };
@@ -262,7 +264,7 @@ impl OldHolder {
         matches!(self.step, Step::Kept { .. })
     }
 
-    /// Whether another program has moved the address.
+    /// Whether the address has left without a planned move.
     #[must_use]
     pub fn is_unplanned(&self) -> bool {
         self.is_unplanned

@@ -302,7 +302,7 @@ fn transfer_ends_with_its_last_connection() {
     assert_eq!(pair.forwarded, pair.live[0]);
     assert_eq!(
         pair.wanted(0),
-        MoveRules { loopback: true, new_connections: NewConnections::ForwardedSilently, forward: false }
+        MoveRules { loopback: true, new_connections: NewConnections::ForwardedWithoutSynAck, forward: false }
     );
     assert_eq!(pair.wanted(1), MoveRules { forward: true, ..MoveRules::default() });
     pair.live[0].clear();
@@ -353,7 +353,7 @@ fn remaining_connections_are_counted_on_both_nodes_and_their_end_is_reported() {
 fn forwarding_lasts_while_the_network_delivers_clients_to_the_old_holder() {
     let mut pair = moved(0, DrainPolicy::default());
     for (gets_clients, new_connections) in
-        [(true, NewConnections::ForwardedSilently), (false, NewConnections::Served)]
+        [(true, NewConnections::ForwardedWithoutSynAck), (false, NewConnections::Served)]
     {
         pair.old_holder.as_mut().unwrap().set_gets_clients(gets_clients);
         (0..20).for_each(|_| look(&mut pair));

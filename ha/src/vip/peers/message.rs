@@ -13,8 +13,9 @@ pub const LOST_MAX: usize = 64;
 /// Maximum length of texts and lists in a message; a longer one is invalid.
 const TEXT_MAX: usize = 1024;
 
-/// Maximum virtual routers in a status message: as many as a node handles.
-const VIPS_MAX: usize = crate::vip::driver::VIPS_MAX;
+/// Maximum virtual routers on one node; further ones are refused with an event. VRRP has 255 identifiers on an
+/// interface; the driver looks through a list of this length for each advert.
+pub const VIPS_MAX: usize = 256;
 
 /// Maximum MACs in a status message.
 pub const MACS_MAX: usize = 32;

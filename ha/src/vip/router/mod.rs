@@ -147,7 +147,7 @@ impl VirtualRouter {
             {
                 let timeout = if self.connections.is_contested(now) { CONTEST_MAX } else { RULES_TIMEOUT };
                 self.actions.wait_for_rules(action, now + timeout);
-                // The first advert of a takeover follows its announcement.
+                // The first advert of a takeover waits for its announcement, but only until the holder's next input.
                 if self.completed_role == Role::Active {
                     self.send_delayed_advert(now, node);
                 }

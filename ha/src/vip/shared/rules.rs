@@ -18,7 +18,7 @@ pub enum NewConnections {
     /// They are forwarded to the new holder.
     Forwarded,
     /// As `Forwarded`, and the old holder sends no response to them.
-    ForwardedSilently,
+    ForwardedWithoutSynAck,
     /// Connections that were forwarded stay with the new holder; others are served here again.
     KnownForwarded,
 }

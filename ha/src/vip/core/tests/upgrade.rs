@@ -50,7 +50,7 @@ fn inherited_rules_are_rewritten_when_the_peer_reports_and_removed_if_it_does_no
         rules_within(&mut bench, 1),
         Some(MoveRules {
             loopback: true,
-            new_connections: NewConnections::ForwardedSilently,
+            new_connections: NewConnections::ForwardedWithoutSynAck,
             forward: false
         })
     );

@@ -158,10 +158,12 @@ impl RuleWorker {
             let to = path.new_holder?;
             let changed = match wanted.new_connections {
                 NewConnections::Forwarded => steer.forward_new(address, &to, NewFlows::New),
-                NewConnections::ForwardedSilently if there.new_connections == NewConnections::Forwarded => {
+                NewConnections::ForwardedWithoutSynAck
+                    if there.new_connections == NewConnections::Forwarded =>
+                {
                     steer.suppress_syn_acks(address)
                 }
-                NewConnections::ForwardedSilently => steer
+                NewConnections::ForwardedWithoutSynAck => steer
                     .forward_new(address, &to, NewFlows::New)
                     .and_then(|()| steer.suppress_syn_acks(address)),
                 NewConnections::KnownForwarded => steer

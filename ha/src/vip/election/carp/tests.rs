@@ -38,7 +38,7 @@ fn new(settings: Settings) -> Election {
 }
 
 fn inner(election: &Election) -> &Host {
-    let Rules::Carp(host) = &election.rules else { panic!("{election:?}") };
+    let ProtocolState::Carp(host) = &election.rules else { panic!("{election:?}") };
     host
 }
 

@@ -14,7 +14,7 @@ use cygnet_base::time::Time;
 use cygnet_netlink::wire::vrrp::Version;
 
 use super::Settings;
-use crate::vip::election::{Election, Rules, State};
+use crate::vip::election::{Election, ProtocolState, State};
 
 /// A longer interval is advertised at once, and then this many times at the old interval, so that a Backup learns it
 /// in time even if two adverts are lost.
@@ -23,7 +23,7 @@ const ADVERTS_AT_OLD_INTERVAL: u8 = 2;
 impl Election {
     /// Applies new settings; true if the adverts change.
     pub(in crate::vip::election) fn retune_vrrp(&mut self, now: Time, new: Settings) -> bool {
-        let Rules::Vrrp(rules) = &mut self.rules else { return false };
+        let ProtocolState::Vrrp(rules) = &mut self.rules else { return false };
         let new = new.clamped();
         let (before, own) = (rules.interval(), &mut rules.settings);
         let interval = new.interval_cs != own.interval_cs;
@@ -43,7 +43,7 @@ impl Election {
 
     /// Adjusts the timers to a new interval; `before` is the old one.
     fn follow_interval(&mut self, now: Time, before: Duration) {
-        let Rules::Vrrp(rules) = &mut self.rules else { return };
+        let ProtocolState::Vrrp(rules) = &mut self.rules else { return };
         let after = rules.interval();
         match &mut self.state {
             State::Down => {}

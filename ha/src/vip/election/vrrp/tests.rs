@@ -49,7 +49,7 @@ fn new(settings: Settings) -> Election {
 }
 
 fn router(election: &Election) -> &Router {
-    let Rules::Vrrp(router) = &election.rules else { panic!("{election:?}") };
+    let ProtocolState::Vrrp(router) = &election.rules else { panic!("{election:?}") };
     router
 }
 

@@ -69,7 +69,7 @@ fn new_holder_learns_all_flows_and_resumes_resets() {
     assert!(pair.event.is_empty() && !withheld(&pair, Duration::ZERO), "{:?}", pair.event);
     assert_eq!(
         pair.wanted(0),
-        MoveRules { loopback: true, new_connections: NewConnections::ForwardedSilently, forward: false }
+        MoveRules { loopback: true, new_connections: NewConnections::ForwardedWithoutSynAck, forward: false }
     );
     assert_eq!(pair.wanted(1), MoveRules { forward: true, ..MoveRules::default() });
     run(&mut pair, POLL_INTERVAL);

@@ -287,7 +287,7 @@ impl ForwardState {
     }
 
     /// Before a planned move: waits briefly until the other nodes have all connections.
-    pub(crate) async fn prepare_move(&self) {
+    pub(crate) async fn wait_for_connection_sync(&self) {
         if self.services.borrow().is_empty() {
             return;
         }

@@ -226,7 +226,7 @@ async fn a_node_stops_only_after_its_last_connections_are_synced() {
 #[tokio::test]
 async fn a_planned_move_waits_for_the_connection_sync_up_to_a_timeout() {
     let state = ForwardState::new(false);
-    state.prepare_move().now_or_never().expect("no service needs it");
+    state.wait_for_connection_sync().now_or_never().expect("no service needs it");
     state.services.send_modify(|services| {
         services.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443").into()), "web".to_owned());
     });
@@ -236,14 +236,16 @@ async fn a_planned_move_waits_for_the_connection_sync_up_to_a_timeout() {
         state.sync.send_replace(Some(SyncState { figures, ..SyncState::default() }));
     };
     told(0, false);
-    state.prepare_move().now_or_never().expect("there is nothing to be known");
+    state.wait_for_connection_sync().now_or_never().expect("there is nothing to be known");
     told(1, false);
-    let mut prepared = pin!(state.prepare_move());
+    let mut prepared = pin!(state.wait_for_connection_sync());
     assert!(prepared.as_mut().now_or_never().is_none(), "the other node lacks a connection");
     told(1, true);
     prepared.now_or_never().expect("the sync ends the wait");
     told(1, false);
-    tokio::time::timeout(Duration::from_secs(5), state.prepare_move()).await.expect("it times out");
+    tokio::time::timeout(Duration::from_secs(5), state.wait_for_connection_sync())
+        .await
+        .expect("it times out");
 }
 
 #[test]

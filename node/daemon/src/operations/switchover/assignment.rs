@@ -92,9 +92,9 @@ pub(super) async fn verify_targets(
     Ok(())
 }
 
-/// Hands addresses over, and waits for their hooks. An address whose hook has not succeeded counts as refused. Also
+/// Moves addresses, and waits for their hooks if they have any. An address whose hook has not succeeded counts as refused. Also
 /// returns warnings.
-pub(super) async fn move_addresses(
+pub(super) async fn move_and_wait_for_hooks(
     node: &NodeContext,
     vips: &VipHandle,
     request: MoveRequest,

@@ -50,6 +50,7 @@ async fn check_and_move(api: &impl SwitchoverApi, request: SwitchOver) -> ApiRes
     let is_dry_run = request.dry_run;
     let mut done = api.switch_over(checks::with_target(&facts, request)).await?;
     done.lost = done.moved.iter().flat_map(|one| checks::lost(&facts, Some(&one.to))).collect();
+    done.lost.sort();
     done.lost.dedup();
     done.warnings.extend(checks::warnings(&facts, &done.moved, true));
     if is_dry_run {
@@ -76,7 +77,7 @@ impl SwitchoverApi for Switchover {
         } else {
             Vec::new()
         };
-        self.forward.prepare_move().await;
+        self.forward.wait_for_connection_sync().await;
         let mut facts = self.status.facts();
         for (node, site) in failing {
             let member = facts.members.iter_mut().find(|member| member.name == node);
@@ -109,7 +110,7 @@ impl SwitchoverApi for Switchover {
                 format!("by {author}"),
             );
         }
-        let (reply, mut warnings) = assignment::move_addresses(&self.node, vips, request).await;
+        let (reply, mut warnings) = assignment::move_and_wait_for_hooks(&self.node, vips, request).await;
         let (mut moved, refused) = (reply.moved, reply.refused);
         for one in moved.iter_mut().filter(|one| one.breaks.is_none() && one.connections > 0) {
             one.breaks = http3::status::breaks(&http3, &one.to);
