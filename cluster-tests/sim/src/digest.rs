@@ -86,7 +86,7 @@ pub fn add_order(now: Time, order: &Order) {
             add(format_args!("probe {router} {address} {finds_proxies}"));
         }
         Order::SendAdvert { router, advert, claims } => {
-            add(format_args!("advert {router} {advert:?} {claims}"))
+            add(format_args!("advert {router} {advert:?} {claims}"));
         }
         Order::RequestSnapshot => add(format_args!("snapshot")),
         Order::Reopen(router) => add(format_args!("reopen {router}")),
@@ -104,7 +104,7 @@ pub fn add_order(now: Time, order: &Order) {
             add_change(change);
         }
         Order::List { router, move_id, close } => {
-            add(format_args!("list {router} {} {close:?}", move_id.unwrap_or(0)))
+            add(format_args!("list {router} {} {close:?}", move_id.unwrap_or(0)));
         }
         Order::Close(flows) => add(format_args!("close {flows:?}")),
         Order::ResetConnections => add(format_args!("reset")),
@@ -120,7 +120,7 @@ pub fn add_order(now: Time, order: &Order) {
             update(|hasher| hasher.add(&heartbeat.report.to_bytes()));
         }
         Order::ListSpread { vip, addresses, close } => {
-            add(format_args!("list {vip} {addresses:?} {close:?}"))
+            add(format_args!("list {vip} {addresses:?} {close:?}"));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The profiles of present and former members: the facts that the cluster needs while a node is away.
 //!
 //! Profiles need no feature level, so they also work in a cluster of two versions, and prevent no downgrade. That is safe
-//! because the outcome of no entry depends on them. A version before [`PROFILES_LEVEL`] skips them, so its snapshots
+//! because the outcome of no entry depends on them. A version before [`cygnet_base::levels::PROFILES_LEVEL`] skips them, so its snapshots
 //! lack them, and the nodes then propose theirs again.
 
 use std::collections::BTreeMap;

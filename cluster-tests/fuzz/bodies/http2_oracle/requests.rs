@@ -196,7 +196,7 @@ pub(crate) fn compare(bytes: &[u8]) -> usize {
         match verdicts {
             _ if agree || is_closed => {}
             [HeadVerdict::Accepted, _] => {
-                assert!(may_be_more_lenient(step, &ours), "{verdicts:?} {so_far:x?}")
+                assert!(may_be_more_lenient(step, &ours), "{verdicts:?} {so_far:x?}");
             }
             [_, HeadVerdict::Accepted] => assert!(may_be_stricter(step, &oracle), "{verdicts:?} {so_far:x?}"),
             // Any stream error may end the connection (section 5.4.1).

@@ -87,14 +87,6 @@ fn a_failure_of_both_nodes_is_down_on_both_and_that_of_one_moves_the_address() -
         wait::until(LIMIT, "lb2 to serve", || Ok(is_served()?.then_some(())))?;
         wait_for(lb2, &["DEGRADED", "active=lb2", "lb1 cannot serve app"])?;
 
-        second.store(500, Ordering::Relaxed);
-        wait::holds_for(Duration::from_secs(25), "lb2 to keep the address while both fail", || {
-            ensure!(!is_served()?);
-            Ok(all.pair.lab.holders(VIP)? == ["lb2"])
-        })?;
-        second.store(200, Ordering::Relaxed);
-        wait_for(lb1, &["the test fails only on this node"])?;
-
         all.node_mut("lb1")?.stop()?;
         all.restart("lb1")?;
         wait::holds_for(Duration::from_secs(8), "lb2 to keep the address", || {
@@ -102,6 +94,23 @@ fn a_failure_of_both_nodes_is_down_on_both_and_that_of_one_moves_the_address() -
         })?;
         first.store(200, Ordering::Relaxed);
         wait_for(all.node("lb2")?, &["OK "])
+    })
+}
+
+#[test]
+fn an_outage_of_both_nodes_does_not_return_the_address_to_one_that_had_failed_alone() -> Result<()> {
+    enter::lab(|| {
+        let (all, [first, second]) = start_with_app()?;
+        wait::until(LIMIT, "a success", || Ok(is_served()?.then_some(())))?;
+        first.store(500, Ordering::Relaxed);
+        wait::until(LIMIT, "lb2 to serve", || Ok(is_served()?.then_some(())))?;
+        second.store(500, Ordering::Relaxed);
+        wait::holds_for(Duration::from_secs(25), "lb2 to keep the address while both fail", || {
+            ensure!(!is_served()?);
+            Ok(all.pair.lab.holders(VIP)? == ["lb2"])
+        })?;
+        second.store(200, Ordering::Relaxed);
+        wait_for(all.node("lb1")?, &["the test fails only on this node"])
     })
 }
 

@@ -122,7 +122,7 @@ impl VipCore {
             Input::ClockSet => self.status.make_due(now),
             Input::Rehearsed(results) => self.on_rehearsed(now, results),
             Input::ProxyResponse(mac) => {
-                self.routers.iter_mut().for_each(|router| router.on_proxy_response(mac))
+                self.routers.iter_mut().for_each(|router| router.on_proxy_response(mac));
             }
             Input::Announce if !node.may_announce() => {}
             Input::Announce => self.routers.iter_mut().for_each(|router| router.announce(now, node)),

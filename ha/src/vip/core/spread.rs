@@ -267,10 +267,10 @@ fn run_actions(vip: &str, actions: impl IntoIterator<Item = Action>, node: &mut 
     for action in actions {
         match action {
             Action::List { addresses, close } => {
-                node.order(Order::ListSpread { vip: vip.to_owned(), addresses, close })
+                node.order(Order::ListSpread { vip: vip.to_owned(), addresses, close });
             }
             Action::Event { severity, what, why } => {
-                node.emit_event(severity, format!("vip {vip}"), "", what, why)
+                node.emit_event(severity, format!("vip {vip}"), "", what, why);
             }
         }
     }

@@ -20,7 +20,7 @@ pub(super) fn report(now: Time, interface: &str, vip: Option<&Vip>, event: &Watc
         Some(vip) if !needs_report(event, vip) || concerns_two_peers(now, event, vip, &node.peers) => {}
         Some(vip) => vip.emit_kind(node, severity, event.name(), event.to_string(), ""),
         None => {
-            node.emit_event(severity, format!("interface {interface}"), event.name(), event.to_string(), "")
+            node.emit_event(severity, format!("interface {interface}"), event.name(), event.to_string(), "");
         }
     }
 }

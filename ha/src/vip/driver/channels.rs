@@ -28,8 +28,8 @@ pub struct DriverSettings {
     /// Sends election messages to the peers; `None` if there are none.
     pub send_message: Option<SendMessage>,
     /// The names of the addresses that a predecessor process holds and passes on; `None` without one. They are not
-    /// stale, and this process begins as Active. It sends no election messages until [`VipHandle::on_predecessor_ended`], and its
-    /// guard is inactive until [`VipHandle::arm`].
+    /// stale, and this process begins as Active. It sends no election messages until [`super::VipHandle::on_predecessor_ended`], and its
+    /// guard is inactive until [`super::VipHandle::arm`].
     pub succeeds: Option<BTreeSet<String>>,
     /// The connections that moves and drains count.
     pub connections: Connections,

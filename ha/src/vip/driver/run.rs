@@ -288,10 +288,10 @@ impl Driver {
             }
             Order::RequestSnapshot => context.monitor.request_snapshot(),
             Order::Reopen(router) => {
-                context.interfaces.reopen(context.now(), context.core.router(router)?.settings())
+                context.interfaces.reopen(context.now(), context.core.router(router)?.settings());
             }
             Order::RegisterResignation(router) => {
-                self.resignations.register(router, self.adverts.next_stamp(router), context)
+                self.resignations.register(router, self.adverts.next_stamp(router), context);
             }
             Order::Event { severity, subject, kind, what, why } => {
                 context.events.record_kind(severity, &subject, kind, what, why);
@@ -308,7 +308,7 @@ impl Driver {
                 return self.steering.change(router, change, kept_routes, context);
             }
             Order::List { router, move_id, close } => {
-                self.lists.list(context.core.router(router)?, move_id, close)
+                self.lists.list(context.core.router(router)?, move_id, close);
             }
             Order::Close(flows) => lists::close_reconnected(flows),
             // Without a handle, no caller has connections.

@@ -206,7 +206,7 @@ impl Holder {
         for action in elected {
             match action {
                 election::Action::BecomeActive(reason) => {
-                    actions.extend(self.take_over(now, reason, waits_for_group))
+                    actions.extend(self.take_over(now, reason, waits_for_group));
                 }
                 election::Action::BecomeStandby(reason) => {
                     may_advertise = !self.is_taking_over();

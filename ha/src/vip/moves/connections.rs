@@ -133,10 +133,10 @@ impl KeptConnections {
             match action {
                 OldHolderAction::SendMessage(message) => self.send(peer, id, &message, vip, node),
                 OldHolderAction::List => {
-                    node.order(Order::List { router: vip.id, move_id: Some(id), close: None })
+                    node.order(Order::List { router: vip.id, move_id: Some(id), close: None });
                 }
                 OldHolderAction::RequestTakeover if self.rules.is_updating() => {
-                    self.after_rules.requests_takeover = true
+                    self.after_rules.requests_takeover = true;
                 }
                 OldHolderAction::RequestTakeover => {
                     if let Err(why) = request_takeover(now, peer, vip, node) {
@@ -149,7 +149,7 @@ impl KeptConnections {
                 }
                 OldHolderAction::Drop(flows) => node.order(Order::Close(flows)),
                 OldHolderAction::Report(event) => {
-                    remaining::report(&event, &node.peers.name(peer), vip, node)
+                    remaining::report(&event, &node.peers.name(peer), vip, node);
                 }
             }
         }
@@ -222,7 +222,7 @@ impl KeptConnections {
         match action {
             NewHolderAction::SendMessage(message) => self.send(side.peer(), move_id, &message, vip, node),
             NewHolderAction::List => {
-                node.order(Order::List { router: vip.id, move_id: Some(move_id), close: None })
+                node.order(Order::List { router: vip.id, move_id: Some(move_id), close: None });
             }
             NewHolderAction::Reconnected if self.rules.is_querying_reconnected() => {}
             NewHolderAction::Reconnected => {

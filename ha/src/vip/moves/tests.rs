@@ -203,7 +203,7 @@ impl Pair {
         match (to, message) {
             (1, message) => self.take(message),
             (_, MoveMessage::Confirm(number)) => {
-                self.give(|old_holder, now| old_holder.confirmed(now, number))
+                self.give(|old_holder, now| old_holder.confirmed(now, number));
             }
             (_, MoveMessage::Refuse(why)) => self.give(|old_holder, _| old_holder.failed(&why)),
             (_, MoveMessage::Ended(flows)) => self.give(|old_holder, _| old_holder.reconnected(&flows)),

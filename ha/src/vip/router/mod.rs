@@ -175,7 +175,7 @@ impl VirtualRouter {
             Action::Announce => node.order(Order::Announce(router)),
             Action::SendAdvert(advert) => self.send_advert(now, advert, node),
             Action::Event { severity, what, why } => {
-                self.reporter.report(severity, what, why, &self.vip, node)
+                self.reporter.report(severity, what, why, &self.vip, node);
             }
         }
     }
@@ -253,7 +253,7 @@ impl VirtualRouter {
                 self.conflicts.on_claim(address, mac, &self.vip, node);
             }
             Input::AddressResponse { address, mac, .. } => {
-                self.conflicts.on_claim(address, mac, &self.vip, node)
+                self.conflicts.on_claim(address, mac, &self.vip, node);
             }
             Input::RulesChanged { added, removed, .. } => {
                 self.connections.on_rules_changed(now, added, &removed, &mut self.vip, node);
@@ -263,7 +263,7 @@ impl VirtualRouter {
                 self.connections.on_listed(now, move_id, listed, &mut self.vip, node);
             }
             Input::Listed { move_id: None, listed, .. } => {
-                moves::on_counted(now, listed, &mut self.vip, node)
+                moves::on_counted(now, listed, &mut self.vip, node);
             }
             _ => {}
         }

@@ -354,10 +354,10 @@ impl Checks {
                 (target.passed, target.took) = (target.passed + 1, Some(*took));
             }
             CheckOutcome::OtherRole(_) | CheckOutcome::Superseded(_) | CheckOutcome::Full(_) => {
-                target.passed += 1
+                target.passed += 1;
             }
             CheckOutcome::Failed(_) | CheckOutcome::NotReady(_) | CheckOutcome::Starting(_) => {
-                target.failed += 1
+                target.failed += 1;
             }
             CheckOutcome::Skipped(_) => target.not_asked += 1,
         }

@@ -31,7 +31,7 @@ fn final_verdict(passwords: &Arc<Passwords>, authorization: &[u8]) -> PasswordRe
     loop {
         match passwords.check(authorization) {
             PasswordResult::Pending if Instant::now() < deadline => {
-                std::thread::sleep(Duration::from_millis(1))
+                std::thread::sleep(Duration::from_millis(1));
             }
             verdict => return verdict,
         }

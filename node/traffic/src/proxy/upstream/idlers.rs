@@ -137,7 +137,7 @@ impl Idlers {
                 }
             }
             Err(error) => {
-                ConnectFailure::classify(error).record(&service, position, &local.worker, local.now)
+                ConnectFailure::classify(error).record(&service, position, &local.worker, local.now);
             }
         }
     }
