@@ -104,6 +104,7 @@ fn an_outage_of_both_nodes_does_not_return_the_address_to_one_that_had_failed_al
         wait::until(LIMIT, "a success", || Ok(is_served()?.then_some(())))?;
         first.store(500, Ordering::Relaxed);
         wait::until(LIMIT, "lb2 to serve", || Ok(is_served()?.then_some(())))?;
+        all.holder_is("lb2")?;
         second.store(500, Ordering::Relaxed);
         wait::holds_for(Duration::from_secs(25), "lb2 to keep the address while both fail", || {
             ensure!(!is_served()?);

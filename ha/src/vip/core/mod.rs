@@ -323,7 +323,7 @@ impl VipCore {
     fn set_readiness(&mut self, now: Time, readiness: Readiness) {
         // A predecessor process of a released version that stays a standby would remove the address as stale.
         let defers_preemption =
-            !readiness.allows_preemption() || self.ranker.lost().is_incomplete || self.has_predecessor();
+            !readiness.allows_preemption() || self.ranker.lost().defers_preemption || self.has_predecessor();
         for router in self.routers.iter_mut() {
             router.set_assignment(readiness.assignments.get(router.name()).cloned());
             let preemption = if self.node.is_stopping {
@@ -354,7 +354,7 @@ impl VipCore {
     }
 
     fn set_lost(&mut self, now: Time, lost: LostServices) {
-        let affects_preemption = lost.is_incomplete != self.ranker.lost().is_incomplete;
+        let affects_preemption = lost.defers_preemption != self.ranker.lost().defers_preemption;
         self.ranker.set_lost(lost);
         if affects_preemption {
             self.repeat_readiness(now);

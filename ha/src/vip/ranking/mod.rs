@@ -137,8 +137,8 @@ pub struct LostServices {
     pub by_vip: BTreeMap<String, BTreeSet<String>>,
     /// The addresses that have no other service.
     pub unserved_vips: BTreeSet<String>,
-    /// The node has just started, and lacks some of its first results. It takes no address from a holder.
-    pub is_incomplete: bool,
+    /// The node may be worse than this list shows, as before its first results. It takes no address from a holder.
+    pub defers_preemption: bool,
     /// For some of the services, the names of the peers that have passed their check since it failed here.
     pub passed_by: BTreeMap<String, BTreeSet<String>>,
 }

@@ -56,6 +56,7 @@ use tokio::sync::watch;
 use self::judge::is_quarter;
 use self::record::Record;
 use self::records::Records;
+use self::site_test::SiteTest;
 
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::health::Monitor;
@@ -166,6 +167,13 @@ impl Verdicts {
     /// The sites of [`Self::add_inabilities`]. They count in the ranking, whatever else is wrong with them.
     pub(crate) fn local_failures(&self) -> Vec<String> {
         self.only_here.borrow().keys().cloned().collect()
+    }
+
+    /// See [`SiteTest::may_be_worse_here`]. A sole node has none to compare with, and may preempt other routers.
+    pub(crate) fn may_be_worse_here(&self) -> bool {
+        let has_peer = self.node.view().balancers().next().is_some();
+        has_peer
+            && self.records().iter().filter_map(|(_, it)| it.test.as_ref()).any(SiteTest::may_be_worse_here)
     }
 
     /// This node's alarms, by service.

@@ -106,6 +106,18 @@ impl SiteTest {
         self.fails() && self.comparison == Comparison::OnlyHere
     }
 
+    /// Whether this node may serve the site worse than another one, so that it must not preempt. The ranking cannot see
+    /// that while the other node has lost the site too, or has not repeated the test.
+    #[must_use]
+    pub fn may_be_worse_here(&self) -> bool {
+        self.has_local_failure() || self.has_uncompared_error()
+    }
+
+    fn has_uncompared_error(&self) -> bool {
+        matches!(self.result, Some(SiteTestResult::Doubtful(_) | SiteTestResult::Failed(_)))
+            && matches!(self.comparison, Comparison::Missing | Comparison::Suspected(_))
+    }
+
     /// Whether the last test leaves open if another node is better. `needs_peer`: a failure that no other node has
     /// repeated does.
     #[must_use]
@@ -200,5 +212,7 @@ impl SiteTest {
         let passes = matches!(result, SiteTestResult::Passed(_));
         self.must_pass |= passes;
         self.is_wanted |= passes != matches!(self.result, Some(SiteTestResult::Passed(_)));
+        // The node that has sent the request can repeat our test now.
+        self.is_wanted |= self.has_uncompared_error();
     }
 }

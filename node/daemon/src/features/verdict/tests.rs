@@ -240,6 +240,18 @@ fn a_local_failure_outlasts_an_outage_of_all_nodes_and_ends_when_the_test_passes
 }
 
 #[test]
+fn an_error_that_no_other_node_has_repeated_forbids_preemption_until_one_does() {
+    let refused = SiteTestResult::Doubtful("status 500".into());
+    let mut test = SiteTest::new(1, false);
+    test.want_now();
+    assert!(try_test(&mut test, 0, &refused, Elsewhere::Unknown));
+    assert!(test.may_be_worse_here() && test.due(at(100)).is_none());
+    test.record_for_comparison(&refused);
+    assert!(try_test(&mut test, 100, &refused, Elsewhere::DoesNotPass));
+    assert!(!test.may_be_worse_here());
+}
+
+#[test]
 fn a_page_that_the_operator_has_named_must_pass_from_the_start() {
     let mut test = SiteTest::new(1, true);
     test.want_now();
