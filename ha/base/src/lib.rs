@@ -1,4 +1,4 @@
-//! What the replicated log, the elections, the configuration and the data path all need.
+//! Types that the replicated log, the elections, the configuration and the data path all use.
 //!
 //! This crate knows none of them, so the data path depends neither on Raft nor on the elections.
 

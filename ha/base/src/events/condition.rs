@@ -57,7 +57,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// What the title of an incident says about the subjects.
+            /// The words that follow the subjects in the title of an incident.
             #[must_use]
             pub const fn predicate(self) -> Predicate {
                 match self {

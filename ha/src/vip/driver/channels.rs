@@ -1,4 +1,4 @@
-//! What passes between the handle and the thread.
+//! The settings, requests and channels between the handle and the thread.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

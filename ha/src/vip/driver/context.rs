@@ -1,4 +1,4 @@
-//! What the parts of the driver share. Each part keeps its other state to itself.
+//! The state that the parts of the driver share. Each part keeps its other state to itself.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -256,7 +256,7 @@ impl Interfaces {
         }
     }
 
-    /// What the watcher knows about a router.
+    /// The watcher's record of a router's adverts.
     pub(super) fn wire_state(&self, now: Time, router: &VirtualRouter) -> WireState {
         let watched = self.port(router.settings()).zip(self.watched.get(&router.id()));
         watched.map(|(port, index)| WireState::of(now, &port.watcher, *index)).unwrap_or_default()

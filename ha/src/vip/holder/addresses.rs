@@ -58,7 +58,7 @@ impl Slot {
     }
 }
 
-/// What to do with an address that the kernel has, and that this holder has not added.
+/// Decides whether the holder adopts, ignores or removes an address that it has not added.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ownership {
     /// This router holds the addresses, or is about to.

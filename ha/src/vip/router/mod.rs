@@ -533,7 +533,7 @@ impl VirtualRouter {
         self.preferred.is_due(now, preferred, delay)
     }
 
-    /// What the next process needs to know about this router's moves, if anything.
+    /// Saves this router's moves for the new process of an upgrade, if it has any.
     pub(crate) fn save_moves(&self, now: Time) -> Option<SavedMove> {
         let has_yielded = self.vip.assignment.is_some() && self.vip.holder.stands_back();
         let yielded_priority = has_yielded.then_some(self.vip.configured_priority);

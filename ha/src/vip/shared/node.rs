@@ -1,4 +1,4 @@
-//! What all virtual routers know about this node and its peers, and the orders that they have given.
+//! The state of this node and its peers that all virtual routers read, and the orders that they have given.
 
 use std::collections::BTreeSet;
 

@@ -74,7 +74,7 @@ pub struct NotMoved {
     pub why: String,
 }
 
-/// What a move does to the connections of its address.
+/// The effect of a move on the connections of its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionFate {
     Survive,

@@ -1,4 +1,4 @@
-//! What all parts of one virtual router know about it.
+//! The state that all parts of one virtual router share.
 
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;

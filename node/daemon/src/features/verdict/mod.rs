@@ -156,7 +156,7 @@ impl Verdicts {
         self.only_here.subscribe()
     }
 
-    /// Adds the sites whose test fails only on this node, unless they have another inability.
+    /// Adds the sites whose test has a local failure, unless they have another inability.
     pub(crate) fn add_inabilities(&self, inabilities: &mut Inabilities) {
         for (service, why) in self.only_here.borrow().iter() {
             let inability = Inability { why: Obstacle::Other(why.clone()), is_here: true };

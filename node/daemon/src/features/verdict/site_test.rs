@@ -100,7 +100,7 @@ impl SiteTest {
         self.fails() && matches!(self.comparison, Comparison::OnlyHere | Comparison::FirstHere)
     }
 
-    /// Whether the other node still passes it.
+    /// Whether the test has a local failure, and another node still passes it.
     #[must_use]
     pub fn fails_only_here(&self) -> bool {
         self.fails() && self.comparison == Comparison::OnlyHere
@@ -212,7 +212,7 @@ impl SiteTest {
         let passes = matches!(result, SiteTestResult::Passed(_));
         self.must_pass |= passes;
         self.is_wanted |= passes != matches!(self.result, Some(SiteTestResult::Passed(_)));
-        // The node that has sent the request can repeat our test now.
+        // Another node has sent a request, so it can probably repeat our test too.
         self.is_wanted |= self.has_uncompared_error();
     }
 }

@@ -198,7 +198,7 @@ fn a_site_is_tested_for_its_first_client_and_while_clients_or_tests_fail() {
 fn an_error_fails_the_test_only_once_it_has_passed_and_seconds_of_comparisons_move_an_address() {
     let refused = SiteTestResult::Doubtful("status 404".into());
     let mut test = SiteTest::new(1, false);
-    for (second, elsewhere, fails, moves) in [
+    for (second, elsewhere, fails, is_only_here) in [
         (0, Elsewhere::DoesNotPass, false, false),
         (10, Elsewhere::Passes, true, false),
         (11, Elsewhere::Passes, true, false),
@@ -213,7 +213,7 @@ fn an_error_fails_the_test_only_once_it_has_passed_and_seconds_of_comparisons_mo
     ] {
         test.on_clients(true);
         assert!(try_test(&mut test, second, &refused, elsewhere));
-        assert_eq!((test.fails(), test.fails_only_here()), (fails, moves), "at {second}");
+        assert_eq!((test.fails(), test.fails_only_here()), (fails, is_only_here), "at {second}");
     }
 }
 
