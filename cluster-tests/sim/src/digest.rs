@@ -127,11 +127,22 @@ pub fn add_order(now: Time, order: &Order) {
 
 fn add_change(change: &RuleChange) {
     match change {
-        RuleChange::Update(RulesUpdate { before, is_unsure, wanted, own, old_holder, new_holder }) => {
-            for MoveRules { loopback, new_connections, forward } in [before, wanted] {
+        RuleChange::Update(RulesUpdate {
+            before,
+            is_unsure,
+            wanted,
+            own,
+            old_holder,
+            new_holder,
+            staying,
+        }) => {
+            for rules in [before, wanted] {
+                let MoveRules { loopback, new_connections, forward, forward_new_udp, redirect_local_clients } =
+                    rules;
                 add(format_args!("{loopback} {} {forward}", *new_connections as u8));
+                add(format_args!("{forward_new_udp} {redirect_local_clients}"));
             }
-            add(format_args!("{is_unsure} {own:?}"));
+            add(format_args!("{is_unsure} {own:?} {staying:?}"));
             add_neighbour(old_holder.as_ref());
             add_neighbour(new_holder.as_ref());
         }

@@ -123,7 +123,7 @@ impl Kernel {
         {
             held.next_port = held.next_port.wrapping_add(1);
             let client = SocketAddr::from(([198, 51, 100, 7], held.next_port));
-            let flow = Flow { client, service: SocketAddr::from((ADDRESSES[which], 80)) };
+            let flow = Flow::connection(client, SocketAddr::from((ADDRESSES[which], 80)));
             held.flows.insert(flow, local + LASTS * u32::from(1 + held.next_port % CONNECTIONS));
         }
         held.flows.keys().copied().collect()

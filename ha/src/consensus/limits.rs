@@ -59,7 +59,8 @@ pub const EVENTS_BURST: u32 = 128;
 pub const EVENTS_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Maximum queued frames for one peer. Beyond that the oldest Raft message is dropped, which Raft repeats if needed.
-pub const OUTBOX_FRAMES: usize = 1024;
+/// A move of 255 virtual routers at once sends some for each.
+pub const OUTBOX_FRAMES: usize = 4096;
 
 /// Maximum queued bytes for one peer: one snapshot and some appends.
 pub const OUTBOX_BYTES: usize = 232 * 1024 * 1024;
@@ -174,6 +175,6 @@ pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// frames are dropped, and the sync detects the loss.
 pub const CONNECTIONS_WAITING: usize = 128;
 
-/// Maximum queued election messages, of all peers together. A few come each second, so the queue fills only if its
-/// reader is stuck. Further messages are dropped; senders repeat the important ones.
-pub const MESSAGE_QUEUE_MAX: usize = 64;
+/// Maximum queued election messages, of all peers together. A move of 255 virtual routers at once sends some
+/// for each. Further messages are dropped; senders repeat the important ones.
+pub const MESSAGE_QUEUE_MAX: usize = 4096;

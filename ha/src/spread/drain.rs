@@ -80,6 +80,7 @@ impl Drain {
             since_ms: milliseconds(now.since(self.since)),
             of: self.of,
             left: self.count().filter(|count| *count > 0)?,
+            flows: 0,
             deadline_ms: policy.deadline.map(until),
             at_deadline: policy.at_deadline,
             closed: self.closed,

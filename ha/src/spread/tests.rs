@@ -107,8 +107,7 @@ impl Pair {
     }
 
     fn connect(&mut self) {
-        self.flows
-            .push(Flow { client: "198.51.100.7:4000".parse().unwrap(), service: HTTP.parse().unwrap() });
+        self.flows.push(Flow::connection("198.51.100.7:4000".parse().unwrap(), HTTP.parse().unwrap()));
     }
 }
 

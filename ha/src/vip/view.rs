@@ -140,12 +140,12 @@ pub struct MovedView {
 }
 
 impl MovedView {
-    /// The number of connections that would be lost without this node; `None` if all moves are complete. A move
+    /// The number of connections and UDP flows that would be lost without this node; `None` if all moves are complete. A move
     /// without connections is complete when no neighbour can have the old holder's MAC cached.
     #[must_use]
     pub fn connections(&self) -> Option<usize> {
-        let left = self.left.as_ref().map(|left| left.left);
-        let sends_on = self.sends_on.as_ref().map(|sends_on| sends_on.connections);
+        let left = self.left.as_ref().map(|left| left.left + left.flows);
+        let sends_on = self.sends_on.as_ref().map(|sends_on| sends_on.connections + sends_on.flows);
         left.into_iter().chain(sends_on).reduce(|left, sends_on| left + sends_on)
     }
 }
@@ -157,6 +157,9 @@ pub struct ForwardingView {
     pub to: String,
     /// The number of connections that it reports.
     pub connections: usize,
+    /// The number of UDP flows that it reports.
+    #[serde(default)]
+    pub flows: usize,
     /// Since the move was begun, ms.
     pub since_ms: u64,
 }

@@ -14,9 +14,9 @@ fn nearly_a_word() -> impl Strategy<Value = Vec<u8>> {
     let flows = (0u64..3, any::<bool>(), any::<bool>(), vec(any::<u8>(), 0..5), 0usize..4);
     let flows = flows.prop_map(|(number, last, v6, add, times)| {
         let bytes = if v6 { 36 } else { 12 };
-        let remove =
+        let remove: Vec<u8> =
             add.iter().cycle().take(if add.is_empty() { 0 } else { times * bytes }).copied().collect();
-        Flows { number, last, v6, add, remove }
+        Flows { number, last, v6, add, remove: remove.clone(), add_udp: remove, remove_udp: Vec::new() }
     });
     let flags = (any::<bool>(), any::<bool>(), any::<bool>());
     let rest = (flags, any::<Option<u64>>(), proptest::option::of(".{0,80}"));

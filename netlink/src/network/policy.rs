@@ -46,11 +46,9 @@ pub(crate) fn divert(source: IpAddr, member: u16, hop: IpAddr, interface: u32) -
     add(route, rule)
 }
 
-/// Undoes [`divert`] for one source, or for all.
-pub(crate) fn stop_diverting(source: Option<IpAddr>) -> io::Result<()> {
-    remove_rules(
-        |attribute| matches!(attribute, RuleAttribute::Source(it) if source.is_none_or(|source| source == *it)),
-    )
+/// Undoes [`divert`] for the selected sources.
+pub(crate) fn stop_diverting(selects: impl Fn(&IpAddr) -> bool) -> io::Result<()> {
+    remove_rules(|attribute| matches!(attribute, RuleAttribute::Source(source) if selects(source)))
 }
 
 pub(crate) fn is_ours(rule: &RuleMessage) -> bool {
@@ -84,7 +82,7 @@ fn remove_rules(selects: impl Fn(&RuleAttribute) -> bool) -> io::Result<()> {
     found.into_iter().try_for_each(|rule| kernel.request(RouteNetlinkMessage::DelRule(rule), 0))
 }
 
-fn family(like: IpAddr) -> AddressFamily {
+pub(super) fn family(like: IpAddr) -> AddressFamily {
     if like.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 }
 }
 

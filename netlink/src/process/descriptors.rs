@@ -44,6 +44,14 @@ pub fn reserve() -> io::Result<()> {
     Ok(())
 }
 
+/// Grows the table of descriptors to this size. Each doubling later would stop the thread that needs it for some
+/// milliseconds (`synchronize_rcu` in `expand_fdtable`). A size beyond the limit on open files changes nothing.
+pub fn grow_table(size: usize) {
+    if let (Ok(size), Ok((_, placeholder))) = (RawFd::try_from(size), open_placeholder()) {
+        drop(rustix::io::fcntl_dupfd_cloexec(&placeholder, size));
+    }
+}
+
 /// Moves a packet socket to a number that is closed after all connections, if one is free.
 pub(crate) fn close_last(socket: OwnedFd) -> OwnedFd {
     place(socket, BTreeMap::pop_first)

@@ -40,13 +40,48 @@ const MESSAGE_ID: Range<usize> = 4..52;
 /// Size of the buffer for responses, bytes.
 const READ: usize = 64 * 1024;
 
-/// A TCP connection, from the view of its packets.
+/// Up to this many addresses are compared by the kernel, in one dump for each. A dump walks all of the kernel's buckets,
+/// so for more addresses one dump without a filter is faster.
+const FILTERED_MAX: usize = 2;
+
+/// A connection or a UDP flow, from the view of its packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Flow {
     /// The client.
     pub client: SocketAddr,
     /// The local endpoint.
     pub service: SocketAddr,
+    /// Whether it is a connection.
+    pub kind: FlowKind,
+}
+
+/// How the packets of a [`Flow`] belong together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum FlowKind {
+    /// A connection of TCP, or one of QUIC, whose packets the nodes pass to each other by its ID.
+    Connection,
+    /// The datagrams between two UDP ports. No packet marks their start or their end.
+    Udp,
+}
+
+impl Flow {
+    /// A connection of TCP or QUIC.
+    #[must_use]
+    pub fn connection(client: SocketAddr, service: SocketAddr) -> Self {
+        Self { client, service, kind: FlowKind::Connection }
+    }
+
+    /// A UDP flow.
+    #[must_use]
+    pub fn udp(client: SocketAddr, service: SocketAddr) -> Self {
+        Self { client, service, kind: FlowKind::Udp }
+    }
+
+    /// Whether it is a UDP flow.
+    #[must_use]
+    pub fn is_udp(&self) -> bool {
+        self.kind == FlowKind::Udp
+    }
 }
 
 /// A connection, with its idle time.
@@ -122,6 +157,14 @@ fn connect() -> io::Result<Socket> {
 
 /// Passes each connection of the addresses to `each`. `extensions` selects additional attributes.
 fn list(addresses: &[IpAddr], extensions: u8, mut each: impl FnMut(&[u8])) -> io::Result<()> {
+    if addresses.len() > FILTERED_MAX {
+        let addresses: BTreeSet<&IpAddr> = addresses.iter().collect();
+        return dump_all(libc::IPPROTO_TCP as u8, extensions, STATES, |body| {
+            if flow(body).is_some_and(|flow| addresses.contains(&flow.service.ip())) {
+                each(body);
+            }
+        });
+    }
     let socket = connect()?;
     for &address in addresses {
         // A listener on [::] accepts IPv4 clients too; the kernel lists their connections as IPv6.
@@ -135,10 +178,14 @@ fn list(addresses: &[IpAddr], extensions: u8, mut each: impl FnMut(&[u8])) -> io
 }
 
 /// Passes each socket of a protocol that is in one of these states, given as bits, to `each`.
-pub(crate) fn list_all(protocol: u8, states: u32, mut each: impl FnMut(&[u8])) -> io::Result<()> {
+pub(crate) fn list_all(protocol: u8, states: u32, each: impl FnMut(&[u8])) -> io::Result<()> {
+    dump_all(protocol, 0, states, each)
+}
+
+fn dump_all(protocol: u8, extensions: u8, states: u32, mut each: impl FnMut(&[u8])) -> io::Result<()> {
     let socket = connect()?;
     for family in [AF_INET, AF_INET6] {
-        socket.send(&question(family, protocol, 0, states, &[]), 0)?;
+        socket.send(&question(family, protocol, extensions, states, &[]), 0)?;
         read(&socket, &mut each)?;
     }
     Ok(())
@@ -209,7 +256,7 @@ pub(crate) fn flow(body: &[u8]) -> Option<Flow> {
     };
     let service = SocketAddr::new(address(8)?, port(4)?);
     let client = SocketAddr::new(address(24)?, port(6)?);
-    Some(Flow { client, service })
+    Some(Flow::connection(client, service))
 }
 
 /// Reads the idle time from the `tcp_info` attribute after `inet_diag_msg`.

@@ -98,6 +98,14 @@ impl Listener {
         Self { socket: socket.into() }
     }
 
+    /// The number of the socket's inode, which is the same in all processes that have it.
+    ///
+    /// # Errors
+    /// As fstat(2); none is expected.
+    pub fn inode(&self) -> io::Result<u64> {
+        Ok(rustix::fs::fstat(&self.socket)?.st_ino)
+    }
+
     /// The local address and port.
     ///
     /// # Errors
@@ -249,6 +257,20 @@ impl From<Upstream> for std::net::UdpSocket {
     /// For callers with an asynchronous runtime.
     fn from(Upstream(socket): Upstream) -> Self {
         socket.into()
+    }
+}
+
+impl From<Upstream> for OwnedFd {
+    /// For another process of this node.
+    fn from(Upstream(socket): Upstream) -> Self {
+        socket.into()
+    }
+}
+
+impl From<OwnedFd> for Upstream {
+    /// Uses a socket that another process of this node has opened with [`Upstream::connect`], with all its options.
+    fn from(socket: OwnedFd) -> Self {
+        Self(socket.into())
     }
 }
 

@@ -43,10 +43,10 @@ enum Verb {
         #[arg(long, value_name = "N", value_parser = parse_limit)]
         limit: Option<usize>,
     },
-    /// List the connections that remain on this node after its address has moved
+    /// List the connections and UDP flows that remain on this node after its address has moved
     #[command(after_help = "Example: cygnet connections remaining --limit 100\n\n\
                             Exits with 3 while the node has a virtual address or connections are left, with 0 when it can be \
-                            stopped without breaking one. With -o json, all of them are listed, up to 50000. `drain_deadline` of a [[vip]] bounds the time.")]
+                            stopped without breaking one. UDP flows count for that only with --flows. With -o json, all of them are listed, up to 50000. `drain_deadline` of a [[vip]] bounds the time.")]
     Remaining(RemainingArgs),
     /// End connections on all nodes: one, or all of a client, a server or a service
     #[command(

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use cygnet_base::vip::{AtDeadline, LeftView};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::types::drain::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
+use cygnet_daemon::types::drain::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection, LeftProtocol};
 
 use super::Session;
 use super::client::with_query;
@@ -35,6 +35,9 @@ pub(super) struct RemainingArgs {
     /// Maximum number of listed connections [default: 20 on a terminal, otherwise 50000]
     #[arg(long, value_name = "N", value_parser = parse_limit)]
     limit: Option<usize>,
+    /// Exit with 3 also while only UDP flows remain; a VPN or a call may never end by itself
+    #[arg(long)]
+    flows: bool,
 }
 
 fn parse_limit(text: &str) -> Result<usize, String> {
@@ -52,13 +55,14 @@ pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> CommandResult 
 }
 
 pub(super) fn list_remaining(
-    RemainingArgs { limit }: &RemainingArgs,
+    RemainingArgs { limit, flows }: &RemainingArgs,
     session: &mut Session<'_>,
 ) -> CommandResult {
     let all = if session.screen.shortens() { DEFAULT_LISTED } else { DRAIN_LISTED_MAX };
     let query = [("limit", Some(limit.unwrap_or(all).to_string()))];
     let response: Drains = session.client.get(&with_query("/v1/drain", &query))?;
-    let none_left = response.drains.iter().all(|drain| drain.left.left == 0);
+    let none_left =
+        response.drains.iter().all(|drain| drain.left.left == 0 && (!flows || drain.left.flows == 0));
     let exit = if none_left && response.active.is_empty() { Exit::Ok } else { Exit::Differs };
     if session.screen.write_if_json(&response)? {
         return Ok(exit);
@@ -74,8 +78,9 @@ pub(super) fn list_remaining(
     }
     for drain in &response.drains {
         let Drain { vip, left, .. } = drain;
+        let flows = if left.flows > 0 { format!(" and {} UDP flows", left.flows) } else { String::new() };
         let line = format!(
-            "vip {vip}: {} of {} connections go on here, through {}, {} after the move{}",
+            "vip {vip}: {} of {} connections{flows} go on here, through {}, {} after the move{}",
             left.left,
             left.of,
             left.through,
@@ -89,10 +94,9 @@ pub(super) fn list_remaining(
     }
     writeln!(session.screen.out)?;
     session.screen.table(&connection_table(&response.drains))?;
-    let (listed, left) = response
-        .drains
-        .iter()
-        .fold((0, 0), |(listed, left), drain| (listed + drain.connections.len(), left + drain.left.left));
+    let (listed, left) = response.drains.iter().fold((0, 0), |(listed, left), drain| {
+        (listed + drain.connections.len(), left + drain.left.left + drain.left.flows)
+    });
     if listed < left {
         session.screen.line(&format!("{listed} of {left}; more: --limit {left}"))?;
     }
@@ -115,7 +119,10 @@ fn connection_table(drains: &[Drain]) -> Table {
     let columns: [ColumnSpec<'_, (&String, &LeftConnection)>; 6] = [
         ("VIP", &|(vip, _)| Cell::from(vip)),
         ("CLIENT", &|(_, one)| Cell::from(one.client)),
-        ("TO", &|(_, one)| Cell::from(one.to)),
+        ("TO", &|(_, one)| match one.protocol {
+            LeftProtocol::Tcp => Cell::from(one.to),
+            LeftProtocol::Udp => Cell::from(format!("{}/udp", one.to)),
+        }),
         ("SERVICE", &|(_, one)| Cell::from(or_dash(one.service.as_ref()))),
         ("SERVER", &|(_, one)| Cell::from(or_dash(one.server.as_ref()))),
         (">IDLE", &|(_, one)| Cell::from(or_dash(one.idle_ms.map(age)))),

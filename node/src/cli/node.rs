@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, Table, or_dash};
-use super::switchover::connection_effect;
+use super::switchover::{broken_flows, connection_effect};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::Admin;
 use cygnet_daemon::reporting::status::Status;
@@ -27,7 +27,7 @@ enum Verb {
     /// Take this node out of service: it gives up its addresses and takes none
     #[command(after_help = "Example: cygnet node drain --comment 'new disk'\n\n\
                             The setting is stored in a local file, across restarts and without a quorum, until \
-                            `cygnet node ready`. Its addresses are handed over first, as by `switchover`: running connections \
+                            `cygnet node ready`. Its addresses are handed over first, as by `switchover`: running connections and UDP flows \
                             go on through the node while it runs. Where that fails the drain is refused, with the reason; \
                             --force goes on, and says which connections break.")]
     Drain(DrainArgs),
@@ -156,8 +156,14 @@ fn describe_impact(first: &NodeSet) -> String {
     if !first.lost.is_empty() {
         return format!(" ({})", first.lost.join("; "));
     }
+    let flows = first.moved.iter().find_map(broken_flows);
     match (first.without_standby.as_slice(), broken.as_slice()) {
-        ([], []) => first.warnings.iter().map(|warning| format!(" ({warning})")).collect::<Vec<_>>().concat(),
+        ([], []) => flows
+            .iter()
+            .chain(&first.warnings)
+            .map(|warning| format!(" ({warning})"))
+            .collect::<Vec<_>>()
+            .concat(),
         ([], names) => format!(" (connections of {} will break)", names.join(", ")),
         (names, _) if first.watch => format!(" (keepalived or ucarp must take {})", names.join(", ")),
         (names, _) => format!(" (no node takes {}: clients will be turned away)", names.join(", ")),
@@ -188,9 +194,12 @@ fn send_change(request: &SetNode, session: &mut Session<'_>) -> CommandResult {
     }
     if !set.shares.is_empty() {
         let (names, tense) = (set.shares.join(", "), if request.dry_run { "would go" } else { "goes" });
-        session
-            .screen
-            .line(&format!("its share of {names} {tense} to the other nodes; its connections go on"))?;
+        let flows = match set.share_flows {
+            Some(count @ 1..) => format!("; {count} UDP flows break, and start again there"),
+            _ => String::new(),
+        };
+        let line = format!("its share of {names} {tense} to the other nodes; its connections go on{flows}");
+        session.screen.line(&line)?;
     }
     for one in &set.moved {
         let effect = connection_effect(one, node, request.dry_run);

@@ -7,7 +7,7 @@ use clap::Args;
 use cygnet_base::time::milliseconds;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::types::upgrade::{Upgrade, Upgraded};
+use cygnet_daemon::types::upgrade::{UdpFlows, Upgrade, Upgraded};
 use serde::de::IgnoredAny;
 
 use super::Session;
@@ -16,7 +16,7 @@ use super::exit::{CommandResult, Exit};
 /// `cygnet upgrade`.
 #[derive(Debug, Default, Args)]
 #[command(after_help = "Example: cygnet upgrade --dry-run && cygnet upgrade --deadline 1h\n\n\
-    The new program takes the listening sockets, the cluster database and the virtual addresses over from the one that runs; connections go on in \
+    The new program takes the listening sockets, the UDP flows, the cluster database and the virtual addresses over from the one that runs; connections go on in \
     the old process until they end (`cygnet status` tells how many). Exits with 0 when the new program runs the node (with \
     --dry-run: when it could, and nothing was changed), with 6 when it does not come up, or would lose something now: then \
     nothing has changed.")]
@@ -72,9 +72,10 @@ fn describe(done: &Upgraded, deadline_ms: Option<u64>) -> String {
     if done.dry_run {
         return format!(
             "{node}: {} ({}) could take over from {from}: {connections} connections would go on there until they end; \
-             0 would break; nothing was changed",
+             {}; nothing was changed",
             to.version,
-            done.binary.display()
+            done.binary.display(),
+            describe_flows(done, "would go on", "would break")
         );
     }
     let held = match &*done.held {
@@ -85,8 +86,20 @@ fn describe(done: &Upgraded, deadline_ms: Option<u64>) -> String {
         deadline_ms.map_or_else(|| "until they end".to_owned(), |ms| format!("for {} at most", age(ms)));
     format!(
         "{node}: {to} has taken over from {from} in {}{held}: {sockets} listening sockets, the log (away for {}); \
-         {connections} connections go on in the old process {until}; 0 were broken",
+         {connections} connections go on in the old process {until}; {}",
         age(done.took_ms),
-        age(done.log_away_ms)
+        age(done.log_away_ms),
+        describe_flows(done, "go on", "were broken")
     )
+}
+
+/// Only UDP flows can break at an upgrade.
+fn describe_flows(done: &Upgraded, go_on: &str, broke: &str) -> String {
+    match done.flows {
+        None => "any UDP flows may start again: they were not counted".to_owned(),
+        Some(UdpFlows { kept: 0, broken: 0 }) => format!("0 {broke}"),
+        Some(UdpFlows { kept, broken }) => {
+            format!("{kept} UDP flows {go_on} in the new process; {broken} {broke}")
+        }
+    }
 }

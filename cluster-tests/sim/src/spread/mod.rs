@@ -501,10 +501,8 @@ impl World {
 
     fn list(&self, node: u64) -> Listed {
         let own = self.connections.iter().filter(|it| it.node == node && it.ends > self.now);
-        let flow = |it: &Connection| Flow {
-            client: SocketAddr::from(([198, 51, 100, 7], it.port)),
-            service: SERVICE,
-        };
+        let flow =
+            |it: &Connection| Flow::connection(SocketAddr::from(([198, 51, 100, 7], it.port)), SERVICE);
         Listed { list: Ok((own.map(flow).collect(), 0)), closed: None }
     }
 

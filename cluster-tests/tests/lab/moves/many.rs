@@ -11,7 +11,7 @@ use cygnet_lab::inside;
 use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE, VIP};
 use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::scenario::CygnetPair;
-use cygnet_netlink::netfilter::steer::{Neighbour, Steer};
+use cygnet_netlink::netfilter::steer::{Effect, Neighbour, Steer};
 use cygnet_netlink::network::kernel::LOOPBACK;
 use cygnet_netlink::process::limits;
 use cygnet_netlink::sockets::flows;
@@ -123,9 +123,12 @@ fn list_and_load(count: usize) -> Result<[Duration; 2]> {
     let (found, listed) = old_holder.block_on(old_holder.spawn_blocking(listing))??;
     ensure!(found.len() >= count, "the kernel lists {} connections, not {count}", found.len());
     let mut steer = Steer::open()?;
-    steer.forward(VIP, &Neighbour { address: VIP, mac: Mac::default(), interface: LOOPBACK })?;
+    steer.set([(
+        VIP,
+        Effect::Forward(Neighbour { address: VIP, mac: Mac::default(), interface: LOOPBACK }),
+    )])?;
     let begin = Instant::now();
-    steer.add_flows(VIP, &found)?;
+    steer.add_flows(&found)?;
     let loaded = begin.elapsed();
     steer.clear()?;
     Ok([listed, loaded])

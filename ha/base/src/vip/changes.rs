@@ -58,7 +58,8 @@ impl VipSettings {
     pub fn can_change_to(&self, new: &Self) -> bool {
         let mut as_new = Self { priority: new.priority, mode: new.mode, ..self.clone() };
         as_new.sync_group.clone_from(&new.sync_group);
-        // This follows from the services, and is no key of the address.
+        // These follow from the services, and are no keys of the address.
+        as_new.drain_policy.has_udp_service = new.drain_policy.has_udp_service;
         as_new.drain_policy.for_connections_only = new.drain_policy.for_connections_only;
         // The election does not depend on these.
         as_new.spread.clone_from(&new.spread);

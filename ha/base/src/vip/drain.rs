@@ -25,6 +25,8 @@ pub struct DrainPolicy {
     /// The address stays on the loopback interface only for TCP connections, and not for late UDP responses. While it is
     /// there, local programs take it as their source address, and lose their connections when it goes.
     pub for_connections_only: bool,
+    /// A proxied UDP service listens on the address.
+    pub has_udp_service: bool,
 }
 
 /// Connections that go on here although the address has moved.
@@ -38,6 +40,9 @@ pub struct LeftView {
     pub of: usize,
     /// The number of remaining connections, updated every second.
     pub left: usize,
+    /// The number of remaining UDP flows. They are not part of `of`, `left` and `closed`.
+    #[serde(default)]
+    pub flows: usize,
     /// Until the deadline, ms; 0: it is over; `None`: there is none.
     pub deadline_ms: Option<u64>,
     /// The action at the deadline.

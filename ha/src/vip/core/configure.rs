@@ -6,8 +6,8 @@ use cygnet_base::time::Time;
 use cygnet_base::vip::VipSettings;
 
 use crate::vip::holder::Holder;
-use crate::vip::router::{PREEMPTION_GRACE, Routers, VirtualRouter};
-use crate::vip::shared::Node;
+use crate::vip::router::{Routers, VirtualRouter, preemption_grace};
+use crate::vip::shared::{Node, extra_move_time};
 
 /// The reasons for ending an election.
 const NOT_CONFIGURED: &str = "it is not configured any more";
@@ -15,9 +15,13 @@ const OTHER_SETTINGS: &str = "its settings have changed; a new election begins";
 
 /// Gives the node one virtual router for each of the `wanted` settings.
 pub(super) fn configure(now: Time, wanted: &[VipSettings], routers: &mut Routers, node: &mut Node) {
+    node.extra_time = extra_move_time(wanted.iter().map(|settings| settings.all_addresses().count()).sum());
     for router in routers.staying_mut() {
         if let Some(settings) = wanted.iter().find(|settings| router.settings().can_change_to(settings)) {
             router.reconfigure(now, settings, node);
+            if !node.peers.is_empty() {
+                router.holder_mut().set_grace(preemption_grace(node));
+            }
         } else if wanted.iter().any(|settings| settings.name == router.name()) {
             router.leave(now, OTHER_SETTINGS, node);
         } else {
@@ -52,7 +56,7 @@ fn create(now: Time, settings: &VipSettings, node: &mut Node) -> VirtualRouter {
     let id = node.random();
     let mut holder = Holder::new(now, settings.clone(), node.random());
     if !node.peers.is_empty() {
-        holder.set_grace(PREEMPTION_GRACE);
+        holder.set_grace(preemption_grace(node));
     }
     if node.upgrade.has_predecessor() || node.upgrade.is_under_way() {
         holder.begin_upgrade();

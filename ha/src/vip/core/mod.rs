@@ -45,8 +45,9 @@ use cygnet_netlink::wire::Message;
 pub use super::moves::RemainingConnections;
 pub use super::router::{Sent, VirtualRouter, WireState};
 pub use super::shared::{
-    Input, InterfaceState, Listed, MoveReply, MoveRequest, MoveRules, Moved, Neighbour, NewConnections,
-    NotMoved, Order, OwnFlows, Readiness, RouterId, RuleChange, RulesUpdate, SavedMove,
+    FlowCounts, Input, InterfaceState, Listed, MoveReply, MoveRequest, MoveRules, Moved, Neighbour,
+    NewConnections, NotMoved, Order, OwnFlows, Readiness, RouterId, RuleChange, RulesUpdate, SavedMove,
+    UdpSelection, extra_move_time,
 };
 use groups::SyncGroups;
 use planned_move::Planner;
@@ -60,7 +61,7 @@ use super::peers::Peers;
 use super::peers::message::{PeerMessage, PeerStatus};
 use super::ranking::LostServices;
 use super::role::Role;
-use super::router::{FAILURES_MAX, PREEMPTION_GRACE, PROBE_SPACING, Routers};
+use super::router::{FAILURES_MAX, PROBE_SPACING, Routers, preemption_grace};
 use super::shared::Node;
 use super::takeover::Blocker;
 use super::view::{MovedView, VipView};
@@ -126,6 +127,7 @@ impl VipCore {
             }
             Input::Announce if !node.may_announce() => {}
             Input::Announce => self.routers.iter_mut().for_each(|router| router.announce(now, node)),
+            Input::FlowsClosed => self.routers.iter_mut().for_each(|router| router.list_remaining_now(now)),
             Input::Frozen(time) => self.on_frozen(now, time),
             Input::Advert { router, source, message } => self.on_advert(now, router, source, &message),
             Input::NotSent { router, why } => self.on_advert_not_sent(now, router, &why),
@@ -259,7 +261,7 @@ impl VipCore {
 
     /// When [`Input::Time`] is wanted next.
     pub fn poll_timeout(&self) -> Time {
-        let planned_moves = self.node.planned_moves.poll_timeout();
+        let planned_moves = self.node.planned_moves.poll_timeout(self.node.extra_time);
         coverage::mark_if("vip: a hand-over outlasts its timeout", || {
             planned_moves.is_some_and(|due| due <= self.last_update)
         });
@@ -424,7 +426,7 @@ impl VipCore {
     fn set_peers(&mut self, now: Time, nodes: &[PeerNode]) {
         self.node.peers.set(nodes);
         self.node.knows_peers_since.get_or_insert(now);
-        let grace = if self.node.peers.is_empty() { Duration::ZERO } else { PREEMPTION_GRACE };
+        let grace = if self.node.peers.is_empty() { Duration::ZERO } else { preemption_grace(&self.node) };
         self.routers.iter_mut().for_each(|router| router.holder_mut().set_grace(grace));
         self.status.make_due(now);
     }
@@ -563,7 +565,7 @@ impl VipCore {
 
     fn begin_stop(&mut self, now: Time) {
         self.node.is_stopping = true;
-        self.stop = Some(Stop::begin(now));
+        self.stop = Some(Stop::begin(now, &self.node));
         self.routers.iter_mut().for_each(|router| router.holder_mut().limit_preemption(Preemption::Never));
         self.planner().begin(now, &MoveRequest::default(), None);
     }
@@ -661,6 +663,25 @@ impl VipCore {
         let moved = router.connections().view(now, rules, &self.node.peers);
         let drained = self.spreads.machine(router.name()).and_then(|machine| Some(machine.left(now)?.0));
         MovedView { left: moved.left.or(drained), ..moved }
+    }
+
+    /// The UDP flows that belong in the result of an [`Order::List`]; `None`: none does.
+    pub fn udp_selection(
+        &self,
+        now: Time,
+        router: &VirtualRouter,
+        move_id: Option<u64>,
+    ) -> Option<UdpSelection> {
+        let Some(move_id) = move_id else { return Some(UdpSelection::default()) };
+        let is_worse = router.rank().damper.yields(now, true);
+        Some(UdpSelection {
+            age_min: router.connections().udp_age_min(now, move_id)?,
+            except_services: if is_worse {
+                self.ranker.lost().of(router.name()).clone()
+            } else {
+                BTreeSet::new()
+            },
+        })
     }
 
     /// Lists the remaining connections of all addresses, with at most `limit` flows in total.

@@ -1,5 +1,6 @@
 //! Begins the planned moves, and follows them to their result. `shared::planned_moves` has their states.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_base::events::Severity;
@@ -13,7 +14,7 @@ use crate::vip::ranking::MOVE_EVENT;
 use crate::vip::router::{Routers, VirtualRouter};
 use crate::vip::shared::{
     ConnectionFate, MoveReply, MoveRequest, Moved, Node, NotMoved, OpenRequest, Order, PlannedMove,
-    RequestKind, TAKEOVER_TIMEOUT,
+    RequestKind,
 };
 
 /// The parts of the core that a planned move needs.
@@ -88,12 +89,13 @@ impl Planner<'_> {
             (Some(not_kept), None) => ConnectionFate::Break(not_kept),
             (None, None) => ConnectionFate::Survive,
         };
+        let why_udp_restarts = self.node.why_udp_restarts_on(to).filter(|_| spread.is_none());
         if fate == ConnectionFate::Survive && spread.is_none() && !request.dry_run {
             router.begin_planned_move(now, to, self.node);
-            return Ok(PlannedMove::with_forwarding(now, name, to));
+            return Ok(PlannedMove::with_forwarding(now, name, to, why_udp_restarts));
         }
         self.node.order(Order::List { router: router.id(), move_id: None, close: None });
-        Ok(PlannedMove::with_count(now, name, to, fate))
+        Ok(PlannedMove::with_count(now, name, to, fate, why_udp_restarts))
     }
 
     /// Checks the progress of the moves, and replies to the requests that are complete.
@@ -127,10 +129,10 @@ impl Planner<'_> {
         if router.vip().is_active() {
             let why = match planned.refusal() {
                 Some(why) => format!("{to} does not take it: {why}"),
-                None if planned.is_overdue(now, PREPARE_MAX) => {
-                    format!("{to} did not take it within {} ms", TAKEOVER_TIMEOUT.as_millis())
+                None => {
+                    let timeout = planned.expired_timeout(now, PREPARE_MAX, self.node.extra_time)?;
+                    format!("{to} did not take it within {} ms", timeout.as_millis())
                 }
-                None => return None,
             };
             router.abort_move(now, &why, self.node);
             return Some(Err(why));
@@ -139,7 +141,7 @@ impl Planner<'_> {
             // The kernel is still busy, and the remaining connections are counted afterwards.
             return None;
         }
-        let moved = planned.moved(to, planned.age(now), router.connections().remaining_count());
+        let moved = planned.moved(to, planned.age(now), router.connections().counts_at_move());
         if kind == RequestKind::ToNamedNode {
             self.notify_other_standbys(planned);
         }
@@ -155,7 +157,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Moves an address to a peer with a higher priority, before that peer preempts this node and breaks its connections.
+    /// Moves addresses to a peer with a higher priority, before that peer preempts this node and breaks their connections.
     pub(super) fn move_to_preferred(&mut self, now: Time) {
         if self.node.is_stopping
             || !self.node.planned_moves.is_empty()
@@ -165,21 +167,23 @@ impl Planner<'_> {
         }
         let preferred: Vec<Option<u64>> =
             self.routers.iter().map(|router| self.preferred_peer(now, router)).collect();
-        let mut routers = self.routers.iter_mut().zip(preferred);
-        let due =
-            routers.find_map(|(router, peer)| Some((router.due_move_to(now, peer, self.node)?, router)));
-        let Some((peer, router)) = due else { return };
-        let to = self.node.peers.name(peer);
-        let why = "it is preferred (its priority is higher), stands by, and would take it";
-        router.vip().emit_kind(
-            self.node,
-            Severity::Info,
-            MOVE_EVENT,
-            format!("the address moves to {to}"),
-            why,
-        );
-        let request = MoveRequest { vips: vec![router.name().to_owned()], to: Some(to), dry_run: false };
-        self.begin(now, &request, None);
+        let mut due: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (router, peer) in self.routers.iter_mut().zip(preferred) {
+            let Some(peer) = router.due_move_to(now, peer, self.node) else { continue };
+            let to = self.node.peers.name(peer);
+            let why = "it is preferred (its priority is higher), stands by, and would take it";
+            router.vip().emit_kind(
+                self.node,
+                Severity::Info,
+                MOVE_EVENT,
+                format!("the address moves to {to}"),
+                why,
+            );
+            due.entry(to).or_default().push(router.name().to_owned());
+        }
+        for (to, vips) in due {
+            self.begin(now, &MoveRequest { vips, to: Some(to), dry_run: false }, None);
+        }
     }
 
     /// The peer that would preempt this router, if a planned move to it would keep the connections.

@@ -70,7 +70,7 @@ impl StatusSender {
             reason: node.why_unready().unwrap_or(&node.readiness.reason).to_owned(),
             vips: routers.staying().map(|router| router.status(node)).collect(),
             lost: lost.all.iter().take(LOST_MAX).cloned().collect(),
-            keeps: Some(Keeps { why_not: node.why_not_kept.clone() }),
+            keeps: Some(Keeps { why_not: node.why_not_kept.clone(), udp_flows: true }),
             moves: routers.iter().flat_map(|router| router.connections().move_ids()).collect(),
             is_upgrading: node.upgrade.is_under_way(),
             // The driver fills in these two when it sends the message.

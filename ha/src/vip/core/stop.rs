@@ -43,8 +43,9 @@ pub(super) struct Stop {
 }
 
 impl Stop {
-    pub(super) fn begin(now: Time) -> Self {
-        Self { stage: Stage::Moving, deadline: now + PREPARE_MAX + TAKEOVER_TIMEOUT + LINGER_MAX }
+    pub(super) fn begin(now: Time, node: &Node) -> Self {
+        let timeout = PREPARE_MAX + TAKEOVER_TIMEOUT + LINGER_MAX + 2 * node.extra_time;
+        Self { stage: Stage::Moving, deadline: now + timeout }
     }
 
     /// Whether the routers have left the election.
@@ -86,14 +87,14 @@ impl Stop {
                     node.order(Order::ResetConnections);
                 }
                 Stage::Resetting => {
-                    self.enter(Stage::Releasing, now + RELEASE_TIMEOUT);
+                    self.enter(Stage::Releasing, now + RELEASE_TIMEOUT + node.extra_time);
                     spreads.leave(now);
                     routers
                         .iter_mut()
                         .for_each(|router| router.feed(now, node, |holder| holder.stop(now, STOPPED)));
                 }
                 Stage::Releasing => {
-                    self.enter(Stage::Ending, now + RELEASE_TIMEOUT);
+                    self.enter(Stage::Ending, now + RELEASE_TIMEOUT + node.extra_time);
                     routers.iter_mut().for_each(|router| router.end_moves(now, STOPPED, node));
                 }
                 Stage::Ending => return,
@@ -113,8 +114,9 @@ impl Stop {
             }
             Stage::Draining => {
                 spreads.has_connections_to_finish()
-                    || routers
-                        .any(|router| router.connections().remaining_count().is_some_and(|count| count > 0))
+                    || routers.any(|router| {
+                        router.connections().remaining_counts().is_some_and(|counts| counts.connections > 0)
+                    })
             }
             Stage::Resetting | Stage::Ending => true,
             Stage::Releasing => {

@@ -42,6 +42,7 @@ pub(super) enum Request {
     Arm { reply: oneshot::Sender<()> },
     PredecessorEnded(Vec<SavedMove>),
     Announce,
+    FlowsClosed,
     Upgrading(bool),
     ConnectionsReset,
 }

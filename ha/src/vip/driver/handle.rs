@@ -196,6 +196,13 @@ impl VipHandle {
         let _ = self.senders.requests.try_send(Request::Announce);
     }
 
+    /// Reports that UDP flows were closed. If a move has kept them here, their clients must go to the new holder before they
+    /// have begun new sessions on this node.
+    pub fn on_flows_closed(&self) {
+        // The next periodic list makes up for a full queue.
+        let _ = self.senders.requests.try_send(Request::FlowsClosed);
+    }
+
     /// Sets the peers, and the address on which their death notices arrive.
     pub fn set_cluster(&self, cluster: Cluster) {
         self.senders.cluster.send_replace(Some(Arc::new(cluster)));

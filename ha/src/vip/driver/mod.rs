@@ -11,7 +11,7 @@
 //! Received adverts are handled before timers: a thread that the scheduler has delayed must not take an address over
 //! while its holder's adverts lie unread in the socket.
 //!
-//! `run` has the loop, and passes each order to one of these parts:
+//! `run` has the loop, whose timers `pacing` schedules. It passes each order to one of these parts:
 //!
 //! | part | job |
 //! |---|---|
@@ -45,6 +45,7 @@ mod lists;
 mod monitor;
 mod new_addresses;
 mod other_links;
+mod pacing;
 mod paths;
 mod peer_link;
 mod port;
@@ -62,11 +63,13 @@ mod support;
 mod virtual_macs;
 
 pub use channels::DriverSettings;
-pub use connections::{Connections, UnlistedConnections};
+pub use connections::{Connections, UdpFlow, UdpFlows, UnlistedConnections};
 pub use context::Cluster;
 pub use handle::VipHandle;
 pub use new_addresses::find_conflicts;
 pub use peer_link::SendMessage;
 pub use support::supported;
 
-pub use super::core::{MoveReply, MoveRequest, Moved, NotMoved, RemainingConnections, SavedMove};
+pub use super::core::{
+    MoveReply, MoveRequest, Moved, NotMoved, RemainingConnections, SavedMove, extra_move_time,
+};

@@ -7,6 +7,7 @@ use cygnet_base::vip::VipSettings;
 use cygnet_netlink::netfilter::steer::Neighbour;
 use cygnet_netlink::netfilter::tunnel::{MOVES, Member, Tunnel};
 use cygnet_netlink::network::kernel::Snapshot;
+use cygnet_netlink::network::local_clients::Redirect;
 use cygnet_netlink::wire::Mac;
 
 use super::Cluster;
@@ -115,6 +116,31 @@ pub(super) fn of_move(
         (!is_lacking).then_some((address, path))
     };
     settings.all_addresses().filter_map(path).collect()
+}
+
+/// The ways from the programs on this node to the new holder, over the links even where forwarded packets take the tunnel.
+pub(super) fn redirects(router: &VirtualRouter, rules: &RulesUpdate, context: &Context) -> Vec<Redirect> {
+    let settings = router.settings();
+    let Some(snapshot) = context.snapshot() else { return Vec::new() };
+    let local: BTreeSet<IpAddr> = snapshot.addresses.iter().map(|entry| entry.address).collect();
+    let own: Vec<_> = snapshot
+        .addresses
+        .iter()
+        .filter(|entry| !entry.ours && !settings.has_address(entry.address))
+        .collect();
+    let from_here: Vec<_> = rules.staying.iter().filter(|flow| local.contains(&flow.client.ip())).collect();
+    let redirect = |address: IpAddr| {
+        let index = context.interfaces.of_address(settings, address).and_then(|seen| seen.index);
+        let links = (index, context.interface_index(router.id()));
+        let hop = next_hop(settings, address, rules.new_holder.as_ref(), links).ok()?;
+        let on_link = own.iter().filter(|entry| entry.interface == hop.interface).map(|entry| entry.address);
+        let is_link_local = |own: &IpAddr| matches!(own, IpAddr::V6(own) if own.is_unicast_link_local());
+        let source = on_link.filter(|own| own.is_ipv4() == address.is_ipv4()).min_by_key(is_link_local)?;
+        let connected = from_here.iter().filter(|flow| flow.service.ip() == address);
+        let connected_from = connected.map(|flow| flow.client.ip()).collect();
+        Some(Redirect { address, holder: hop.address, interface: hop.interface, source, connected_from })
+    };
+    settings.all_addresses().filter_map(redirect).collect()
 }
 
 /// The other node of a move on each link that has a virtual address. The servers' gateway is on one of them.

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::context::{Cluster, Context};
 use super::guardian::Guardian;
 use crate::vip::core::Input;
-use crate::vip::peers::message::PeerMessage;
+use crate::vip::peers::message::{PeerMessage, VIPS_MAX};
 use crate::vip::stamps::Clock;
 
 const NO_DEATH_NOTICES: Fault = Fault::warning(
@@ -26,9 +26,9 @@ const NO_DEATH_NOTICES: Fault = Fault::warning(
     "free the UDP port of `address` in [cluster], and restart the node",
 );
 
-/// Maximum queued messages, death notices and orders. A few come each second; on overflow they are repeated, or lost
-/// like a datagram.
-pub(super) const MESSAGE_QUEUE_MAX: usize = 64;
+/// Maximum queued messages, death notices and orders. A move of all virtual routers at once sends some for each. On
+/// overflow they are repeated, or lost like a datagram.
+pub(super) const MESSAGE_QUEUE_MAX: usize = 16 * VIPS_MAX;
 
 /// Maximum death notices read within [`WINDOW`]; the rest waits in the kernel. The thread is scheduled before the
 /// data path, and a flood must not make it busy.

@@ -21,8 +21,9 @@ use super::context::Context;
 use super::guardian::Guardian;
 use super::interfaces::Interfaces;
 use super::kernel::KernelClient;
-use super::lists::{self, Lists};
+use super::lists::Lists;
 use super::monitor::{KernelUpdate, Monitor};
+use super::pacing::Pacing;
 use super::peer_link::PeerLink;
 use super::port::Frame;
 use super::publisher::{Publisher, ViewSources};
@@ -79,6 +80,7 @@ pub(super) struct Driver {
     heartbeats: Heartbeats,
     peer_link: PeerLink,
     publisher: Publisher,
+    pacing: Pacing,
 }
 
 impl Driver {
@@ -123,6 +125,7 @@ impl Driver {
             heartbeats: Heartbeats::new()?,
             peer_link: PeerLink::new(settings.send_message),
             publisher: Publisher::new(),
+            pacing: Pacing::new(),
         };
         driver.input(driver.steering.can_keep_connections());
         Ok(driver)
@@ -179,7 +182,8 @@ impl Driver {
         // Normally another router's advert wakes the thread earlier.
         let next_poll = self.context.core.poll_interval().map(|interval| self.context.now() + interval);
         let planned = next_poll.into_iter().fold(self.deadline(), Ord::min);
-        let deadline = tokio::time::Instant::from_std(self.context.origin + Duration::from_nanos(planned.0));
+        let wake_up = self.pacing.wake_up(planned);
+        let deadline = tokio::time::Instant::from_std(self.context.origin + Duration::from_nanos(wake_up.0));
         let is_running = phase == Phase::Running;
         tokio::select! {
             biased;
@@ -231,8 +235,19 @@ impl Driver {
             // Adverts that arrived during a stall are handled before a timer finds the holder silent.
             self.receive_queued(self.frames.len());
         }
-        self.run_timers().await;
+        if !self.pacing.defers_pass(now, self.has_backlog()) {
+            self.run_timers().await;
+            self.pacing.on_pass(now, self.context.now());
+        }
         ControlFlow::Continue(())
+    }
+
+    fn has_backlog(&self) -> bool {
+        self.addresses.is_busy()
+            || self.steering.is_busy()
+            || !self.channels.messages.is_empty()
+            || !self.task_results.is_empty()
+            || !self.frames.is_empty()
     }
 
     // Inputs and orders.
@@ -307,10 +322,8 @@ impl Driver {
                     |context: &mut Context| self.routing.kept_routes(self.addresses.macs(), context);
                 return self.steering.change(router, change, kept_routes, context);
             }
-            Order::List { router, move_id, close } => {
-                self.lists.list(context.core.router(router)?, move_id, close);
-            }
-            Order::Close(flows) => lists::close_reconnected(flows),
+            Order::List { router, move_id, close } => self.lists.list(router, move_id, close, context),
+            Order::Close(flows) => self.lists.close(flows),
             // Without a handle, no caller has connections.
             Order::ResetConnections => {
                 return self.channels.resets_due.send(true).is_err().then_some(Input::ConnectionsReset);
@@ -342,6 +355,7 @@ impl Driver {
             Request::Upgrading(is_upgrading) => self.input(Input::Upgrading(is_upgrading)),
             Request::ConnectionsReset => self.input(Input::ConnectionsReset),
             Request::PredecessorEnded(moves) => self.on_predecessor_ended(moves),
+            Request::FlowsClosed => self.input(Input::FlowsClosed),
             Request::Announce => self.input(Input::Announce),
         }
     }

@@ -105,7 +105,7 @@ impl Steering {
     pub(super) fn rules(&self, addresses: impl Iterator<Item = IpAddr>) -> Option<Vec<String>> {
         match &self.table {
             Table::Unavailable(_) => Some(Vec::new()),
-            Table::Open(steer) => Some(addresses.flat_map(|address| steer.chains(address)).collect()),
+            Table::Open(steer) => Some(steer.chains(&addresses.collect::<Vec<_>>())),
             Table::InUse => None,
         }
     }
@@ -164,6 +164,9 @@ impl Steering {
         if let RuleChange::Update(rules) = &change {
             worker.paths = paths::of_move(router, rules, context);
             worker.peer_links = paths::peer_links(rules, &worker.paths, context);
+            if rules.wanted.redirect_local_clients {
+                worker.redirects = paths::redirects(router, rules, context);
+            }
             if rules.wanted.loopback {
                 worker.routes = kept_routes(context);
             }
@@ -265,7 +268,6 @@ impl Steering {
         self.tunnel_due = Some(context.now());
         Job::Inherit {
             kept: configured.intersection(moved).copied().collect(),
-            others: configured.symmetric_difference(moved).copied().collect(),
             tunnel: context.cluster().as_deref().and_then(paths::tunnel),
         }
     }

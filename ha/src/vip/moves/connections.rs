@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use cygnet_base::events::Severity;
 use cygnet_base::time::{Time, milliseconds};
@@ -22,7 +23,9 @@ use crate::vip::peers::Peers;
 use crate::vip::peers::message::{PeerMessage, PeerStatus};
 use crate::vip::peers::move_message::{FLOWS_PER_MESSAGE, MoveMessage, WireMove};
 use crate::vip::role::Role;
-use crate::vip::shared::{Listed, MoveRules, Node, Order, OwnFlows, RuleChange, RulesUpdate, SavedMove, Vip};
+use crate::vip::shared::{
+    FlowCounts, Listed, MoveRules, Node, Order, OwnFlows, RuleChange, RulesUpdate, SavedMove, Vip,
+};
 use crate::vip::view::{ForwardingView, MovedView};
 
 /// The steps that wait until the kernel has the required rules.
@@ -100,11 +103,27 @@ impl KeptConnections {
         node: &mut Node,
     ) {
         machine.set_drain_policy(self.drain_policy);
+        machine.set_extra_time(node.extra_time);
         self.is_close_failure_reported = false;
         let id = node.random() | 1;
         self.outgoing = Some(Side::new(now, id, to, node.is_filtered(vip.name(), to), machine));
+        self.restart_udp_if_needed(now, vip, node);
         self.run_outgoing(now, actions, vip, node);
         self.update(now, vip, node);
+    }
+
+    fn restart_udp_if_needed(&mut self, now: Time, vip: &mut Vip, node: &mut Node) {
+        let Some(side) = &self.outgoing else { return };
+        // A node that only watches has released its ports.
+        if vip.only_watches() || node.why_udp_restarts_on(side.peer()).is_some() {
+            self.feed_outgoing(now, vip, node, OldHolder::restart_udp_flows);
+        }
+    }
+
+    pub(crate) fn list_remaining_now(&mut self, now: Time) {
+        if let Some(side) = &mut self.outgoing {
+            side.machine.list_now(now);
+        }
     }
 
     /// Cancels a move whose address was not taken.
@@ -234,6 +253,11 @@ impl KeptConnections {
                     (true, false) => OwnFlows::Excluded,
                     (true, true) => OwnFlows::ExcludedIfListed,
                 };
+                // This node may have idle flows with the same ports, from an earlier term. Its next list must not name them.
+                let udp: Vec<Flow> = add.iter().copied().filter(Flow::is_udp).collect();
+                if !udp.is_empty() {
+                    node.order(Order::Close(udp));
+                }
                 let pending = PendingChange::Flows { move_id, number: Some(number) };
                 self.rules.order(pending, RuleChange::Flows { add, remove, own }, vip, node);
             }
@@ -289,6 +313,7 @@ impl KeptConnections {
             let actions = match message {
                 MoveMessage::Confirm(number) => {
                     side.learn_neighbour(wire);
+                    node.planned_moves.on_progress(now, vip.name());
                     side.machine.confirmed(now, number)
                 }
                 MoveMessage::Refuse(why) => side.machine.failed(&format!("{}: {why}", node.peers.name(from))),
@@ -363,6 +388,7 @@ impl KeptConnections {
     /// Runs the timers, and ends the moves with lost peers.
     pub(crate) fn poll(&mut self, now: Time, vip: &mut Vip, node: &mut Node) {
         self.update_resets(now, vip, node);
+        self.restart_udp_if_needed(now, vip, node);
         let is_due = self.poll_timeout().is_some_and(|due| due <= now);
         self.rules.end_retry_delay(now);
         let lost = [
@@ -448,14 +474,7 @@ impl KeptConnections {
             let had_moved = side.machine.keeps();
             let actions = side.machine.active(now, vip.is_active());
             if side.machine.keeps() && !had_moved {
-                let through = node.peers.name(side.peer());
-                remaining::report_kept(
-                    side.machine.flows(),
-                    &through,
-                    side.machine.is_unplanned(),
-                    vip,
-                    node,
-                );
+                remaining::report_kept(&side.machine, &node.peers.name(side.peer()), vip, node);
             }
             self.run_outgoing(now, actions, vip, node);
         }
@@ -485,6 +504,12 @@ impl KeptConnections {
             own: vip.holder.source(),
             old_holder: self.incoming.as_ref().and_then(|side| side.neighbour(vip.name(), &node.peers)),
             new_holder: self.outgoing.as_ref().and_then(|side| side.neighbour(vip.name(), &node.peers)),
+            staying: match &self.outgoing {
+                Some(side) if wanted.forward_new_udp || wanted.redirect_local_clients => {
+                    side.machine.flows().to_vec()
+                }
+                _ => Vec::new(),
+            },
             ..update
         };
         let pending = PendingChange::Update { wanted, incoming: self.incoming.as_ref().map(Side::id) };
@@ -611,9 +636,22 @@ impl KeptConnections {
         (side.machine.is_unplanned() && side.machine.is_under_way()).then(|| side.peer())
     }
 
-    /// The number of connections that continue here, if the address has moved.
-    pub(crate) fn remaining_count(&self) -> Option<usize> {
-        self.outgoing.as_ref().filter(|side| side.machine.keeps()).map(|side| side.machine.flows())
+    /// The connections and UDP flows that continue here, if the address has moved.
+    pub(crate) fn remaining_counts(&self) -> Option<FlowCounts> {
+        self.outgoing
+            .as_ref()
+            .filter(|side| side.machine.keeps())
+            .map(|side| FlowCounts::of(side.machine.flows()))
+    }
+
+    /// The same at the move, with the UDP flows that have started again.
+    pub(crate) fn counts_at_move(&self) -> Option<FlowCounts> {
+        self.outgoing.as_ref().filter(|side| side.machine.keeps()).map(|side| side.machine.counts_at_move())
+    }
+
+    /// How old the UDP flows in a list for this move must be; `None` if the list needs none.
+    pub(crate) fn udp_age_min(&self, now: Time, move_id: u64) -> Option<Duration> {
+        self.outgoing.as_ref().filter(|side| side.id() == move_id)?.machine.udp_age_min(now)
     }
 
     pub(crate) fn uses_tunnel(&self) -> bool {
@@ -659,10 +697,11 @@ impl KeptConnections {
             return MovedView::default();
         }
         let sends_on = self.incoming.as_ref().and_then(|side| {
-            let connections = side.machine.forwarded_count()?;
+            let counts = side.machine.forwarded_counts()?;
             Some(ForwardingView {
                 to: peers.name(side.peer()),
-                connections,
+                connections: counts.connections,
+                flows: counts.udp,
                 since_ms: milliseconds(side.age(now)),
             })
         });

@@ -59,6 +59,7 @@ impl KernelRules {
             own: None,
             old_holder: None,
             new_holder: None,
+            staying: Vec::new(),
         })
     }
 
@@ -78,6 +79,8 @@ impl KernelRules {
         // Any of the rules may exist; removing a missing one is no error.
         self.applied.loopback |= wanted.loopback;
         self.applied.forward |= wanted.forward;
+        self.applied.forward_new_udp |= wanted.forward_new_udp;
+        self.applied.redirect_local_clients |= wanted.redirect_local_clients;
         if wanted.new_connections != NewConnections::Served {
             self.applied.new_connections = wanted.new_connections;
         }
@@ -142,11 +145,7 @@ impl KernelRules {
     /// Adopts the rules that the predecessor process has left for the state `wanted`.
     pub(super) fn inherit(&mut self, wanted: MoveRules, has_loopback: bool) {
         // That process may have ended between two changes, so any rule may exist.
-        self.applied = MoveRules {
-            loopback: has_loopback,
-            new_connections: NewConnections::ForwardedWithoutSynAck,
-            forward: true,
-        };
+        self.applied = MoveRules { loopback: has_loopback, ..MoveRules::ALL };
         self.is_unsure = true;
         self.inherited = Some(wanted);
     }

@@ -20,6 +20,9 @@
 //! It begins with `Lost` instead of `Prepare`, and requests no takeover. Until the new holder has the lists, it withholds
 //! the resets for connections that it does not know.
 //!
+//! The lists of a planned move also have the proxy's UDP flows. No packet marks the start of a flow, so from the takeover
+//! request on, both nodes steer by the last list: a listed flow belongs to the old holder, and any other to the new one.
+//!
 //! The kernel's rules follow from the state of the two machines alone ([`required_rules`]), so a failure leaves nothing to
 //! undo step by step. Each node lists its moves in every status message, and ends its own side when the other node no
 //! longer lists the move, or falls silent. So the cleanup depends on no single message.
@@ -27,6 +30,7 @@
 //! | file | job |
 //! |---|---|
 //! | `old_holder`, `new_holder` | the two state machines |
+//! | `kept_udp` | the old holder's UDP flows |
 //! | `connections` | runs them for one virtual router, and turns their actions into orders |
 //! | `side` | one machine, with what is known about the other node |
 //! | `kernel_rules`, `resets` | the rules that the kernel has, and those that are ordered |
@@ -34,6 +38,7 @@
 //! | `takeover` | the takeover request, also for a move that keeps no connections |
 
 mod connections;
+mod kept_udp;
 mod kernel_rules;
 mod new_holder;
 mod old_holder;
@@ -56,7 +61,7 @@ use super::shared::MoveRules;
 /// complete by then.
 pub const SETTLE: Duration = Duration::from_millis(10);
 
-/// The timeout for preparing a move, up to the takeover request. After it the old holder keeps the address.
+/// The timeout for each confirmation, up to the takeover request. After it the old holder keeps the address.
 pub const PREPARE_MAX: Duration = Duration::from_secs(3);
 
 /// After an unplanned move the new holder must have the address within this time, or the connections count as lost:
@@ -82,7 +87,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// announced again after a second ([`super::holder::ANNOUNCE_AGAIN`]).
 pub const STALE_NEIGHBOUR_TIME: Duration = Duration::from_secs(3);
 
-/// Maximum unconfirmed messages with flows: a quarter of the queue between the nodes' threads.
+/// Maximum unconfirmed messages with flows: a quarter of the receiver's queue in versions up to 0.4.0.
 pub const MESSAGES_IN_FLIGHT: usize = 16;
 
 /// The delay before a change of the rules that the kernel has refused is tried again.
@@ -99,8 +104,9 @@ pub fn required_rules(
     let incoming = incoming.map(NewHolder::wanted).unwrap_or_default();
     MoveRules {
         loopback: !is_active && (outgoing.loopback || incoming.loopback),
-        new_connections: outgoing.new_connections,
         forward: incoming.forward,
+        redirect_local_clients: !is_active && outgoing.redirect_local_clients,
+        ..outgoing
     }
 }
 

@@ -10,10 +10,11 @@
 use std::net::IpAddr;
 
 use cygnet_base::time::Time;
+use cygnet_netlink::sockets::flows::Flow;
 
 use super::{POLL_INTERVAL, TAKE_MAX};
 use crate::vip::peers::move_message::MoveMessage;
-use crate::vip::shared::{MoveRules, SavedNewHolder};
+use crate::vip::shared::{FlowCounts, MoveRules, SavedNewHolder};
 
 /// One before new connections go to the new holder, and one after.
 const LISTS: usize = 2;
@@ -49,8 +50,8 @@ pub struct NewHolder {
     /// The number of the last accepted message.
     number: u64,
     next_poll: Option<Time>,
-    /// The number of the old holder's flows that have not ended.
-    flows: usize,
+    /// The old holder's flows that have not ended.
+    flows: FlowCounts,
     /// Another program has moved the address, or will.
     is_unplanned: bool,
     /// The message that ends a list, and the number of lists since the address came.
@@ -70,7 +71,7 @@ impl NewHolder {
             step: Step::Prepared,
             number: 0,
             next_poll: None,
-            flows: 0,
+            flows: FlowCounts::default(),
             is_unplanned: false,
             ends_list: None,
             lists: 0,
@@ -93,7 +94,12 @@ impl NewHolder {
             Step::Aborted => true,
             Step::Prepared | Step::Ended => return None,
         };
-        Some(SavedNewHolder { is_aborted, is_external: self.is_unplanned, flows: self.flows })
+        Some(SavedNewHolder {
+            is_aborted,
+            is_external: self.is_unplanned,
+            flows: self.flows.connections,
+            udp_flows: self.flows.udp,
+        })
     }
 
     /// Continues the move of the previous process.
@@ -102,7 +108,7 @@ impl NewHolder {
         Self {
             step: if saved.is_aborted { Step::Aborted } else { Step::Taken },
             next_poll: Some(now + POLL_INTERVAL),
-            flows: saved.flows,
+            flows: FlowCounts { connections: saved.flows, udp: saved.udp_flows },
             is_unplanned: saved.is_external,
             lists: LISTS,
             ..Self::begin()
@@ -120,9 +126,9 @@ impl NewHolder {
         }
     }
 
-    /// The number of connections that this node forwards to the old holder, once it has the address.
+    /// The connections and UDP flows that this node forwards to the old holder, once it has the address.
     #[must_use]
-    pub fn forwarded_count(&self) -> Option<usize> {
+    pub fn forwarded_counts(&self) -> Option<FlowCounts> {
         (self.step == Step::Taken).then_some(self.flows)
     }
 
@@ -201,11 +207,11 @@ impl NewHolder {
             (MoveMessage::Flows { number, last, add, remove }, _) if accepts_flows => {
                 self.number = number;
                 self.ends_list = self.ends_list.or(last.then_some(number));
-                self.flows = (self.flows + add.len()).saturating_sub(remove.len());
+                self.count(&add, &remove);
                 vec![NewHolderAction::Change(MoveMessage::Flows { number, last, add, remove })]
             }
             (MoveMessage::Ended(flows), Step::Taken | Step::Prepared) => {
-                self.flows = self.flows.saturating_sub(flows.len());
+                self.count(&[], &flows);
                 vec![NewHolderAction::Change(MoveMessage::Ended(flows))]
             }
             // The old holder may have missed that this node took the address, and have won it back.
@@ -215,6 +221,14 @@ impl NewHolder {
             }
             _ => Vec::new(),
         }
+    }
+
+    fn count(&mut self, added: &[Flow], removed: &[Flow]) {
+        let added = FlowCounts::of(added);
+        let removed = FlowCounts::of(removed);
+        self.flows.connections =
+            (self.flows.connections + added.connections).saturating_sub(removed.connections);
+        self.flows.udp = (self.flows.udp + added.udp).saturating_sub(removed.udp);
     }
 
     /// Handles the kernel's result for the message with this number.

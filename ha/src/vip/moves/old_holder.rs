@@ -15,13 +15,14 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_base::vip::{AtDeadline, DrainPolicy};
-use cygnet_netlink::sockets::flows::Flow;
+use cygnet_netlink::sockets::flows::{Flow, FlowKind};
 
+use super::kept_udp::KeptUdp;
 use super::{
     MESSAGES_IN_FLIGHT, POLL_INTERVAL, PREPARE_MAX, PREPARE_RETRY, SETTLE, STALE_NEIGHBOUR_TIME, TAKE_MAX,
 };
 use crate::vip::peers::move_message::{FLOWS_PER_MESSAGE, MoveMessage};
-use crate::vip::shared::{MoveEnd, MoveRules, NewConnections, SavedOldHolder};
+use crate::vip::shared::{FlowCounts, MoveEnd, MoveRules, NewConnections, SavedOldHolder};
 
 /// An action for the old holder's driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +37,7 @@ pub enum OldHolderAction {
     Stays(String),
     /// Close these, then list what is left, and call [`OldHolder::listed`].
     Close(Vec<Flow>),
-    /// Close these without a callback: their clients have reconnected to the new holder.
+    /// Close these without a callback: the new holder serves their clients now.
     Drop(Vec<Flow>),
     /// Report an event about the remaining connections.
     Report(DrainEvent),
@@ -45,19 +46,19 @@ pub enum OldHolderAction {
 /// An event about the connections that remain here after the move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DrainEvent {
-    /// This many connections remain at the deadline, with the action taken.
-    Overdue(usize, AtDeadline),
+    /// This many remain at the deadline, with the action taken.
+    Overdue(FlowCounts, AtDeadline),
     /// All remaining connections have ended.
     Ended {
-        /// The number of connections at the move.
-        of: usize,
+        /// The numbers at the move.
+        of: FlowCounts,
         /// The time since the move.
         after: Duration,
-        /// The number closed at the deadline.
+        /// The number of connections closed at the deadline.
         closed: usize,
     },
-    /// This many connections were lost, for this reason; 0 if the number is unknown.
-    Lost(usize, String),
+    /// This many were lost, for this reason; none if the numbers are unknown.
+    Lost(FlowCounts, String),
 }
 
 /// Connections that go on here although the address has moved.
@@ -69,7 +70,7 @@ pub struct Remaining<'g> {
     pub inherited_age: Duration,
     /// The number of connections at the move.
     pub of: usize,
-    /// The remaining connections as last listed, sorted.
+    /// The remaining connections and UDP flows as last listed, sorted.
     pub flows: &'g [Flow],
     /// How long the connections may continue.
     pub drain_policy: DrainPolicy,
@@ -108,7 +109,11 @@ pub struct OldHolder {
     is_new_holder_known: bool,
     /// The network may still deliver new clients here, because a hook has not reassigned the address yet.
     gets_clients: bool,
-    begun: Time,
+    /// The start, or the last confirmation.
+    progress: Time,
+    /// See [`crate::vip::shared::extra_move_time`].
+    extra_time: Duration,
+    udp: KeptUdp,
     /// The time since the move that has passed in earlier processes. The clock of this one begins later.
     inherited_age: Duration,
     /// The flows that the new holder forwards, or will; sorted.
@@ -127,8 +132,8 @@ pub struct OldHolder {
     /// New connections may be forwarded; not if the new holder is about to give the address back.
     may_forward_new: bool,
     drain_policy: DrainPolicy,
-    /// The number of connections at the move.
-    moved: usize,
+    /// The numbers at the move, with the UDP flows that have started again.
+    moved: FlowCounts,
     /// The missed deadline was reported.
     overdue: bool,
     /// The number of connections closed at the deadline.
@@ -156,7 +161,10 @@ impl OldHolder {
             is_unplanned,
             is_new_holder_known: false,
             gets_clients: false,
-            begun: now,
+            progress: now,
+            extra_time: Duration::ZERO,
+            // After an unplanned move, the clients have begun new flows before the new holder gets the list.
+            udp: KeptUdp::new(!is_unplanned),
             inherited_age: Duration::ZERO,
             flows: Vec::new(),
             listing: true,
@@ -168,7 +176,7 @@ impl OldHolder {
             numbered: 0,
             may_forward_new: true,
             drain_policy: DrainPolicy::default(),
-            moved: 0,
+            moved: FlowCounts::default(),
             overdue: false,
             closed: 0,
             closing: false,
@@ -185,12 +193,21 @@ impl OldHolder {
             Step::Failed => MoveEnd::Aborted,
             _ => return None,
         };
+        let ends_of = |kind: FlowKind| {
+            self.flows
+                .iter()
+                .filter(|flow| flow.kind == kind)
+                .map(|flow| (flow.client, flow.service))
+                .collect()
+        };
         Some(SavedOldHolder {
             outcome,
             is_external: self.is_unplanned,
             hands_over: self.may_forward_new,
-            flows: self.flows.iter().map(|flow| (flow.client, flow.service)).collect(),
-            moved: self.moved,
+            flows: ends_of(FlowKind::Connection),
+            udp_flows: ends_of(FlowKind::Udp),
+            keeps_udp: self.udp.is_kept(),
+            moved: self.moved.connections,
             closed: self.closed,
             is_overdue: self.overdue,
         })
@@ -204,16 +221,21 @@ impl OldHolder {
             MoveEnd::Returned => (Step::Back, Duration::ZERO),
             MoveEnd::Aborted => (Step::Failed, Duration::ZERO),
         };
+        let connections = saved.flows.iter().map(|&(client, service)| Flow::connection(client, service));
+        let udp = saved.udp_flows.iter().map(|&(client, service)| Flow::udp(client, service));
+        let mut flows: Vec<Flow> = connections.chain(udp).collect();
+        flows.sort_unstable();
         Self {
             step,
             inherited_age,
             is_unplanned: saved.is_external,
             is_new_holder_known: true,
-            flows: saved.flows.into_iter().map(|(client, service)| Flow { client, service }).collect(),
+            flows,
+            udp: KeptUdp::new(saved.keeps_udp),
             listing: false,
             may_forward_new: saved.hands_over,
             drain_policy,
-            moved: saved.moved,
+            moved: FlowCounts { connections: saved.moved, udp: saved.udp_flows.len() },
             overdue: saved.is_overdue,
             closed: saved.closed,
             ..Self::begin(now).0
@@ -239,7 +261,60 @@ impl OldHolder {
             Step::Failed => (false, NewConnections::KnownForwarded),
         };
         let new_connections = if self.may_forward_new { new_connections } else { NewConnections::Served };
-        MoveRules { loopback, new_connections, forward: false }
+        let is_list_final = matches!(self.step, Step::TakingOver | Step::Kept { .. });
+        MoveRules {
+            loopback,
+            new_connections,
+            forward: false,
+            forward_new_udp: is_list_final
+                && self.may_forward_new
+                && self.udp.is_kept()
+                && self.drain_policy.has_udp_service,
+            // Until a hook has reassigned the address, the network would deliver their packets here.
+            redirect_local_clients: loopback && self.keeps() && !self.gets_clients,
+        }
+    }
+
+    /// Lengthens the timeouts: see [`crate::vip::shared::extra_move_time`].
+    pub fn set_extra_time(&mut self, extra_time: Duration) {
+        self.extra_time = extra_time;
+    }
+
+    /// Lets the UDP flows start again on the new holder. While the move is under way, that begins with the next list.
+    pub fn restart_udp_flows(&mut self) -> Vec<OldHolderAction> {
+        if !self.udp.is_kept() {
+            return Vec::new();
+        }
+        self.udp.restart();
+        if self.keeps() { self.release_udp_flows() } else { Vec::new() }
+    }
+
+    /// Makes the next poll due, if UDP flows remain.
+    pub fn list_now(&mut self, now: Time) {
+        if self.keeps() && self.flows.iter().any(Flow::is_udp) {
+            self.next_poll = now;
+        }
+    }
+
+    fn release_udp_flows(&mut self) -> Vec<OldHolderAction> {
+        let released: Vec<Flow> = self.flows.extract_if(.., |flow| flow.is_udp()).collect();
+        self.report_ended(&released)
+    }
+
+    /// Has the new holder stop forwarding flows that have left the list.
+    fn report_ended(&mut self, ended: &[Flow]) -> Vec<OldHolderAction> {
+        self.udp.release(ended);
+        let message = |some: &[Flow]| OldHolderAction::SendMessage(MoveMessage::Ended(some.to_vec()));
+        ended.chunks(FLOWS_PER_MESSAGE).map(message).collect()
+    }
+
+    /// How old the UDP flows of the next list must be; `None` if it needs none.
+    #[must_use]
+    pub fn udp_age_min(&self, now: Time) -> Option<Duration> {
+        match self.step {
+            Step::Kept { since } => self.udp.is_kept().then(|| self.inherited_age + now.since(since)),
+            _ => (!self.is_unplanned).then_some(Duration::ZERO),
+        }
     }
 
     /// Stops forwarding new connections, because the address is about to return and its packets would loop.
@@ -287,21 +362,27 @@ impl OldHolder {
     #[must_use]
     pub fn left(&self) -> Option<Remaining<'_>> {
         let Step::Kept { since } = self.step else { return None };
-        let Self { moved: of, drain_policy, closed, .. } = *self;
+        let Self { moved, drain_policy, closed, .. } = *self;
         Some(Remaining {
             since,
             inherited_age: self.inherited_age,
-            of,
+            of: moved.connections,
             flows: &self.flows,
             drain_policy,
             closed,
         })
     }
 
-    /// How many connections are here, by the last list.
+    /// The connections and UDP flows that stay here, by the last list.
     #[must_use]
-    pub fn flows(&self) -> usize {
-        self.flows.len()
+    pub fn flows(&self) -> &[Flow] {
+        &self.flows
+    }
+
+    /// The numbers at the move, with the UDP flows that have started again.
+    #[must_use]
+    pub fn counts_at_move(&self) -> FlowCounts {
+        self.moved
     }
 
     /// When [`OldHolder::timeout`] wants to be called next.
@@ -310,16 +391,16 @@ impl OldHolder {
         match self.step {
             Step::Settling(until) => Some(until),
             Step::Preparing if self.confirmed.is_none() => Some(self.prepare_again),
-            Step::Preparing | Step::SendingChanges => Some(self.begun + self.time()),
+            Step::Preparing | Step::SendingChanges => Some(self.progress + self.time()),
             Step::Kept { .. } | Step::Back if !self.listing => Some(self.next_poll),
             Step::Failed => Some(self.next_poll),
             _ => None,
         }
     }
 
-    /// The timeout from the start to the last confirmation.
+    /// The timeout for the next confirmation.
     fn time(&self) -> Duration {
-        if self.is_unplanned { TAKE_MAX } else { PREPARE_MAX }
+        self.extra_time + if self.is_unplanned { TAKE_MAX } else { PREPARE_MAX }
     }
 
     /// Runs the timers.
@@ -330,7 +411,7 @@ impl OldHolder {
                 self.listing = true;
                 vec![OldHolderAction::List]
             }
-            Step::Preparing | Step::SendingChanges if now >= self.begun + self.time() => {
+            Step::Preparing | Step::SendingChanges if now >= self.progress + self.time() => {
                 let (ms, was) = (
                     self.time().as_millis(),
                     if self.is_unplanned { "had it not" } else { "was not prepared" },
@@ -364,13 +445,15 @@ impl OldHolder {
             return Vec::new();
         }
         self.next_poll = now + POLL_INTERVAL;
-        let list = match (list, self.is_under_way()) {
+        let mut list = match (list, self.is_under_way()) {
             (Ok(list), _) => list,
             (Err(why), true) => return self.give_up(&format!("connections cannot be listed: {why}")),
             // Assume that no connection has ended, and list again later.
             (Err(_), false) => return Vec::new(),
         };
-        let (add, remove) = (missing(&list, &self.flows), missing(&self.flows, &list));
+        self.udp.filter(&mut list);
+        let add = missing(&list, &self.flows);
+        let remove = missing(&self.flows, &list);
         let closes = std::mem::take(&mut self.closing);
         match self.step {
             Step::Preparing | Step::SendingChanges => {
@@ -383,10 +466,12 @@ impl OldHolder {
                 self.is_new_holder_known = true;
                 // Connections that began after the move are not ours.
                 self.flows.retain(|flow| list.binary_search(flow).is_ok());
-                let message = remove
-                    .chunks(FLOWS_PER_MESSAGE)
-                    .map(|some| OldHolderAction::SendMessage(MoveMessage::Ended(some.to_vec())));
-                let mut actions: Vec<OldHolderAction> = message.collect();
+                let released = self.udp.take_released();
+                let mut actions = self.report_ended(&remove);
+                // Once the address is back, their clients are served here again.
+                if self.keeps() && !released.is_empty() {
+                    actions.push(OldHolderAction::Drop(released));
+                }
                 actions.extend(self.end_when_empty(now));
                 // A failed close is retried at the next poll.
                 if !closes {
@@ -433,6 +518,7 @@ impl OldHolder {
             return Vec::new();
         }
         self.confirmed = Some(number);
+        self.progress = now;
         let out = self.send();
         let all = !self.listing && self.waiting.is_empty() && number == self.numbered && number > 0;
         match self.step {
@@ -467,8 +553,9 @@ impl OldHolder {
             self.step = Step::Ended;
             // Without a list the number of connections is unknown.
             let any = self.numbered == 0 || !self.flows.is_empty();
-            let event =
-                any.then(|| OldHolderAction::Report(DrainEvent::Lost(self.flows.len(), why.to_owned())));
+            let event = any.then(|| {
+                OldHolderAction::Report(DrainEvent::Lost(FlowCounts::of(&self.flows), why.to_owned()))
+            });
             return [OldHolderAction::SendMessage(MoveMessage::Abort)].into_iter().chain(event).collect();
         }
         self.step = match self.step {
@@ -482,7 +569,9 @@ impl OldHolder {
     pub fn active(&mut self, now: Time, active: bool) -> Vec<OldHolderAction> {
         match (self.step, active) {
             (Step::TakingOver, false) => {
-                (self.step, self.moved) = (Step::Kept { since: now }, self.flows.len());
+                self.step = Step::Kept { since: now };
+                self.moved = FlowCounts::of(&self.flows);
+                self.moved.udp += self.udp.restarted();
                 self.next_poll = now + POLL_INTERVAL;
                 Vec::new()
             }
@@ -520,7 +609,7 @@ impl OldHolder {
             }
             Step::Kept { .. } if !self.flows.is_empty() => {
                 self.step = Step::Ended;
-                vec![OldHolderAction::Report(DrainEvent::Lost(self.flows.len(), why.to_owned()))]
+                vec![OldHolderAction::Report(DrainEvent::Lost(FlowCounts::of(&self.flows), why.to_owned()))]
             }
             Step::Kept { .. } | Step::Back | Step::Failed | Step::Ended => {
                 self.step = Step::Ended;
@@ -530,18 +619,20 @@ impl OldHolder {
     }
 
     fn end_when_empty(&mut self, now: Time) -> Option<OldHolderAction> {
-        if !self.flows.is_empty() {
+        if !self.flows.is_empty() || self.udp.has_released() {
             return None;
         }
         match self.step {
             Step::Kept { since } if now >= since + STALE_NEIGHBOUR_TIME && !self.gets_clients => {
                 self.step = Step::Ended;
+                let of =
+                    FlowCounts { udp: if self.udp.is_kept() { self.moved.udp } else { 0 }, ..self.moved };
                 let event = DrainEvent::Ended {
-                    of: self.moved,
+                    of,
                     after: self.inherited_age + now.since(since),
                     closed: self.closed,
                 };
-                (self.moved > 0).then_some(OldHolderAction::Report(event))
+                (of != FlowCounts::default()).then_some(OldHolderAction::Report(event))
             }
             Step::Back => {
                 self.step = Step::Ended;
@@ -562,12 +653,17 @@ impl OldHolder {
         let mut actions = Vec::new();
         if !std::mem::replace(&mut self.overdue, true) {
             actions.push(OldHolderAction::Report(DrainEvent::Overdue(
-                self.flows.len(),
+                FlowCounts::of(&self.flows),
                 self.drain_policy.at_deadline,
             )));
         }
-        if self.drain_policy.at_deadline == AtDeadline::Close {
-            (self.listing, self.closing) = (true, true);
+        if self.drain_policy.at_deadline == AtDeadline::Keep {
+            return actions;
+        }
+        actions.extend(self.release_udp_flows());
+        if !self.flows.is_empty() {
+            self.listing = true;
+            self.closing = true;
             actions.push(OldHolderAction::Close(self.flows.clone()));
         }
         actions

@@ -7,8 +7,8 @@ use cygnet_base::time::{Time, milliseconds};
 use cygnet_base::vip::{AtDeadline, LeftView, Mode};
 use cygnet_netlink::sockets::flows::Flow;
 
-use super::{DrainEvent, Remaining};
-use crate::vip::shared::{Node, Vip};
+use super::{DrainEvent, OldHolder, Remaining};
+use crate::vip::shared::{FlowCounts, Node, Vip};
 
 /// The connections of one virtual address that go on here although it has moved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,14 +25,24 @@ pub struct RemainingConnections {
 pub(super) fn view(now: Time, remaining: &Remaining<'_>, through: String) -> LeftView {
     let age = remaining.inherited_age + now.since(remaining.since);
     let until_deadline = remaining.drain_policy.deadline.map(|deadline| deadline.saturating_sub(age));
+    let counts = FlowCounts::of(remaining.flows);
     LeftView {
         through,
         since_ms: milliseconds(age),
         of: remaining.of,
-        left: remaining.flows.len(),
+        left: counts.connections,
+        flows: counts.udp,
         deadline_ms: until_deadline.map(milliseconds),
         at_deadline: remaining.drain_policy.at_deadline,
         closed: remaining.closed,
+    }
+}
+
+/// "3 connections", or "3 connections and 2 UDP flows".
+fn describe(FlowCounts { connections, udp }: FlowCounts) -> String {
+    match udp {
+        0 => format!("{connections} connections"),
+        _ => format!("{connections} connections and {udp} UDP flows"),
     }
 }
 
@@ -45,12 +55,13 @@ fn cause(vip: &Vip) -> &'static str {
 }
 
 /// Reports how many connections remain here, right after a move.
-pub(super) fn report_kept(count: usize, through: &str, is_unplanned: bool, vip: &Vip, node: &mut Node) {
-    let what = format!("{count} connections go on here, through {through}, until they end");
-    let why = if is_unplanned {
-        format!("{} the address", cause(vip))
-    } else {
-        "the address was moved on purpose; 0 were broken".to_owned()
+pub(super) fn report_kept(machine: &OldHolder, through: &str, vip: &Vip, node: &mut Node) {
+    let kept = FlowCounts::of(machine.flows());
+    let what = format!("{} go on here, through {through}, until they end", describe(kept));
+    let why = match machine.counts_at_move().udp - kept.udp {
+        _ if machine.is_unplanned() => format!("{} the address", cause(vip)),
+        0 => "the address was moved on purpose; 0 were broken".to_owned(),
+        restarted => format!("the address was moved on purpose; {restarted} UDP flows were broken"),
     };
     vip.emit(node, Severity::Info, what, why);
 }
@@ -66,22 +77,23 @@ pub(super) fn report_not_kept(why: String, vip: &Vip, node: &mut Node) {
 pub(super) fn report(event: &DrainEvent, through: &str, vip: &Vip, node: &mut Node) {
     let (severity, what, why) = match event {
         DrainEvent::Overdue(count, AtDeadline::Close) => {
-            let what = format!("this node closes {count} connections that still go on here");
+            let what = format!("this node closes {} that still go on here", describe(*count));
             (Severity::Warning, what, "their deadline (drain_deadline) is over".to_owned())
         }
         DrainEvent::Overdue(count, AtDeadline::Keep) => {
-            let what = format!("{count} connections still go on here, through {through}");
+            let what = format!("{} still go on here, through {through}", describe(*count));
             (Severity::Warning, what, "their deadline (drain_deadline) is over; they are kept".to_owned())
         }
         DrainEvent::Ended { of, after, closed } => {
             let after = format_seconds(*after);
             let what =
-                format!("the last of {of} connections that went on here has ended, {after} after the move");
-            (Severity::Info, what, format!("{closed} were closed at the deadline"))
+                format!("the last of {} that went on here has ended, {after} after the move", describe(*of));
+            (Severity::Info, what, format!("{closed} connections were closed at the deadline"))
         }
         DrainEvent::Lost(count, why) => {
-            let count = if *count == 0 { String::new() } else { format!("{count} ") };
-            let what = format!("{count}connections that went on here, through {through}, are lost");
+            let count =
+                if *count == FlowCounts::default() { "connections".to_owned() } else { describe(*count) };
+            let what = format!("{count} that went on here, through {through}, are lost");
             (Severity::Warning, what, why.clone())
         }
     };

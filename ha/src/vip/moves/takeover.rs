@@ -4,7 +4,7 @@ use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 
 use crate::vip::peers::message::PeerMessage;
-use crate::vip::shared::{AfterCount, Listed, Node, Order, Vip};
+use crate::vip::shared::{AfterCount, FlowCounts, Listed, Node, Order, Vip};
 
 /// Requests a peer to take the address. This node keeps it until that peer's first advert arrives.
 ///
@@ -21,12 +21,17 @@ pub(super) fn request_takeover(now: Time, to: u64, vip: &mut Vip, node: &mut Nod
 
 /// Continues a move that forwards no connections: resets them if they must be, and then requests the takeover.
 pub(crate) fn on_counted(now: Time, Listed { list, closed }: Listed, vip: &mut Vip, node: &mut Node) {
-    let count = list.as_ref().map(|(flows, beyond)| flows.len() + beyond).map_err(Clone::clone);
+    let count = list.as_ref().map_err(Clone::clone).map(|(flows, beyond)| {
+        let listed = FlowCounts::of(flows);
+        FlowCounts { connections: listed.connections + beyond, ..listed }
+    });
     let AfterCount { reset, takeover_by } = match closed {
         Some(closed) => node.planned_moves.on_reset(vip.name(), closed.is_ok()),
         None => node.planned_moves.on_counted(vip.name(), &count),
     };
-    if let (Some(why), Ok((flows, _))) = (reset, list) {
+    if let (Some(why), Ok((mut flows, _))) = (reset, list) {
+        // UDP has no reset.
+        flows.retain(|flow| !flow.is_udp());
         let what = format!("this node resets {} connections, which cannot survive the move", flows.len());
         vip.emit(node, Severity::Warning, what, why);
         node.order(Order::List { router: vip.id, move_id: None, close: Some(flows) });

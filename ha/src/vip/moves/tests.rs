@@ -1,5 +1,6 @@
 //! Tests both sides together, with a clock, a network and kernels that fail at random.
 
+mod udp;
 mod unplanned;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -13,11 +14,15 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::vip::peers::move_message::MoveMessage;
-use crate::vip::shared::NewConnections;
+use crate::vip::shared::{FlowCounts, NewConnections};
 
 fn flow(port: u16) -> Flow {
     let at = |last, port| SocketAddr::from(([192, 0, 2, last], port));
-    Flow { client: at(9, port), service: at(100, 80) }
+    Flow::connection(at(9, port), at(100, 80))
+}
+
+fn connections(connections: usize) -> FlowCounts {
+    FlowCounts { connections, udp: 0 }
 }
 
 const VIP: [u8; 4] = [192, 0, 2, 100];
@@ -302,7 +307,12 @@ fn transfer_ends_with_its_last_connection() {
     assert_eq!(pair.forwarded, pair.live[0]);
     assert_eq!(
         pair.wanted(0),
-        MoveRules { loopback: true, new_connections: NewConnections::ForwardedWithoutSynAck, forward: false }
+        MoveRules {
+            loopback: true,
+            new_connections: NewConnections::ForwardedWithoutSynAck,
+            redirect_local_clients: true,
+            ..MoveRules::default()
+        }
     );
     assert_eq!(pair.wanted(1), MoveRules { forward: true, ..MoveRules::default() });
     pair.live[0].clear();
@@ -325,7 +335,10 @@ fn moved(flows: u16, drain_policy: DrainPolicy) -> Pair {
     }
     let left = pair.old_holder.as_ref().and_then(OldHolder::left).expect("it has moved");
     assert_eq!((left.of, left.flows.len(), left.closed), (flows.into(), flows.into(), 0));
-    assert_eq!(pair.new_holder.as_ref().and_then(NewHolder::forwarded_count), Some(flows.into()));
+    assert_eq!(
+        pair.new_holder.as_ref().and_then(NewHolder::forwarded_counts),
+        Some(connections(flows.into()))
+    );
     pair
 }
 
@@ -342,10 +355,14 @@ fn remaining_connections_are_counted_on_both_nodes_and_their_end_is_reported() {
     }
     look(&mut pair);
     assert_eq!(pair.old_holder.as_ref().and_then(OldHolder::left).map(|left| left.flows.len()), Some(10));
-    assert_eq!(pair.new_holder.as_ref().and_then(NewHolder::forwarded_count), Some(10));
+    assert_eq!(pair.new_holder.as_ref().and_then(NewHolder::forwarded_counts), Some(connections(10)));
     pair.live[0].clear();
     (0..5).for_each(|_| look(&mut pair));
-    assert!(pair.event.len() == 1 && pair.event[0].starts_with("Ended { of: 1000,"), "{:?}", pair.event);
+    assert!(
+        pair.event.len() == 1 && pair.event[0].starts_with("Ended { of: FlowCounts { connections: 1000,"),
+        "{:?}",
+        pair.event
+    );
     assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
 }
 
@@ -362,6 +379,17 @@ fn forwarding_lasts_while_the_network_delivers_clients_to_the_old_holder() {
 }
 
 #[test]
+fn a_long_list_has_no_deadline_while_the_new_holder_confirms_its_parts() {
+    let mut pair = Pair::new(20_000);
+    while !pair.asked {
+        assert_eq!(pair.event, Vec::<String>::new());
+        pair.pass(PREPARE_MAX / 2);
+        [1, 0].into_iter().for_each(|to| pair.deliver(to));
+    }
+    assert_eq!(pair.forwarded.len(), 20_000);
+}
+
+#[test]
 fn connection_of_a_reconnected_client_is_closed() {
     let mut pair = moved(3, DrainPolicy::default());
     pair.begins_anew(flow(1001));
@@ -369,7 +397,7 @@ fn connection_of_a_reconnected_client_is_closed() {
     look(&mut pair);
     assert_eq!(pair.live[0], BTreeSet::from([flow(1000), flow(1002)]));
     assert_eq!(pair.old_holder.as_ref().and_then(OldHolder::left).map(|left| left.flows.len()), Some(2));
-    assert_eq!(pair.new_holder.as_ref().and_then(NewHolder::forwarded_count), Some(2));
+    assert_eq!(pair.new_holder.as_ref().and_then(NewHolder::forwarded_counts), Some(connections(2)));
     // The message is repeated for some seconds, and the old holder may have a new connection with the same port by
     // then.
     pair.live[0].insert(flow(1001));
@@ -377,7 +405,11 @@ fn connection_of_a_reconnected_client_is_closed() {
     assert!(pair.live[0].contains(&flow(1001)));
     pair.live[0] = BTreeSet::new();
     (0..3).for_each(|_| look(&mut pair));
-    assert!(pair.event.len() == 1 && pair.event[0].starts_with("Ended { of: 3,"), "{:?}", pair.event);
+    assert!(
+        pair.event.len() == 1 && pair.event[0].starts_with("Ended { of: FlowCounts { connections: 3,"),
+        "{:?}",
+        pair.event
+    );
     assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
 }
 
@@ -387,7 +419,10 @@ fn deadline_closes_or_keeps_connections_and_is_reported_once() {
     let mut pair =
         moved(7, DrainPolicy { deadline, at_deadline: AtDeadline::Keep, ..DrainPolicy::default() });
     (0..30).for_each(|_| look(&mut pair));
-    assert_eq!((pair.live[0].len(), &pair.event[..]), (7, &["Overdue(7, Keep)".to_owned()][..]));
+    assert_eq!(
+        (pair.live[0].len(), &pair.event[..]),
+        (7, &["Overdue(FlowCounts { connections: 7, udp: 0 }, Keep)".to_owned()][..])
+    );
     // The operator changes his mind; and the kernel refuses at first.
     let close = DrainPolicy { deadline, at_deadline: AtDeadline::Close, ..DrainPolicy::default() };
     pair.old_holder.as_mut().expect("it goes on").set_drain_policy(close);
@@ -396,8 +431,12 @@ fn deadline_closes_or_keeps_connections_and_is_reported_once() {
     assert_eq!((pair.live[0].len(), pair.event.len()), (7, 2), "{:?}", pair.event);
     pair.closes = true;
     (0..5).for_each(|_| look(&mut pair));
-    assert_eq!(pair.event[1], "Overdue(7, Close)");
-    assert!(pair.event[2].contains("of: 7") && pair.event[2].contains("closed: 7"), "{:?}", pair.event);
+    assert_eq!(pair.event[1], "Overdue(FlowCounts { connections: 7, udp: 0 }, Close)");
+    assert!(
+        pair.event[2].contains("connections: 7") && pair.event[2].contains("closed: 7"),
+        "{:?}",
+        pair.event
+    );
     assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
 }
 
@@ -406,7 +445,7 @@ fn connections_lost_with_the_new_holder_are_reported() {
     let mut pair = moved(3, DrainPolicy::default());
     pair.dies(1);
     pair.statuses();
-    assert_eq!(pair.event, [r#"Lost(3, "it is not heard")"#]);
+    assert_eq!(pair.event, [r#"Lost(FlowCounts { connections: 3, udp: 0 }, "it is not heard")"#]);
 }
 
 #[test]

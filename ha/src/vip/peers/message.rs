@@ -93,6 +93,9 @@ pub struct Keeps {
     /// Why the node cannot; empty if it can.
     #[prost(string, tag = "1")]
     pub why_not: String,
+    /// The node can forward UDP flows. Versions up to 0.4.0 cannot.
+    #[prost(bool, tag = "2")]
+    pub udp_flows: bool,
 }
 
 /// A virtual router on the sender.
@@ -301,7 +304,7 @@ mod tests {
             reason: "listening".into(),
             vips: vec![vip],
             lost: vec!["web".into()],
-            keeps: Some(Keeps { why_not: "no nf_tables".into() }),
+            keeps: Some(Keeps { why_not: "no nf_tables".into(), udp_flows: true }),
             moves: vec![7, u64::MAX],
             utc_ms: 1_764_331_200_000,
             shortfall: Some(0),

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use cygnet_netlink::sockets::flows::Flow;
+use cygnet_netlink::sockets::flows::{Flow, FlowKind};
 use cygnet_netlink::wire::Mac;
 
 /// Flows in one message: at 36 bytes each over IPv6, they fit the limit of an election message (32 KiB).
@@ -121,12 +121,18 @@ pub struct Flows {
     /// among them are written as mapped addresses (RFC 4291 section 2.5.5.2).
     #[prost(bool, tag = "3")]
     pub v6: bool,
-    /// To be forwarded.
+    /// Connections to be forwarded.
     #[prost(bytes = "vec", tag = "4")]
     pub add: Vec<u8>,
-    /// Ended.
+    /// Connections that have ended.
     #[prost(bytes = "vec", tag = "5")]
     pub remove: Vec<u8>,
+    /// UDP flows to be forwarded. Sent only to a node that reports [`super::message::Keeps::udp_flows`].
+    #[prost(bytes = "vec", tag = "6")]
+    pub add_udp: Vec<u8>,
+    /// UDP flows that have ended.
+    #[prost(bytes = "vec", tag = "7")]
+    pub remove_udp: Vec<u8>,
 }
 
 impl WireMove {
@@ -142,7 +148,15 @@ impl WireMove {
         };
         let pack = |number, last, add: &[Flow], remove: &[Flow]| {
             let v6 = add.iter().chain(remove).any(|flow| flow.client.is_ipv6() || flow.service.is_ipv6());
-            Flows { number, last, v6, add: packed(add, v6), remove: packed(remove, v6) }
+            Flows {
+                number,
+                last,
+                v6,
+                add: packed(add, FlowKind::Connection, v6),
+                remove: packed(remove, FlowKind::Connection, v6),
+                add_udp: packed(add, FlowKind::Udp, v6),
+                remove_udp: packed(remove, FlowKind::Udp, v6),
+            }
         };
         match message {
             MoveMessage::Prepare => move_message.prepare = true,
@@ -186,8 +200,12 @@ impl WireMove {
     /// Decodes the message; `None` if it is invalid.
     #[must_use]
     pub fn to_message(&self) -> Option<MoveMessage> {
-        if let Some(Flows { number, last, v6, add, remove }) = &self.flows {
-            let (add, remove) = (unpacked(add, *v6)?, unpacked(remove, *v6)?);
+        if let Some(Flows { number, last, v6, add, remove, add_udp, remove_udp }) = &self.flows {
+            let add =
+                [unpacked(add, FlowKind::Connection, *v6)?, unpacked(add_udp, FlowKind::Udp, *v6)?].concat();
+            let remove =
+                [unpacked(remove, FlowKind::Connection, *v6)?, unpacked(remove_udp, FlowKind::Udp, *v6)?]
+                    .concat();
             return Some(match number {
                 0 => MoveMessage::Ended(remove),
                 _ => MoveMessage::Flows { number: *number, last: *last, add, remove },
@@ -214,9 +232,10 @@ impl WireMove {
     }
 }
 
-fn packed(flows: &[Flow], v6: bool) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(flows.len() * if v6 { 36 } else { 12 });
-    for end in flows.iter().flat_map(|flow| [flow.client, flow.service]) {
+/// Encodes the flows of one kind.
+fn packed(flows: &[Flow], kind: FlowKind, v6: bool) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for end in flows.iter().filter(|flow| flow.kind == kind).flat_map(|flow| [flow.client, flow.service]) {
         match end.ip() {
             IpAddr::V4(address) if v6 => bytes.extend(address.to_ipv6_mapped().octets()),
             IpAddr::V4(address) => bytes.extend(address.octets()),
@@ -228,7 +247,7 @@ fn packed(flows: &[Flow], v6: bool) -> Vec<u8> {
 }
 
 /// Decodes flows; `None` if there are too many, or the last is truncated.
-fn unpacked(bytes: &[u8], v6: bool) -> Option<Vec<Flow>> {
+fn unpacked(bytes: &[u8], kind: FlowKind, v6: bool) -> Option<Vec<Flow>> {
     let length = if v6 { 18 } else { 6 };
     if !bytes.len().is_multiple_of(2 * length) || bytes.len() > 2 * length * FLOWS_PER_MESSAGE {
         return None;
@@ -243,7 +262,7 @@ fn unpacked(bytes: &[u8], v6: bool) -> Option<Vec<Flow>> {
     };
     let flow = |both: &[u8]| -> Option<Flow> {
         let (client, service) = both.split_at_checked(length)?;
-        Some(Flow { client: end(client)?, service: end(service)? })
+        Some(Flow { client: end(client)?, service: end(service)?, kind })
     };
     bytes.chunks_exact(2 * length).map(flow).collect()
 }
@@ -260,7 +279,7 @@ mod tests {
             true => ([u8::from(v6); 16].into(), IpAddr::from([host; 16])),
             false => (IpAddr::from([198, 51, 100, host]), IpAddr::from([192, 0, 2, 100])),
         };
-        Flow { client: SocketAddr::new(client, port), service: SocketAddr::new(service, 80) }
+        Flow::connection(SocketAddr::new(client, port), SocketAddr::new(service, 80))
     }
 
     fn survives(message: &MoveMessage) {
@@ -290,17 +309,24 @@ mod tests {
             survives(&MoveMessage::Flows { number: 3, last: false, add: many.clone(), remove: Vec::new() });
             survives(&MoveMessage::Ended(many));
         }
+        let udp = Flow { kind: FlowKind::Udp, ..flow(9, 1, false) };
+        survives(&MoveMessage::Flows {
+            number: 1,
+            last: false,
+            add: vec![flow(9, 1, false), udp],
+            remove: vec![udp],
+        });
         // A vhid with both families.
         survives(&MoveMessage::Ended(vec![flow(9, 1, false), flow(9, 1, true), flow(9, 2, false)]));
     }
 
     #[test]
     fn oversized_or_truncated_flow_list_is_rejected() {
-        let one = packed(&[flow(1, 1, false)], false);
-        assert_eq!(unpacked(&one, false), Some(vec![flow(1, 1, false)]));
-        assert_eq!(unpacked(&one[1..], false), None);
-        assert_eq!(unpacked(&one, true), None);
-        assert_eq!(unpacked(&one.repeat(FLOWS_PER_MESSAGE + 1), false), None);
+        let one = packed(&[flow(1, 1, false)], FlowKind::Connection, false);
+        assert_eq!(unpacked(&one, FlowKind::Connection, false), Some(vec![flow(1, 1, false)]));
+        assert_eq!(unpacked(&one[1..], FlowKind::Connection, false), None);
+        assert_eq!(unpacked(&one, FlowKind::Connection, true), None);
+        assert_eq!(unpacked(&one.repeat(FLOWS_PER_MESSAGE + 1), FlowKind::Connection, false), None);
     }
 
     proptest! {
@@ -308,7 +334,7 @@ mod tests {
 
         #[test]
         fn decoding_any_flow_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200), v6: bool) {
-            let _ = unpacked(&bytes, v6);
+            let _ = unpacked(&bytes, FlowKind::Connection, v6);
         }
     }
 }

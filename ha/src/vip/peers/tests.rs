@@ -163,7 +163,11 @@ fn new_holder_of_an_external_move_is_the_only_peer_or_the_advertising_one() {
         peers.new_holder(ms(1), "www", Some(source(3))).expect_err("it cannot").contains("older version")
     );
     let why_not = "no nf_tables".to_owned();
-    peers.receive(ms(1), 2, PeerStatus { keeps: Some(message::Keeps { why_not }), ..knows(2) });
+    peers.receive(
+        ms(1),
+        2,
+        PeerStatus { keeps: Some(message::Keeps { why_not, udp_flows: true }), ..knows(2) },
+    );
     assert!(!peers.could_list_connections(ms(1), "www"));
 }
 

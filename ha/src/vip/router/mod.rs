@@ -39,7 +39,7 @@ pub(crate) use conflicts::PROBE_SPACING;
 use conflicts::{Conflicts, Urgency};
 pub use election_view::{Sent, WireState};
 pub(crate) use list::{Routers, worst_blocker};
-pub(crate) use preferred::PREEMPTION_GRACE;
+pub(crate) use preferred::preemption_grace;
 use preferred::{Preferred, RECONNECT_TIME};
 use priority::Priority;
 pub(crate) use priority::Rank;
@@ -146,7 +146,7 @@ impl VirtualRouter {
             if matches!(action, Action::Announce | Action::RemoveAddress(_)) && self.connections.is_changing()
             {
                 let timeout = if self.connections.is_contested(now) { CONTEST_MAX } else { RULES_TIMEOUT };
-                self.actions.wait_for_rules(action, now + timeout);
+                self.actions.wait_for_rules(action, now + timeout + node.extra_time);
                 // The first advert of a takeover waits for its announcement, but only until the holder's next input.
                 if self.completed_role == Role::Active {
                     self.send_delayed_advert(now, node);
@@ -517,6 +517,10 @@ impl VirtualRouter {
         );
         self.priority.on_move_failed(now);
         self.connections.abort(now, why, &mut self.vip, node);
+    }
+
+    pub(crate) fn list_remaining_now(&mut self, now: Time) {
+        self.connections.list_remaining_now(now);
     }
 
     pub(crate) fn end_moves(&mut self, now: Time, why: &str, node: &mut Node) {

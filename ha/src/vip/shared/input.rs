@@ -107,6 +107,8 @@ pub enum Input {
     CanKeepConnections { why_not: String },
     /// Some neighbours may have missed the announcements of the held addresses.
     Announce,
+    /// An operator has closed UDP flows.
+    FlowsClosed,
     /// The time of day was set.
     ClockSet,
     /// This process did not run for this long, and its guard has taken the addresses away, or may have.

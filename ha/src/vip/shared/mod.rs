@@ -13,12 +13,13 @@ mod vip;
 
 pub use input::{Input, InterfaceState, Listed, Readiness, RouterId};
 pub(crate) use node::Node;
+pub use node::extra_move_time;
 pub use order::Order;
 pub(crate) use planned_moves::{
     AfterCount, ConnectionFate, OpenRequest, PlannedMove, RequestKind, TAKEOVER_TIMEOUT,
 };
-pub use planned_moves::{MoveReply, MoveRequest, Moved, NotMoved};
-pub use rules::{MoveRules, Neighbour, NewConnections, OwnFlows, RuleChange, RulesUpdate};
+pub use planned_moves::{FlowCounts, MoveReply, MoveRequest, Moved, NotMoved};
+pub use rules::{MoveRules, Neighbour, NewConnections, OwnFlows, RuleChange, RulesUpdate, UdpSelection};
 pub use saved_move::SavedMove;
 pub(crate) use saved_move::{MoveEnd, SavedSide};
 pub(crate) use saved_move::{SavedNewHolder, SavedOldHolder};

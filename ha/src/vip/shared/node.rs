@@ -1,6 +1,7 @@
 //! The state of this node and its peers that all virtual routers read, and the orders that they have given.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
@@ -13,6 +14,14 @@ use super::upgrade::Upgrade;
 use crate::spread::TUNNEL_PORT;
 use crate::vip::peers::Peers;
 use crate::vip::peers::message::PeerMessage;
+
+/// What each timeout of a move gets in addition on a node with this many virtual addresses. The kernel adds and removes
+/// them one by one, and all may move at once. Each takes below a millisecond on an idle machine.
+#[must_use]
+pub fn extra_move_time(addresses: usize) -> Duration {
+    const PER_ADDRESS: Duration = Duration::from_millis(10);
+    PER_ADDRESS * u32::try_from(addresses.saturating_sub(1)).unwrap_or(u32::MAX)
+}
 
 /// The state that all virtual routers of this node share.
 #[derive(Default)]
@@ -30,6 +39,8 @@ pub(crate) struct Node {
     pub(crate) own_macs: Vec<Mac>,
     /// Why this node cannot keep connections through a move; empty if it can.
     pub(crate) why_not_kept: String,
+    /// What each timeout of a move gets in addition, for the size of the configuration: see [`extra_move_time`].
+    pub(crate) extra_time: Duration,
     orders: Vec<Order>,
     /// The published views of the routers are out of date.
     is_changed: bool,
@@ -88,6 +99,15 @@ impl Node {
     /// Why connections cannot go on if an address moves to that node; `None`: they can.
     pub(crate) fn why_not_kept_with(&self, to: u64) -> Option<String> {
         if self.can_keep_connections() { self.peers.keeps(to).err() } else { Some(self.why_not_kept.clone()) }
+    }
+
+    /// Why UDP flows start again on that node, even where connections go on; `None`: they can stay here.
+    pub(crate) fn why_udp_restarts_on(&self, to: u64) -> Option<String> {
+        if self.is_stopping {
+            return Some("this node is being stopped".to_owned());
+        }
+        let keeps = self.peers.status(to)?.keeps.as_ref()?;
+        (!keeps.udp_flows).then(|| format!("{} is of an older version", self.peers.name(to)))
     }
 
     pub(crate) fn order(&mut self, order: Order) {

@@ -47,7 +47,7 @@ pub enum Order {
     /// Closes these connections, and lists the remaining ones as [`super::Input::Listed`]. Without a `move_id` only their
     /// number is needed.
     List { router: RouterId, move_id: Option<u64>, close: Option<Vec<Flow>> },
-    /// Closes connections whose clients no longer respond.
+    /// Closes connections and UDP flows whose clients are served by another node now.
     Close(Vec<Flow>),
     /// Resets the proxy's connections to the addresses, which are about to leave at a stop. The result is
     /// [`super::Input::ConnectionsReset`].

@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use cygnet_base::time::{Time, milliseconds};
+use cygnet_netlink::sockets::flows::Flow;
 use serde::{Deserialize, Serialize};
 
 use crate::vip::peers::Peers;
@@ -63,6 +64,28 @@ pub struct Moved {
     /// The connections that break are reset at the move already.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reset: bool,
+    /// Proxied UDP flows of the address at that moment; `None` from versions up to 0.4.0, which let them start again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flows: Option<usize>,
+    /// Why those flows start again, from another source; `None`: they continue until they end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flows_break: Option<String>,
+}
+
+/// The length of a list of flows, by their kinds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FlowCounts {
+    /// Of TCP and QUIC.
+    pub connections: usize,
+    /// Proxied UDP flows.
+    pub udp: usize,
+}
+
+impl FlowCounts {
+    pub(crate) fn of(flows: &[Flow]) -> Self {
+        let udp = flows.iter().filter(|flow| flow.is_udp()).count();
+        Self { connections: flows.len() - udp, udp }
+    }
 }
 
 /// An address that has not moved.
@@ -97,7 +120,7 @@ impl ConnectionFate {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Count {
     Pending,
-    Known(usize),
+    Known(FlowCounts),
     Failed(String),
 }
 
@@ -106,29 +129,42 @@ pub(crate) struct PlannedMove {
     vip: String,
     to: u64,
     since: Time,
+    /// When the peer last confirmed a step of the preparation.
+    progress: Time,
     /// When the peer was requested to take the address.
     takeover_requested: Option<Time>,
     /// Why the peer refuses, or the move cannot be prepared.
     refusal: Option<String>,
     fate: ConnectionFate,
+    /// Why the UDP flows start again, even if the connections survive.
+    why_udp_restarts: Option<String>,
     count: Count,
 }
 
 impl PlannedMove {
     /// A move whose connections the new holder forwards.
-    pub(crate) fn with_forwarding(now: Time, vip: &str, to: u64) -> Self {
-        Self { count: Count::Known(0), ..Self::with_count(now, vip, to, ConnectionFate::Survive) }
+    pub(crate) fn with_forwarding(now: Time, vip: &str, to: u64, why_udp_restarts: Option<String>) -> Self {
+        let counting = Self::with_count(now, vip, to, ConnectionFate::Survive, why_udp_restarts);
+        Self { count: Count::Known(FlowCounts::default()), ..counting }
     }
 
     /// A move that waits for [`PlannedMoves::on_counted`].
-    pub(crate) fn with_count(now: Time, vip: &str, to: u64, fate: ConnectionFate) -> Self {
+    pub(crate) fn with_count(
+        now: Time,
+        vip: &str,
+        to: u64,
+        fate: ConnectionFate,
+        why_udp_restarts: Option<String>,
+    ) -> Self {
         Self {
             vip: vip.to_owned(),
             to,
             since: now,
+            progress: now,
             takeover_requested: None,
             refusal: None,
             fate,
+            why_udp_restarts,
             count: Count::Pending,
         }
     }
@@ -154,29 +190,39 @@ impl PlannedMove {
         self.refusal.as_deref()
     }
 
-    /// Whether the peer should have the address by now. `preparation`: the time allowed before the takeover request.
-    pub(crate) fn is_overdue(&self, now: Time, preparation: Duration) -> bool {
-        match self.takeover_requested {
-            Some(requested) => now.since(requested) >= TAKEOVER_TIMEOUT,
-            None => self.age(now) >= preparation + TAKEOVER_TIMEOUT,
-        }
+    /// The timeout that has expired, if one has. `preparation`: the time for each step before the takeover request.
+    /// `extra`: see [`super::extra_move_time`].
+    pub(crate) fn expired_timeout(
+        &self,
+        now: Time,
+        preparation: Duration,
+        extra: Duration,
+    ) -> Option<Duration> {
+        let (since, timeout) = match self.takeover_requested {
+            Some(requested) => (requested, TAKEOVER_TIMEOUT + extra),
+            None => (self.progress, preparation + TAKEOVER_TIMEOUT + extra),
+        };
+        (now.since(since) >= timeout).then_some(timeout)
     }
 
-    /// The result for the operator. `remaining`: the number of connections that continue here, if they do.
-    pub(crate) fn moved(&self, to: String, took: Duration, remaining: Option<usize>) -> Moved {
-        let (connections, uncounted) = match (remaining, &self.count) {
-            (Some(count), _) | (None, &Count::Known(count)) => (count, None),
-            (None, Count::Pending) => (0, None),
-            (None, Count::Failed(why)) => (0, Some(why.clone())),
+    /// The result for the operator. `listed`: the counts at the move, if its connections continue here.
+    pub(crate) fn moved(&self, to: String, took: Duration, listed: Option<FlowCounts>) -> Moved {
+        let (counts, uncounted) = match (listed, &self.count) {
+            (Some(counts), _) | (None, &Count::Known(counts)) => (counts, None),
+            (None, Count::Pending) => (FlowCounts::default(), None),
+            (None, Count::Failed(why)) => (FlowCounts::default(), Some(why.clone())),
         };
+        let flows_break = self.fate.reason().or(self.why_udp_restarts.as_ref()).filter(|_| counts.udp > 0);
         Moved {
             vip: self.vip.clone(),
             to,
             took_ms: milliseconds(took),
-            connections,
+            connections: counts.connections,
             uncounted,
             breaks: self.fate.reason().cloned(),
             reset: matches!(self.fate, ConnectionFate::Reset(_)),
+            flows: Some(counts.udp),
+            flows_break: flows_break.cloned(),
         }
     }
 }
@@ -281,9 +327,9 @@ impl PlannedMoves {
     }
 
     /// The earliest timeout of a takeover.
-    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+    pub(crate) fn poll_timeout(&self, extra: Duration) -> Option<Time> {
         let requested = self.real_moves().filter_map(|planned| planned.takeover_requested);
-        requested.min().map(|requested| requested + TAKEOVER_TIMEOUT)
+        requested.min().map(|requested| requested + TAKEOVER_TIMEOUT + extra)
     }
 
     pub(crate) fn push(&mut self, request: OpenRequest) {
@@ -318,6 +364,10 @@ impl PlannedMoves {
         true
     }
 
+    pub(crate) fn on_progress(&mut self, now: Time, vip: &str) {
+        self.moves_of(vip).for_each(|planned| planned.progress = now);
+    }
+
     pub(crate) fn on_takeover_requested(&mut self, now: Time, vip: &str) {
         self.moves_of(vip).for_each(|planned| planned.takeover_requested = Some(now));
     }
@@ -335,14 +385,16 @@ impl PlannedMoves {
     }
 
     /// Records the number of an address's connections.
-    pub(crate) fn on_counted(&mut self, vip: &str, count: &Result<usize, String>) -> AfterCount {
+    pub(crate) fn on_counted(&mut self, vip: &str, count: &Result<FlowCounts, String>) -> AfterCount {
         let mut next = AfterCount::default();
         for request in &mut self.0 {
             for planned in request.moves.iter_mut().filter(|it| it.vip == vip && it.is_counting()) {
                 planned.count = count.clone().map_or_else(Count::Failed, Count::Known);
                 match (&planned.fate, count) {
                     _ if request.kind == RequestKind::DryRun => {}
-                    (ConnectionFate::Reset(why), Ok(1..)) => next.reset = Some(why.clone()),
+                    (ConnectionFate::Reset(why), Ok(FlowCounts { connections: 1.., .. })) => {
+                        next.reset = Some(why.clone())
+                    }
                     _ => next.takeover_by = Some(planned.to),
                 }
             }

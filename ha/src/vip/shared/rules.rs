@@ -2,7 +2,9 @@
 
 #![allow(missing_docs, reason = "the names of most fields say it all")]
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
@@ -32,6 +34,30 @@ pub struct MoveRules {
     pub new_connections: NewConnections,
     /// Packets of the listed flows are forwarded to the old holder.
     pub forward: bool,
+    /// UDP datagrams are forwarded to the new holder, except those of the flows that stay here.
+    pub forward_new_udp: bool,
+    /// Programs on this node reach the new holder, although the address is on the loopback.
+    pub redirect_local_clients: bool,
+}
+
+impl MoveRules {
+    /// Every rule, for a state that is unknown.
+    pub const ALL: Self = Self {
+        loopback: true,
+        new_connections: NewConnections::ForwardedWithoutSynAck,
+        forward: true,
+        forward_new_udp: true,
+        redirect_local_clients: true,
+    };
+}
+
+/// The UDP flows that belong in a list of connections.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UdpSelection {
+    /// A flow that has begun since the move is not the listed one, although it has the same ports.
+    pub age_min: Duration,
+    /// The services that this node cannot serve, while another node can. A UDP client would never leave by itself.
+    pub except_services: BTreeSet<String>,
 }
 
 /// The other node of a move.
@@ -65,6 +91,8 @@ pub struct RulesUpdate {
     pub old_holder: Option<Neighbour>,
     /// The node to which new connections are forwarded.
     pub new_holder: Option<Neighbour>,
+    /// The connections and flows that stay on this node, if the rules depend on them.
+    pub staying: Vec<Flow>,
 }
 
 /// Whether the connections of this node are excluded from those that it forwards to the old holder.

@@ -48,6 +48,11 @@ pub struct SavedOldHolder {
     pub(crate) hands_over: bool,
     /// The client and the service of each connection.
     pub(crate) flows: Vec<(SocketAddr, SocketAddr)>,
+    #[serde(default)]
+    pub(crate) udp_flows: Vec<(SocketAddr, SocketAddr)>,
+    /// The new holder forwards UDP flows.
+    #[serde(default)]
+    pub(crate) keeps_udp: bool,
     pub(crate) moved: usize,
     pub(crate) closed: usize,
     pub(crate) is_overdue: bool,
@@ -67,4 +72,6 @@ pub struct SavedNewHolder {
     pub(crate) is_aborted: bool,
     pub(crate) is_external: bool,
     pub(crate) flows: usize,
+    #[serde(default)]
+    pub(crate) udp_flows: usize,
 }

@@ -12,6 +12,7 @@ use super::tap::TAP_TABLE;
 use super::{Change, OURS};
 use crate::netfilter::nft::{Kernel, Table};
 use crate::netfilter::{conntrack, steer};
+use crate::network::local_clients::LocalClients;
 
 const TABLES: [Table; 4] = [OURS, REJECT_TABLE, TAP_TABLE, BAN_TABLE];
 
@@ -74,6 +75,7 @@ pub fn remove(journal: Option<&Path>) -> io::Result<Removed> {
 pub fn remove_all(journal: Option<&Path>) -> io::Result<Removed> {
     let mut removed = remove(journal)?;
     removed.tables.extend(delete(steer::OURS)?);
+    LocalClients::clear()?;
     Ok(removed)
 }
 

@@ -1,8 +1,9 @@
-//! Expressions for named sets of TCP flows, which rules fill.
+//! Expressions for named sets of flows.
 
 use std::time::Duration;
 
 use super::rule::{Base, End, FIRST, Rule, WORDS};
+use crate::wire::transit::{TCP, UDP};
 
 /// How a packet changes a set (NFT_DYNSET_OP).
 #[derive(Clone, Copy)]
@@ -44,9 +45,16 @@ impl Rule<'_, '_> {
 
     /// Matches TCP segments whose flow is in the set.
     pub(crate) fn in_set(&mut self, set: &str) -> &mut Self {
-        self.protocol(6).key().expression("lookup", |it| {
-            it.text(1, set);
-            it.number(2, FIRST);
-        })
+        self.protocol(TCP).key().lookup_named(set)
+    }
+
+    /// Matches UDP datagrams whose flow is in the set.
+    pub(crate) fn udp_in_set(&mut self, set: &str) -> &mut Self {
+        self.protocol(UDP).key().lookup_named(set)
+    }
+
+    /// Matches UDP datagrams whose flow is not in the set.
+    pub(crate) fn udp_not_in_set(&mut self, set: &str) -> &mut Self {
+        self.protocol(UDP).key().lookup_named_inverted(set)
     }
 }

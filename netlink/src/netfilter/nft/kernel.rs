@@ -1,14 +1,14 @@
 //! The connection to nf_tables, for the tables of one name.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::list::{list_tables, tables};
+use super::list::{list_tables, tables, text};
 use super::message::{Family, request};
 use super::{Batch, Table};
-use crate::base::dump::messages;
-use crate::netfilter::nfnetlink::{ACK, Netfilter, REQUEST};
+use crate::base::dump::{self, REQUEST_DUMP, attribute, messages};
+use crate::netfilter::nfnetlink::{ACK, HEADER, Netfilter, REQUEST};
 
 /// NFT_MSG_GETCHAIN.
 pub(super) const GET_CHAIN: u16 = 4;
@@ -84,6 +84,22 @@ impl Kernel {
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(false),
             done => done.map(|()| true),
         }
+    }
+
+    /// The names of the chains in our table of this family.
+    pub(crate) fn chains(&self, family: Family) -> io::Result<BTreeSet<String>> {
+        const NFTA_CHAIN_TABLE: u16 = 1;
+        const NFTA_CHAIN_NAME: u16 = 3;
+        let mut names = BTreeSet::new();
+        self.list(&request(GET_CHAIN, REQUEST_DUMP, family as u8, |_| {}), |responses| {
+            messages(responses, &mut |_, body| {
+                let attributes = body.get(HEADER - dump::HEADER..).unwrap_or_default();
+                if attribute(attributes, NFTA_CHAIN_TABLE).and_then(text) == Some(self.table.name) {
+                    names.extend(attribute(attributes, NFTA_CHAIN_NAME).and_then(text).map(str::to_owned));
+                }
+            })
+        })?;
+        Ok(names)
     }
 
     /// Requests a list. `each` reads a datagram of it, and returns true at its end.

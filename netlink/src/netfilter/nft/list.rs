@@ -77,7 +77,7 @@ fn first_comment(mut data: &[u8]) -> Option<&str> {
 }
 
 /// The text up to its terminating zero.
-fn text(value: &[u8]) -> Option<&str> {
+pub(super) fn text(value: &[u8]) -> Option<&str> {
     let text = value.split(|byte| *byte == 0).next()?;
     std::str::from_utf8(text).ok()
 }

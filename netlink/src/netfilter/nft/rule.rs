@@ -24,6 +24,8 @@ pub(crate) const ITEM: u16 = 1;
 pub(crate) const SOCKET_TRANSPARENT: u32 = 0;
 pub(crate) const SOCKET_WILDCARD: u32 = 2;
 const META_MARK: u32 = 3;
+/// NFT_LOOKUP_F_INV.
+const INVERTED: u32 = 1;
 
 /// TCP flags.
 pub(crate) const FIN: u8 = 0x01;
@@ -187,7 +189,6 @@ impl<'a, 'b> Rule<'a, 'b> {
 
     /// Matches if register `from` is in a set, or with `inverted` if it is not.
     pub(crate) fn lookup(&mut self, set: Anonymous, from: u32, inverted: bool) -> &mut Self {
-        const INVERTED: u32 = 1;
         self.expression("lookup", |it| {
             it.text(1, set.name);
             it.number(2, from);
@@ -203,6 +204,15 @@ impl<'a, 'b> Rule<'a, 'b> {
         self.expression("lookup", |it| {
             it.text(1, set);
             it.number(2, FIRST);
+        })
+    }
+
+    /// Matches if the first register is not in the set with this name.
+    pub(crate) fn lookup_named_inverted(&mut self, set: &str) -> &mut Self {
+        self.expression("lookup", |it| {
+            it.text(1, set);
+            it.number(2, FIRST);
+            it.number(5, INVERTED);
         })
     }
 

@@ -186,6 +186,11 @@ pub(crate) fn change_named(
     }
 }
 
+/// Deletes a set with a name; the chains that use it must be deleted first.
+pub(crate) fn delete_named(batch: &mut Batch, family: Family, name: &str) {
+    batch.push(MessageType::DeleteSet, family, |it| it.text(2, name));
+}
+
 fn create_named(
     batch: &mut Batch,
     family: Family,

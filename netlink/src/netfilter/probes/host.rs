@@ -16,8 +16,8 @@ use crate::netfilter::nft::message::{SUBSYSTEM, request};
 use crate::netfilter::nft::rule::{Base, octets};
 use crate::netfilter::nft::{Family, Kernel, MessageType, Table};
 use crate::network::kernel::blocking::Rtnetlink;
-use crate::network::policy;
 use crate::network::routes::kept;
+use crate::network::{local_clients, policy};
 use crate::wire::transit::{TCP, UDP};
 
 const NFT_MSG_GETRULE: u16 = 7;
@@ -182,7 +182,8 @@ pub fn has_policy_routing() -> io::Result<bool> {
             // A rule that drops or refuses names no table.
             found |= (1..RT_TABLE_DEFAULT).contains(&rule.header.table)
                 && !policy::is_ours(&rule)
-                && !kept::is_ours(&rule);
+                && !kept::is_ours(&rule)
+                && !local_clients::is_ours(&rule);
         }
     })?;
     Ok(found)

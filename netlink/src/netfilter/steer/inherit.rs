@@ -1,60 +1,65 @@
-//! Adopts the rules that the old process of an upgrade has left, so that no packet meets a gap.
+//! Reads the chains and flows that the old process of an upgrade has left.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
 
-use super::Steer;
-use super::part::Part;
-use super::upkeep::Installed;
-use crate::netfilter::tunnel::Tunnel;
+use super::OURS;
+use super::chain::{Chain, ChainId};
+use super::effect::Part;
+use super::sets::{self, FlowSet, list_addresses, list_flows};
+use crate::netfilter::nft::{Batch, Family, Kernel};
+use crate::sockets::flows::{Flow, FlowKind};
 
-/// The parts that a virtual address can have.
-const PARTS: [Part; 7] =
-    [Part::Keep, Part::Hand, Part::Still, Part::Reset, Part::Upstream, Part::Mirror, Part::Quiet];
+/// The contents of our tables.
+#[derive(Default)]
+pub(super) struct Inherited {
+    pub(super) chains: BTreeMap<Part, Vec<Chain>>,
+    /// The flows in the shared sets.
+    pub(super) flows: BTreeMap<FlowSet, BTreeSet<Flow>>,
+    /// The flows in the sets of 0.4.0, each list with the shared set that must get it.
+    pub(super) to_copy: Vec<(FlowSet, Vec<Flow>)>,
+}
 
-impl Steer {
-    /// Connects to the kernel, and adopts the rules of the moves of the `kept` addresses, and the tunnel if it is open.
-    /// The rules of the `others` are deleted. The caller must then write the adopted rules again, so that
-    /// [`Steer::restore`] knows them.
-    ///
-    /// # Errors
-    /// The kernel's.
-    pub fn inherit(kept: &[IpAddr], others: &[IpAddr], tunnel: Option<&Tunnel>) -> io::Result<Self> {
-        let mut steer = Self::connect()?;
-        steer.handles = steer.kernel.list_handles()?;
-        for &address in kept.iter().chain(others) {
-            for part in PARTS {
-                steer.adopt(part, address)?;
+/// Reads our tables of these families, and creates the shared sets where they are missing.
+pub(super) fn read(kernel: &Kernel, families: impl Iterator<Item = Family>) -> io::Result<Inherited> {
+    let mut inherited = Inherited::default();
+    for family in families {
+        inherited.read_chains(kernel, family)?;
+        if family != Family::Arp {
+            inherited.read_flows(kernel, family)?;
+        }
+    }
+    Ok(inherited)
+}
+
+impl Inherited {
+    fn read_chains(&mut self, kernel: &Kernel, family: Family) -> io::Result<()> {
+        for name in kernel.chains(family)? {
+            let Some((part, id)) = ChainId::parse(&name) else { continue };
+            let addresses = match id {
+                ChainId::Number(_) => list_addresses(kernel, family, &name)?.into_iter().collect(),
+                ChainId::Address(address) => BTreeSet::from([address]),
+            };
+            let shared_set = match (id, part) {
+                (ChainId::Address(_), Part::Keep) => Some(FlowSet::KeptTcp),
+                (ChainId::Address(_), Part::Hand) => Some(FlowSet::Handed),
+                _ => None,
+            };
+            if let Some(set) = shared_set {
+                self.to_copy.push((set, list_flows(kernel, family, &name, FlowKind::Connection)?));
             }
+            self.chains.entry(part).or_default().push(Chain { part, family, id, rules: None, addresses });
         }
-        match tunnel {
-            Some(ends) if steer.adopt(Part::Members, ends.own.address)? => drop(steer.keep_tunnel(tunnel)?),
-            _ => super::tunnel::close()?,
-        }
-        for &address in kept {
-            steer.allow_resets(address)?;
-            steer.remove(Part::Mirror, address)?;
-            let flows = steer.members(address, &Part::Keep.name(address))?;
-            if let Some(installed) = steer.parts.get_mut(&(Part::Keep, address)) {
-                installed.flows.extend(flows);
-            }
-        }
-        for &address in others {
-            steer.respond_through(address, None)?;
-            PARTS.into_iter().try_for_each(|part| steer.remove(part, address))?;
-        }
-        steer.kernel.delete(steer.handles.keys().copied().filter(|family| !steer.has_any(*family, None)))?;
-        Ok(steer)
+        Ok(())
     }
 
-    /// Records a part if the kernel has it.
-    fn adopt(&mut self, part: Part, address: IpAddr) -> io::Result<bool> {
-        let family = part.family(address);
-        let exists =
-            self.handles.contains_key(&family) && self.kernel.has_chain(family, &part.name(address))?;
-        if exists {
-            self.parts.insert((part, address), Installed::inherited());
+    fn read_flows(&mut self, kernel: &Kernel, family: Family) -> io::Result<()> {
+        let mut batch = Batch::new(OURS);
+        sets::write_creation(&mut batch, family);
+        kernel.apply(&batch.finish())?;
+        for set in FlowSet::ALL.into_iter().filter(|set| !set.is_filled_by_packets()) {
+            self.flows.entry(set).or_default().extend(list_flows(kernel, family, set.name(), set.kind())?);
         }
-        Ok(exists)
+        Ok(())
     }
 }

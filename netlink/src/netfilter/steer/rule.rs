@@ -1,16 +1,65 @@
 //! Expressions that only the steering rules need.
 
-use std::net::IpAddr;
-
+use super::Neighbour;
 use crate::netfilter::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, octets};
+use crate::netfilter::tunnel::MOVES;
 use crate::network::kernel::LOOPBACK;
 use crate::wire::Mac;
+use crate::wire::transit::UDP;
 
 impl Rule<'_, '_> {
-    /// Matches packets to any other address.
-    pub(super) fn not_to(&mut self, address: IpAddr) -> &mut Self {
+    /// Matches packets from, or to, an address in this set.
+    pub(super) fn address_among(&mut self, end: End, set: &str) -> &mut Self {
+        let (at, length) = self.address_at(end);
+        self.load(Base::Network, at, length, FIRST).lookup_named(set)
+    }
+
+    /// Matches packets to an address that is not in this set.
+    pub(super) fn not_to_any(&mut self, set: &str) -> &mut Self {
         let (at, length) = self.address_at(End::Destination);
-        self.load(Base::Network, at, length, FIRST).compare(Is::NotEqual, &octets(address))
+        self.load(Base::Network, at, length, FIRST).lookup_named_inverted(set)
+    }
+
+    /// Matches ARP packets whose sender address is in this set.
+    pub(super) fn arp_from_any(&mut self, set: &str) -> &mut Self {
+        self.load(Base::Network, 14, 4, FIRST).lookup_named(set)
+    }
+
+    /// Matches ARP requests for an address in this set.
+    pub(super) fn arp_request_for_any(&mut self, set: &str) -> &mut Self {
+        self.load(Base::Network, 6, 2, FIRST).compare(Is::Equal, &[0, 1]);
+        self.load(Base::Network, 24, 4, FIRST).lookup_named(set)
+    }
+
+    /// Matches packets that leave over this interface.
+    pub(super) fn leaves_over(&mut self, interface: u32) -> &mut Self {
+        const OIF: u32 = 5;
+        self.meta(OIF).compare(Is::Equal, &interface.to_ne_bytes())
+    }
+
+    /// Matches packets that arrive over the tunnel for moves. It is found by its name, because it may be opened later.
+    pub(super) fn came_through_tunnel(&mut self) -> &mut Self {
+        const IIFNAME: u32 = 6;
+        let mut name = MOVES.name.as_bytes().to_vec();
+        name.resize(libc::IFNAMSIZ, 0);
+        self.meta(IIFNAME).compare(Is::Equal, &name)
+    }
+
+    /// Matches the outer packets of the tunnel for moves.
+    pub(super) fn is_tunnel_packet(&mut self, port: u16) -> &mut Self {
+        /// The offset from the UDP header (RFC 7348 section 5).
+        const VNI_AT: u32 = 12;
+        self.protocol(UDP).load(Base::Transport, 2, 2, FIRST).compare(Is::Equal, &port.to_be_bytes());
+        self.load(Base::Transport, VNI_AT, 3, FIRST).compare(Is::Equal, &[0, 0, MOVES.vni])
+    }
+
+    /// Delivers UDP datagrams to a transparent socket on port 1.
+    pub(super) fn udp_tproxy(&mut self) -> &mut Self {
+        let family = self.family as u32;
+        self.protocol(UDP).value(FIRST, &1_u16.to_be_bytes()).expression("tproxy", |it| {
+            it.number(1, family);
+            it.number(3, FIRST);
+        })
     }
 
     /// Matches packets that arrive over the loopback interface.
@@ -52,11 +101,11 @@ impl Rule<'_, '_> {
     }
 
     /// Counts the packet and sends a copy to a neighbour.
-    pub(super) fn copy_to(&mut self, neighbour: IpAddr, interface: u32) -> &mut Self {
+    pub(super) fn copy_to(&mut self, neighbour: &Neighbour) -> &mut Self {
         self.expression("counter", |it| {
             it.bytes(1, &0_u64.to_be_bytes());
             it.bytes(2, &0_u64.to_be_bytes());
         });
-        self.value(FIRST, &octets(neighbour)).duplicate(interface)
+        self.value(FIRST, &octets(neighbour.address)).duplicate(neighbour.interface)
     }
 }

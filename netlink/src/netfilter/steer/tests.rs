@@ -1,5 +1,5 @@
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use super::*;
@@ -23,9 +23,7 @@ fn flows(count: u32, v6: bool) -> Vec<Flow> {
         let ip = if v6 { format!("2001:db8::{host}") } else { format!("198.51.100.{host}") };
         SocketAddr::new(address(&ip), port)
     };
-    (0..count)
-        .map(|number| Flow { client: client(number), service: service.parse().expect("an address") })
-        .collect()
+    (0..count).map(|number| Flow::connection(client(number), service.parse().expect("an address"))).collect()
 }
 
 fn listed() -> String {
@@ -37,42 +35,44 @@ fn nft_lists_the_rules_as_they_were_meant() {
     in_namespace(|| {
         let mut steer = Steer::open().expect("nf_tables");
         assert_eq!(listed(), "", "the trial leaves nothing");
-        steer.forward(address(VIP), &neighbour()).expect("forwarding");
-        steer.forward_new(address(VIP), &neighbour(), NewFlows::New).expect("handing over");
-        steer.suppress_syn_acks(address(VIP)).expect("held back");
-        steer.suppress_resets(address(VIP)).expect("held back");
-        steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
+        steer.set([(address(VIP), Effect::Forward(neighbour()))]).expect("forwarding");
+        steer.set([(address(VIP), Effect::ForwardNew(neighbour(), NewFlows::New))]).expect("handing over");
+        steer.set([(address(VIP), Effect::SuppressSynAcks)]).expect("held back");
+        steer.set([(address(VIP), Effect::SuppressResets)]).expect("held back");
+        steer.set([(address(VIP), Effect::SuppressArp { own: address("192.0.2.2") })]).expect("quiet");
         let shown = listed();
         for line in [
             "type filter hook prerouting priority -360; policy accept;",
-            "ip daddr != 192.0.2.100 accept",
+            "ip daddr != @keep_1 accept",
             "iif \"lo\" accept",
             "ether saddr 02:00:00:00:00:0a accept",
-            "tcp flags syn / syn,ack ip saddr . tcp sport . ip daddr . tcp dport @keep_192.0.2.100 update @anew_192.0.2.100 { ip saddr . tcp sport . ip daddr . tcp dport }",
-            "tcp flags syn / syn,ack delete @keep_192.0.2.100 { ip saddr . tcp sport . ip daddr . tcp dport }",
-            "ip saddr . tcp sport . ip daddr . tcp dport @keep_192.0.2.100 counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\" drop",
+            "tcp flags syn / syn,ack ip saddr . tcp sport . ip daddr . tcp dport @kept_tcp update @reconnected { ip saddr . tcp sport . ip daddr . tcp dport }",
+            "tcp flags syn / syn,ack delete @kept_tcp { ip saddr . tcp sport . ip daddr . tcp dport }",
+            "ip saddr . tcp sport . ip daddr . tcp dport @kept_tcp counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\" drop",
             "icmp type destination-unreachable counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\"",
             "icmp type 11-12 counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\"",
-            "tcp flags syn / syn,ack update @hand_192.0.2.100 { ip saddr . tcp sport . ip daddr . tcp dport }",
+            "tcp flags syn / syn,ack update @handed { ip saddr . tcp sport . ip daddr . tcp dport }",
             "oif \"lo\" accept",
-            "ip saddr 192.0.2.100 tcp flags syn,ack / syn,ack drop",
-            "ip saddr 192.0.2.100 tcp flags rst / rst,ack drop",
-            "arp saddr ip 192.0.2.100 arp saddr ip set 192.0.2.2",
-            "arp operation request arp daddr ip 192.0.2.100 drop",
+            "ip saddr @still_1 tcp flags syn,ack / syn,ack drop",
+            "ip saddr @reset_1 tcp flags rst / rst,ack drop",
+            "arp saddr ip @say_1 arp saddr ip set 192.0.2.2",
+            "arp operation request arp daddr ip @say_1 drop",
+            "ip saddr . udp sport . ip daddr . udp dport @kept_udp counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\" drop",
+            "iifname \"cygnet-mv\" accept",
             "flags dynamic,timeout",
             "timeout 2m",
         ] {
             assert!(shown.contains(line), "{line}\n{shown}");
         }
-        steer.forward_new(address(VIP), &neighbour(), NewFlows::Known).expect("handing over");
+        steer.set([(address(VIP), Effect::ForwardNew(neighbour(), NewFlows::Known))]).expect("handing over");
         assert!(!listed().contains("update @hand"), "{}", listed());
         let six = address("2001:db8::100");
         let to = Neighbour { address: address("fe80::1"), ..neighbour() };
-        steer.forward(six, &to).expect("forwarding");
-        steer.forward_new(six, &to, NewFlows::New).expect("handing over");
+        steer.set([(six, Effect::Forward(to))]).expect("forwarding");
+        steer.set([(six, Effect::ForwardNew(to, NewFlows::New))]).expect("handing over");
         let shown = listed();
         assert!(
-            shown.contains("@keep_2001_db8__100 counter packets 0 bytes 0 dup to fe80::1 device \"lo\" drop"),
+            shown.contains("@kept_tcp counter packets 0 bytes 0 dup to fe80::1 device \"lo\" drop"),
             "{shown}"
         );
         assert!(shown.contains("icmpv6 type 1-4 "), "{shown}");
@@ -85,27 +85,29 @@ fn parts_are_removed_one_by_one_and_the_table_with_the_last() {
         run("nft", "add table ip filter");
         let mut steer = Steer::open().expect("nf_tables");
         for vip in [VIP, "192.0.2.101"] {
-            steer.forward(address(vip), &neighbour()).expect("forwarding");
-            steer.forward_new(address(vip), &neighbour(), NewFlows::New).expect("handing over");
-            steer.suppress_syn_acks(address(vip)).expect("held back");
-            steer.suppress_resets(address(vip)).expect("held back");
-            steer.suppress_arp(address(vip), address("192.0.2.2")).expect("quiet");
+            steer.set([(address(vip), Effect::Forward(neighbour()))]).expect("forwarding");
+            steer
+                .set([(address(vip), Effect::ForwardNew(neighbour(), NewFlows::New))])
+                .expect("handing over");
+            steer.set([(address(vip), Effect::SuppressSynAcks)]).expect("held back");
+            steer.set([(address(vip), Effect::SuppressResets)]).expect("held back");
+            steer.set([(address(vip), Effect::SuppressArp { own: address("192.0.2.2") })]).expect("quiet");
         }
-        steer.add_flows(address(VIP), &flows(10, false)).expect("added");
+        steer.add_flows(&flows(10, false)).expect("added");
         for vip in [VIP, "192.0.2.101"] {
             assert!(!steer.is_empty());
-            steer.stop_forwarding(address(vip)).expect("removed");
-            steer.stop_forwarding(address(vip)).expect("nothing to remove");
-            steer.stop_forwarding_new(address(vip)).expect("removed");
-            steer.allow_syn_acks(address(vip)).expect("removed");
-            steer.allow_resets(address(vip)).expect("removed");
-            assert!(listed().contains(&format!("say_{vip}")), "{}", listed());
-            steer.allow_arp(address(vip)).expect("removed");
+            steer.remove(Part::Keep, &[address(vip)]).expect("removed");
+            steer.remove(Part::Keep, &[address(vip)]).expect("nothing to remove");
+            steer.remove(Part::Hand, &[address(vip)]).expect("removed");
+            steer.remove(Part::SynAck, &[address(vip)]).expect("removed");
+            steer.remove(Part::Reset, &[address(vip)]).expect("removed");
+            assert!(listed().contains(vip), "{}", listed());
+            steer.remove(Part::Arp, &[address(vip)]).expect("removed");
             assert!(!listed().contains(vip), "{}", listed());
         }
         assert!(steer.is_empty());
         assert_eq!(listed(), "table ip filter {\n}\n");
-        steer.forward(address(VIP), &neighbour()).expect("forwarding");
+        steer.set([(address(VIP), Effect::Forward(neighbour()))]).expect("forwarding");
         // The rules of another process are deleted at the start, and by the guard.
         let again = Steer::open().expect("nf_tables");
         assert_eq!(listed(), "table ip filter {\n}\n");
@@ -123,16 +125,18 @@ fn foreign_table_with_our_name_is_neither_used_nor_deleted() {
             let before = listed();
             let refused = Steer::open().expect_err("it is not ours");
             assert!(refused.to_string().contains("another program"), "{refused}");
-            assert!(steer.forward(address(VIP), &neighbour()).is_err() || family != "ip");
-            assert!(steer.suppress_arp(address(VIP), address("192.0.2.2")).is_err() || family != "arp");
+            assert!(steer.set([(address(VIP), Effect::Forward(neighbour()))]).is_err() || family != "ip");
+            assert!(
+                steer.set([(address(VIP), Effect::SuppressArp { own: address("192.0.2.2") })]).is_err()
+                    || family != "arp"
+            );
             steer.clear().expect("ours are gone");
             clear().expect("the guard deletes ours only");
             assert_eq!(listed(), before);
             run("nft", &format!("delete table {family} cygnet"));
         }
-        steer.forward(address(VIP), &neighbour()).expect("forwarding");
-        let keep = format!("ip cygnet keep_{VIP}");
-        assert_eq!(steer.chains(address(VIP)), [keep]);
+        steer.set([(address(VIP), Effect::Forward(neighbour()))]).expect("forwarding");
+        assert_eq!(steer.chains(&[address(VIP)]), ["ip cygnet keep_1"]);
         assert!(listed().contains(OURS.mark), "{}", listed());
         clear().expect("deleted");
         assert_eq!(listed(), "");
@@ -143,18 +147,18 @@ fn foreign_table_with_our_name_is_neither_used_nor_deleted() {
 fn a_refused_change_changes_nothing_and_says_why() {
     in_namespace(|| {
         let mut steer = Steer::open().expect("nf_tables");
-        let error = steer.add_flows(address(VIP), &flows(1, false)).expect_err("there is no set");
+        let error = steer.add_flows(&flows(1, false)).expect_err("there is no set");
         assert_eq!(error.raw_os_error(), Some(libc::ENOENT));
-        steer.forward(address(VIP), &neighbour()).expect("forwarding");
+        steer.set([(address(VIP), Effect::Forward(neighbour()))]).expect("forwarding");
         let before = listed();
-        run("nft", "add chain ip cygnet hand_192.0.2.100");
+        run("nft", "add chain ip cygnet hand_1");
         let there = listed();
         assert!(
-            steer.forward_new(address(VIP), &neighbour(), NewFlows::New).is_err(),
+            steer.set([(address(VIP), Effect::ForwardNew(neighbour(), NewFlows::New))]).is_err(),
             "a chain of this name is there"
         );
         assert_eq!(listed(), there);
-        run("nft", "delete chain ip cygnet hand_192.0.2.100");
+        run("nft", "delete chain ip cygnet hand_1");
         assert_eq!(listed(), before);
     });
 }
@@ -164,17 +168,17 @@ fn a_refused_change_changes_nothing_and_says_why() {
 fn every_change_is_made_also_where_another_program_has_just_flushed_all_rules() {
     in_namespace(|| {
         let mut steer = Steer::open().expect("nf_tables");
-        steer.suppress_resets(address(VIP)).expect("held back");
-        steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
+        steer.set([(address(VIP), Effect::SuppressResets)]).expect("held back");
+        steer.set([(address(VIP), Effect::SuppressArp { own: address("192.0.2.2") })]).expect("quiet");
         let changes: [fn(&mut Steer) -> io::Result<()>; 8] = [
-            |steer| steer.forward(address(VIP), &neighbour()),
-            |steer| steer.remove_own_flows(address(VIP), &flows(1, false)),
-            |steer| steer.forward_new(address(VIP), &neighbour(), NewFlows::New),
-            |steer| steer.forward_new(address(VIP), &neighbour(), NewFlows::Known),
-            |steer| steer.allow_resets(address(VIP)),
-            |steer| steer.allow_arp(address(VIP)),
-            |steer| steer.stop_forwarding(address(VIP)),
-            |steer| steer.stop_forwarding_new(address(VIP)),
+            |steer| steer.set([(address(VIP), Effect::Forward(neighbour()))]),
+            |steer| steer.remove_own_flows(&flows(1, false)),
+            |steer| steer.set([(address(VIP), Effect::ForwardNew(neighbour(), NewFlows::New))]),
+            |steer| steer.set([(address(VIP), Effect::ForwardNew(neighbour(), NewFlows::Known))]),
+            |steer| steer.remove(Part::Reset, &[address(VIP)]),
+            |steer| steer.remove(Part::Arp, &[address(VIP)]),
+            |steer| steer.remove(Part::Keep, &[address(VIP)]),
+            |steer| steer.remove(Part::Hand, &[address(VIP)]),
         ];
         for (number, change) in changes.into_iter().enumerate() {
             run("nft", "flush ruleset");
@@ -190,16 +194,16 @@ fn flushed_rules_are_restored_with_their_flows() {
     in_namespace(|| {
         let mut steer = Steer::open().expect("nf_tables");
         let one = flows(1, false);
-        steer.forward(address(VIP), &neighbour()).expect("forwarding");
-        steer.forward_new(address(VIP), &neighbour(), NewFlows::New).expect("handing over");
-        steer.suppress_resets(address(VIP)).expect("held back");
-        steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
-        steer.add_flows(address(VIP), &one).expect("added");
+        steer.set([(address(VIP), Effect::Forward(neighbour()))]).expect("forwarding");
+        steer.set([(address(VIP), Effect::ForwardNew(neighbour(), NewFlows::New))]).expect("handing over");
+        steer.set([(address(VIP), Effect::SuppressResets)]).expect("held back");
+        steer.set([(address(VIP), Effect::SuppressArp { own: address("192.0.2.2") })]).expect("quiet");
+        steer.add_flows(&one).expect("added");
         let before = listed();
         assert!(steer.is_complete().expect("listed") && !steer.restore().expect("nothing to do"));
         run("nft", "flush ruleset");
         assert!(!steer.is_complete().expect("listed") && !steer.was_restored());
-        steer.remove_flows(address(VIP), &flows(2, false)[1..]).expect("removed");
+        steer.remove_flows(&flows(2, false)[1..]).expect("removed");
         assert_eq!(listed(), before);
         assert!(steer.was_restored() && !steer.was_restored(), "told once");
     });
@@ -209,8 +213,8 @@ fn flushed_rules_are_restored_with_their_flows() {
 fn a_saved_copy_of_our_tables_is_deleted_or_replaced_when_it_is_loaded() {
     in_namespace(|| {
         let mut steer = Steer::open().expect("nf_tables");
-        steer.suppress_syn_acks(address(VIP)).expect("installed");
-        steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("installed");
+        steer.set([(address(VIP), Effect::SuppressSynAcks)]).expect("installed");
+        steer.set([(address(VIP), Effect::SuppressArp { own: address("192.0.2.2") })]).expect("installed");
         let saved = format!("flush ruleset\n{}", listed());
         let load = || assert!(std::process::Command::new("nft").arg(&saved).status().expect("nft").success());
         steer.clear().expect("deleted");
@@ -219,7 +223,7 @@ fn a_saved_copy_of_our_tables_is_deleted_or_replaced_when_it_is_loaded() {
         assert_eq!(listed(), "");
 
         load();
-        steer.suppress_resets(address(VIP)).expect("installed in spite of the copy");
+        steer.set([(address(VIP), Effect::SuppressResets)]).expect("installed in spite of the copy");
         let wanted = listed();
         assert!(steer.is_complete().expect("listed") && !wanted.contains("still_"), "{wanted}");
         load();
@@ -237,11 +241,11 @@ fn twenty_thousand_flows_are_loaded_and_taken_out() {
             let all = flows(COUNT, v6);
             let vip = address(vip);
             let to = if v6 { Neighbour { address: address("fe80::1"), ..neighbour() } } else { neighbour() };
-            steer.forward(vip, &to).expect("forwarding");
-            steer.add_flows(vip, &all).expect("added");
-            steer.add_flows(vip, &all[..100]).expect("what is there stays");
-            steer.remove_flows(vip, &all[1..]).expect("removed");
-            steer.remove_flows(vip, &all[1..9]).expect("what is not there is no error");
+            steer.set([(vip, Effect::Forward(to))]).expect("forwarding");
+            steer.add_flows(&all).expect("added");
+            steer.add_flows(&all[..100]).expect("what is there stays");
+            steer.remove_flows(&all[1..]).expect("removed");
+            steer.remove_flows(&all[1..9]).expect("what is not there is no error");
             let shown = listed();
             assert_eq!(shown.matches(&format!("{vip} . 80")).count(), 1, "{shown}");
         }
@@ -294,10 +298,12 @@ fn an_old_connection_goes_on_through_the_new_holder_and_a_new_one_is_handed_over
         // The new holder is ready before it has the address on the link.
         let mut new_holder = inside("b", || {
             let mut steer = Steer::open().expect("nf_tables");
-            steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
+            steer.set([(address(VIP), Effect::SuppressArp { own: address("192.0.2.2") })]).expect("quiet");
             ip("address add 192.0.2.100/32 dev lo");
-            steer.forward(address(VIP), &Neighbour { interface: b, ..to(1) }).expect("forwarding");
-            steer.add_flows(address(VIP), &there).expect("added");
+            steer
+                .set([(address(VIP), Effect::Forward(Neighbour { interface: b, ..to(1) }))])
+                .expect("forwarding");
+            steer.add_flows(&there).expect("added");
             let listener = TcpListener::bind("192.0.2.100:80").expect("a listener");
             std::thread::spawn(move || serve(&listener, b'b'));
             steer
@@ -305,8 +311,8 @@ fn an_old_connection_goes_on_through_the_new_holder_and_a_new_one_is_handed_over
         let mut old_holder = inside("a", || {
             let mut steer = Steer::open().expect("nf_tables");
             let to = Neighbour { interface: a, ..to(2) };
-            steer.forward_new(address(VIP), &to, NewFlows::New).expect("handing over");
-            steer.suppress_syn_acks(address(VIP)).expect("held back");
+            steer.set([(address(VIP), Effect::ForwardNew(to, NewFlows::New))]).expect("handing over");
+            steer.set([(address(VIP), Effect::SuppressSynAcks)]).expect("held back");
             steer
         });
         let mut new = TcpStream::connect("192.0.2.100:80").expect("connected");
@@ -314,13 +320,15 @@ fn an_old_connection_goes_on_through_the_new_holder_and_a_new_one_is_handed_over
         assert_eq!(ask(&mut old), b'a', "the old one stays");
         // The address moves.
         inside("a", || {
-            old_holder.suppress_arp(address(VIP), address("192.0.2.1")).expect("quiet");
+            old_holder
+                .set([(address(VIP), Effect::SuppressArp { own: address("192.0.2.1") })])
+                .expect("quiet");
             ip("address add 192.0.2.100/32 dev lo");
             ip("address del 192.0.2.100/32 dev eth0");
         });
         inside("b", || {
             ip("address add 192.0.2.100/32 dev eth0");
-            new_holder.allow_arp(address(VIP)).expect("speaks");
+            new_holder.remove(Part::Arp, &[address(VIP)]).expect("speaks");
             ip("address del 192.0.2.100/32 dev lo");
         });
         ip("neigh flush all");
@@ -329,7 +337,7 @@ fn an_old_connection_goes_on_through_the_new_holder_and_a_new_one_is_handed_over
         let shown = ip("neigh show 192.0.2.100");
         assert!(shown.contains("02:00:00:00:00:02"), "the new holder answers ARP: {shown}");
         let counted = inside("b", listed);
-        assert!(!counted.contains("@keep_192.0.2.100 counter packets 0 bytes 0"), "{counted}");
+        assert!(!counted.contains("@kept_tcp counter packets 0 bytes 0"), "{counted}");
     });
 }
 
@@ -378,23 +386,24 @@ fn reconnected_client_is_listed_for_the_old_holder() {
             let interface = crate::base::sys::interface_index("eth0").expect("eth0");
             let to = Neighbour { address: address("192.0.2.1"), mac: Mac([2, 0, 0, 0, 0, 1]), interface };
             let mut steer = Steer::open().expect("nf_tables");
-            steer.forward(address(VIP), &to).expect("forwarding");
-            steer.add_flows(address(VIP), &there).expect("added");
+            steer.set([(address(VIP), Effect::Forward(to))]).expect("forwarding");
+            steer.add_flows(&there).expect("added");
             let own = crate::sockets::flows::of(&[address(VIP)], 10).expect("listed").0;
-            steer.remove_own_flows(address(VIP), &own).expect("taken out");
+            steer.remove_own_flows(&own).expect("taken out");
             steer
         });
         assert_eq!(ask(&mut anew), b'b');
         let of = |ports: &[u16]| -> Vec<Flow> {
-            ports.iter().map(|port| Flow { client: (client, *port).into(), service }).collect()
+            ports.iter().map(|port| Flow::connection((client, *port).into(), service)).collect()
         };
-        assert_eq!(steer.reopened_flows(address(VIP)).expect("listed"), of(&[1001]));
+        assert_eq!(steer.reconnected_flows(&[address(VIP)]).expect("listed"), of(&[1001]));
         drop(second);
         assert_eq!(ask(&mut connect(1002)), b'b');
-        let mut named = steer.reopened_flows(address(VIP)).expect("listed");
+        let mut named = steer.reconnected_flows(&[address(VIP)]).expect("listed");
         named.sort();
         assert_eq!(named, of(&[1001, 1002]));
-        assert_eq!(steer.members(address(VIP), &Part::Keep.name(address(VIP))).expect("listed"), of(&[1003]));
+        let kept = inside("b", || run("nft", "list set ip cygnet kept_tcp"));
+        assert!(kept.contains("1003") && kept.matches("192.0.2.9").count() == 1, "{kept}");
         // The old holder has all three until it is notified.
         let closed = inside("a", || crate::sockets::flows::close(&named).expect("closed"));
         assert_eq!(closed, 2);
@@ -421,7 +430,7 @@ fn connection_survives_an_unplanned_move_while_resets_are_suppressed() {
         let there = inside("a", || crate::sockets::flows::of(&[address(VIP)], 10).expect("listed").0);
         let mut steer = inside("b", || {
             let mut steer = Steer::open().expect("nf_tables");
-            steer.suppress_resets(address(VIP)).expect("held back");
+            steer.set([(address(VIP), Effect::SuppressResets)]).expect("held back");
             ip("address add 192.0.2.100/32 dev eth0");
             steer
         });
@@ -429,7 +438,7 @@ fn connection_survives_an_unplanned_move_while_resets_are_suppressed() {
             ip("address del 192.0.2.100/32 dev eth0");
             Steer::open()
                 .expect("nf_tables")
-                .suppress_arp(address(VIP), address("192.0.2.1"))
+                .set([(address(VIP), Effect::SuppressArp { own: address("192.0.2.1") })])
                 .expect("quiet");
             ip("address add 192.0.2.100/32 dev lo");
         });
@@ -440,9 +449,9 @@ fn connection_survives_an_unplanned_move_while_resets_are_suppressed() {
         inside("b", || {
             let interface = crate::base::sys::interface_index("eth0").expect("eth0");
             let to = Neighbour { address: address("192.0.2.1"), mac: Mac([2, 0, 0, 0, 0, 1]), interface };
-            steer.forward(address(VIP), &to).expect("forwarding");
-            steer.add_flows(address(VIP), &there).expect("added");
-            steer.allow_resets(address(VIP)).expect("removed");
+            steer.set([(address(VIP), Effect::Forward(to))]).expect("forwarding");
+            steer.add_flows(&there).expect("added");
+            steer.remove(Part::Reset, &[address(VIP)]).expect("removed");
         });
         let mut byte = [0];
         old.read_exact(&mut byte).expect("it was sent again, and answered");
@@ -456,7 +465,7 @@ fn a_host_that_withholds_resets_still_resets_connections_of_its_own() {
         ip("link set lo up");
         ip("address add 192.0.2.100/32 dev lo");
         let mut steer = Steer::open().expect("nf_tables");
-        steer.suppress_resets(address(VIP)).expect("held back");
+        steer.set([(address(VIP), Effect::SuppressResets)]).expect("held back");
         let listener = TcpListener::bind("192.0.2.100:80").expect("a listener");
         let mut client = TcpStream::connect("192.0.2.100:80").expect("connected");
         client.set_read_timeout(Some(DEADLINE)).expect("set");
@@ -468,6 +477,197 @@ fn a_host_that_withholds_resets_still_resets_connections_of_its_own() {
             uninterrupted(|| client.read(&mut [0])).expect_err("unread data is answered with a reset");
         assert_eq!(reset.kind(), io::ErrorKind::ConnectionReset);
     });
+}
+
+#[test]
+fn thousands_of_addresses_share_their_chains() {
+    in_namespace(|| {
+        let mut steer = Steer::open().expect("nf_tables");
+        let all: Vec<IpAddr> =
+            (0..5000).map(|number| Ipv4Addr::from_bits(0x0a09_0000 + number).into()).collect();
+        let effects = [
+            Effect::Forward(neighbour()),
+            Effect::ForwardNew(neighbour(), NewFlows::New),
+            Effect::SuppressArp { own: address("192.0.2.2") },
+        ];
+        for effect in &effects {
+            steer.set(all.iter().map(|address| (*address, effect.clone()))).expect("set");
+        }
+        steer
+            .set([(all[7], Effect::ForwardNew(neighbour(), NewFlows::Known))])
+            .expect("moved to another chain");
+        assert_eq!(listed().matches("chain ").count(), 5);
+        assert_eq!(steer.chains(&all[7..8])[1], "ip cygnet hand_2");
+        assert!(!run("nft", "list set ip cygnet hand_1").contains("10.9.0.7,"));
+        effects.iter().for_each(|effect| steer.remove(effect.part(), &all).expect("removed"));
+        assert_eq!(listed(), "");
+    });
+}
+
+#[test]
+fn the_flows_of_an_address_end_with_its_part_while_other_addresses_keep_the_table() {
+    in_namespace(|| {
+        let mut steer = Steer::open().expect("nf_tables");
+        let both = [address(VIP), address("192.0.2.101")];
+        steer.set(both.map(|address| (address, Effect::Forward(neighbour())))).expect("forwarding");
+        let tcp = flows(2, false);
+        steer.add_flows(&[tcp[0], tcp[1], Flow::udp(tcp[0].client, tcp[0].service)]).expect("added");
+        steer.remove_own_flows(&tcp[..1]).expect("removed");
+        assert_eq!(listed().matches("198.51.100.7").count(), 3, "{}", listed());
+        steer.remove(Part::Keep, &both[..1]).expect("removed");
+        assert!(!listed().contains(VIP) && !listed().contains("tproxy"), "{}", listed());
+    });
+}
+
+/// The tables as 0.4.0 writes them, with fewer rules.
+const RELEASED_TABLES: &str = r#"
+table ip cygnet {
+    comment "made by Cygnet for a planned move"
+    set keep_192.0.2.100 {
+        type ipv4_addr . inet_service . ipv4_addr . inet_service; size 262144; flags dynamic
+        elements = { 198.51.100.7 . 1024 . 192.0.2.100 . 80 }
+    }
+    set anew_192.0.2.100 { type ipv4_addr . inet_service . ipv4_addr . inet_service; size 16384; flags dynamic,timeout; }
+    chain keep_192.0.2.100 {
+        type filter hook prerouting priority -360
+        ip saddr . tcp sport . ip daddr . tcp dport @keep_192.0.2.100 drop
+    }
+    chain reset_192.0.2.101 { type filter hook output priority -340; }
+}
+table ip6 cygnet {
+    comment "made by Cygnet for a planned move"
+    chain still_2001_db8__100 { type filter hook output priority -340; }
+}
+table arp cygnet {
+    comment "made by Cygnet for a planned move"
+    chain ask_192.0.2.100 { type filter hook input priority 0; }
+    chain say_192.0.2.100 { type filter hook output priority 0; }
+}"#;
+
+#[test]
+fn the_rules_of_a_released_version_and_of_this_one_are_inherited_with_their_flows() {
+    in_namespace(|| {
+        assert!(std::process::Command::new("nft").arg(RELEASED_TABLES).status().expect("nft").success());
+        let effects = [Effect::Forward(neighbour()), Effect::SuppressArp { own: address("192.0.2.2") }];
+        for earlier in ["keep_192.0.2.100", "keep_1"] {
+            let mut steer = Steer::inherit(&BTreeSet::from([address(VIP)]), None).expect("inherited");
+            let shown = listed();
+            assert!(shown.contains(&format!("chain {earlier} ")), "there is no gap: {shown}");
+            assert!(!shown.contains("reset_") && !shown.contains("ip6"), "{shown}");
+            steer.set(effects.clone().map(|effect| (address(VIP), effect))).expect("written again");
+            let shown = listed();
+            assert!(!shown.contains(earlier) && !shown.contains("_192"), "{shown}");
+            assert_eq!(shown.matches("198.51.100.7 . 1024").count(), 1, "{shown}");
+            run("nft", "flush ruleset");
+            assert!(steer.restore().expect("restored"));
+            assert_eq!(listed(), shown);
+        }
+    });
+}
+
+/// The neighbour `last` of [`two_hosts`], as the host in which this runs reaches it.
+fn host(last: u8) -> Neighbour {
+    let interface = crate::base::sys::interface_index("eth0").expect("eth0");
+    Neighbour { address: address(&format!("192.0.2.{last}")), mac: Mac([2, 0, 0, 0, 0, last]), interface }
+}
+
+#[test]
+fn a_udp_flow_stays_on_the_old_holder_and_a_new_one_begins_on_the_new_holder_whichever_gets_the_datagrams() {
+    in_namespace(|| {
+        two_hosts();
+        for name in ["a", "b"] {
+            inside(name, || {
+                ip("address add 192.0.2.100/32 dev lo");
+                let server = UdpSocket::bind("192.0.2.100:53").expect("bound");
+                std::thread::spawn(move || {
+                    while let Ok((length, client)) = server.recv_from(&mut [0; 8000]) {
+                        server.send_to(format!("{name} {length}").as_bytes(), client).expect("sent");
+                    }
+                });
+            });
+        }
+        let [old, new] = [1001, 1002].map(|port| {
+            let client = UdpSocket::bind(("192.0.2.9", port)).expect("bound");
+            client.connect("192.0.2.100:53").expect("connected");
+            client.set_read_timeout(Some(DEADLINE)).expect("set");
+            client
+        });
+        let kept = [Flow::udp(old.local_addr().expect("bound"), old.peer_addr().expect("connected"))];
+        inside("a", || {
+            let mut steer = Steer::open().expect("nf_tables");
+            steer.set([(address(VIP), Effect::ForwardNew(host(2), NewFlows::New))]).expect("forwarding");
+            steer.forward_new_udp(&[(address(VIP), host(2))], &kept).expect("forwarding");
+        });
+        inside("b", || {
+            let mut steer = Steer::open().expect("nf_tables");
+            steer.set([(address(VIP), Effect::Forward(host(1)))]).expect("forwarding");
+            steer.add_flows(&kept).expect("added");
+        });
+        for receiver in [1, 2] {
+            ip(&format!("neigh replace 192.0.2.100 lladdr 02:00:00:00:00:0{receiver} dev br0 nud permanent"));
+            // The longer datagram has three fragments.
+            for (client, server, length) in
+                [(&old, "a", 10), (&old, "a", 4000), (&new, "b", 10), (&new, "b", 4000)]
+            {
+                client.send(&vec![0; length]).expect("sent");
+                let mut response = [0; 16];
+                let received = uninterrupted(|| client.recv(&mut response)).expect("a response");
+                assert_eq!(
+                    &response[..received],
+                    format!("{server} {length}").as_bytes(),
+                    "through {receiver}"
+                );
+            }
+        }
+    });
+}
+
+#[test]
+fn a_client_on_the_old_holder_reaches_the_new_one_and_keeps_its_older_connection() {
+    for (vip, a, b) in [(VIP, "192.0.2.1", "192.0.2.2"), ("2001:db8::100", "2001:db8::1", "2001:db8::2")] {
+        in_namespace(move || {
+            two_hosts();
+            let service = SocketAddr::new(address(vip), 80);
+            for (name, own) in [("a", a), ("b", b)] {
+                inside(name, || {
+                    if service.is_ipv6() {
+                        ip(&format!("address add {own}/64 dev eth0 nodad"));
+                    }
+                    ip(&format!("address add {vip} dev lo"));
+                    let listener = TcpListener::bind(SocketAddr::new(address("::"), 80)).expect("a listener");
+                    std::thread::spawn(move || serve(&listener, name.as_bytes()[0]));
+                    crate::testns::until(|| TcpStream::connect(service).is_ok());
+                });
+            }
+            inside("a", || {
+                let routing = || ["-4 rule", "-6 rule"].map(|command| ip(&format!("-details {command}")));
+                let connect = || TcpStream::connect_timeout(&service, DEADLINE).expect("connected");
+                let before = routing();
+                let mut older = connect();
+                let mut steer = Steer::open().expect("nf_tables");
+                let redirect = Redirect {
+                    address: address(vip),
+                    holder: address(b),
+                    interface: host(2).interface,
+                    source: address(a),
+                    connected_from: BTreeSet::new(),
+                };
+                steer.redirect_local_clients(std::slice::from_ref(&redirect)).expect("redirected");
+                let mut newer = connect();
+                assert_eq!([ask(&mut older), ask(&mut newer)], *b"ab");
+
+                let mut steer = Steer::inherit(&BTreeSet::from([address(vip)]), None).expect("inherited");
+                assert_eq!([ask(&mut older), ask(&mut newer)], *b"ab");
+                steer.redirect_local_clients(&[redirect]).expect("written again");
+                assert_eq!([ask(&mut older), ask(&mut newer)], *b"ab");
+
+                clear().expect("as the guard does");
+                assert_eq!(routing(), before);
+                assert!(!ip("route show table all").contains("1989998"));
+                assert_eq!(ask(&mut connect()), b'a');
+            });
+        });
+    }
 }
 
 fn serve(listener: &TcpListener, name: u8) {

@@ -1,18 +1,13 @@
-//! The tunnel of moves: its link, its filter, and the routes of the responses.
+//! The tunnel of moves: its link, and the routes of the responses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-use super::part::Part;
-use super::{Neighbour, filter};
+use super::Neighbour;
 use crate::base::sys;
-use crate::netfilter::nft::objects::{INPUT, new_chain, new_rule};
-use crate::netfilter::nft::rule::{Base, FIRST, Is};
-use crate::netfilter::nft::{Batch, End, Family, Verdict};
 use crate::netfilter::tunnel::{MOVES, Tunnel, TunnelLink, TunnelProbe};
 use crate::network::policy;
-use crate::wire::transit::UDP;
 
 #[derive(Debug)]
 pub(super) struct MoveTunnel {
@@ -54,38 +49,32 @@ impl Neighbour {
     }
 }
 
-pub(super) fn route_responses(address: IpAddr, holder: Option<&Neighbour>) -> io::Result<()> {
-    match holder.and_then(|holder| Some((holder, holder.member()?))) {
-        Some((holder, member)) => policy::divert(address, member, holder.address, holder.interface),
-        None => policy::stop_diverting(Some(address)),
+/// Sends the packets from each address through its holder if that is in the tunnel, and otherwise directly.
+pub(super) fn route_responses(holders: &BTreeMap<IpAddr, Option<Neighbour>>) -> io::Result<()> {
+    let mut direct = BTreeSet::new();
+    for (&address, holder) in holders {
+        match holder.and_then(|holder| Some((holder, holder.member()?))) {
+            Some((holder, member)) => policy::divert(address, member, holder.address, holder.interface)?,
+            None => drop(direct.insert(address)),
+        }
     }
+    if direct.is_empty() { Ok(()) } else { stop_routing_responses(|address| direct.contains(address)) }
+}
+
+/// Undoes [`route_responses`] for the selected addresses, also those of another process.
+pub(super) fn stop_routing_responses(selects: impl Fn(&IpAddr) -> bool) -> io::Result<()> {
+    if is_open() { policy::stop_diverting(selects) } else { Ok(()) }
+}
+
+fn is_open() -> bool {
+    sys::interface_index(MOVES.name).is_ok()
 }
 
 /// Deletes the link with its routing rules, also those of another process.
 pub(super) fn close() -> io::Result<()> {
-    if sys::interface_index(MOVES.name).is_err() {
+    if !is_open() {
         return Ok(());
     }
-    policy::stop_diverting(None)?;
+    policy::stop_diverting(|_| true)?;
     MOVES.delete_link()
-}
-
-/// Writes the chain that admits only the members.
-pub(super) fn write_filter(batch: &mut Batch, tunnel: &Tunnel) {
-    /// The offset from the UDP header (RFC 7348 section 5).
-    const VNI_AT: u32 = 12;
-    let family = Family::from(tunnel.own.address);
-    let chain = Part::Members.name(tunnel.own.address);
-    new_chain(batch, family, &chain, Some(filter(INPUT, 0)));
-    for member in tunnel.reachable() {
-        new_rule(batch, family, &chain, |it| {
-            _ = it.address(End::Source, member.address).verdict(Verdict::Accept);
-        });
-    }
-    new_rule(batch, family, &chain, |it| {
-        it.protocol(UDP).load(Base::Transport, 2, 2, FIRST).compare(Is::Equal, &tunnel.port.to_be_bytes());
-        it.load(Base::Transport, VNI_AT, 3, FIRST)
-            .compare(Is::Equal, &[0, 0, MOVES.vni])
-            .verdict(Verdict::Drop);
-    });
 }

@@ -12,6 +12,7 @@ use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessa
 use super::{MAIN_TABLE, Route, family, kept};
 use crate::network::kernel::blocking::Rtnetlink;
 use crate::network::kernel::message::ADDED_BY_CYGNET;
+use crate::network::local_clients;
 use crate::network::source::resolve_route;
 
 /// A host that one of our routes would send over another gateway or interface.
@@ -129,7 +130,10 @@ fn selected_table(rule: &RuleMessage, source: Option<IpAddr>, target: IpAddr) ->
 }
 
 fn rules(kernel: &Rtnetlink) -> io::Result<Vec<RuleMessage>> {
-    Ok(kept::all_rules(kernel)?.into_iter().filter(|rule| !kept::is_ours(rule)).collect())
+    Ok(kept::all_rules(kernel)?
+        .into_iter()
+        .filter(|rule| !kept::is_ours(rule) && !local_clients::is_ours(rule))
+        .collect())
 }
 
 /// The routes to `targets` that are not ours, in all tables.

@@ -97,7 +97,7 @@ fn probe_orphan_close() -> io::Result<bool> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let client = listener.local_addr()?;
     let mut own = TcpStream::connect_timeout(&client, LOOPBACK_TIMEOUT)?;
-    let flow_of_own = Flow { client, service: own.local_addr()? };
+    let flow_of_own = Flow::connection(client, own.local_addr()?);
     // The peer does not read, so unsent data remains. Should the connection still exist at the end, closing the
     // listener resets it.
     own.set_nonblocking(true)?;

@@ -20,9 +20,11 @@ fn the_list_has_every_connection_of_the_address_and_no_other() {
                 .iter()
                 .map(|to| TcpStream::connect(to).expect("connected"))
                 .collect();
-        let flow = |at: usize| Flow {
-            client: clients[at].local_addr().expect("bound"),
-            service: clients[at].peer_addr().expect("connected"),
+        let flow = |at: usize| {
+            Flow::connection(
+                clients[at].local_addr().expect("bound"),
+                clients[at].peer_addr().expect("connected"),
+            )
         };
         let mut expected = vec![flow(0), flow(1), flow(2)];
         // A client on this host connects from the address itself, so its own endpoint counts too.
@@ -31,11 +33,13 @@ fn the_list_has_every_connection_of_the_address_and_no_other() {
                 .clone()
                 .into_iter()
                 .filter(|flow| flow.client.ip() == flow.service.ip())
-                .map(|flow| Flow { client: flow.service, service: flow.client }),
+                .map(|flow| Flow::connection(flow.service, flow.client)),
         );
         expected.sort();
         let address = "192.0.2.100".parse().expect("an address");
         assert_eq!(of(&[address], 100).expect("listed"), (expected.clone(), 0));
+        let many: Vec<IpAddr> = (100..200).map(|host| [192, 0, 2, host].into()).collect();
+        assert_eq!(of(&many, 100).expect("listed"), (expected.clone(), 0), "without the kernel's filter");
         let (some, beyond) = of(&[address], 2).expect("listed");
         assert!(some.len() == 2 && some.iter().all(|flow| expected.contains(flow)), "{some:?}");
         assert_eq!(beyond, expected.len() - 2);
@@ -102,10 +106,8 @@ fn connection_reports_its_idle_time_and_close_resets_only_it() {
                 (client, both.accept().expect("accepted").0)
             };
             let ((mut one, mut server), (mut other, mut others)) = (connect(), connect());
-            let flow = Flow {
-                client: one.local_addr().expect("bound"),
-                service: one.peer_addr().expect("connected"),
-            };
+            let flow =
+                Flow::connection(one.local_addr().expect("bound"), one.peer_addr().expect("connected"));
             let address = [flow.service.ip()];
             one.write_all(b"x").expect("written");
             server.read_exact(&mut [0]).expect("read");

@@ -155,7 +155,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     preempt_delay = "30s"
     preempt_delay = |v| duration(v, Duration::ZERO..=PREEMPT_DELAY_MAX);
 
-    /// How long existing connections may continue through the former active node after the address has moved.
+    /// How long existing connections and UDP flows may continue through the former active node after the address has moved.
     /// Values: 1 s to 30 days.
     ///
     /// `at_deadline` sets what happens then. A change also affects connections that are already draining.

@@ -63,6 +63,7 @@ prop_compose! {
             preempt_delay: Duration::from_secs(if preempt { centis % 1000 } else { 0 }),
             drain_policy: DrainPolicy {
                 for_connections_only: false,
+                has_udp_service: false,
                 deadline: (centis % 3 > 0).then(|| Duration::from_secs(centis)),
                 at_deadline: if centis % 3 > 1 { AtDeadline::Keep } else { AtDeadline::Close },
             },

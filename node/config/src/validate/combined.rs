@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use cygnet_base::vip::{DrainPolicy, PRIORITY_OWNER, Protocol, VipSettings, shown};
 use ipnet::IpNet;
 
-use super::forward::is_released_early;
+use super::forward::{has_proxied_udp, is_released_early};
 use super::{spread, sync_group};
 use crate::document::locate::locate_all;
 use crate::model::{ClusterConfig, DataPath, Endpoint, NodeConfig, Source, Transport, Vip};
@@ -320,6 +320,7 @@ pub fn vip_settings(
             preempt_delay: vip.preempt_delay,
             drain_policy: DrainPolicy {
                 for_connections_only: is_released_early(cluster, vip),
+                has_udp_service: has_proxied_udp(cluster, vip),
                 ..vip.drain_policy
             },
             password: vip.password.clone(),

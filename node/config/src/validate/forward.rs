@@ -202,12 +202,19 @@ fn unfit_direct(service: &Service) -> Option<Fault> {
 /// Whether an address leaves its old holder as soon as no TCP connection needs it: programs on the nodes may be clients of
 /// its kernel services, and no proxied UDP service has responses to send from it.
 pub(crate) fn is_released_early(cluster: &ClusterConfig, vip: &Vip) -> bool {
-    let listens = |service: &&Service| {
+    services_on(cluster, vip).any(|service| service.data_path() == DataPath::Kernel)
+        && !has_proxied_udp(cluster, vip)
+}
+
+/// Whether a proxied UDP service listens on the address.
+pub(crate) fn has_proxied_udp(cluster: &ClusterConfig, vip: &Vip) -> bool {
+    services_on(cluster, vip)
+        .any(|service| service.data_path() == DataPath::Proxy && service.transport == Transport::Udp)
+}
+
+fn services_on<'c>(cluster: &'c ClusterConfig, vip: &'c Vip) -> impl Iterator<Item = &'c Service> {
+    cluster.services.iter().filter(|service| {
         let mut addresses = service.listen.iter().filter_map(Endpoint::inet).map(|at| at.ip());
         addresses.any(|address| address.is_unspecified() || vip.has_address(address))
-    };
-    let services = || cluster.services.iter().filter(listens);
-    services().any(|service| service.data_path() == DataPath::Kernel)
-        && !services()
-            .any(|service| service.data_path() == DataPath::Proxy && service.transport == Transport::Udp)
+    })
 }

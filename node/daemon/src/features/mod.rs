@@ -26,5 +26,6 @@ pub mod servers;
 pub mod sessions;
 pub mod spread;
 pub mod transparent;
+pub(crate) mod udp_flows;
 pub mod verdict;
 pub mod watch_mode;

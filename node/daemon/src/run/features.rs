@@ -30,6 +30,7 @@ use crate::features::servers::drains::Drains;
 use crate::features::servers::{self, Servers};
 use crate::features::sessions::{self, Sessions};
 use crate::features::transparent::{self, Transparent};
+use crate::features::udp_flows::ProxiedFlows;
 use crate::features::verdict::{self, Verdicts};
 use crate::features::{
     access, certificates, clients, cluster, dsr, events, health, machines, node_check, watch_mode,
@@ -72,7 +73,7 @@ impl FeatureHandles {
         let Parts { node, traffic, security, kept, health, overlay, bans, moved, .. } = parts;
         let node = Arc::new(node);
         if let Some(traffic) = &traffic {
-            moved.include(QuicFlows::new(traffic, old));
+            moved.include(QuicFlows::new(traffic, old), ProxiedFlows::new(traffic));
         }
         let peers = Arc::new(Peers::new(node.clone()));
         let servers = Arc::new(Servers {

@@ -410,8 +410,13 @@ async fn stop(
     Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.hurry_reconnects()).await;
     let reset =
         lost_clients::reset_before_stop(&node.context, node.traffic.as_ref(), &node.upgrader.state.old);
+    // The addresses move, and are removed.
+    let extra_time = 2 * assignment::time_for_addresses(&node.context);
+    if !extra_time.is_zero() {
+        systemd::extend_timeout(UNIT_STOP_TIMEOUT + extra_time);
+    }
     if let Some(vips) = &node.context.vips
-        && timeout(RESIGN_TIMEOUT, vips.stop_with(reset)).await.is_err()
+        && timeout(RESIGN_TIMEOUT + extra_time, vips.stop_with(reset)).await.is_err()
     {
         tracing::error!("the elections did not end; the guard takes the addresses away");
     }
@@ -451,7 +456,7 @@ async fn retire(
     tasks.shutdown().await;
     node.upgrader.features.close(End::Retire).await;
     if let Some(vips) = &node.context.vips
-        && timeout(CEDE_TIMEOUT, vips.cede()).await.is_err()
+        && timeout(CEDE_TIMEOUT + assignment::time_for_addresses(&node.context), vips.cede()).await.is_err()
     {
         tracing::error!("the elections did not end; they end with this process");
     }

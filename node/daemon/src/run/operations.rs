@@ -60,6 +60,7 @@ impl Operations {
             }),
             drain: Arc::new(NodeDrain {
                 node: node.clone(),
+                traffic: features.traffic.clone(),
                 file: Arc::new(DrainFile::open(node.files.clone())),
                 switchover: switchover.clone(),
                 connections: features.connections.clone(),

@@ -15,6 +15,7 @@ use cygnet_ha::consensus;
 use cygnet_ha::state::Bans;
 use cygnet_ha::vip::driver::{Connections, DriverSettings, SendMessage, VipHandle};
 use cygnet_netlink::guard::Guard;
+use cygnet_netlink::process::descriptors;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::Registry;
 use cygnet_traffic::proxy::{self, InheritedSockets, QuicSettings, Workers};
@@ -71,7 +72,7 @@ pub(super) async fn open(
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
     let overlay = replica.overlay();
     let bans = replica.committed_bans();
-    let Inheritance { sockets, peers, state: inherited, sticky, level } = inheritance;
+    let Inheritance { sockets, peers, state: inherited, sticky, level, udp_flows } = inheritance;
     kept.inherited.store(Arc::new(inherited.of::<CertificatesInUse>().unwrap_or_default()));
     let security = identity::security(config)?;
     let quic =
@@ -94,6 +95,11 @@ pub(super) async fn open(
             .map(|(clients, tickets)| {
                 let shared = (clients, tickets, Arc::clone(&kept));
                 let traffic = open_traffic(config, &events, shared, sockets.clone(), quic)?;
+                if let Some(flows) = udp_flows {
+                    traffic.workers.udp().await_flows();
+                    // Datagrams wait while the flows' sockets arrive. Twice their number leaves room for the others.
+                    descriptors::grow_table(2 * flows);
+                }
                 let vips = open_elections(config, &events, &log, inherited.held.clone(), moved.clone())?;
                 Ok((traffic, vips))
             })

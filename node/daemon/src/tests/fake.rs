@@ -390,8 +390,17 @@ impl SwitchoverApi for FakeNode {
         let to = request.to.unwrap_or_else(|| "lb2".to_owned());
         let took_ms = if request.dry_run { 0 } else { 12 };
         let (connections, uncounted, breaks) = (312, world.uncounted.clone(), world.breaks.clone());
-        let mut moved =
-            vec![Moved { vip: "www".into(), to, took_ms, connections, uncounted, breaks, reset: false }];
+        let mut moved = vec![Moved {
+            vip: "www".into(),
+            to,
+            took_ms,
+            connections,
+            uncounted,
+            breaks,
+            reset: false,
+            flows: Some(0),
+            flows_break: None,
+        }];
         let refused = world.refused.clone();
         let held =
             |name: &str| world.facts.vips.iter().any(|vip| vip.name == name && vip.role == Role::Active);
@@ -419,6 +428,8 @@ impl SwitchoverApi for FakeNode {
             **role == Role::Active && (request.vips.is_empty() || request.vips.contains(vip))
         };
         let moved = from.report.as_ref()?.roles.iter().filter(is_moved).map(|(vip, _)| Moved {
+            flows: Some(0),
+            flows_break: None,
             reset: false,
             vip: vip.clone(),
             to: request.to.clone().unwrap_or_else(|| "lb1".to_owned()),
@@ -526,6 +537,7 @@ impl FakeNode {
         self.world().refuse()?;
         let program = |pid| Program { version: "0.1.0".into(), pid };
         Ok(Upgraded {
+            flows: Some(Default::default()),
             node: "lb1".into(),
             binary: request.binary.unwrap_or_else(|| "/usr/bin/cygnet".into()),
             from: program(100),

@@ -62,6 +62,9 @@ pub struct NodeSet {
     /// Spread addresses whose share the node leaves to the others. Its connections go on until they end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shares: Vec<String>,
+    /// The proxied UDP flows of those shares. They start again on the other nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share_flows: Option<usize>,
     /// Virtual addresses for which no other node is ready.
     pub without_standby: Vec<String>,
     /// Virtual addresses on this node that another daemon manages. A drain does not change them.
@@ -108,21 +111,33 @@ pub struct Drain {
     /// The number of connections, the node that forwards them, and the start and deadline of the drain.
     #[serde(flatten)]
     pub left: LeftView,
-    /// The connections, up to the requested number.
+    /// The connections and UDP flows, up to the requested number.
     pub connections: Vec<LeftConnection>,
 }
 
-/// A connection that continues after a move.
+/// A connection or a UDP flow that continues after a move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftConnection {
     pub client: SocketAddr,
     /// The address that the client connected to.
     pub to: SocketAddr,
+    /// `udp` for a flow; `tcp` for a connection, also one of HTTP/3.
+    #[serde(default)]
+    pub protocol: LeftProtocol,
     /// The service. `None`: the connection belongs to another program, or has ended a moment ago.
     pub service: Option<String>,
     pub server: Option<String>,
-    /// Time since the last data in either direction, ms, from the kernel; `None`: it does not report it.
+    /// Time since the last data in either direction, ms; `None` if it is unknown.
     pub idle_ms: Option<u64>,
+}
+
+/// See [`LeftConnection::protocol`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LeftProtocol {
+    #[default]
+    Tcp,
+    Udp,
 }
 
 impl Drains {

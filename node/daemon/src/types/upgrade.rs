@@ -52,8 +52,11 @@ pub struct Upgraded {
     pub from: Program,
     /// The program that has taken over. After a dry run, its process has ended.
     pub to: Program,
-    /// Number of connections and UDP flows in the old process. Connections continue there until they end.
+    /// Number of connections in the old process. They continue there until they end.
     pub connections: u64,
+    /// The proxied UDP flows; `None` if they were not counted. Versions up to 0.4.0 do not, and let them start again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub flows: Option<UdpFlows>,
     /// Number of listening sockets that were handed over.
     pub sockets: usize,
     /// Virtual addresses that the node held, and still holds.
@@ -67,6 +70,15 @@ pub struct Upgraded {
     /// Warnings for the operator, such as a cluster file that was edited but not applied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+}
+
+/// The fate of the UDP flows at an upgrade.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UdpFlows {
+    /// They continue in the new process, from the same source.
+    pub kept: u64,
+    /// They start again with their next datagram, from another source port.
+    pub broken: u64,
 }
 
 /// An earlier process of this node that still has connections.
@@ -103,7 +115,7 @@ mod tests {
         let done: Upgraded = serde_json::from_str(reported).unwrap();
         assert_eq!((done.to.pid, done.connections, done.held.len()), (8, 3, 1));
         assert_eq!(serde_json::to_string(&done).unwrap(), reported, "and 0.1 understands ours");
-        let later = reported.replace("\"dry_run\"", "\"flows\":1,\"dry_run\"");
+        let later = reported.replace("\"dry_run\"", "\"pipes\":1,\"dry_run\"");
         assert_eq!(serde_json::from_str::<Upgraded>(&later).unwrap(), done);
         let less = reported.replace("\"log_away_ms\":20,", "");
         assert_eq!(serde_json::from_str::<Upgraded>(&less).unwrap().took_ms, 140);

@@ -22,7 +22,7 @@ use plan::Plan;
                         Run it on any node. Without --vip it moves the addresses that this node holds; if it holds none, or is \
                         the target, those of the other nodes.\n\n\
                         The target node takes each address and announces it before the old one lets go: no new connection \
-                        fails. Open connections go on through the old node until they end, where both kernels have \
+                        fails. Open connections and UDP flows go on through the old node until they end, where both kernels have \
                         nf_tables; --dry-run says so, and how many there are; `cygnet connections remaining` there lists them. \
                         The address stays, also if the old node is preferred, until it is moved back, the new one fails, or \
                         the old one has been down.")]
@@ -187,8 +187,14 @@ fn question(planned: &[SwitchedOver], here: &str) -> String {
         let SwitchedOver { node, connections, .. } = part;
         let place = if node == here { "here" } else { "there" };
         let breaks = part.moved.iter().find_map(|one| Some(format!("they break: {}", one.breaks.as_ref()?)));
-        let lost: String =
-            breaks.iter().chain(&part.lost).chain(&part.warnings).map(|lost| format!("; {lost}")).collect();
+        let flows = part.moved.iter().find_map(broken_flows);
+        let lost: String = breaks
+            .iter()
+            .chain(&flows)
+            .chain(&part.lost)
+            .chain(&part.warnings)
+            .map(|lost| format!("; {lost}"))
+            .collect();
         format!("{node} moves {} ({connections} connections run {place}{lost}). ", describe_moves(part))
     };
     planned.iter().filter(|part| !part.moved.is_empty()).map(sentence).collect::<String>() + "Go on?"
@@ -204,13 +210,37 @@ fn with_earlier_moves(mut error: ApiError, done: &[SwitchedOver]) -> ApiError {
 
 /// The effect of a move on the connections of the address, or of a planned move.
 pub(super) fn connection_effect(one: &Moved, node: &str, dry: bool) -> String {
-    match (one.breaks.as_ref().filter(|_| one.reset && one.uncounted.is_none()), dry) {
+    let connections = match (one.breaks.as_ref().filter(|_| one.reset && one.uncounted.is_none()), dry) {
         (Some(why), true) => format!("would move: {} connections will be reset: {why}", one.connections),
         (Some(why), false) => {
             format!("moved: no connection goes on; {} were broken by a reset: {why}", one.connections)
         }
         (None, true) => describe_planned_effect(one, node),
         (None, false) => describe_effect(one, node),
+    };
+    match broken_flows(one) {
+        Some(flows) => format!("{connections}; {flows}"),
+        None if one.breaks.is_some() || one.uncounted.is_some() => connections,
+        None => format!("{connections}; 0 {}", if dry { "will break" } else { "were broken" }),
+    }
+}
+
+/// The UDP flows that a move does not keep, if there may be any.
+pub(super) fn broken_flows(one: &Moved) -> Option<String> {
+    match (one.flows, &one.flows_break) {
+        (Some(count), Some(why)) => Some(format!("{count} UDP flows break, and start again: {why}")),
+        (Some(_), None) => None,
+        (None, _) => {
+            Some("any UDP flows break, and start again: the active node is of an older version".to_owned())
+        }
+    }
+}
+
+/// "3 connections", with the UDP flows that go on too.
+fn describe_kept(one: &Moved) -> String {
+    match one.flows.filter(|flows| *flows > 0 && one.flows_break.is_none()) {
+        Some(flows) => format!("{} connections and {flows} UDP flows", one.connections),
+        None => format!("{} connections", one.connections),
     }
 }
 
@@ -223,10 +253,9 @@ fn describe_planned_effect(one: &Moved, node: &str) -> String {
         (Some(breaks), Some(why)) => format!(
             "would move: its connections, which cannot be counted ({why}), will break when their clients send next: {breaks}"
         ),
-        (None, None) => format!(
-            "would move: {} connections will go on through {node} until they end; 0 will break",
-            one.connections
-        ),
+        (None, None) => {
+            format!("would move: {} will go on through {node} until they end", describe_kept(one))
+        }
         (Some(why), None) => format!(
             "would move: {} connections will break when their clients send next: {why}",
             one.connections
@@ -240,10 +269,7 @@ fn describe_effect(one: &Moved, node: &str) -> String {
         (Some(breaks), Some(why)) => format!(
             "moved: its connections, which could not be counted ({why}), break when their clients send next: {breaks}"
         ),
-        (None, _) => format!(
-            "moved: {} connections go on through {node} until they end; 0 were broken",
-            one.connections
-        ),
+        (None, _) => format!("moved: {} go on through {node} until they end", describe_kept(one)),
         (Some(why), None) => {
             format!("moved: {} connections break when their clients send next: {why}", one.connections)
         }

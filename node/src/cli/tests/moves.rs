@@ -250,6 +250,7 @@ fn a_drain_that_would_leave_an_address_on_no_node_needs_force() {
 /// 312 connections have moved, and 21 remain.
 fn drain() -> Drain {
     let connection = |number: u16| LeftConnection {
+        protocol: cygnet_daemon::types::drain::LeftProtocol::Tcp,
         client: ([198, 51, 100, 7], 40_000 + number).into(),
         to: ([192, 0, 2, 100], 80).into(),
         service: (number > 0).then(|| "web".to_owned()),
@@ -257,6 +258,7 @@ fn drain() -> Drain {
         idle_ms: (number > 0).then_some(63_000),
     };
     let left = LeftView {
+        flows: 0,
         through: "lb2".into(),
         since_ms: 240_000,
         of: 312,
@@ -266,6 +268,22 @@ fn drain() -> Drain {
         closed: 0,
     };
     Drain { vip: "www".into(), left, connections: (0..21).map(connection).collect() }
+}
+
+#[test]
+fn remaining_udp_flows_are_listed_but_affect_the_exit_status_only_on_request() {
+    let served = Served::start();
+    served.node.world().facts.vips[0].role = Role::Standby;
+    let mut only_udp = drain();
+    only_udp.left = LeftView { left: 0, flows: 1, ..only_udp.left };
+    only_udp.connections.truncate(1);
+    only_udp.connections[0].protocol = cygnet_daemon::types::drain::LeftProtocol::Udp;
+    served.node.world().drains = vec![only_udp];
+    let ran = run(&served, &["connections", "remaining"]);
+    assert_eq!(ran.exit, Exit::Ok);
+    assert!(ran.out.contains("0 of 312 connections and 1 UDP flows go on here"), "{}", ran.out);
+    assert!(ran.out.contains("192.0.2.100:80/udp"), "{}", ran.out);
+    assert_eq!(run(&served, &["connections", "remaining", "--flows"]).exit, Exit::Differs);
 }
 
 #[test]
@@ -315,7 +333,7 @@ fn connections_left_by_a_move_are_listed_below_the_addresses() {
         let mut world = served.node.world();
         let moved = &mut world.facts.vips[0].moved;
         moved.left = Some(drain().left);
-        moved.sends_on = Some(ForwardingView { to: "lb2".into(), connections: 5, since_ms: 1_000 });
+        moved.sends_on = Some(ForwardingView { to: "lb2".into(), connections: 5, flows: 0, since_ms: 1_000 });
         moved.rules = vec!["ip cygnet keep_192.0.2.100".into()];
     }
     let ran = run(&served, &["vip"]);

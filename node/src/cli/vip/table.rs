@@ -89,10 +89,11 @@ pub(super) fn moved(vips: &[VipView], screen: &mut Screen<'_>) -> io::Result<()>
     for vip in vips {
         let left = vip.moved.left.iter().map(|left| {
             let place = format!("go on here, through {}{}", left.through, deadline(left));
-            (left.left, place, left.since_ms)
+            (left.left + left.flows, place, left.since_ms)
         });
         let sent = vip.moved.sends_on.iter();
-        let sent = sent.map(|on| (on.connections, format!("are sent on to {}", on.to), on.since_ms));
+        let sent =
+            sent.map(|on| (on.connections + on.flows, format!("are sent on to {}", on.to), on.since_ms));
         for (count, place, since) in left.chain(sent) {
             table.row(vec![
                 Cell::from(format!("vip {}", vip.name)),

@@ -18,7 +18,10 @@ pub enum Kind {
     /// A request, with its response.
     Request,
     /// The datagrams of one client.
-    Flow,
+    Flow {
+        /// An upgrade may have passed the flow on, so it may be older than this process's clock.
+        lasted: Duration,
+    },
     /// A TCP connection, or the datagrams of one client, that the kernel has forwarded.
     Forwarded {
         /// The connection began on another node, whose bytes are not counted.
@@ -103,7 +106,7 @@ pub struct Record {
 impl Record {
     pub(super) fn lasted(&self) -> Duration {
         match self.kind {
-            Kind::Forwarded { lasted, .. } => lasted,
+            Kind::Flow { lasted } | Kind::Forwarded { lasted, .. } => lasted,
             _ => self.ended.since(self.begun),
         }
     }

@@ -51,7 +51,8 @@ fn inherited_rules_are_rewritten_when_the_peer_reports_and_removed_if_it_does_no
         Some(MoveRules {
             loopback: true,
             new_connections: NewConnections::ForwardedWithoutSynAck,
-            forward: false
+            redirect_local_clients: true,
+            ..MoveRules::default()
         })
     );
     assert_eq!(rules_within(&mut successor(), 6), Some(MoveRules::default()));

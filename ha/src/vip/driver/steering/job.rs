@@ -1,6 +1,6 @@
 //! The operations on this process's nf_tables table. Each runs on a thread that may block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
@@ -37,8 +37,7 @@ pub(super) enum Job {
     Open,
     /// Opens the table, and adopts the predecessor's rules for the `kept` addresses.
     Inherit {
-        kept: Vec<IpAddr>,
-        others: Vec<IpAddr>,
+        kept: BTreeSet<IpAddr>,
         tunnel: Option<Tunnel>,
     },
     /// Restores the rules that another program has deleted, and deletes stale copies.
@@ -60,13 +59,13 @@ impl Job {
     /// Returns the table, with the result.
     pub(super) fn run(self, table: Table) -> (Table, RuleResult) {
         let (job, mut steer) = match (self, table) {
-            (Self::Open, _) => return (Table::open(), RuleResult::of(Ok(Vec::new()))),
-            (Self::Inherit { kept, others, tunnel }, _) => {
-                let steer = Steer::inherit(&kept, &others, tunnel.as_ref()).or_else(|error| {
+            (Self::Open, _) => return (Table::open(), RuleResult::without_flows(Ok(()))),
+            (Self::Inherit { kept, tunnel }, _) => {
+                let steer = Steer::inherit(&kept, tunnel.as_ref()).or_else(|error| {
                     tracing::warn!(%error, "cannot adopt the rules of a move, whose connections may break");
                     Steer::open()
                 });
-                return (Table::of(steer), RuleResult::of(Ok(Vec::new())));
+                return (Table::of(steer), RuleResult::without_flows(Ok(())));
             }
             (job, Table::Open(steer)) => (job, steer),
             (_, table) => {
@@ -78,16 +77,16 @@ impl Job {
         let result = match job {
             Self::Change { worker, change, .. } => worker.make(&mut steer, *change),
             Self::Forget(worker) => worker.forget(&mut steer),
-            Self::Restore => RuleResult::of(steer.restore().map(|_| Vec::new())),
+            Self::Restore => RuleResult::without_flows(steer.restore().map(drop)),
             Self::Tunnel(wanted) => RuleResult {
                 tunnel: Some(steer.keep_tunnel(wanted.as_ref())),
-                ..RuleResult::of(Ok(Vec::new()))
+                ..RuleResult::without_flows(Ok(()))
             },
             Self::Mirror(wanted) => {
                 let done = steer
                     .mirror(wanted)
                     .inspect_err(|error| tracing::warn!(%error, "cannot mirror the responses of a move"));
-                RuleResult::of(done.map(|()| Vec::new()))
+                RuleResult::without_flows(done)
             }
             Self::Open | Self::Inherit { .. } => unreachable!("they need no open table"),
         };

@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-use cygnet_netlink::netfilter::steer::{FLOWS_MAX, Neighbour, NewFlows, Steer};
+use cygnet_netlink::netfilter::steer::{Effect, FLOWS_MAX, Neighbour, NewFlows, Part, Steer};
 use cygnet_netlink::network::kernel::LOOPBACK;
+use cygnet_netlink::network::local_clients::Redirect;
 use cygnet_netlink::sockets::flows::{self, Flow};
 
 use crate::vip::core::{MoveRules, NewConnections, OwnFlows, RuleChange, RulesUpdate};
 use crate::vip::driver::context::Context;
 use crate::vip::driver::kernel::KernelClient;
-use crate::vip::driver::paths::Path;
+use crate::vip::driver::paths::{NextHop, Path};
 use crate::vip::driver::routing::KeptRoutes;
 
 /// The result of a change.
@@ -33,6 +34,10 @@ impl RuleResult {
             tunnel: None,
         }
     }
+
+    pub(super) fn without_flows(added: io::Result<()>) -> Self {
+        Self::of(added.map(|()| Vec::new()))
+    }
 }
 
 /// Changes the rules, on a thread that may block.
@@ -44,6 +49,8 @@ pub(super) struct RuleWorker {
     pub(super) paths: BTreeMap<IpAddr, Path>,
     /// The other node on each link; only for [`RuleChange::Update`].
     pub(super) peer_links: Vec<Neighbour>,
+    /// The ways for programs on this node; only for [`RuleChange::Update`].
+    pub(super) redirects: Vec<Redirect>,
     /// The routes that the addresses need on the loopback.
     pub(super) routes: KeptRoutes,
     kernel: KernelClient,
@@ -56,6 +63,7 @@ impl RuleWorker {
             spread: context.core.spread_addresses().collect(),
             paths: BTreeMap::new(),
             peer_links: Vec::new(),
+            redirects: Vec::new(),
             routes: KeptRoutes::default(),
             kernel: context.kernel.clone(),
         }
@@ -64,7 +72,8 @@ impl RuleWorker {
     pub(super) fn make(&self, steer: &mut Steer, change: RuleChange) -> RuleResult {
         match change {
             RuleChange::Update(rules) => {
-                let added = self.add_rules(steer, &rules).map(|()| Vec::new());
+                let added =
+                    self.add_rules(steer, &rules).map(|()| Vec::new()).map_err(|error| error.to_string());
                 let mut released = Vec::new();
                 let removed = self.remove_rules(steer, rules.before, rules.wanted, &mut released);
                 RuleResult {
@@ -75,104 +84,108 @@ impl RuleWorker {
                 }
             }
             RuleChange::Flows { add, remove, own } => {
-                RuleResult::of(self.change_flows(steer, &add, &remove, own))
+                RuleResult::without_flows(self.change_flows(steer, &add, &remove, own))
             }
-            RuleChange::Reconnected => RuleResult::of(self.reconnected(steer)),
+            RuleChange::Reconnected => RuleResult::of(steer.reconnected_flows(&self.addresses)),
             RuleChange::Resets { withhold: false } => {
-                RuleResult::of(self.each(|address| steer.allow_resets(address)))
+                RuleResult::without_flows(steer.remove(Part::Reset, &self.addresses))
             }
             RuleChange::Resets { withhold: true } => {
-                let added = self.each(|address| steer.suppress_resets(address));
-                if added.is_err() {
-                    // Rolls back for all addresses. A missing rule is no error.
-                    let _ = self.each(|address| steer.allow_resets(address));
-                }
-                RuleResult::of(added)
+                let effects = self.addresses.iter().map(|address| (*address, Effect::SuppressResets));
+                RuleResult::without_flows(steer.set(effects))
             }
         }
     }
 
     /// Removes every rule of the addresses, and takes them off the loopback.
     pub(super) fn forget(&self, steer: &mut Steer) -> RuleResult {
-        let all = MoveRules { loopback: true, new_connections: NewConnections::Forwarded, forward: true };
         let mut released = Vec::new();
-        let removed = self.remove_rules(steer, all, MoveRules::default(), &mut released);
+        let removed = self.remove_rules(steer, MoveRules::ALL, MoveRules::default(), &mut released);
         RuleResult {
             released,
-            ..RuleResult::of(removed.and(self.each(|address| steer.allow_resets(address))))
+            ..RuleResult::without_flows(removed.and(steer.remove(Part::Reset, &self.addresses)))
         }
     }
 
-    /// Applies one change to each address.
-    fn each(&self, change: impl FnMut(IpAddr) -> io::Result<()>) -> io::Result<Vec<Flow>> {
-        self.addresses.iter().copied().try_for_each(change).map(|()| Vec::new())
+    /// The addresses that have a path, each with one of its two neighbours.
+    fn hops(&self, neighbour: impl Fn(&Path) -> NextHop) -> io::Result<Vec<(IpAddr, Neighbour)>> {
+        let hops = self.paths.iter().map(|(address, path)| Ok((*address, neighbour(path)?)));
+        hops.collect::<Result<_, &str>>().map_err(io::Error::other)
     }
 
     /// Adds the new rules.
-    fn add_rules(&self, steer: &mut Steer, rules: &RulesUpdate) -> Result<(), String> {
+    fn add_rules(&self, steer: &mut Steer, rules: &RulesUpdate) -> io::Result<()> {
         let RulesUpdate { before, wanted, .. } = *rules;
         // Keeps the forwarding rule, whose flows would otherwise be lost.
         let there = MoveRules { forward: before.forward, ..MoveRules::default() };
         let there = if rules.is_unsure { there } else { before };
-        let text = |error: io::Error| error.to_string();
-        let mut paths = self.paths.iter().map(|(address, path)| (*address, path));
+        let addresses: Vec<IpAddr> = self.paths.keys().copied().collect();
         if wanted != MoveRules::default() {
-            for (address, _) in paths.clone() {
-                let links = self.peer_links.iter().filter(|hop| hop.address.is_ipv4() == address.is_ipv4());
-                steer.share_upstreams(address, links.copied().collect()).map_err(text)?;
-            }
+            steer.share_upstreams(&addresses, &self.peer_links)?;
         }
         let starts_forwarding = wanted.forward && !there.forward;
         // The loopback of an earlier move lacks the addresses that were configured since.
         if wanted.loopback && (!there.loopback || starts_forwarding) {
-            for (address, path) in paths.clone() {
-                let own = path.own.ok_or("this node has no address on the link")?;
-                steer.suppress_arp(address, own).map_err(text)?;
-            }
-            let add = |address| self.kernel.add_address(LOOPBACK, address).map(drop);
-            self.paths.keys().copied().try_for_each(add).map_err(text)?;
-            self.routes.add();
+            self.add_to_loopback(steer)?;
         }
         if wanted.loopback {
-            for (address, path) in paths.clone() {
-                // The target of a move responds through the holder too, until it has the address.
-                steer
-                    .respond_through(address, path.new_holder.or(path.old_holder).ok().as_ref())
-                    .map_err(text)?;
-            }
+            // The target of a move responds through the holder too, until it has the address.
+            let holders =
+                self.paths.iter().map(|(address, path)| (*address, path.new_holder.or(path.old_holder).ok()));
+            steer.respond_through(&holders.collect())?;
+        }
+        if wanted.redirect_local_clients
+            && !there.redirect_local_clients
+            && let Err(error) = steer.redirect_local_clients(&self.redirects)
+        {
+            // The connections of all other clients matter more.
+            tracing::warn!(%error, "programs on this node reach it instead of the new holder, until the move has ended");
         }
         if starts_forwarding {
-            return paths
-                .try_for_each(|(address, path)| steer.forward(address, &path.old_holder?).map_err(text));
+            steer.forget_flows(Part::Keep, &addresses)?;
         }
-        if wanted.forward && rules.is_unsure {
-            for (address, path) in paths.clone() {
-                steer.continue_forwarding(address, &path.old_holder?).map_err(text)?;
-            }
+        if starts_forwarding || (wanted.forward && rules.is_unsure) {
+            let hops = self.hops(|path| path.old_holder)?;
+            steer.set(hops.into_iter().map(|(address, to)| (address, Effect::Forward(to))))?;
         }
-        if wanted.new_connections == there.new_connections || wanted.new_connections == NewConnections::Served
-        {
+        if starts_forwarding {
             return Ok(());
         }
-        paths.try_for_each(|(address, path)| {
-            let to = path.new_holder?;
-            let changed = match wanted.new_connections {
-                NewConnections::Forwarded => steer.forward_new(address, &to, NewFlows::New),
-                NewConnections::ForwardedWithoutSynAck
-                    if there.new_connections == NewConnections::Forwarded =>
-                {
-                    steer.suppress_syn_acks(address)
-                }
-                NewConnections::ForwardedWithoutSynAck => steer
-                    .forward_new(address, &to, NewFlows::New)
-                    .and_then(|()| steer.suppress_syn_acks(address)),
-                NewConnections::KnownForwarded => steer
-                    .allow_syn_acks(address)
-                    .and_then(|()| steer.forward_new(address, &to, NewFlows::Known)),
-                NewConnections::Served => Ok(()),
-            };
-            changed.map_err(text)
-        })
+        if wanted.new_connections != there.new_connections {
+            self.forward_new_connections(steer, wanted.new_connections)?;
+        }
+        if wanted.forward_new_udp && !there.forward_new_udp {
+            let own: Vec<Flow> = rules.staying.iter().copied().filter(Flow::is_udp).collect();
+            steer.forward_new_udp(&self.hops(|path| path.new_holder)?, &own)?;
+        }
+        Ok(())
+    }
+
+    fn add_to_loopback(&self, steer: &mut Steer) -> io::Result<()> {
+        let effects =
+            self.paths.iter().map(|(address, path)| Some((*address, Effect::SuppressArp { own: path.own? })));
+        let effects: Option<Vec<_>> = effects.collect();
+        steer.set(effects.ok_or_else(|| io::Error::other("this node has no address on the link"))?)?;
+        self.paths.keys().try_for_each(|address| self.kernel.add_address(LOOPBACK, *address).map(drop))?;
+        self.routes.add();
+        Ok(())
+    }
+
+    fn forward_new_connections(&self, steer: &mut Steer, wanted: NewConnections) -> io::Result<()> {
+        let which = match wanted {
+            NewConnections::Served => return Ok(()),
+            NewConnections::Forwarded | NewConnections::ForwardedWithoutSynAck => NewFlows::New,
+            NewConnections::KnownForwarded => {
+                steer.remove(Part::SynAck, &self.addresses)?;
+                NewFlows::Known
+            }
+        };
+        let hops = self.hops(|path| path.new_holder)?;
+        steer.set(hops.into_iter().map(|(address, to)| (address, Effect::ForwardNew(to, which))))?;
+        if wanted == NewConnections::ForwardedWithoutSynAck {
+            steer.set(self.paths.keys().map(|address| (*address, Effect::SuppressSynAcks)))?;
+        }
+        Ok(())
     }
 
     /// Removes the rules that are no longer wanted. Tries each, and returns the first failure.
@@ -183,33 +196,40 @@ impl RuleWorker {
         wanted: MoveRules,
         released: &mut Vec<IpAddr>,
     ) -> io::Result<()> {
-        let mut removed = Ok(Vec::new());
+        let addresses = &self.addresses;
+        let mut removed = Ok(());
         if !wanted.forward && before.forward {
-            removed = self.each(|address| steer.stop_forwarding(address));
+            removed = steer.remove(Part::Keep, addresses);
+        }
+        if !wanted.forward_new_udp && before.forward_new_udp {
+            removed = removed.and(steer.remove(Part::HandUdp, addresses));
         }
         if wanted.new_connections == NewConnections::Served
             && before.new_connections != NewConnections::Served
         {
-            removed = removed.and(self.each(|address| {
-                steer.allow_syn_acks(address)?;
-                steer.stop_forwarding_new(address)
-            }));
+            let allowed = steer.remove(Part::SynAck, addresses);
+            removed = removed.and(allowed.and_then(|()| steer.remove(Part::Hand, addresses)));
         }
         if wanted == MoveRules::default() {
-            removed = removed.and(self.each(|address| steer.share_upstreams(address, Vec::new())));
+            removed = removed.and(steer.remove(Part::Upstream, addresses));
         }
         if !wanted.loopback && before.loopback {
-            removed = removed.and(self.each(|address| steer.respond_through(address, None)));
-            let gone = self.each(|address| {
-                if !self.spread.contains(&address) {
-                    self.kernel.remove_address(LOOPBACK, address)?;
+            removed = removed
+                .and(steer.respond_through(&addresses.iter().map(|address| (*address, None)).collect()));
+            let gone = addresses.iter().try_for_each(|address| {
+                if !self.spread.contains(address) {
+                    self.kernel.remove_address(LOOPBACK, *address)?;
                 }
-                released.push(address);
+                released.push(*address);
                 Ok(())
             });
-            removed = removed.and(gone.and_then(|_| self.each(|address| steer.allow_arp(address))));
+            removed = removed.and(gone.and_then(|()| steer.remove(Part::Arp, addresses)));
         }
-        removed.map(drop)
+        // After the loopback, where this node would reset the redirected connections.
+        if !wanted.redirect_local_clients && before.redirect_local_clients {
+            removed = removed.and(steer.stop_redirecting(addresses));
+        }
+        removed
     }
 
     fn change_flows(
@@ -218,29 +238,21 @@ impl RuleWorker {
         add: &[Flow],
         remove: &[Flow],
         own: OwnFlows,
-    ) -> io::Result<Vec<Flow>> {
+    ) -> io::Result<()> {
+        steer.add_flows(add)?;
+        steer.remove_flows(remove)?;
+        if own == OwnFlows::Unchecked || !steer.forwards_connections(&self.addresses)? {
+            return Ok(());
+        }
         // A client that has reconnected is ours now.
-        let own = match own {
-            OwnFlows::Unchecked => Vec::new(),
-            OwnFlows::Excluded => all_of(&self.addresses)?,
-            OwnFlows::ExcludedIfListed => all_of(&self.addresses).unwrap_or_else(|error| {
+        match all_of(&self.addresses) {
+            Ok(own) => steer.remove_own_flows(&own),
+            Err(error) if own == OwnFlows::ExcludedIfListed => {
                 tracing::debug!(%error, "the other node's connections may have some of ours");
-                Vec::new()
-            }),
-        };
-        self.each(|address| {
-            let of = |flows: &[Flow]| -> Vec<Flow> {
-                flows.iter().filter(|flow| flow.service.ip() == address).copied().collect()
-            };
-            steer.add_flows(address, &of(add))?;
-            steer.remove_flows(address, &of(remove))?;
-            steer.remove_own_flows(address, &of(&own))
-        })
-    }
-
-    fn reconnected(&self, steer: &mut Steer) -> io::Result<Vec<Flow>> {
-        let all = self.addresses.iter().map(|address| steer.reopened_flows(*address));
-        Ok(all.collect::<io::Result<Vec<_>>>()?.concat())
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 

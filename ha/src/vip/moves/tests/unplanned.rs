@@ -69,7 +69,12 @@ fn new_holder_learns_all_flows_and_resumes_resets() {
     assert!(pair.event.is_empty() && !withheld(&pair, Duration::ZERO), "{:?}", pair.event);
     assert_eq!(
         pair.wanted(0),
-        MoveRules { loopback: true, new_connections: NewConnections::ForwardedWithoutSynAck, forward: false }
+        MoveRules {
+            loopback: true,
+            new_connections: NewConnections::ForwardedWithoutSynAck,
+            redirect_local_clients: true,
+            ..MoveRules::default()
+        }
     );
     assert_eq!(pair.wanted(1), MoveRules { forward: true, ..MoveRules::default() });
     run(&mut pair, POLL_INTERVAL);
@@ -85,7 +90,11 @@ fn new_holder_learns_all_flows_and_resumes_resets() {
 fn old_holder_serves_clients_until_the_new_holder_has_the_address() {
     let mut pair = lost(10, None);
     run(&mut pair, Duration::from_secs(4));
-    assert_eq!(pair.wanted(0), MoveRules { loopback: true, ..MoveRules::default() }, "no one is sent away");
+    assert_eq!(
+        pair.wanted(0),
+        MoveRules { loopback: true, redirect_local_clients: true, ..MoveRules::default() },
+        "no one is sent away"
+    );
     assert_eq!(pair.wanted(1), MoveRules { forward: true, ..MoveRules::default() });
     pair.live[0].insert(flow(9));
     pair.active[1] = true;
@@ -113,7 +122,10 @@ fn transfer_without_a_new_holder_is_aborted_and_reported() {
     let mut pair = lost(10, None);
     run(&mut pair, TAKE_MAX + POLL_INTERVAL);
     pair.statuses();
-    assert_eq!(pair.event, [r#"Lost(10, "the other node had it not within 10000 ms")"#]);
+    assert_eq!(
+        pair.event,
+        [r#"Lost(FlowCounts { connections: 10, udp: 0 }, "the other node had it not within 10000 ms")"#]
+    );
     assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
 }
 

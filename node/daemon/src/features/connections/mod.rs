@@ -176,7 +176,11 @@ impl ConnectionsApi for OpenConnections {
         if in_this {
             let (node, forward, which) = (Arc::clone(&self.node), Arc::clone(&self.forward), selection.which);
             let end = move |traffic: &Traffic| {
-                (traffic.workers.close_matching(&which), forwarded::end(&node, &forward, &which, None))
+                let proxied = traffic.workers.close_matching(&which);
+                if let Some(vips) = &node.vips {
+                    vips.on_flows_closed();
+                }
+                (proxied, forwarded::end(&node, &forward, &which, None))
             };
             let (proxied, forwarded) =
                 Traffic::blocking(self.traffic.as_ref(), end).await.ok_or_else(on_a_witness)?;

@@ -78,7 +78,7 @@ pub(super) fn to_addresses(flows: &[Flow]) -> Vec<Addresses> {
 }
 
 pub(super) fn to_flows(addresses: &[Addresses]) -> Vec<Flow> {
-    addresses.iter().map(|&(client, service)| Flow { client, service }).collect()
+    addresses.iter().map(|&(client, service)| Flow::connection(client, service)).collect()
 }
 
 /// The connections of one server.

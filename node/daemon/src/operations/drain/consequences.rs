@@ -79,6 +79,7 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
         changed: facts.drained != drains,
         gives_up,
         shares,
+        share_flows: None,
         without_standby,
         watched: names(&|vip| drains && !change.watch && vip.mode == Mode::Watch && vip.role == Role::Active),
         moved: Vec::new(),
@@ -129,7 +130,17 @@ pub(crate) fn record_move(set: &mut NodeSet, done: SwitchedOver, force: bool) ->
         let remedy = "try again; --force drains nevertheless, and the connections break";
         return Err(ApiError::new(ErrorCode::Refused, error, remedy));
     }
-    (set.moved, set.refused, set.warnings) = (done.moved, done.refused, done.warnings);
+    set.moved = done.moved;
+    set.refused = done.refused;
+    set.warnings = done.warnings;
+    // The move has kept these UDP flows, but the rest of the drain does not.
+    for moved in set.moved.iter_mut().filter(|moved| moved.flows > Some(0) && moved.flows_break.is_none()) {
+        if set.watch {
+            moved.flows_break = Some("this node releases its ports".to_owned());
+        } else if set.shares.contains(&moved.vip) {
+            moved.flows_break = Some("their share goes to the other nodes".to_owned());
+        }
+    }
     Ok(())
 }
 

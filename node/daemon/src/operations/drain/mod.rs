@@ -30,6 +30,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct NodeDrain {
     pub(crate) node: Arc<NodeContext>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
     pub(crate) file: Arc<DrainFile>,
     pub(crate) switchover: Arc<Switchover>,
     pub(crate) connections: Arc<OpenConnections>,
@@ -61,6 +62,7 @@ impl NodeDrain {
         }
         let mut outcome = prepare(&*self.switchover, &change).await?;
         outcome.changed |= watched != change.watch;
+        self.count_share_flows(&mut outcome).await;
         if change.dry_run {
             return Ok(outcome);
         }
@@ -82,6 +84,18 @@ impl NodeDrain {
             Ok(outcome)
         });
         task.await.unwrap_or_else(|error| Err(ApiError::new(ErrorCode::Error, error.to_string(), "")))
+    }
+
+    /// The UDP flows of a spread address follow their buckets to the other nodes.
+    async fn count_share_flows(&self, outcome: &mut NodeSet) {
+        if outcome.shares.is_empty() {
+            return;
+        }
+        let views = self.node.vip_views();
+        let shares = views.iter().filter(|view| outcome.shares.contains(&view.name));
+        let addresses: Vec<_> = shares.flat_map(|view| view.addresses.iter().copied()).collect();
+        let count = move |traffic: &Traffic| traffic.workers.udp().sessions(&addresses).len();
+        outcome.share_flows = Traffic::blocking(self.traffic.as_ref(), count).await;
     }
 
     /// Makes the node ready again unless other routers take the addresses that it has resigned from.

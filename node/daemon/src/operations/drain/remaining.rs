@@ -4,14 +4,15 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
+use cygnet_base::time::milliseconds;
 use cygnet_ha::vip::driver::{RemainingConnections, VipHandle};
-use cygnet_netlink::sockets::flows::{self, Idle};
+use cygnet_netlink::sockets::flows::{self, FlowKind, Idle};
 use cygnet_traffic::proxy::OpenConnection;
 
 use crate::features::connections::OpenConnections;
 use crate::features::connections::routes::ConnectionsApi as _;
 use crate::types::connections::Selection;
-use crate::types::drain::{Drain, LeftConnection};
+use crate::types::drain::{Drain, LeftConnection, LeftProtocol};
 
 /// Lists at most `limit` connections individually.
 pub(crate) async fn drains(connections: &OpenConnections, vips: &VipHandle, limit: usize) -> Vec<Drain> {
@@ -29,16 +30,17 @@ pub(crate) async fn drains(connections: &OpenConnections, vips: &VipHandle, limi
     known.await.unwrap_or_default()
 }
 
-type ConnectionsByClient = HashMap<SocketAddr, Option<OpenConnection>>;
+type ConnectionsByClient = HashMap<(SocketAddr, FlowKind), Option<OpenConnection>>;
 
 /// Connections by the client's address and port. A client with two of them from the same port, to two of our
 /// addresses, is left out.
 fn index_by_client(infos: Vec<OpenConnection>) -> ConnectionsByClient {
     let mut known = ConnectionsByClient::with_capacity(infos.len());
-    for info in infos.into_iter().filter(|info| info.id.is_some() && !info.by_kernel) {
+    for info in infos.into_iter().filter(|info| !info.by_kernel) {
         let peer = info.front.unwrap_or(info.client);
         let client = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        known.entry(client).and_modify(|twice| *twice = None).or_insert(Some(info));
+        let kind = if info.id.is_some() { FlowKind::Connection } else { FlowKind::Udp };
+        known.entry((client, kind)).and_modify(|twice| *twice = None).or_insert(Some(info));
     }
     known
 }
@@ -53,13 +55,18 @@ fn describe_drain(left: RemainingConnections, known: &ConnectionsByClient) -> Dr
     let idle = flows::idle(&addresses, &wanted).unwrap_or_default();
     let idle: HashMap<_, _> = idle.into_iter().map(|Idle { flow, idle_ms }| (flow, idle_ms)).collect();
     let connections = wanted.into_iter().map(|flow| {
-        let info = known.get(&flow.client).and_then(Option::as_ref);
+        let info = known.get(&(flow.client, flow.kind)).and_then(Option::as_ref);
+        let (protocol, idle_ms) = match flow.kind {
+            FlowKind::Connection => (LeftProtocol::Tcp, idle.get(&flow).copied().flatten().map(u64::from)),
+            FlowKind::Udp => (LeftProtocol::Udp, info.map(|info| milliseconds(info.idle))),
+        };
         LeftConnection {
             client: flow.client,
             to: flow.service,
+            protocol,
             service: info.map(|info| info.service.to_string()),
             server: info.and_then(|info| info.server.as_ref()).map(ToString::to_string),
-            idle_ms: idle.get(&flow).copied().flatten().map(u64::from),
+            idle_ms,
         }
     });
     Drain { vip, left: view, connections: connections.collect() }

@@ -395,7 +395,7 @@ impl DrillRun {
         let moved = done.moved.into_iter().map(|one| DrillMove {
             took_ms: Some(one.took_ms),
             connections: Some(one.connections).filter(|_| one.uncounted.is_none()),
-            broken: one.breaks,
+            broken: one.breaks.or_else(|| Some(format!("UDP flows start again: {}", one.flows_break?))),
             ..self.record_for(leg, &one.vip, None)
         });
         moved

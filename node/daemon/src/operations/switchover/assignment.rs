@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cygnet_base::time::milliseconds;
 use cygnet_config::model::Hook;
-use cygnet_ha::vip::driver::{MoveReply, MoveRequest, NotMoved, VipHandle};
+use cygnet_ha::vip::driver::{MoveReply, MoveRequest, NotMoved, VipHandle, extra_move_time};
 use cygnet_ha::vip::moves::STALE_NEIGHBOUR_TIME;
 use cygnet_ha::vip::{Delivery, Role, VipView};
 use futures_util::future::join_all;
@@ -54,11 +54,21 @@ pub(super) fn wait_limit(node: &NodeContext, vip: &str) -> Option<Duration> {
     Some((longest + REPORT_AGE_MAX).min(WAIT_MAX))
 }
 
-/// The most that hooks can add to the duration of a move.
+/// The most that hooks and many addresses can add to the duration of a move.
 pub(crate) fn extra_time(node: &NodeContext) -> Duration {
     let configured = node.running.borrow().configured.clone();
     let longest = configured.vips.iter().filter_map(|vip| wait_limit(node, &vip.name)).max();
-    longest.map_or(Duration::ZERO, |limit| VERIFY_TIMEOUT + limit + MOVE_TIMEOUT)
+    time_for_addresses(node)
+        + longest.map_or(Duration::ZERO, |limit| VERIFY_TIMEOUT + limit + move_timeout(node))
+}
+
+/// What a move may take in addition for the number of virtual addresses: once to prepare it, and once for the takeover.
+pub(crate) fn time_for_addresses(node: &NodeContext) -> Duration {
+    2 * extra_move_time(node.vip_views().iter().map(|view| view.addresses.len()).sum())
+}
+
+fn move_timeout(node: &NodeContext) -> Duration {
+    MOVE_TIMEOUT + time_for_addresses(node)
 }
 
 /// Refuses a move to a node on which `verify` fails now.
@@ -151,7 +161,7 @@ pub(super) async fn move_and_wait_for_hooks(
 async fn complete(node: &NodeContext, vip: &str, to: &str, steps_before: Option<u64>) -> Option<HookOutcome> {
     let outcome = wait_for_hooks(node, vip, to, steps_before).await?;
     if matches!(outcome, HookOutcome::Failed(_)) {
-        let deadline = Instant::now() + MOVE_TIMEOUT;
+        let deadline = Instant::now() + move_timeout(node);
         while !holds(node, vip) && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
@@ -231,7 +241,7 @@ pub(crate) async fn leave(node: &NodeContext, rest_of_stop: Duration) -> Result<
         vips.wait_for_views().await;
         reply
     };
-    let Ok(reply) = timeout(MOVE_TIMEOUT, moved).await else { return Ok(()) };
+    let Ok(reply) = timeout(move_timeout(node), moved).await else { return Ok(()) };
     if reply.refused.is_empty() && !reply.moved.is_empty() {
         vips.set_ready(false, "it is being stopped");
     }

@@ -25,8 +25,8 @@ pub(super) async fn send(api: &Switchover, holder: &str, request: SwitchOver) ->
     let dry_run = request.dry_run;
     let (id, expires_unix_ms) = address_request(&api.status.facts().members, holder)?;
     let relayed = PeerRequest::RelayedSwitchOver(Relayed { request, expires_unix_ms });
-    let hook_time = if dry_run { Duration::ZERO } else { assignment::extra_time(&api.node) };
-    let why = match api.peers.request(id, relayed, RESPONSE_TIMEOUT + hook_time).await {
+    let extra_time = if dry_run { Duration::ZERO } else { assignment::extra_time(&api.node) };
+    let why = match api.peers.request(id, relayed, RESPONSE_TIMEOUT + extra_time).await {
         Ok(PeerResponse::RelayedSwitchOver(result)) => {
             return result
                 .map_err(|error| ApiError { error: format!("on {holder}: {}", error.error), ..error });

@@ -16,6 +16,7 @@
 
 mod adoption;
 mod binary;
+mod flows;
 mod moves;
 mod orphan;
 pub(crate) mod predecessor;

@@ -29,12 +29,12 @@ use crate::shared::lifecycle::Lifecycle as _;
 use crate::shared::peer::message::LASTING_MOVES_LEVEL;
 use crate::shared::upgrade_protocol::channel::{Channel, Received};
 use crate::shared::upgrade_protocol::message::{
-    Go, Held, LEVEL, MOVES_LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State,
+    FLOWS_LEVEL, Go, Held, LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State,
 };
 use crate::shared::upgrade_protocol::predecessor_machine::{PredecessorMachine, Step};
 use crate::types::findings::named;
 use crate::types::report::Phase;
-use crate::types::upgrade::{Upgrade, Upgraded};
+use crate::types::upgrade::{UdpFlows, Upgrade, Upgraded};
 
 /// How long a new process may take to exit on request before it is killed, and how long to wait after that.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -102,7 +102,7 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         child,
         child_ended: false,
         other: None,
-        continues_moves: false,
+        continues_flows: false,
         machine,
         began,
         held,
@@ -268,8 +268,8 @@ struct Predecessor {
     child_ended: bool,
     /// The new process.
     other: Option<OtherProcess>,
-    /// The new process understands [`Message::Moves`].
-    continues_moves: bool,
+    /// The new process understands [`Message::Flows`] and [`Message::Moves`].
+    continues_flows: bool,
     machine: PredecessorMachine,
     began: Instant,
     held: Vec<Held>,
@@ -309,7 +309,7 @@ impl Predecessor {
             received = self.channel.receive() => match received {
                 Ok(Some(Received { message, .. })) => {
                     if let Message::Here { level, .. } = &message {
-                        self.continues_moves = *level >= MOVES_LEVEL;
+                        self.continues_flows = *level >= FLOWS_LEVEL;
                     }
                     let step = self.machine.received(self.now(), &message);
                     if let (None, Some(successor)) = (&self.other, self.machine.successor()) {
@@ -352,7 +352,7 @@ impl Predecessor {
 
     /// A move whose connections an upgrade to this program would break.
     fn blocking_move(&self) -> Option<String> {
-        if self.continues_moves {
+        if self.continues_flows {
             describe_move(&self.node)
         } else {
             find_blocking_move(&self.node, Some("the new program"))
@@ -379,6 +379,7 @@ impl Predecessor {
             listen_problems: running.listen_problems.len(),
             held: self.held.clone(),
             queries: true,
+            udp_flows: self.continues_flows.then(|| self.udp_flows()),
         };
         let sent = self.channel.send(&Message::State(Box::new(state)), &[]).await;
         self.after_send(sent)
@@ -451,7 +452,17 @@ impl Predecessor {
         Ok(all)
     }
 
+    fn udp_flows(&self) -> usize {
+        self.upgrader.traffic.as_ref().map_or(0, |traffic| traffic.workers.udp().count())
+    }
+
     fn report(&self, dry_run: bool) -> Upgraded {
+        let flows = self.udp_flows() as u64;
+        let flows = if self.continues_flows {
+            UdpFlows { kept: flows, broken: 0 }
+        } else {
+            UdpFlows { kept: 0, broken: flows }
+        };
         let busy = self.upgrader.traffic.as_ref().map_or(0, |traffic| traffic.workers.streams());
         Upgraded {
             node: self.node.config.name.clone(),
@@ -459,6 +470,7 @@ impl Predecessor {
             from: own_program(),
             to: self.machine.successor().cloned().unwrap_or_default(),
             connections: busy as u64,
+            flows: Some(flows),
             sockets: self.sockets,
             held: self.held.iter().map(|held| held.name.clone()).collect(),
             took_ms: milliseconds(self.began.elapsed()),
@@ -473,7 +485,7 @@ impl Predecessor {
 
     /// Releases everything after the new process has taken over.
     async fn release(self, request: &Upgrade) -> Result<Upgraded, ApiError> {
-        let report = self.report(false);
+        let mut report = self.report(false);
         let what = format!("{} has taken over; {} connections go on here", report.to, report.connections);
         self.node.events.record(Severity::Info, "node", what, format!("requested by {}", request.author));
         let (done, released) = oneshot::channel();
@@ -481,13 +493,18 @@ impl Predecessor {
         let retirement = Retirement {
             channel: self.channel,
             successor: report.to.clone(),
-            continues_moves: self.continues_moves,
+            continues_flows: self.continues_flows,
             deadline,
             done: Some(done),
         };
+        let mut counted = None;
         if self.upgrader.state.retire(retirement).await {
             // The API stops after the response to this request.
-            let _ = tokio::time::timeout(RELEASE_TIMEOUT, released).await;
+            counted =
+                tokio::time::timeout(RELEASE_TIMEOUT, released).await.ok().and_then(Result::ok).flatten();
+        }
+        if self.continues_flows {
+            report.flows = counted;
         }
         Ok(report)
     }

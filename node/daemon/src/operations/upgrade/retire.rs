@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::adoption::Listener;
-use super::{moves, orphan};
+use super::{flows, moves, orphan};
 use crate::base::process::signals::Signals;
 use crate::base::process::systemd;
 use crate::features::old_processes::names::ServiceNames;
@@ -17,6 +17,7 @@ use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::Lifecycle as _;
 use crate::shared::upgrade_protocol::channel::{Channel, Received};
 use crate::shared::upgrade_protocol::message::{Message, Program};
+use crate::types::upgrade::UdpFlows;
 
 /// How often the new process gets the number of remaining connections.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,12 +30,12 @@ const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 pub(crate) struct Retirement {
     pub(super) channel: Channel,
     pub(super) successor: Program,
-    /// The new process understands [`Message::Moves`].
-    pub(super) continues_moves: bool,
+    /// The new process understands [`Message::Flows`] and [`Message::Moves`].
+    pub(super) continues_flows: bool,
     /// Connections that have not ended by then are cut.
     pub(super) deadline: Option<Duration>,
-    /// Signals that the new process is on its own from now on.
-    pub(super) done: Option<oneshot::Sender<()>>,
+    /// Signals that the new process is on its own from now on, with its count of the UDP flows, if it has sent one.
+    pub(super) done: Option<oneshot::Sender<Option<UdpFlows>>>,
 }
 
 impl Retirement {
@@ -46,10 +47,17 @@ impl Retirement {
     /// Notifies the service manager and the new process that the node belongs to that one now.
     pub(crate) async fn release(&mut self, node: &NodeContext, traffic: Option<&Arc<Traffic>>) {
         systemd::main_process(self.successor.pid);
-        if self.continues_moves
-            && let Err(error) = moves::send(node, &self.channel).await
-        {
-            tracing::warn!(%error, "cannot pass the connections of a move on to the new process");
+        let mut sent_flows = None;
+        if self.continues_flows {
+            sent_flows = flows::send(traffic, &self.channel)
+                .await
+                .inspect_err(
+                    |error| tracing::warn!(%error, "cannot pass the UDP flows on to the new process"),
+                )
+                .ok();
+            if let Err(error) = moves::send(node, &self.channel).await {
+                tracing::warn!(%error, "cannot pass the connections of a move on to the new process");
+            }
         }
         let released = Message::Released {
             connections: open_connections(traffic),
@@ -58,8 +66,12 @@ impl Retirement {
         if let Err(error) = self.channel.send(&released, &[]).await {
             tracing::warn!(%error, successor = %self.successor, "cannot notify the new process that it has taken over");
         }
+        let counted = match sent_flows {
+            Some(total) => flows::receive_count(&mut self.channel, total).await,
+            None => None,
+        };
         // The command that waits for this may have timed out.
-        let _ = self.done.take().map(|done| done.send(()));
+        let _ = self.done.take().map(|done| done.send(counted));
     }
 
     /// Waits for the end of the connections. After a signal they have `stop_timeout` left.

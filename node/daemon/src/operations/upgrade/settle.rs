@@ -7,6 +7,7 @@ use cygnet_base::events::Severity;
 use cygnet_ha::vip::{Role, VipView};
 use tokio::time::sleep;
 
+use super::flows::Arriving;
 use super::successor::Succession;
 use super::{Upgrader, moves};
 use crate::features::old_processes::{self, HandedProcess};
@@ -36,6 +37,7 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
     let Succession { mut channel, mut machine, state, go, earlier, sockets, .. } = succession;
     let mut is_reported = false;
     let mut inherited_moves = Vec::new();
+    let mut flows = Arriving::new(state.udp_flows.is_some());
     let left = loop {
         if !is_reported && let Some(has_taken_over) = has_taken_over(node, &state, &go) {
             is_reported = true;
@@ -55,6 +57,15 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
             received = channel.receive() => match received {
                 Ok(Some(Received { message: Message::Moves, sockets })) => {
                     inherited_moves.extend(sockets.into_iter().flat_map(|file| moves::read(node, file)));
+                    Step::Wait
+                }
+                Ok(Some(Received { message: Message::Flows { flows: states, is_last }, sockets })) => {
+                    flows.add(states, sockets);
+                    if is_last {
+                        let adopted = Message::Adopted { flows: flows.adopt(upgrader.traffic.as_ref()).await };
+                        // If the old process has gone, the next read reports it.
+                        let _ = channel.send(&adopted, &[]).await;
+                    }
                     Step::Wait
                 }
                 Ok(Some(received)) => {
@@ -84,6 +95,8 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
             _ => {}
         }
     };
+    // An old process that has died has not sent its last flows.
+    flows.adopt(upgrader.traffic.as_ref()).await;
     // No older program has to read this node's log any more.
     node.log.raise_level();
     if let Some(vips) = &node.vips {

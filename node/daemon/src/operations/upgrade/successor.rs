@@ -23,7 +23,7 @@ use crate::operations::configuration::preflight::check_upgrade;
 use crate::shared::lifecycle::Inherited;
 use crate::shared::running::check;
 use crate::shared::upgrade_protocol::channel::{Channel, Received};
-use crate::shared::upgrade_protocol::message::{Go, LEVEL, MOVES_LEVEL, Message, Name, State};
+use crate::shared::upgrade_protocol::message::{FLOWS_LEVEL, Go, LEVEL, Message, Name, State};
 use crate::shared::upgrade_protocol::successor_machine::{Step, SuccessorMachine};
 
 /// The option by which the running process starts this one. Standard input is the socket between them.
@@ -76,7 +76,7 @@ impl Succession {
         let socket = take_standard_input().context("there is no socket to a process that runs")?;
         let mut channel = Channel::of(socket).context("standard input is no socket")?;
         let mut machine = SuccessorMachine::new(systemd::is_managed());
-        channel.send(&Message::Here { level: MOVES_LEVEL, program: own_program() }, &[]).await?;
+        channel.send(&Message::Here { level: FLOWS_LEVEL, program: own_program() }, &[]).await?;
         let Some((Step::Check(state), _)) = next(&mut channel, &mut machine).await? else { return Ok(None) };
         let config = match prepare(read, &state).await {
             Ok(config) => config,
@@ -158,6 +158,7 @@ impl Succession {
             },
             sticky: self.sticky.take(),
             level: Some(self.state.feature_level),
+            udp_flows: self.state.udp_flows,
         }
     }
 
@@ -180,6 +181,8 @@ pub(crate) struct Inheritance {
     pub(crate) sticky: Option<OwnedFd>,
     /// The feature level of the log that the old process understands.
     pub(crate) level: Option<u32>,
+    /// See [`State::udp_flows`].
+    pub(crate) udp_flows: Option<usize>,
 }
 
 /// The next action that the old process requests; `None`: the upgrade has ended.

@@ -59,7 +59,8 @@ fn has_just_taken_over(before: &BTreeMap<String, Role>, view: &VipView) -> bool 
 /// connections, the number that this node forwards.
 fn costs(facts: &Facts, vip: &VipView) -> Vec<(String, &'static str)> {
     if let Some(on) = &vip.moved.sends_on {
-        let what = format!("{} connections go on through {} until they end", on.connections, on.to);
+        let flows = if on.flows > 0 { format!(" and {} UDP flows", on.flows) } else { String::new() };
+        let what = format!("{} connections{flows} go on through {} until they end", on.connections, on.to);
         return vec![(what, "this node forwards their packets")];
     }
     let others = facts.members.iter().filter(|member| !member.here);
@@ -98,7 +99,8 @@ mod tests {
         let reported = whats(&facts, &www);
         assert_eq!(reported, ["lb2 had 25 connections at its last report, 300ms before"]);
         assert!(whats(&facts, &VipView { name: "mail".to_owned(), ..www.clone() }).is_empty());
-        www.moved.sends_on = Some(ForwardingView { to: "lb2".to_owned(), connections: 24, since_ms: 3 });
+        www.moved.sends_on =
+            Some(ForwardingView { to: "lb2".to_owned(), connections: 24, flows: 0, since_ms: 3 });
         assert_eq!(whats(&facts, &www), ["24 connections go on through lb2 until they end"]);
     }
 

@@ -6,6 +6,8 @@
 //!   new: prepared ----------------> old
 //!   old: sockets, ..., go --------> new        descriptors; with `go` the log is free
 //!   new: took --------------------> old        serves, and holds what the old one holds
+//!   old: flows, flows, ... -------> new        the UDP flows with their sockets; the new one reads datagrams from now on
+//!   new: adopted -----------------> old        how many of them go on
 //!   old: moves -------------------> new        the moves of addresses that still have connections, if any
 //!   old: released ----------------> new        has released everything but its connections
 //!   old: left, left, ... ---------> new        how many of them are left
@@ -22,6 +24,7 @@ use std::path::PathBuf;
 use cygnet_config::TEXT_BYTES_MAX;
 use cygnet_config::model::{Endpoint, Transport};
 use cygnet_traffic::plan::ListenAt;
+use cygnet_traffic::proxy::FlowState;
 use serde::{Deserialize, Serialize};
 
 use crate::shared::lifecycle::FeatureData;
@@ -31,8 +34,9 @@ pub use crate::types::upgrade::Program;
 /// The level of these messages. Raised when a message changes its meaning, or when a new one must be
 /// understood. New fields do not need a new level.
 pub const LEVEL: u32 = 1;
-/// The level of a new process that also understands [`Message::Moves`]. Only an upgrade after a move needs it.
-pub const MOVES_LEVEL: u32 = 2;
+/// The level of a new process that also understands [`Message::Flows`], and the rules in the kernel to which
+/// [`Message::Moves`] refers. Level 2, up to 0.4.0, knows only the rules of its own versions.
+pub const FLOWS_LEVEL: u32 = 3;
 /// Maximum size of a message in bytes: a configuration as JSON, including escapes, and some thousand names.
 pub const MESSAGE_MAX: usize = 4 * TEXT_BYTES_MAX + 64 * 1024;
 /// Maximum number of descriptors in one message. The kernel allows 253, and the message must fit any buffer.
@@ -77,6 +81,9 @@ pub struct State {
     /// Whether the old process understands [`Message::Attach`]. One that does not closes the socket on it.
     #[serde(default)]
     pub queries: bool,
+    /// The number of UDP flows, if the old process passes them on with [`Message::Flows`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub udp_flows: Option<usize>,
 }
 
 /// The feature level of versions that do not send the field.
@@ -174,6 +181,14 @@ pub enum Message {
     Go(Go),
     /// The new process is serving, and holds the same addresses as the old one.
     Took,
+    /// Carries the sockets of these UDP flows, in order.
+    Flows {
+        flows: Vec<FlowState>,
+        /// No further flows follow.
+        is_last: bool,
+    },
+    /// The new process reads the UDP listeners, and continues this many flows.
+    Adopted { flows: u64 },
     /// Carries a file with the moves that the new process is to continue.
     Moves,
     /// The old process has released everything.
@@ -206,6 +221,7 @@ impl Message {
     pub fn sockets(&self) -> usize {
         match self {
             Self::Sockets(names) => names.len(),
+            Self::Flows { flows, .. } => flows.len(),
             Self::Attach | Self::Moves | Self::Go(Go { has_clients: true, .. }) => 1,
             _ => 0,
         }
@@ -294,6 +310,7 @@ mod tests {
             addresses: vec![address.ip(), "2001:db8::1".parse().unwrap()],
         };
         let state = State {
+            udp_flows: Some(3),
             level: LEVEL,
             feature_level: 9,
             program: program.clone(),

@@ -14,7 +14,7 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"time\":\"");
     dates.rfc3339(line.begun, out);
     let _ = write!(out, "\",\"service\":\"{}\"", service.name);
-    if record.kind != Kind::Flow {
+    if !matches!(record.kind, Kind::Flow { .. }) {
         let _ = write!(out, ",\"id\":\"{:x}\"", record.id);
     }
     let ip = record.client.ip().to_canonical();

@@ -4,6 +4,7 @@ pub(crate) mod inherited;
 pub(crate) mod quic;
 pub(crate) mod stats;
 mod thread;
+pub(crate) mod udp;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,6 +29,7 @@ use self::inherited::InheritedSockets;
 use self::quic::{QuicControl, QuicPorts};
 use self::stats::{ServiceTimings, Stats};
 use self::thread::{REPLY_TIMEOUT, Thread};
+use self::udp::UdpControl;
 
 use crate::access::bans::BanList;
 use crate::clients::ClientTable;
@@ -35,6 +37,7 @@ use crate::log::{Log, Queue, WriterContext};
 use crate::plan::{ListenAt, Plan, ServerState, ServicePlan};
 use crate::proxy::disk::DirectoryId;
 use crate::proxy::disk::spool::SpoolSpace;
+use crate::proxy::dsr;
 use crate::proxy::event_loop::command::{COMMANDS_QUEUED, Command};
 use crate::proxy::event_loop::datagrams::Receiver;
 use crate::proxy::event_loop::listeners::{ACCEPTS_PER_TURN, Listener, defer_seconds};
@@ -48,10 +51,10 @@ use crate::proxy::limits::capacity::Capacity;
 use crate::proxy::limits::response_budget::ResponseBudget;
 use crate::proxy::tcp::connection::ConnectionInfo;
 use crate::proxy::tcp::sweep::Sweep;
+use crate::proxy::udp::Limits as FlowLimits;
 use crate::proxy::worker_shared::plans::Plans;
 use crate::proxy::worker_shared::quic::{QuicSettings, QuicShared};
 use crate::proxy::worker_shared::{Bounds, Clock, Storage, WorkerShared};
-use crate::proxy::{dsr, udp};
 
 const NO_LOG_THREAD: Fault = Fault::alert(
     "log",
@@ -168,7 +171,7 @@ impl Workers {
             settings.accepts_max.unwrap_or(ACCEPTS_PER_TURN),
         );
         let limits =
-            Limits { pipes, flows: udp::Limits::per_worker(count, settings.connections_max, descriptors()) };
+            Limits { pipes, flows: FlowLimits::per_worker(count, settings.connections_max, descriptors()) };
         let (log, mut queues) = Log::new(count + 1);
         let kernel_log = Mutex::new(queues.pop());
         let threads = queues
@@ -300,6 +303,12 @@ impl Workers {
     #[must_use]
     pub fn quic(&self) -> QuicControl<'_> {
         QuicControl { threads: &self.threads, ports: &self.quic, inherited: &self.inherited }
+    }
+
+    /// The calls that concern only UDP flows.
+    #[must_use]
+    pub fn udp(&self) -> UdpControl<'_> {
+        UdpControl { threads: &self.threads }
     }
 
     fn start_log(&self) {
@@ -531,8 +540,7 @@ impl Workers {
     /// The number of open connections, without the UDP flows.
     #[must_use]
     pub fn streams(&self) -> usize {
-        let flows = self.threads.iter().map(|thread| thread.worker.counters.flows.load(Ordering::Relaxed));
-        self.busy().saturating_sub(flows.sum())
+        self.busy().saturating_sub(self.udp().count())
     }
 
     /// Sets another deadline, from now, while [`Workers::stop`] waits.
@@ -609,7 +617,9 @@ impl Workers {
             };
             let before = self.inherited.take(at).into_iter();
             let mut sockets: Vec<_> = before.map(cygnet_netlink::sockets::udp::Listener::succeed).collect();
-            for _ in sockets.len()..self.threads.len() {
+            // With one more socket, the kernel would deliver the datagrams of the inherited flows to other sockets.
+            let wanted = if sockets.is_empty() { self.threads.len() } else { sockets.len() };
+            for _ in sockets.len()..wanted {
                 sockets.push(cygnet_netlink::sockets::udp::listen(
                     address,
                     !service.settings.quirks.dual_stack,

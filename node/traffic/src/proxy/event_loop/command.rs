@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
-use super::datagrams::Receiver;
+use super::datagrams::{Receiver, UdpCommand};
 use super::listeners::Listener;
 use super::open::{ConnectionFilter, OpenConnection};
 use super::quic::QuicCommand;
@@ -25,6 +25,7 @@ pub(crate) enum Command {
     Listen(Box<Listener>),
     /// Receive datagrams from this listener.
     Receive(Box<Receiver>),
+    Udp(UdpCommand),
     Quic(QuicCommand),
     /// Accept the clients that wait at this address, then close it.
     Unlisten(ListenAt),

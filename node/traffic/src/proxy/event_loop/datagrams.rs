@@ -1,14 +1,17 @@
 //! The UDP part on a worker's event loop.
 
+use std::collections::{BTreeSet, HashMap};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use cygnet_base::events::{Fault, Severity};
 use cygnet_base::time::Time;
+use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::sockets::udp::Listener;
 
 use crate::access::bans::BanList;
@@ -17,7 +20,8 @@ use crate::log::ClientText;
 use crate::plan::{ListenAt, Plan, ServicePlan, Standing};
 use crate::proxy::io::reactor;
 use crate::proxy::reporting::{events, outcomes};
-use crate::proxy::udp::{Host, Limits, Token, Udp};
+use crate::proxy::udp::passed::PassedFlow;
+use crate::proxy::udp::{Host, Limits, Token, Udp, UdpSession};
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_shared::WorkerShared;
 
@@ -31,6 +35,23 @@ pub(crate) struct Receiver {
     pub(crate) at: SocketAddr,
     pub(crate) socket: Listener,
     pub(crate) service: Arc<ServicePlan>,
+}
+
+/// The flows of the previous process, by the inode of their listener. Each worker takes its own out, once.
+pub(crate) type FlowsByListener = Arc<Mutex<HashMap<u64, Vec<PassedFlow>>>>;
+
+/// A command about a worker's UDP flows.
+pub(crate) enum UdpCommand {
+    /// Leave all listeners to the previous process, until [`UdpCommand::Adopt`].
+    AwaitFlows,
+    /// Continue these flows, begin to read the listeners, and return the number of flows.
+    Adopt(FlowsByListener, SyncSender<usize>),
+    /// Stop listening, and return all flows.
+    PassOn(SyncSender<Vec<PassedFlow>>),
+    /// List the flows to these addresses that a move keeps.
+    List(Arc<BTreeSet<IpAddr>>, SyncSender<Vec<UdpSession>>),
+    /// End these flows, which are sorted.
+    Close(Arc<[Flow]>),
 }
 
 /// The parts of the worker that flows need.
@@ -49,6 +70,10 @@ impl<'a> WorkerHost<'a> {
 impl Host for WorkerHost<'_> {
     fn watch(&self, socket: BorrowedFd<'_>, token: Token) -> io::Result<()> {
         self.reactor.add_listener(socket, reactor::Token::Datagrams(token.to_bits()), false)
+    }
+
+    fn unwatch(&self, socket: BorrowedFd<'_>) {
+        self.reactor.remove_listener(socket);
     }
 
     fn returned_all_events(&self) -> bool {
@@ -91,20 +116,58 @@ pub(super) struct Datagrams {
     pub(super) udp: Udp,
     /// The flows that the worker's count of connections includes.
     counted: usize,
+    /// The listeners that the previous process still reads; `None` if there is no such process.
+    waiting: Option<Vec<Receiver>>,
 }
 
 impl Datagrams {
     pub(super) fn new(worker: &WorkerShared, limits: Limits) -> Self {
         let clients = Arc::clone(&worker.clients);
         let capacity = Arc::clone(&worker.capacity);
-        Self { udp: Udp::new(worker.index, clients, worker.clock.unix(), limits, capacity), counted: 0 }
+        Self {
+            udp: Udp::new(worker.index, clients, worker.clock.unix(), limits, capacity),
+            counted: 0,
+            waiting: None,
+        }
     }
 
     pub(super) fn listen(&mut self, receiver: Receiver, local: &WorkerLocal) {
+        if let Some(waiting) = &mut self.waiting {
+            return waiting.push(receiver);
+        }
         let Receiver { at, socket, service } = receiver;
         if let Err(error) = self.udp.open(at, socket, &service, &WorkerHost::of(local)) {
             let item = format!("datagrams of service {} at {at}", service.name);
             local.worker.events.raise_for(&NOT_RECEIVING, &item, error);
+        }
+    }
+
+    /// The caller may have given up waiting for a reply.
+    pub(super) fn run_command(&mut self, command: UdpCommand, plan: &Plan, local: &WorkerLocal) {
+        let host = WorkerHost::of(local);
+        match command {
+            UdpCommand::AwaitFlows => self.waiting = Some(Vec::new()),
+            UdpCommand::Adopt(flows, reply) => {
+                for receiver in self.waiting.take().into_iter().flatten() {
+                    self.listen(receiver, local);
+                }
+                self.follow(plan, local.now);
+                let take = |listener| {
+                    flows.lock().unwrap_or_else(PoisonError::into_inner).remove(&listener).unwrap_or_default()
+                };
+                let adopted = self.udp.adopt(take, &host, local.now);
+                self.count_flows(local);
+                let _ = reply.try_send(adopted);
+            }
+            UdpCommand::PassOn(reply) => {
+                let passed = self.udp.pass_on(&host, local.now);
+                self.count_flows(local);
+                let _ = reply.try_send(passed);
+            }
+            UdpCommand::List(addresses, reply) => {
+                drop(reply.try_send(self.udp.sessions(&addresses, local.now)))
+            }
+            UdpCommand::Close(flows) => self.udp.end_listed(&flows, local.now),
         }
     }
 
@@ -115,6 +178,9 @@ impl Datagrams {
 
     /// Stops receiving datagrams at this address; `None`: at all of them. Their flows end.
     pub(super) fn unlisten(&mut self, address: Option<&ListenAt>, now: Time) {
+        if let Some(waiting) = &mut self.waiting {
+            waiting.retain(|receiver| address.is_some_and(|address| *address != ListenAt::udp(receiver.at)));
+        }
         for at in self.udp.listening().collect::<Vec<_>>() {
             if address.is_none_or(|address| *address == ListenAt::udp(at)) {
                 self.udp.close(at, now);
@@ -130,6 +196,10 @@ impl Datagrams {
     pub(super) fn end_turn(&mut self, local: &mut WorkerLocal) {
         self.udp.end_turn(&WorkerHost::of(local), local.now);
         self.log_ended_flows(local);
+        self.count_flows(local);
+    }
+
+    fn count_flows(&mut self, local: &WorkerLocal) {
         let flows = self.udp.len();
         let counters = &local.worker.counters;
         counters.flows.store(flows, Ordering::Relaxed);

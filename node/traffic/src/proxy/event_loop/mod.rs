@@ -412,6 +412,9 @@ impl EventLoop {
                 Command::Listen(listener) if !self.stopping => self.listeners.listen(*listener, &self.local),
                 Command::Receive(receiver) if !self.stopping => self.datagrams.listen(*receiver, &self.local),
                 Command::Listen(_) | Command::Receive(_) => {}
+                Command::Udp(command) => {
+                    self.datagrams.run_command(command, &self.plans.current(), &self.local)
+                }
                 Command::Quic(command) => quic::run_command(command, &mut self.connections, &mut self.local),
                 Command::Unlisten(address) => {
                     self.listeners.unlisten(Some(&address));

@@ -97,7 +97,7 @@ impl ConnectionFilter {
     /// The matching flows of a worker.
     pub(super) fn flows(&self, udp: &Udp, now: Time) -> impl Iterator<Item = OpenConnection> {
         udp.open_flows(now).filter_map(move |flow| {
-            let OpenFlow { client, service, server, begun, seen, from_client, to_client } = flow;
+            let OpenFlow { client, service, server, age, seen, from_client, to_client } = flow;
             let is_match = self.has(None, client, service, Some(server));
             is_match.then(|| OpenConnection {
                 id: None,
@@ -105,7 +105,7 @@ impl ConnectionFilter {
                 front: None,
                 service: Arc::clone(service),
                 server: Some(Arc::clone(server)),
-                age: now.since(begun),
+                age,
                 idle: now.since(seen),
                 from_client,
                 to_client,

@@ -164,6 +164,6 @@ fn listen(port: Port, quic: &mut Option<Box<Quic>>, local: &WorkerLocal) -> io::
 fn flows(connections: &Connections) -> impl Iterator<Item = (Key, Flow)> {
     connections.table.iter().filter_map(|(key, entry)| {
         let client = &entry.quic().filter(|connection| !connection.is_in_handshake())?.client;
-        Some((key, Flow { client: client.peer, service: client.local }))
+        Some((key, Flow::connection(client.peer, client.local)))
     })
 }

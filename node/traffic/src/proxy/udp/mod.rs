@@ -12,37 +12,42 @@
 //! the flow too, and responses are sent from it. A flow keeps its server and its socket for its whole life, so a
 //! response can only reach the client whose datagrams went out through this socket. Sockets are used again for later
 //! flows, after a quarantine in which nothing arrived (`quarantine.rs`). The number of flows per worker is limited; a
-//! new one evicts an old one (`flows.rs`).
+//! new one evicts an old one (`life.rs`). An upgrade passes the flows with their sockets to the new process (`passed.rs`).
 //!
 //! If a server refuses a datagram (ICMP), the flow ends, and a copy of the datagram (`recent.rs`) opens a new one.
-//! A flow that has had responses first waits for the restart of its server ([`FlowFacts`]).
+//! A flow that has had responses first waits for the restart of its server ([`crate::balance::FlowFacts`]).
 //! [`crate::health::datagrams`] finds the silent servers.
 
-mod flows;
+mod flow;
+mod life;
+pub(crate) mod passed;
 mod quarantine;
 mod recent;
 mod sockets;
 mod table;
 
+use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
+use cygnet_netlink::sockets::flows;
 use cygnet_netlink::sockets::udp::{Inbox, Listener, Outbox};
 
-use self::recent::{RecentDatagrams, Saved};
+use self::flow::Flow;
+use self::passed::PassedFlow;
+use self::recent::RecentDatagrams;
 use self::sockets::{SocketId, Sockets};
 use self::table::{FlowId, FlowTable, Key};
 
-use crate::availability::{Evidence, RESOLUTION};
-use crate::balance::{FlowFacts, NoServer, refresh};
+use crate::availability::Evidence;
+use crate::balance::{NoServer, refresh};
 use crate::clients::ClientTable;
 use crate::log::Record;
-use crate::outcome::{ClientResult, FailureCause};
-use crate::plan::{Admin, Lease, Role, ServerState, ServicePlan, Standing};
+use crate::plan::{Admin, ServerState, ServicePlan};
 use crate::proxy::io::cursor::Cursor;
 use crate::proxy::limits::capacity::Capacity;
 
@@ -57,8 +62,6 @@ const EXPIRED_PER_TICK: usize = 2048;
 /// Maximum number of responses that are read from one socket in one turn, because the other sockets wait.
 const RESPONSES_PER_TURN: usize = 16;
 
-/// How long a client waits for the response to a single request, as resolvers do.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this many responses from one socket in one turn, its server is assumed to send bursts of datagrams.
 const TRAIN: usize = 4;
 
@@ -86,6 +89,9 @@ pub(super) trait Host {
     /// Reports input on a descriptor (level-triggered) until it is closed.
     fn watch(&self, socket: BorrowedFd<'_>, token: Token) -> io::Result<()>;
 
+    /// Stops reporting input on a descriptor that another process has too. Closing it would not.
+    fn unwatch(&self, socket: BorrowedFd<'_>);
+
     /// Whether the kernel has reported all descriptors with input in this turn.
     fn returned_all_events(&self) -> bool;
 
@@ -102,124 +108,25 @@ pub(super) trait Host {
     fn source_replaced(&self, service: &ServicePlan, error: &io::Error, now: Time);
 }
 
-/// A UDP flow, as described in the module documentation.
-#[derive(Debug)]
-struct Flow {
-    socket: SocketId,
-    /// Counts against the server's limit as long as the flow lives.
-    lease: Lease,
-    /// The position of the flow's server in the service.
-    server: usize,
-    /// Whether it goes to a data port, so that its fate says nothing about the server.
-    is_data: bool,
-    /// The failed server that the flow has left, and returns to unless it gets a response first.
-    home: Option<usize>,
-    /// Bytes so far.
-    to_client: u64,
-    from_client: u64,
-    /// Datagrams so far, from the client and from the server. Only whether it was one each matters.
-    requests: u32,
-    responses: u32,
-    begun: Time,
-    /// The time of the server's first response, or 0 if there was none.
-    first_response: Time,
-    /// The client's latest datagram, until the server responds.
-    pending: Option<Saved>,
-    /// How often that datagram has been refused.
-    retries: u8,
-    /// The time of the first datagram since the last response.
-    waiting_since: Option<Time>,
-    /// The count of responses when the flow last gave its client a result.
-    sampled_responses: Option<u32>,
-}
-
-impl Flow {
-    fn new(socket: SocketId, lease: Lease, server: usize, begun: Time) -> Self {
-        Self {
-            socket,
-            lease,
-            server,
-            is_data: false,
-            home: None,
-            to_client: 0,
-            from_client: 0,
-            requests: 0,
-            responses: 0,
-            begun,
-            first_response: Time::ZERO,
-            pending: None,
-            retries: 0,
-            waiting_since: None,
-            sampled_responses: None,
-        }
-    }
-
-    /// Gives the client a result if there is news: a response, or none in time for a new flow. Later silence is no news,
-    /// because many protocols have keepalives without a response.
-    fn sample(&mut self, client: SocketAddr, service: &ServicePlan, worker: usize, now: Time) {
-        let is_overdue = !self.is_data && now.since(self.begun) >= RESPONSE_TIMEOUT;
-        let result = match self.responses {
-            responses if self.sampled_responses == Some(responses) => return,
-            0 if is_overdue => ClientResult::Failed(FailureCause::Silence),
-            0 => return,
-            _ if service.role(self.server) == Role::Abuse => return,
-            _ => ClientResult::Served,
-        };
-        self.sampled_responses = Some(self.responses);
-        service.sample(client.ip(), result, Some(self.server), worker);
-    }
-
-    fn facts(&self, now: Time) -> FlowFacts {
-        let waited = self.waiting_since.map_or(Duration::ZERO, |since| now.since(since));
-        FlowFacts { has_responses: self.responses > 0, waited }
-    }
-
-    /// Whether the server has failed since the flow began, and the flow leaves it.
-    fn is_stranded(&self, service: &ServicePlan, now: Time) -> bool {
-        let Some(outage) = self.lease.server().outage(&service.settings) else { return false };
-        outage.last + RESOLUTION > self.begun
-            && service.role(self.server) != Role::Abuse
-            && self.facts(now).leaves(service, &service.servers[self.server], now)
-    }
-
-    /// Whether the server that has displaced this one-way flow is back.
-    fn returns_home(&self, service: &ServicePlan, now: Time) -> bool {
-        self.home.is_some_and(|home| {
-            service.servers[home].admin == Admin::Ready && service.standing(home, now) == Standing::Good
-        })
-    }
-
-    /// The `home` of the flow that continues this one at another server. A sticky entry moves for good.
-    fn next_home(&self, service: &ServicePlan) -> Option<usize> {
-        let has_failed = self.lease.server().outage(&service.settings).is_some();
-        if !has_failed || self.responses > 0 || service.sticky.is_some() {
-            return None;
-        }
-        self.home.or(Some(self.server))
-    }
-
-    /// Whether there was exactly one request and one response. With several requests, one may have had two
-    /// responses and another none.
-    fn is_settled(&self) -> bool {
-        (self.requests, self.responses) == (1, 1)
-    }
-
-    /// Whether nothing more is expected after `idle`: there was one request, and its response has arrived or
-    /// is overdue.
-    fn is_done(&self, idle: Duration) -> bool {
-        self.is_settled() || self.requests == 1 && idle >= RESPONSE_TIMEOUT
-    }
-}
-
 /// A flow as shown to an operator.
 pub(super) struct OpenFlow<'a> {
     pub(super) client: SocketAddr,
     pub(super) service: &'a Arc<str>,
     pub(super) server: &'a Arc<str>,
-    pub(super) begun: Time,
+    pub(super) age: Duration,
     pub(super) seen: Time,
     pub(super) from_client: u64,
     pub(super) to_client: u64,
+}
+
+/// A flow that a move keeps on this node.
+#[derive(Clone, Debug)]
+pub struct UdpSession {
+    /// The addresses and ports in its client's datagrams.
+    pub flow: flows::Flow,
+    /// The name of its service.
+    pub service: Arc<str>,
+    pub age: Duration,
 }
 
 /// A listening address.
@@ -234,6 +141,13 @@ struct Listening {
 }
 
 impl Listening {
+    /// The addresses and ports in the datagrams of a flow. A listener on `[::]` has IPv4 addresses in their mapped form.
+    fn on_the_wire(&self, key: &Key) -> flows::Flow {
+        let client = SocketAddr::new(key.client.ip().to_canonical(), key.client.port());
+        let service = SocketAddr::new(key.to.unwrap_or(self.at).ip().to_canonical(), self.at.port());
+        flows::Flow::udp(client, service)
+    }
+
     /// Samples some flows, and keeps their sticky entries from expiring. Under Pen's rules those do expire.
     fn visit_flows(&mut self, clients: &ClientTable, unix: u32, worker: usize, now: Time) {
         let service = &self.service;
@@ -429,13 +343,69 @@ impl Udp {
                     client: key.client,
                     service: &service.name,
                     server: &service.servers.get(flow.server)?.name,
-                    begun: flow.begun,
+                    age: flow.age(now),
                     seen: seen.min(now),
                     from_client: flow.from_client,
                     to_client: flow.to_client,
                 })
             })
         })
+    }
+
+    /// The flows to these addresses that a move keeps.
+    pub(super) fn sessions(&self, addresses: &BTreeSet<IpAddr>, now: Time) -> Vec<UdpSession> {
+        let mut sessions = Vec::new();
+        for listening in self.listeners.iter().flatten() {
+            for (_, key, _, flow) in listening.flows.iter().filter(|(.., flow)| flow.is_session()) {
+                let service = Arc::clone(&listening.service.name);
+                sessions.push(UdpSession { flow: listening.on_the_wire(key), service, age: flow.age(now) });
+            }
+        }
+        sessions.retain(|session| addresses.contains(&session.flow.service.ip()));
+        sessions
+    }
+
+    /// Ends those of the sorted `flows` that this worker has.
+    pub(super) fn end_listed(&mut self, flows: &[flows::Flow], now: Time) {
+        for index in 0..self.listeners.len() {
+            let Some(listening) = &self.listeners[index] else { continue };
+            let listed = listening
+                .flows
+                .iter()
+                .filter(|(_, key, ..)| flows.binary_search(&listening.on_the_wire(key)).is_ok());
+            for id in listed.map(|(id, ..)| id).collect::<Vec<_>>() {
+                self.end(index, id, now);
+            }
+        }
+    }
+
+    /// Stops listening, and gives all flows up without ending them. Their datagrams wait in the sockets.
+    pub(super) fn pass_on(&mut self, host: &impl Host, now: Time) -> Vec<PassedFlow> {
+        self.flush();
+        let mut passed = Vec::with_capacity(self.flows);
+        for listening in self.listeners.drain(..).flatten() {
+            host.unwatch(listening.socket.as_fd());
+            passed.extend(passed::take(listening, &mut self.sockets, host, now));
+        }
+        self.flows = 0;
+        passed
+    }
+
+    /// Continues the flows of the previous process that belong to a listener of this worker, and returns their number.
+    /// `take` yields the flows of a listener by its inode.
+    pub(super) fn adopt(
+        &mut self,
+        mut take: impl FnMut(u64) -> Vec<PassedFlow>,
+        host: &impl Host,
+        now: Time,
+    ) -> usize {
+        let before = self.flows;
+        for (index, listening) in self.listeners.iter_mut().enumerate() {
+            let Some(listening) = listening else { continue };
+            let flows = listening.socket.inode().map(&mut take).unwrap_or_default();
+            self.flows += passed::resume(flows, (index, listening), &mut self.sockets, host, now);
+        }
+        self.flows - before
     }
 
     /// Ends the flows that match by client, service and server. Returns their number.
@@ -558,10 +528,10 @@ impl Udp {
             let answers = segment.map_or(1, |segment| length.div_ceil(segment.get().into()));
             batches.outbox.push(length, segment, key.client, key.to);
             if flow.responses == 0 {
-                flow.first_response = now;
-                listening.service.state.shard(self.worker).first_byte.add(now.since(flow.begun));
+                flow.response_time = flow.age(now);
+                listening.service.state.shard(self.worker).first_byte.add(flow.response_time);
                 if !flow.is_data {
-                    flow.lease.server().shard(self.worker).count_first_byte(now.since(flow.begun));
+                    flow.lease.server().shard(self.worker).count_first_byte(flow.response_time);
                 }
             }
             if !flow.is_data {

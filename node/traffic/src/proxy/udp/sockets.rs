@@ -5,6 +5,7 @@
 //! queue.
 
 use std::io;
+use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +51,9 @@ pub(super) enum AfterFlow {
 struct Slot {
     upstream: Upstream,
     _permit: DescriptorPermit,
-    peer: Peer,
+    target: SocketAddr,
+    /// `None` for a socket of the previous process, which is not reused.
+    origin: Option<Origin>,
     opened: Time,
     owner: Option<Owner>,
     /// The last turn in which the socket had input.
@@ -59,6 +62,29 @@ struct Slot {
     has_late_input: bool,
     /// Whether the kernel may coalesce datagrams for this socket (`UDP_GRO`).
     coalesces: bool,
+}
+
+impl Slot {
+    fn new(upstream: Upstream, permit: DescriptorPermit, target: SocketAddr, now: Time) -> Self {
+        Self {
+            upstream,
+            _permit: permit,
+            target,
+            origin: None,
+            opened: now,
+            owner: None,
+            turn: 0,
+            has_late_input: false,
+            coalesces: false,
+        }
+    }
+}
+
+/// A socket that leaves this process.
+pub(super) struct TakenSocket {
+    pub(super) upstream: Upstream,
+    pub(super) target: SocketAddr,
+    pub(super) coalesces: bool,
 }
 
 /// All sockets of a worker towards servers.
@@ -137,7 +163,8 @@ impl Sockets {
         slot.owner = None;
         match after {
             AfterFlow::Quarantine { silent_since, is_settled }
-                if now.since(slot.opened) < SERVE && !matches!(slot.peer.origin, Origin::Foreign(_)) =>
+                if now.since(slot.opened) < SERVE
+                    && matches!(slot.origin, Some(Origin::Own(_) | Origin::Kernel { .. })) =>
             {
                 self.quarantine(Quarantined { id, since: now, silent_since, is_settled });
             }
@@ -167,9 +194,26 @@ impl Sockets {
 
     /// Closing also removes it from the epoll set.
     pub(super) fn close(&mut self, id: SocketId) {
-        if self.slots.get_mut(id.0 as usize).and_then(Option::take).is_some() {
-            self.vacant.push(id);
-        }
+        drop(self.take(id));
+    }
+
+    /// Takes a socket out without closing it.
+    pub(super) fn take(&mut self, id: SocketId) -> Option<TakenSocket> {
+        let Slot { upstream, target, coalesces, .. } = self.slots.get_mut(id.0 as usize)?.take()?;
+        self.vacant.push(id);
+        Some(TakenSocket { upstream, target, coalesces })
+    }
+
+    /// Adds a socket of the previous process, which has to be registered.
+    pub(super) fn adopt(
+        &mut self,
+        upstream: Upstream,
+        target: SocketAddr,
+        coalesces: bool,
+        now: Time,
+    ) -> io::Result<SocketId> {
+        let permit = self.capacity.acquire_descriptor().ok_or(Errno::MFILE)?;
+        self.insert(Slot { coalesces, ..Slot::new(upstream, permit, target, now) })
     }
 
     /// The number of open sockets.
@@ -179,7 +223,9 @@ impl Sockets {
     }
 
     fn quarantine(&mut self, entry: Quarantined) {
-        let Some(peer) = self.get(entry.id).map(|slot| slot.peer) else { return };
+        let peer =
+            self.get(entry.id).and_then(|slot| Some(Peer { target: slot.target, origin: slot.origin? }));
+        let Some(peer) = peer else { return };
         if let Some(surplus) = self.quarantine.add(peer, entry) {
             self.close(surplus);
         }
@@ -207,16 +253,11 @@ impl Sockets {
         let permit = self.capacity.acquire_descriptor().ok_or(Errno::MFILE)?;
         let upstream = Upstream::connect(peer.target, peer.origin)?;
         upstream.report_unreachable(peer.target)?;
-        let slot = Some(Slot {
-            upstream,
-            _permit: permit,
-            peer,
-            opened: now,
-            owner: None,
-            turn: 0,
-            has_late_input: false,
-            coalesces: false,
-        });
+        self.insert(Slot { origin: Some(peer.origin), ..Slot::new(upstream, permit, peer.target, now) })
+    }
+
+    fn insert(&mut self, slot: Slot) -> io::Result<SocketId> {
+        let slot = Some(slot);
         if let Some(id) = self.vacant.pop() {
             self.slots[id.0 as usize] = slot;
             return Ok(id);

@@ -3,6 +3,7 @@
 mod crowd;
 mod gone;
 mod life;
+mod moves;
 
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, UdpSocket};
@@ -40,6 +41,10 @@ impl Host for Poll {
     fn watch(&self, socket: BorrowedFd<'_>, token: Token) -> io::Result<()> {
         let data = EventData::new_u64(token.to_bits().into());
         Ok(epoll::add(&self.epoll, socket, data, EventFlags::IN)?)
+    }
+
+    fn unwatch(&self, socket: BorrowedFd<'_>) {
+        epoll::delete(&self.epoll, socket).expect("it was registered");
     }
 
     fn returned_all_events(&self) -> bool {

@@ -9,10 +9,11 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_netlink::sockets::udp::{Origin, Train};
 
+use super::flow::Flow;
 use super::recent::DATAGRAM_BYTES_MAX;
 use super::sockets::{AfterFlow, Peer, SocketId, Sockets};
 use super::table::{FlowId, GRAIN, Key};
-use super::{Flow, Host, Token, Udp, is_transient};
+use super::{Host, Token, Udp, is_transient};
 use crate::availability::{Evidence, ServerFailure};
 use crate::balance::{Choice, NoServer, Pick, may_retry_datagram, refresh};
 use crate::ending::{By, End, Phase};
@@ -180,7 +181,10 @@ impl Udp {
                         service.state.shard(self.worker).failovers.add(1);
                     }
                     let home = continuation.and_then(|it| it.home).filter(|home| *home != position);
-                    return Some(Flow { is_data, home, ..Flow::new(socket, lease, position, now) });
+                    let mut flow = Flow::new(socket, lease, position, now);
+                    flow.is_data = is_data;
+                    flow.home = home;
+                    return Some(flow);
                 }
                 Err(error) => {
                     server.state.shard(self.worker).failed.add(1);
@@ -319,7 +323,7 @@ impl Udp {
             // An idle timeout is the normal end of a flow.
             let failed = after == Some(AfterFlow::Close);
             let end = if failed { End::new(By::Server, Phase::Data) } else { End::NORMAL };
-            service.state.shard(self.worker).count_end(now.since(flow.begun), end);
+            service.state.shard(self.worker).count_end(flow.age(now), end);
             outcomes::record(outcome(&flow, end), service, self.worker, now);
             if service.is_logged {
                 self.log_records.push((Arc::clone(service), record(key.client, Some(&flow), end, now)));
@@ -357,10 +361,10 @@ fn outcome(flow: &Flow, end: End) -> Outcome {
 
 /// The log record of a flow; `flow` is `None` if no server took the client.
 fn record(client: SocketAddr, flow: Option<&Flow>, end: End, now: Time) -> Record {
-    let response = flow.filter(|flow| flow.responses > 0).map(|flow| flow.first_response.since(flow.begun));
+    let response = flow.filter(|flow| flow.responses > 0).map(|flow| flow.response_time);
     let at_once = flow.map(|_| Duration::ZERO);
     Record {
-        kind: Kind::Flow,
+        kind: Kind::Flow { lasted: flow.map_or(Duration::ZERO, |flow| flow.age(now)) },
         id: 0,
         client,
         begun: flow.map_or(now, |flow| flow.begun),
