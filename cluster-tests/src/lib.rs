@@ -26,6 +26,7 @@ pub mod enter;
 pub mod faults;
 pub mod figures;
 pub mod forwarding;
+pub mod hanging_file;
 pub mod health;
 pub mod identity;
 pub mod inside;

@@ -1,14 +1,18 @@
 //! The holder dies, loses its link, is cut off in silence, or freezes, and afterwards exactly one node has the address.
 //! In `make bars`, with advertisements every 50 ms, the longest gap that a client sees is under 250 ms.
 
+use std::path::Path;
+
 use anyhow::{Result, ensure};
+use cygnet_lab::clients::Crowd;
 use cygnet_lab::command::Signal;
-use cygnet_lab::enter;
 use cygnet_lab::figures::{figure, is_benchmark, median_and_max, runs};
-use cygnet_lab::pair::{FRONT, VIP};
-use cygnet_lab::peers::cygnet::{ADVERT_INTERVAL_MS, ClusterSettings};
+use cygnet_lab::hanging_file::HangingFile;
+use cygnet_lab::pair::{CLIENT, FRONT, SERVICE, VIP};
+use cygnet_lab::peers::cygnet::{ADVERT_INTERVAL_MS, ClusterSettings, LIMIT};
 use cygnet_lab::probe::Report;
 use cygnet_lab::scenario::{CygnetPair, print_report};
+use cygnet_lab::{enter, wait};
 
 /// Three advertisements of 50 ms, the skew of priority 100, and the announcement make 180 ms; the rest is the machine's.
 const GAP_LIMIT_MS: f64 = 250.0;
@@ -149,5 +153,32 @@ fn a_cleanly_stopped_holder_resigns() -> Result<()> {
             all.holder_is("lb1")?;
         }
         gaps.judge()
+    })
+}
+
+#[test]
+fn a_log_file_that_hangs_stops_neither_the_takeover_nor_the_guard() -> Result<()> {
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        all.node_mut("lb2")?.stop()?;
+        let log = HangingFile::mount(&Path::new(enter::FILES).join("logs/cygnet-lb2.log"))?;
+        all.restart("lb2")?;
+        all.redundant()?;
+        ensure!(log.has_writer());
+
+        all.node_mut("lb1")?.kill()?;
+        all.holder_is("lb2")?;
+        ensure!(Crowd::new(SERVICE, 10).run_in(CLIENT)?.succeeded == 10);
+
+        // The guard logs the first removal, and must still make the second.
+        for _ in 0..2 {
+            all.signal("lb2", Signal::Stop)?;
+            wait::until(LIMIT, "the guard to remove the address", || {
+                Ok(all.pair.lab.holders(VIP)?.is_empty().then_some(()))
+            })?;
+            all.signal("lb2", Signal::Continue)?;
+            all.holder_is("lb2")?;
+        }
+        Ok(())
     })
 }

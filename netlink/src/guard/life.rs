@@ -17,6 +17,7 @@ use crate::network::kernel::blocking::Rtnetlink;
 use crate::network::kernel::{message, was_absent};
 use crate::network::{routes, virtual_mac};
 use crate::process::journal::{self, Priority};
+use crate::process::output::Output;
 use crate::process::scheduling;
 use crate::sockets::advert::AdvertSocket;
 use crate::sockets::announce::Announcer;
@@ -54,6 +55,8 @@ pub fn run() -> io::Result<()> {
     // Keeps the kernel from killing the guard for lack of memory just before the node. Needs a privilege, and
     // is not essential.
     let _ = std::fs::write("/proc/self/oom_score_adj", "-1000");
+    // Opened in advance, because the disk of the log may hang later. The guard also works without a log.
+    let _ = Output::stderr();
     // The addresses of a dead node must be gone before its successor adds them again, on a busy machine too.
     let _ = scheduling::make_urgent();
     let input = File::from(io::stdin().as_fd().try_clone_to_owned()?);

@@ -246,11 +246,12 @@ impl Guard {
     ///
     /// Errors: the program cannot be started.
     pub fn respawn(&mut self) -> io::Result<()> {
-        // The old guard must die before its pipe is closed: at the end of its input it would remove the
+        // The old guard must be killed before its pipe is closed: at the end of its input it would remove the
         // addresses.
         self.child.kill()?;
-        self.child.wait()?;
-        (self.child, self.pipe) = start(&self.program, &self.args)?;
+        let (child, pipe) = start(&self.program, &self.args)?;
+        reap(std::mem::replace(&mut self.child, child));
+        self.pipe = pipe;
         self.write_all_state()
     }
 
@@ -285,7 +286,7 @@ impl Guard {
         // The guard is gone already or has not listened. Either way, nothing must be left that would touch
         // the addresses.
         self.child.kill()?;
-        self.child.wait()?;
+        reap(self.child);
         told
     }
 
@@ -309,6 +310,14 @@ impl Drop for CededGuard {
     fn drop(&mut self) {
         // A guard that does not read the line is killed.
         let _ = self.0.take().map(Guard::bye);
+    }
+}
+
+/// Collects a guard that was killed, without waiting: it cannot end while a write to its log hangs.
+fn reap(mut child: Child) {
+    if matches!(child.try_wait(), Ok(None)) {
+        // Without a thread, a zombie stays until this process ends.
+        let _ = std::thread::Builder::new().name("guard-reaper".to_owned()).spawn(move || child.wait());
     }
 }
 

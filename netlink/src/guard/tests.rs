@@ -573,7 +573,8 @@ fn full_pipe_fails_instead_of_blocking() {
         assert!(guard.alive(), "stopped is not gone");
         let stopped = guard.pid();
         guard.respawn().expect("another guard");
-        assert!(!runs(stopped) && guard.alive());
+        wait_until("the old guard has ended", || !runs(stopped));
+        assert!(guard.alive());
         guard.hold(1, addr(HELD)).expect("told");
         guard.bye().expect("good-bye");
     });

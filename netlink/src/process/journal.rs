@@ -4,6 +4,9 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use std::sync::LazyLock;
+
+use super::output::Output;
 
 /// The variable by which systemd identifies the journal's file (systemd.exec(5)).
 const STREAM: &str = "JOURNAL_STREAM";
@@ -24,9 +27,16 @@ pub enum Priority {
 /// Whether standard error is the journal, which adds time and priority to each line.
 #[must_use]
 pub fn is_stderr() -> bool {
-    let file = || io::stderr().as_fd().try_clone_to_owned().and_then(|error| File::from(error).metadata());
-    let is_it = |named: String| file().is_ok_and(|file| named == format!("{}:{}", file.dev(), file.ino()));
-    std::env::var(STREAM).is_ok_and(is_it)
+    // Examined once, because even the metadata of a file may hang.
+    static IS_JOURNAL: LazyLock<bool> =
+        LazyLock::new(|| std::env::var(STREAM).is_ok_and(|named| stderr_id().is_ok_and(|id| id == named)));
+    *IS_JOURNAL
+}
+
+/// The device and inode of standard error, in the form of [`STREAM`].
+fn stderr_id() -> io::Result<String> {
+    let file = File::from(io::stderr().as_fd().try_clone_to_owned()?).metadata()?;
+    Ok(format!("{}:{}", file.dev(), file.ino()))
 }
 
 /// Prefixes each line of `text` with its priority.
@@ -36,9 +46,9 @@ pub fn prioritised(priority: Priority, text: &str) -> String {
     text.lines().flat_map(|line| [&prefix, line, "\n"]).collect()
 }
 
-/// Writes `text` to standard error, with its priority if that is the journal. Does not panic if the stream is closed.
+/// Writes `text` to [`Output::stderr`], with its priority if that is the journal. Does not panic if the stream is closed.
 pub fn log(priority: Priority, text: &str) {
     let text = if is_stderr() { prioritised(priority, text) } else { format!("{text}\n") };
     // If this fails, there is no other place to report to.
-    let _ = io::stderr().write_all(text.as_bytes());
+    let _ = Output::stderr().and_then(|mut output| output.write_all(text.as_bytes()));
 }

@@ -263,7 +263,9 @@ fn run_below_init() -> ExitCode {
 fn run_with_process_name(name: &CStr, work: impl FnOnce() -> anyhow::Result<()>) -> ExitCode {
     // The name is only cosmetic.
     let _ = daemon::set_name(name);
-    work().map_or_else(|error| ended(&error), |()| Exit::Ok).into()
+    let exit = work().map_or_else(|error| ended(&error), |()| Exit::Ok);
+    cygnet_netlink::process::output::drain_stderr();
+    exit.into()
 }
 
 /// The environment of a command.

@@ -65,6 +65,7 @@ impl VipHandle {
                 // guard remove the address.
                 let what = "the election has failed with an internal error, and the process exits";
                 events.record(Severity::Alert, "vip", what, "so that the address can move");
+                cygnet_netlink::process::output::drain_stderr();
                 std::process::abort();
             }
             drop(alive);

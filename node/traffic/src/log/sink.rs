@@ -297,7 +297,7 @@ mod tests {
             [(pipe.0.into(), pipe.1.into()), (socket.0.into(), socket.1.into())];
         for (reader, writer) in ends {
             let line = "x".repeat(150);
-            let messages = cygnet_netlink::process::output::Output::new(writer.try_clone().unwrap());
+            let messages = cygnet_netlink::process::output::Output::new(writer.try_clone().unwrap()).unwrap();
             let mut sink = sink(LogTo::Stdout, &format!("{line}\n").repeat(3000));
             sink.medium = Some(Medium::Stdout(writer.into()));
             for _ in 0..12 {

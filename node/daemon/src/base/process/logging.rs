@@ -4,11 +4,10 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
 use std::io::{self, IsTerminal as _};
 use std::panic::{self, PanicHookInfo};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cygnet_netlink::process::journal::{self, Priority, prioritised};
-use cygnet_netlink::process::output::Output;
+use cygnet_netlink::process::output::{Output, drain_stderr};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::{Format, Full, Writer, format};
@@ -27,7 +26,7 @@ pub(crate) fn set_quiet(is_quiet: bool) {
 }
 
 /// Starts logging. `CYGNET_LOG` sets the filter (`info` by default; `cygnet_ha=debug` for elections and the
-/// log). Writing to the log never waits for its reader, because neither the data path nor an election may
+/// log). Writing to the log never waits for its reader or its disk, because neither the data path nor an election may
 /// wait.
 ///
 /// # Errors
@@ -36,19 +35,21 @@ pub(crate) fn start() -> io::Result<()> {
     // `h2` and `quinn_proto` log each peer that violates their rules. The proxy reports those itself, at a limited rate.
     let filter = EnvFilter::try_from_env(FILTER_VARIABLE)
         .unwrap_or_else(|_| EnvFilter::new("info,h2=error,quinn_proto=off"));
+    let output = Output::stderr()?;
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(
-            Arc::new(Output::stderr()?)
+            (move || output)
                 .with_filter(|line| *line.level() <= Level::WARN || !IS_QUIET.load(Ordering::Relaxed)),
         )
         .with_ansi(io::stderr().is_terminal())
         .log_internal_errors(false)
         .with_target(false);
+    panic::set_hook(Box::new(|panic| {
+        journal::log(Priority::Error, &describe_panic(panic, &Backtrace::capture()));
+        drain_stderr();
+    }));
     let started = if journal::is_stderr() {
-        panic::set_hook(Box::new(|panic| {
-            journal::log(Priority::Error, &describe_panic(panic, &Backtrace::capture()));
-        }));
         log.event_format(JournalFormat(format().without_time().with_target(false).with_ansi(false)))
             .try_init()
     } else {
@@ -62,6 +63,7 @@ pub(crate) fn start() -> io::Result<()> {
 /// Reports why the node has ended, when none of its parts runs any more.
 pub(crate) fn log_exit(error: &anyhow::Error) {
     journal::log(Priority::Error, &format!("error: {error:#}"));
+    drain_stderr();
 }
 
 /// Describes a panic as the standard library does.
