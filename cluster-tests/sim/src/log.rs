@@ -8,7 +8,7 @@ use cygnet_base::time::{Time, milliseconds};
 use cygnet_ha::consensus::frame::{self, Frame, HEADER};
 use cygnet_ha::consensus::limits::{CONNECTIONS_WAITING, INBOX_INPUTS, PEER_STALE, PENDING_MAX, TICK};
 use cygnet_ha::consensus::node::{NodeContext, Outgoing, Peer};
-use cygnet_ha::consensus::{MemberStatus, Status, TicketStatus};
+use cygnet_ha::consensus::{Inactive, MemberStatus, Status, TicketStatus};
 use cygnet_ha::state::MemberRecord;
 
 use crate::clock::unix_ms;
@@ -145,8 +145,9 @@ impl World {
             quorum: view.leader.is_some() && stopped.is_none(),
             reachable: voters.clone().filter(takes_part).count(),
             needed: voters.count() / 2 + 1,
-            stopped,
+            stopped: stopped.as_ref().map(Inactive::to_string),
             is_suspended: view.is_suspended,
+            is_stalled: matches!(stopped, Some(Inactive::Stalled(_))),
             clients: view.clients,
             soft: view.soft,
             rejected: view.rejected,

@@ -32,7 +32,7 @@ use super::limits::{
 };
 use super::outgoing::flush_report;
 use super::shared::{Input, Member, Order, Peer, Preflight, Settings, Shared};
-use super::status::{CoreView, MemberStatus, Status};
+use super::status::{CoreView, Inactive, MemberStatus, Status};
 use super::store::redb::RedbStore;
 use super::store::{Identity, StoreError};
 use super::transport::{accept_all, listen};
@@ -385,8 +385,9 @@ impl Handle {
             quorum: leader.is_some() && stopped.is_none(),
             reachable: reachable.saturating_sub(is_mute.into()),
             needed,
-            stopped,
+            stopped: stopped.as_ref().map(Inactive::to_string),
             is_suspended: view.is_suspended,
+            is_stalled: matches!(stopped, Some(Inactive::Stalled(_))),
             clients: view.clients,
             soft,
             rejected: view.rejected,

@@ -65,5 +65,5 @@ pub use link::Security;
 pub use rotation::Times as TicketTimes;
 pub use shared::{Member, Preflight, Settings};
 pub use soft::SoftFigures;
-pub use status::{Contradiction, CoreView, MemberStatus, OneWay, Status, Unusable};
+pub use status::{Contradiction, CoreView, Inactive, MemberStatus, OneWay, Status, Unusable};
 pub use tickets::{OwnKeys, TicketKeyAge, TicketStatus};

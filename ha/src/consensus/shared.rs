@@ -27,7 +27,7 @@ use super::node::{self, NodeContext};
 use super::outbox::Outbox;
 use super::paths::Paths;
 use super::soft::OfferedRecords;
-use super::status::{CoreView, OneWay};
+use super::status::{CoreView, Inactive, OneWay};
 use super::store::Epoch;
 use super::store::redb::RedbStore;
 use crate::state::profiles::FORMER_MAX;
@@ -495,7 +495,7 @@ impl Shared {
     }
 
     /// Why this node takes no part in consensus, if so.
-    pub(super) fn inactive_reason(&self) -> Option<String> {
+    pub(super) fn inactive_reason(&self) -> Option<Inactive> {
         let idle = Duration::from_millis(self.now_ms().saturating_sub(self.turned.load(Ordering::Relaxed)));
         self.view.load().inactive_reason(self.settings.id, idle)
     }

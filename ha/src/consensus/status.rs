@@ -1,6 +1,7 @@
 //! A node's view of the cluster. It has ages instead of times, which mean the same wherever they are read.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -50,6 +51,9 @@ pub struct Status {
     /// This process has closed its log and its links for the new process of an upgrade.
     #[serde(skip)]
     pub is_suspended: bool,
+    /// The only reason is a raft thread that is stuck. The node takes part again when that goes on.
+    #[serde(skip)]
+    pub is_stalled: bool,
     /// Sticky clients in the replicated table.
     pub clients: usize,
     /// Counters of this node's sticky clients on their way into the log.
@@ -232,16 +236,32 @@ pub struct CoreView {
 impl CoreView {
     /// Why node `own` takes no part in consensus, if so. `idle`: the time since its raft thread finished a turn.
     #[must_use]
-    pub fn inactive_reason(&self, own: u64, idle: Duration) -> Option<String> {
+    pub fn inactive_reason(&self, own: u64, idle: Duration) -> Option<Inactive> {
         if let Some(reason) = &self.stopped {
-            return Some(reason.clone());
+            return Some(Inactive::Stopped(reason.clone()));
         }
         // The node acknowledges nothing until an operator has decided.
         if let Some(own) = self.contradictions.iter().find(|found| found.node == own) {
-            return Some(own.what());
+            return Some(Inactive::Stopped(own.what()));
         }
-        let stuck =
-            || format!("the raft thread is stuck for {} s; check the disk and the CPU load", idle.as_secs());
-        (idle >= STUCK_AFTER).then(stuck)
+        (idle >= STUCK_AFTER).then_some(Inactive::Stalled(idle))
+    }
+}
+
+/// Why a node takes no part in consensus.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Inactive {
+    /// It has left, for this reason.
+    Stopped(String),
+    /// Its raft thread has finished no turn for this long.
+    Stalled(Duration),
+}
+
+impl fmt::Display for Inactive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stopped(reason) => f.write_str(reason),
+            Self::Stalled(idle) => write!(f, "the raft thread is stuck for {} s", idle.as_secs()),
+        }
     }
 }

@@ -297,12 +297,7 @@ fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
         Frame::Ping { mute } => {
             if mute && !peer.mute.swap(mute, Ordering::Relaxed) {
                 let what = format!("{} takes no part in the cluster any more", peer.member.name);
-                record(
-                    shared,
-                    Severity::Warning,
-                    what,
-                    "its log has stopped; look at its status, restart it",
-                );
+                record(shared, Severity::Warning, what, "its log has stopped or hangs; look at its status");
             }
             peer.mute.store(mute, Ordering::Relaxed);
         }

@@ -194,6 +194,7 @@ pub(crate) fn facts() -> Facts {
             term: 3,
             stopped: None,
             upgrading: false,
+            is_stalled: false,
         },
         insecure: false,
         tickets: None,

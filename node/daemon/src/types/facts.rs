@@ -210,6 +210,9 @@ pub struct QuorumFacts {
     /// Whether that is only because this process hands its log over in an upgrade.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub upgrading: bool,
+    /// Whether the log only hangs, and goes on without a restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
 }
 
 impl QuorumFacts {

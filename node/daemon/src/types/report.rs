@@ -160,7 +160,12 @@ impl Phase {
 #[serde(tag = "cause", rename_all = "snake_case")]
 pub enum Unfit {
     /// The node takes no part in the log, most likely because it cannot write it. Released versions give no reason.
-    LogStopped { reason: String },
+    LogStopped {
+        reason: String,
+        /// The log only hangs, and goes on without a restart.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_stalled: bool,
+    },
     /// The node does not run the newest version of the configuration.
     Behind { version: u64, newest: u64 },
     /// A cause that only a newer version knows.

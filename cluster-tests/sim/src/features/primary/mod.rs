@@ -351,7 +351,7 @@ impl Primary {
                 view.to_mut().peers.retain(|peer| peer.presence != Presence::Lost);
             }
             Some(DISTRUST_OTHER_VERSIONS) => {
-                view.to_mut().unfit = Some(Unfit::LogStopped { reason: String::new() });
+                view.to_mut().unfit = Some(Unfit::LogStopped { reason: String::new(), is_stalled: false });
             }
             Some(STANDBY_ELECTS) => duty.holds = true,
             Some(IGNORE_SPLIT_END) => duty.split_ends = 0,

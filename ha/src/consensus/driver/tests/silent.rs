@@ -57,7 +57,7 @@ async fn raft_thread_panic_stops_consensus_and_shows_in_the_status() {
     let error = handle.put_config(config("two")).await.unwrap_err();
     assert!(matches!(error, ProposeError::Stopped(_)), "and it goes on to say so");
     let status = handle.status();
-    assert!(status.stopped.is_some() && !status.quorum);
+    assert!(status.stopped.is_some() && !status.is_stalled && !status.quorum);
     assert!(settings.events.after(0).iter().any(|event| event.why.contains("a bug in the plan")));
     handle.stop().await;
 }
@@ -105,6 +105,7 @@ async fn stuck_raft_thread_is_reported_and_blocks_neither_changes_nor_stop() {
     assert!(matches!(error, ProposeError::Timeout { undecided: true, .. }), "{error}");
     let status = handle.status();
     assert!(status.stopped.as_ref().is_some_and(|why| why.contains("stuck")) && !status.quorum, "{status:?}");
+    assert!(status.is_stalled, "{status:?}");
     tokio::time::timeout(2 * STOP_TIMEOUT, handle.stop()).await.expect("an end in time");
     drop(release);
 }

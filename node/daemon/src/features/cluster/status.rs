@@ -16,6 +16,8 @@ const CLOCK_SKEW_MAX_MS: u64 = 5_000;
 /// The subject of conditions, as in events.
 const CLUSTER: &str = "cluster";
 
+const STALL_REMEDY: &str = "check the disk of its `state_dir`, and its CPU load; it recovers by itself";
+
 pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     if facts.insecure {
         // This is the operator's choice and nothing is broken, so it does not change the verdict.
@@ -33,7 +35,8 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         found.add_line(note(format!("{} is upgrading", facts.node), ""));
     } else if let Some(why) = &quorum.stopped {
         let what = format!("{} takes no part in the cluster any more: {why}", facts.node);
-        found.add(Kind::NoQuorum, CLUSTER, degraded(what, "fix the cause, and restart the node"));
+        let remedy = if quorum.is_stalled { STALL_REMEDY } else { "fix the cause, and restart the node" };
+        found.add(Kind::NoQuorum, CLUSTER, degraded(what, remedy));
     } else if !quorum.reached {
         let (what, remedy) = explain_missing_quorum(facts);
         found.add(Kind::NoQuorum, CLUSTER, degraded(what, remedy));
@@ -65,8 +68,12 @@ fn check_own_fitness(facts: &Facts, found: &mut Findings) {
     let Some(here) = facts.members.iter().find(|member| member.here) else { return };
     match &here.unfit {
         // The line is that of the missing quorum.
-        Some(Unfit::LogStopped { reason }) => {
-            found.add_grouped(Kind::LogStopped, &node(&here.name), explain_stopped_log(here, reason));
+        Some(Unfit::LogStopped { reason, is_stalled }) => {
+            found.add_grouped(
+                Kind::LogStopped,
+                &node(&here.name),
+                explain_stopped_log(here, reason, *is_stalled),
+            );
         }
         // A version that is refused here has its own explanation.
         Some(unfit @ Unfit::Behind { .. }) if facts.config.problem.is_none() => {
@@ -77,12 +84,13 @@ fn check_own_fitness(facts: &Facts, found: &mut Findings) {
     }
 }
 
-fn explain_stopped_log(member: &MemberFacts, reason: &str) -> Reason {
+fn explain_stopped_log(member: &MemberFacts, reason: &str, is_stalled: bool) -> Reason {
     let name = &member.name;
     let effect = if member.witness { "cannot vote" } else { "serves only as the last resort" };
     let what = format!("{name} takes no part in the cluster any more, and {effect}");
     match reason {
         "" => degraded(what, format!("cygnet status on {name}")),
+        reason if is_stalled => degraded(format!("{what}: {reason}"), STALL_REMEDY),
         reason => degraded(format!("{what}: {reason}"), format!("fix the cause, and restart {name}")),
     }
 }
@@ -129,8 +137,12 @@ fn check_clock_skew(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
 
 fn check_member(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     if member.is_present() {
-        if let Some(Unfit::LogStopped { reason }) = &member.unfit {
-            found.add(Kind::LogStopped, &node(&member.name), explain_stopped_log(member, reason));
+        if let Some(Unfit::LogStopped { reason, is_stalled }) = &member.unfit {
+            found.add(
+                Kind::LogStopped,
+                &node(&member.name),
+                explain_stopped_log(member, reason, *is_stalled),
+            );
         }
         check_clock_skew(facts, member, found);
         if let Some(via) = member.via {
@@ -256,7 +268,7 @@ fn explain_missing_quorum(facts: &Facts) -> (String, &'static str) {
         let remedy = if facts.members.iter().any(|member| member.one_way.is_some()) {
             "restore the link between the nodes"
         } else if facts.members.iter().any(has_stopped_log) {
-            "repair and restart the nodes that take no part"
+            "repair the nodes that take no part"
         } else {
             "start the missing nodes"
         };

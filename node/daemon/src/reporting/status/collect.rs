@@ -459,5 +459,6 @@ fn quorum_facts(status: &consensus::Status) -> QuorumFacts {
         term: status.term,
         stopped: status.stopped.clone(),
         upgrading: status.is_suspended,
+        is_stalled: status.is_stalled,
     }
 }

@@ -138,13 +138,31 @@ fn a_node_that_is_upgrading_is_not_missing() {
 
 #[test]
 fn a_stopped_log_degrades_and_is_not_in_sync() {
-    let stopped = || Some(Unfit::LogStopped { reason: "the disk is full".into() });
+    let stopped = || Some(Unfit::LogStopped { reason: "the disk is full".into(), is_stalled: false });
     let (verdict, summary, reasons) = judged(|facts| facts.members[1].unfit = stopped());
     assert_eq!(verdict, Verdict::Degraded);
     assert!(summary.contains("standby=lb2(last resort)") && summary.ends_with("stopped on lb2"), "{summary}");
     assert!(reasons[0].ends_with("serves only as the last resort: the disk is full"), "{reasons:?}");
     let (_, summary, _) = judged(|facts| facts.members[0].unfit = stopped());
     assert!(summary.ends_with("stopped on lb1"), "{summary}");
+}
+
+#[test]
+fn only_a_log_that_has_stopped_for_good_needs_a_restart() {
+    for (is_stalled, member) in [(false, 0), (false, 1), (true, 0), (true, 1)] {
+        let mut facts = facts();
+        let reason = "the disk".to_owned();
+        facts.quorum.reached = false;
+        facts.quorum.connected = 1;
+        if facts.members[member].here {
+            facts.quorum.stopped = Some(reason.clone());
+            facts.quorum.is_stalled = is_stalled;
+        }
+        facts.members[member].unfit = Some(Unfit::LogStopped { reason, is_stalled });
+        let status = serde_json::to_string(&Status::of(facts)).unwrap();
+        assert_eq!(status.contains("restart"), !is_stalled, "{status}");
+        assert_eq!(status.contains("recovers by itself"), is_stalled, "{status}");
+    }
 }
 
 #[test]

@@ -169,6 +169,8 @@ pub struct Observation {
     pub running: Option<u64>,
     /// Why this node takes no part in the log.
     pub log_problem: Option<String>,
+    /// That problem is a stall, which ends without a restart.
+    pub is_stalled: bool,
     /// This process has closed its log and its links for another one.
     pub is_suspended: bool,
     /// The leader of the log; `None` without a quorum.
@@ -204,6 +206,7 @@ impl Observation {
             version: status.version,
             running: None,
             log_problem: status.stopped.clone(),
+            is_stalled: status.is_stalled,
             is_suspended: status.is_suspended,
             leader: status.leader.filter(|_| status.quorum),
             is_removed: status.removed,
@@ -271,7 +274,9 @@ impl ViewTracker {
             _ if is_removed => None,
             // The log is closed on purpose.
             Phase::Upgrading | Phase::Stopping => self.view.unfit.clone(),
-            Phase::Starting | Phase::Running => log_problem.as_deref().map(log_stopped).or(behind),
+            Phase::Starting | Phase::Running => {
+                log_problem.map(|reason| log_stopped(&reason, observation.is_stalled)).or(behind)
+            }
         };
         self.view = Arc::new(ClusterView { id, phase, version, unfit, leader, is_removed, peers });
         Arc::clone(&self.view)
@@ -311,7 +316,7 @@ impl ViewTracker {
         let mut lag = known.filter(|_| current.is_some()).map(|peer| peer.lag).unwrap_or_default();
         let unfit = current.and_then(|report| {
             // A released version does not report that it is unfit.
-            let stopped = (has_stopped_log && report.phase.is_running()).then(|| log_stopped(""));
+            let stopped = (has_stopped_log && report.phase.is_running()).then(|| log_stopped("", false));
             let version = report.config_version;
             let is_behind = lag.update(now, version, newest) && !is_witness;
             report.unfit.clone().or(stopped).or(is_behind.then_some(Unfit::Behind { version, newest }))
@@ -344,8 +349,8 @@ fn next_presence(before: Presence, lasted: Duration, observed: &PeerObservation)
     }
 }
 
-fn log_stopped(reason: &str) -> Unfit {
-    Unfit::LogStopped { reason: reason.chars().take(REASON_CHARS_MAX).collect() }
+fn log_stopped(reason: &str, is_stalled: bool) -> Unfit {
+    Unfit::LogStopped { reason: reason.chars().take(REASON_CHARS_MAX).collect(), is_stalled }
 }
 
 /// The newest version that any node is known to have. A silent node's counts only without a quorum: with one, it may be

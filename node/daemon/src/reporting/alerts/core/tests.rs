@@ -304,7 +304,9 @@ fn malformed_marks_are_ignored() {
 
 #[test]
 fn a_node_whose_log_has_stopped_announces_last() {
-    for (unfit, signs) in [(None, ""), (Some(Unfit::LogStopped { reason: String::new() }), "+")] {
+    for (unfit, signs) in
+        [(None, ""), (Some(Unfit::LogStopped { reason: String::new(), is_stalled: false }), "+")]
+    {
         let mut node = Node::new();
         node.see("no-server", &["service web"]);
         node.run(1);
