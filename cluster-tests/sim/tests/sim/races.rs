@@ -41,6 +41,7 @@ fn races_of_the_log_and_the_addresses() {
         (2_205_635, "vip: a CARP holder yields without a demotion"),
         (1_203_025, "view: a link returns with the report of a former process"),
         (1_206_898, "probes: a firewall changes after a pass"),
+        (7_200_193, "probes: a firewall changes after a pass"),
     ];
     assert_reached(None, &races);
 }

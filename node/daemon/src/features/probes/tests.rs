@@ -23,6 +23,7 @@ const OPEN: Firewall = |_| ProbeFate::Passed;
 const CLOSED: Firewall = |_| INPUT;
 const ALLOW_LIST: Firewall =
     |test| if test == Test::Client(CLIENT.into()) { ProbeFate::Passed } else { INPUT };
+const ALLOW_PEER: Firewall = |test| if test == Test::Peer { ProbeFate::Passed } else { INPUT };
 
 fn port() -> Port {
     Port { address: ([192, 0, 2, 100], 80).into(), udp: false }
@@ -240,6 +241,21 @@ fn served_clients_move_neither_for_an_idle_port_nor_to_a_node_in_doubt() {
         pair.assert_stays([Some(false), None], &[]);
         pair.assert_stays([Some(moves), None], &[(Sign::Request, CLIENT)]);
     }
+}
+
+#[test]
+fn each_change_of_a_firewall_withdraws_the_pass_that_another_node_yields_to() {
+    let mut pair = Pair::with_client();
+    pair.firewalls[0] = CLOSED;
+    pair.run(15, &[]);
+    pair.cores[1].on_host_changed();
+    pair.run(2, &[]);
+    assert_eq!(pair.closed(), [Some(true), None]);
+
+    pair.firewalls[1] = ALLOW_PEER;
+    pair.cores[1].on_host_changed();
+    pair.run(1, &[]);
+    assert_eq!(pair.report(1).passes, []);
 }
 
 #[test]

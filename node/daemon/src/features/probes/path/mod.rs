@@ -48,7 +48,8 @@ const SLOW: Duration = Duration::from_secs(10);
 /// The interval of probes that show no fault if the firewall may count them. They would use up a rate that clients share,
 /// or get their source banned.
 const SPARSE: Duration = Duration::from_secs(60);
-/// Changes of the firewall or the routes cause a round at most this often, unless the port is failing.
+/// Changes of the firewall or the routes cause a round at most this often, unless the port is failing, or another node
+/// may yield to a pass from before the change.
 const RECHECK_GAP: Duration = Duration::from_secs(15);
 /// The delay before a new failure is tested again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -281,7 +282,8 @@ impl Path {
         if roles.all(|role| role.is_some_and(|role| *role != Role::Active)) {
             self.demand.on_vacancy();
         }
-        if self.is_outdated && (now >= self.recheck_due || self.certain_failure().is_some()) {
+        let is_compared = self.certain_failure().is_some() || self.retests.passed().next().is_some();
+        if self.is_outdated && (now >= self.recheck_due || is_compared) {
             (self.is_outdated, self.recheck_due) = (false, now + RECHECK_GAP);
             self.peer.due = now;
             self.retests.on_host_changed();
