@@ -70,6 +70,7 @@ fn races_of_hooks() {
         (2_103_506, "hooks: a node stops with roles from before an upgrade"),
         (2_401_520, "hooks: an event was committed before its hook began"),
         (4_200_024, "hooks: an event is committed after later ones"),
+        (9_400_681, "hooks: an upgrade precedes the first role after a restart"),
     ];
     assert_reached(None, &races);
 }

@@ -76,6 +76,9 @@ pub(super) struct StoredQueue {
     pub(super) waiting: Vec<Waiting>,
     #[serde(default)]
     roles: BTreeMap<String, Role>,
+    /// See [`Roles::stale`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    stale_roles: BTreeSet<String>,
 }
 
 /// The pending events of one hook.
@@ -143,7 +146,7 @@ impl Queue {
                 // A stop puts the node's own events first.
                 queue.sort_from(0);
             }
-            queue.roles = Roles::after_upgrade(stored.roles);
+            queue.roles = Roles::after_upgrade(stored.roles, stored.stale_roles);
         } else {
             let unfinished = stored.waiting.into_iter().filter(|waiting| role_of(&waiting.event).is_some());
             queue.roles = Roles::after_restart(stored.roles, unfinished.map(|waiting| waiting.event.subject));
@@ -152,7 +155,12 @@ impl Queue {
     }
 
     pub(super) fn stored(&self) -> StoredQueue {
-        StoredQueue { from: self.from, waiting: self.waiting.clone().into(), roles: self.roles.last.clone() }
+        StoredQueue {
+            from: self.from,
+            waiting: self.waiting.clone().into(),
+            roles: self.roles.last.clone(),
+            stale_roles: self.roles.stale.clone(),
+        }
     }
 
     pub(super) fn hook(&self) -> &Hook {

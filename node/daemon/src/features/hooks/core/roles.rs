@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_base::coverage;
 use cygnet_base::time::Time;
 use cygnet_ha::vip::Role;
 
@@ -16,15 +17,16 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Roles {
     pub(super) last: BTreeMap<String, Role>,
     /// The subjects whose role is from before a restart. Their next role counts as a change, even if it is the same.
-    stale: BTreeSet<String>,
+    pub(super) stale: BTreeSet<String>,
     /// Since when the node has had another role than the hook.
     wrong_since: BTreeMap<String, Time>,
 }
 
 impl Roles {
-    /// An upgrade reports the same roles again, which is no change.
-    pub(super) fn after_upgrade(last: BTreeMap<String, Role>) -> Self {
-        Self { last, ..Self::default() }
+    /// An upgrade reports the same roles again, which is no change. `stale`: the old process had no role since its restart.
+    pub(super) fn after_upgrade(last: BTreeMap<String, Role>, stale: BTreeSet<String>) -> Self {
+        coverage::mark_if("hooks: an upgrade precedes the first role after a restart", || !stale.is_empty());
+        Self { last, stale, wrong_since: BTreeMap::new() }
     }
 
     /// `unfinished`: the subjects with a pending run, whose last run may therefore have been `active`.
