@@ -24,7 +24,7 @@ pub enum Fault {
     Disk,
     /// A node is killed, loses its power, or is away until it counts as lost.
     Crash,
-    /// A node is killed just after an announcement, of which no other may have heard.
+    /// A node is killed just after an announcement, of which no other may have heard. Only its return brings that news.
     CrashAfterAnnouncement,
     /// Several nodes are away together or in turn, even if in order.
     Absences,
@@ -118,6 +118,7 @@ impl FaultLog {
                 self.set(Fault::Crash, node, true, now);
             } else if !is_away {
                 self.set(Fault::Crash, node, false, now);
+                self.set(Fault::CrashAfterAnnouncement, node, false, now);
             }
         }
         let absences = away.values().filter(|last| now.since(**last) < AFTERMATH).count();

@@ -52,6 +52,7 @@ fn races_of_alerts() {
         (4_190_003, "alerts: a condition is interrupted before its alert"),
         (4_200_005, "alerts: the history contradicts the counter"),
         (4_200_015, "alerts: two nodes have counted apart"),
+        (7_310_124, "alerts: two nodes have counted apart"),
         (4_190_097, "alerts: a condition is known only by its key"),
     ];
     assert_reached(None, &races);

@@ -231,7 +231,7 @@ impl Feature for Alerts {
 
     fn killed(&mut self, id: ProcessId, drivers: Drivers, world: &World) {
         if self.announced.last_by(id.node).is_some_and(|last| world.now.since(last) < REPORT_INTERVAL) {
-            world.faults.strike(Fault::CrashAfterAnnouncement, id.node, world.now);
+            world.faults.begin(Fault::CrashAfterAnnouncement, id.node);
         }
         if let Some(cores) = drivers.cores {
             self.interrupt(id, cores, world);
