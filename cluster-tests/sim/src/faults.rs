@@ -221,6 +221,17 @@ impl World {
         }
     }
 
+    /// Closes a node's cluster port for good. Its own connections to the others still work.
+    pub fn block_port(&mut self, node: u64) {
+        self.faults.begin(Fault::Network, 0);
+        self.change_views();
+        for from in 1..=self.plan.nodes {
+            let Some(link) = self.network.link(from, node) else { continue };
+            link.is_blocked = true;
+            self.disconnect(from, node);
+        }
+    }
+
     /// A connection whose data is not acknowledged ends after a while.
     pub fn give_up_later(&mut self, from: u64, to: u64) {
         let life = self.network.link(from, to).map_or(0, |link| link.life);

@@ -61,7 +61,11 @@ impl World {
 
     /// Whether a node can send to a peer, and has received from it lately.
     fn is_reachable(&self, node: u64, peer: u64, heard: Option<Time>) -> bool {
-        self.network.is_open(node, peer) && heard.is_some_and(|at| self.now.since(at) < PEER_STALE)
+        self.network.is_open(node, peer) && self.is_recent(heard)
+    }
+
+    fn is_recent(&self, heard: Option<Time>) -> bool {
+        heard.is_some_and(|at| self.now.since(at) < PEER_STALE)
     }
 
     /// A node's view of its peers: which are reachable, and which take part.
@@ -116,6 +120,7 @@ impl World {
             voter: view.voters.contains(&id),
             standing: listed.get(id).map(|member| member.standing),
             connected: id == node || !is_old && self.is_reachable(node, id, heard),
+            has_contact: id == node || !is_old && (self.network.is_open(node, id) || self.is_recent(heard)),
             has_stopped_log: false,
             last_heard_ms: heard.map(|at| milliseconds(self.now.since(at))),
             matched: view.matched.get(&id).copied(),
@@ -387,6 +392,7 @@ impl World {
         if link.open {
             return;
         }
+        let ready = ready && !link.is_blocked;
         let pause = link.next_pause();
         if ready && self.is_expelled(from, to) {
             self.trace.note(self.now, from, format_args!("is told by {to} that it was removed"));

@@ -42,6 +42,8 @@ pub struct Link {
     pub open: bool,
     /// Nothing passes in this direction.
     pub cut: bool,
+    /// A firewall admits no connection in this direction. Unlike a cut, it leaves the opposite connection alone.
+    pub is_blocked: bool,
     pub quality: Quality,
     /// A report waits for the next frame.
     pub has_report: bool,
@@ -119,7 +121,7 @@ impl Network {
 
     /// Whether no link is cut, slow or lossy.
     pub fn is_good(&self) -> bool {
-        self.links.iter().all(|link| !link.cut && link.quality.lose == 0)
+        self.links.iter().all(|link| !link.cut && !link.is_blocked && link.quality.lose == 0)
     }
 
     pub fn is_stream(&self) -> bool {
@@ -200,6 +202,7 @@ impl Link {
             life: 0,
             open: false,
             cut: false,
+            is_blocked: false,
             quality: Quality::GOOD,
             has_report: false,
             in_flight: 0,

@@ -10,6 +10,7 @@ use anyhow::{Result, ensure};
 use cygnet_lab::clients::Crowd;
 use cygnet_lab::pair::{BACK, BALANCERS, CLIENT, Pair, SERVERS, VIP, WITNESS};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings, state_dir};
+use cygnet_lab::process::in_node;
 use cygnet_lab::scenario::{CygnetPair, has_its_role_since};
 use cygnet_lab::spread::{Cluster, Load, Mode, NODES, Settings};
 use cygnet_lab::{command, enter, wait};
@@ -183,6 +184,36 @@ fn an_outdated_node_holds_the_address_only_as_the_last_resort() -> Result<()> {
         all.restart("lb2")?;
         all.holder_is("lb2")
     })
+}
+
+/// lb1 misses a recovery and a change, and returns while the firewall of `blocked` lacks the cluster port.
+fn return_with_one_way_link(blocked: &str) -> Result<()> {
+    let mut all = CygnetPair::start(&ClusterSettings::default())?;
+    all.node_mut("lb1")?.stop()?;
+    let lb2 = all.node("lb2")?;
+    wait::until(LIMIT, "the recovery", || {
+        Ok(lb2.json(&["cluster", "recover", "--yes-cluster", "lab"]).ok())
+    })?;
+    lb2.force_apply(&with_shop(SERVERS[0].1))?;
+    let firewall =
+        "table inet firewall { chain input { type filter hook input priority 0; tcp dport 7300 drop; }; }";
+    ensure!(in_node(blocked, "nft").arg(firewall).status()?.success());
+    all.restart("lb1")?;
+    stays_on(&all, "lb2")?;
+    ensure!(Crowd::new(SHOP, 10).run_in(CLIENT)?.succeeded == 10);
+
+    all.node_mut("lb2")?.kill()?;
+    all.holder_is("lb1")
+}
+
+#[test]
+fn a_closed_port_on_an_outdated_node_does_not_let_it_preempt() -> Result<()> {
+    enter::lab(|| return_with_one_way_link("lb1"))
+}
+
+#[test]
+fn a_closed_port_on_the_holder_does_not_let_an_outdated_node_preempt() -> Result<()> {
+    enter::lab(|| return_with_one_way_link("lb2"))
 }
 
 #[test]

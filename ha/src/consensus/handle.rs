@@ -361,6 +361,7 @@ impl Handle {
                 voter: view.voters.contains(&member.id),
                 standing: known.get(member.id).map(|member| member.standing),
                 connected: peer.is_none_or(|peer| shared.is_reachable(peer)),
+                has_contact: peer.is_none_or(|peer| shared.has_contact(peer)),
                 has_stopped_log: peer.is_some_and(|peer| peer.mute.load(Ordering::Relaxed)),
                 last_heard_ms: peer.map_or(Some(0), |peer| shared.silent_ms(peer)),
                 matched: view.matched.get(&member.id).copied(),

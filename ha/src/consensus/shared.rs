@@ -464,8 +464,16 @@ impl Shared {
 
     /// Whether we can send to the peer, and have received from it lately.
     pub(super) fn is_reachable(&self, peer: &Peer) -> bool {
-        let stale = milliseconds(PEER_STALE);
-        peer.outbox.is_open() && self.silent_ms(peer).is_some_and(|silent| silent < stale)
+        peer.outbox.is_open() && self.is_heard(peer)
+    }
+
+    /// Whether at least one direction of the link to the peer works.
+    pub(super) fn has_contact(&self, peer: &Peer) -> bool {
+        peer.outbox.is_open() || self.is_heard(peer)
+    }
+
+    fn is_heard(&self, peer: &Peer) -> bool {
+        self.silent_ms(peer).is_some_and(|silent| silent < milliseconds(PEER_STALE))
     }
 
     /// The direction in which the link to a peer fails, if the other one works.

@@ -169,6 +169,9 @@ pub struct MemberStatus {
     pub standing: Option<Standing>,
     /// Can be reached now; true for this node.
     pub connected: bool,
+    /// At least one direction of the link works. Unlike `one_way`, this does not wait for a diagnosis.
+    #[serde(skip)]
+    pub has_contact: bool,
     /// The member's pings say that it takes no part in the log; false for this node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_stopped_log: bool,

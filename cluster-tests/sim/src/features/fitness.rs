@@ -130,7 +130,8 @@ impl Fitness {
         }
         let obstacle = exclusion(host.view).or((!process.is_over).then_some("it catches up"));
         let reason = obstacle.unwrap_or_default().to_owned();
-        Readiness { ready: obstacle.is_none(), reason, backlogs, ..Readiness::default() }
+        let one_way_peers = host.view.one_way_peers();
+        Readiness { ready: obstacle.is_none(), reason, backlogs, one_way_peers, ..Readiness::default() }
     }
 
     fn observe(&mut self, world: &World) {

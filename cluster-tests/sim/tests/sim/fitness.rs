@@ -75,6 +75,48 @@ fn an_unfit_node_preempts_neither_after_a_restart_nor_after_an_upgrade_nor_witho
     }
 }
 
+/// Node 1 has missed a change, and has returned with links that work in one direction, or in the other.
+fn one_way_clusters() -> impl Iterator<Item = World> {
+    [&[1][..], &[2, 3]].into_iter().flat_map(|blocked| {
+        clusters().map(move |mut world| {
+            world.stop(1, false);
+            world.run_for(Duration::from_secs(10)).unwrap();
+            world.burst(2);
+            world.run_for(Duration::from_secs(2)).unwrap();
+            for node in blocked {
+                world.block_port(*node);
+            }
+            world.start(1).unwrap();
+            world
+        })
+    })
+}
+
+#[test]
+fn an_outdated_node_with_one_way_links_preempts_no_holder_but_replaces_a_dead_one() {
+    for mut world in one_way_clusters() {
+        assert_stays_on(&mut world, 2);
+        world.upgrade(1, Upgrade::USUAL);
+        assert_stays_on(&mut world, 2);
+        world.stop(3, true);
+        world.stop(2, true);
+        world.run_for(world.plan.interval * 5).unwrap();
+        assert_stays_on(&mut world, 1);
+    }
+}
+
+#[test]
+fn an_outdated_node_with_one_way_links_replaces_a_holder_that_cannot_serve() {
+    for mut world in one_way_clusters().filter(|world| world.plan.witness.is_some()) {
+        assert_stays_on(&mut world, 2);
+        world.machine(2).lost = 1;
+        world.notice_later(2, false);
+        world.change_views();
+        world.run_for(2 * YIELDS_WITHIN).unwrap();
+        assert_stays_on(&mut world, 1);
+    }
+}
+
 #[test]
 fn an_unfit_node_is_the_last_resort() {
     for mut world in clusters() {

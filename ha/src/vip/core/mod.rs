@@ -346,6 +346,7 @@ impl VipCore {
                 });
             }
         }
+        self.node.peers.set_one_way(&readiness.one_way_peers);
         self.node.readiness = readiness;
         self.node.mark_changed();
     }

@@ -147,6 +147,15 @@ impl VipHandle {
         });
     }
 
+    /// See [`Readiness::one_way_peers`].
+    pub fn set_one_way_peers(&self, peers: BTreeSet<u64>) {
+        self.senders.ready.send_if_modified(|known| {
+            let changed = known.one_way_peers != peers;
+            known.one_way_peers = peers;
+            changed
+        });
+    }
+
     /// While deferred, this node neither preempts nor gives way to a preferred node. It still takes an address that is moved to it, or that has no holder.
     pub fn defer_preemption(&self, is_deferred: bool) {
         self.senders.ready.send_if_modified(|known| {

@@ -9,7 +9,7 @@
 pub mod message;
 pub mod move_message;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -74,6 +74,7 @@ pub struct OtherHolder {
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
     known: BTreeMap<u64, Known>,
+    one_way: BTreeSet<u64>,
 }
 
 impl Peers {
@@ -84,6 +85,11 @@ impl Peers {
             let fresh = || Known { name: node.name.clone(), heard: None };
             self.known.entry(node.id).or_insert_with(fresh);
         }
+    }
+
+    /// Sets the peers whose link works in one direction only. As with silent ones, only adverts can move an address.
+    pub fn set_one_way(&mut self, peers: &BTreeSet<u64>) {
+        self.one_way.clone_from(peers);
     }
 
     /// Whether this node is alone.
@@ -181,7 +187,7 @@ impl Peers {
     pub fn contact(&self, now: Time, own: u8, is_cut_off: bool) -> Contact {
         let has_silent = self.known.keys().any(|id| !self.is_fresh(now, *id));
         Contact {
-            is_partial: is_cut_off || has_silent || self.is_empty(),
+            is_partial: is_cut_off || has_silent || !self.one_way.is_empty() || self.is_empty(),
             is_cut_off,
             lowest: self.lowest(own),
         }
@@ -195,7 +201,7 @@ impl Peers {
     }
 
     /// The reason to take over at once on this advert, if any: its priority signals that the sender cannot serve
-    /// ([`super::ranking`]), and no recent status of it has arrived over the cluster link. The first standby in the
+    /// ([`super::ranking`]), and the cluster link to it fails in either direction. The first standby in the
     /// ranking then takes the address, preempting or not. `own`: as in [`Peers::contact`].
     #[must_use]
     pub fn relieves(
@@ -231,7 +237,7 @@ impl Peers {
             return false;
         }
         match self.known.keys().find(|id| self.source(**id, vip) == Some(source)) {
-            Some(id) => self.age(now, *id).is_none_or(|age| age > MISSED_AFTER),
+            Some(id) => self.one_way.contains(id) || self.age(now, *id).is_none_or(|age| age > MISSED_AFTER),
             // The sender can only be a peer that has sent no status since this node started.
             None => self.has_unheard(),
         }

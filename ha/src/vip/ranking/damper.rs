@@ -32,7 +32,7 @@ pub const RANK_LOW: u8 = 10;
 /// This node's contact with the other routers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contact {
-    /// A peer's status is stale, or there may be routers outside the cluster.
+    /// A peer's status is stale, a link works in one direction only, or there may be routers outside the cluster.
     pub is_partial: bool,
     /// The interfaces of all cluster links are down.
     pub is_cut_off: bool,

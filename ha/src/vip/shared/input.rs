@@ -42,6 +42,8 @@ pub struct Readiness {
     /// The addresses that hooks assign, by name.
     pub assignments: BTreeMap<String, Assignment>,
     pub backlogs: Backlogs,
+    /// The peers whose link works in one direction only. Their status may arrive, but no planned move with them succeeds.
+    pub one_way_peers: BTreeSet<u64>,
     pub log: LogState,
 }
 

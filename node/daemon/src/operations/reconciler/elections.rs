@@ -77,6 +77,7 @@ impl Elections {
             // A node that is still catching up would go on yielding for a while after it has done so.
             let backlogs = if caught_up { fitness::backlogs(&view) } else { Backlogs::default() };
             vips.set_log_state(fitness::log_state(&view), backlogs);
+            vips.set_one_way_peers(view.one_way_peers());
             if has_changed {
                 // A node that watches is in no election, and the clients of an address here are another program's.
                 vips.set_ready(ready || running.watches, &reason);

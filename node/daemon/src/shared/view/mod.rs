@@ -67,6 +67,8 @@ pub struct Peer {
     pub since: Time,
     /// Frames pass in both directions, perhaps before the first report does.
     pub has_link: bool,
+    /// Frames pass in at least one direction.
+    pub has_contact: bool,
     /// The node's last report, however old; `None`: this process has had none.
     pub last_report: Option<Arc<NodeReport>>,
     /// The age of that report.
@@ -109,6 +111,12 @@ impl ClusterView {
     #[must_use]
     pub fn is_designated(&self) -> bool {
         !self.is_removed && self.designated().is_none_or(|id| id == self.id)
+    }
+
+    /// The balancers whose link works in one direction only.
+    #[must_use]
+    pub fn one_way_peers(&self) -> BTreeSet<u64> {
+        self.balancers().filter(|peer| peer.has_contact && !peer.has_link).map(|peer| peer.id).collect()
     }
 
     /// The lost nodes. After an upgrade, the new process does not wait for them again.
@@ -195,6 +203,7 @@ impl Observation {
                 name: member.name.clone(),
                 is_witness: member.witness,
                 has_link: member.connected,
+                has_contact: member.has_contact,
                 has_stopped_log: member.has_stopped_log,
                 report,
                 report_age: age.unwrap_or_default(),
@@ -222,6 +231,7 @@ pub struct PeerObservation {
     pub name: String,
     pub is_witness: bool,
     pub has_link: bool,
+    pub has_contact: bool,
     /// The member's pings say that it takes no part in the log.
     pub has_stopped_log: bool,
     pub report: Option<Arc<NodeReport>>,
@@ -310,8 +320,16 @@ impl ViewTracker {
             presence != Presence::Connected || observed.report.is_some(),
             "a connected node has a report"
         );
-        let PeerObservation { id, name, is_witness, has_link, has_stopped_log, report, report_age } =
-            observed;
+        let PeerObservation {
+            id,
+            name,
+            is_witness,
+            has_link,
+            has_contact,
+            has_stopped_log,
+            report,
+            report_age,
+        } = observed;
         let current = report.as_deref().filter(|_| presence == Presence::Connected);
         let mut lag = known.filter(|_| current.is_some()).map(|peer| peer.lag).unwrap_or_default();
         let unfit = current.and_then(|report| {
@@ -322,7 +340,19 @@ impl ViewTracker {
             report.unfit.clone().or(stopped).or(is_behind.then_some(Unfit::Behind { version, newest }))
         });
         let since = if presence == before { since } else { now };
-        Peer { id, name, is_witness, presence, since, has_link, last_report: report, report_age, unfit, lag }
+        Peer {
+            id,
+            name,
+            is_witness,
+            presence,
+            since,
+            has_link,
+            has_contact,
+            last_report: report,
+            report_age,
+            unfit,
+            lag,
+        }
     }
 }
 

@@ -38,7 +38,7 @@ pub fn exclusion(view: &ClusterView) -> Option<&'static str> {
 
 /// How far each balancer is behind the log.
 ///
-/// A new process knows only from the others' reports whether it is outdated. Until then it yields to none, and preempts none.
+/// A node that cannot know whether it is outdated yields to none, and preempts none.
 #[must_use]
 pub fn backlogs(view: &ClusterView) -> Backlogs {
     // A peer keeps its backlog through a restart or an upgrade.
@@ -53,7 +53,6 @@ pub fn backlogs(view: &ClusterView) -> Backlogs {
         is_stopped: !matches!(unfit, Unfit::Behind { .. }),
     };
     let own = view.unfit.as_ref().filter(|_| view.balancers().next().is_some());
-    let is_unknown = view.balancers().any(|peer| peer.last_report.is_none() && peer.is_expected());
     let peers = peers.filter_map(|(id, version, unfit)| match unfit {
         Some(unfit) => Some((id, backlog(version, unfit))),
         // An unfit node must not yield to an older configuration.
@@ -62,8 +61,18 @@ pub fn backlogs(view: &ClusterView) -> Backlogs {
     Backlogs {
         own: own.map(|unfit| backlog(view.version, unfit)).unwrap_or_default(),
         peers: peers.collect(),
-        is_last_resort: own.is_some() || is_unknown,
+        is_last_resort: own.is_some() || may_be_outdated(view),
     }
+}
+
+/// Whether another node runs, or is expected to, and this one cannot compare configurations with it: this process has
+/// just started, or its links work in one direction only.
+fn may_be_outdated(view: &ClusterView) -> bool {
+    let awaits_report = view.balancers().any(|peer| peer.last_report.is_none() && peer.is_expected());
+    let is_connected = view.peers.iter().any(|peer| peer.presence == Presence::Connected);
+    // The survivor of a recovery leads alone.
+    let knows_newest = is_connected || view.leader == Some(view.id);
+    awaits_report || (!knows_newest && !view.one_way_peers().is_empty())
 }
 
 #[must_use]

@@ -54,6 +54,24 @@ fn a_new_process_does_not_preempt_before_it_knows_whether_it_is_outdated() {
 }
 
 #[test]
+fn a_node_whose_links_work_in_one_direction_does_not_preempt() {
+    let is_last_resort = |leader: Option<u64>, peers: Vec<PeerObservation>| {
+        let observation = Observation { id: 1, version: 5, leader, peers, ..Observation::default() };
+        backlogs(&ViewTracker::new([2].into()).update(Time::ZERO, observation)).is_last_resort
+    };
+    let dead = PeerObservation { id: 2, ..PeerObservation::default() };
+    let sends_only = PeerObservation { has_contact: true, ..dead.clone() };
+    // After a recovery, a lower version can be the newer one.
+    let receives_only = PeerObservation { has_link: false, has_contact: true, ..peer((4, false)) };
+    let witness = PeerObservation { id: 3, is_witness: true, ..peer((5, false)) };
+    assert!(is_last_resort(None, vec![sends_only.clone()]));
+    assert!(is_last_resort(None, vec![receives_only]));
+    assert!(!is_last_resort(None, vec![dead]));
+    assert!(!is_last_resort(Some(1), vec![sends_only.clone()]));
+    assert!(!is_last_resort(None, vec![sends_only, witness]));
+}
+
+#[test]
 fn a_start_waits_for_the_log_for_a_bounded_time() {
     let waits_ms = |view: Arc<ClusterView>, is_confirmed| {
         let at = |ms| Time::ZERO + Duration::from_millis(ms);
