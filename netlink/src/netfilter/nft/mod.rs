@@ -14,6 +14,8 @@ pub(crate) mod message;
 pub(crate) mod objects;
 pub(crate) mod rule;
 pub(crate) mod set;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use kernel::Kernel;
 pub(crate) use message::{Batch, Family, MessageType};

@@ -112,8 +112,12 @@ impl<'a, 'b> Rule<'a, 'b> {
     }
 
     pub(crate) fn compare(&mut self, is: Is, value: &[u8]) -> &mut Self {
+        self.compare_in(FIRST, is, value)
+    }
+
+    fn compare_in(&mut self, register: u32, is: Is, value: &[u8]) -> &mut Self {
         self.expression("cmp", |it| {
-            it.number(1, FIRST);
+            it.number(1, register);
             it.number(2, is as u32);
             it.nest(3, |data| data.bytes(1, value));
         })
@@ -365,8 +369,16 @@ impl<'a, 'b> Rule<'a, 'b> {
         self.load(Base::Network, 24, 4, FIRST).compare(Is::Equal, &octets(address))
     }
 
-    /// Sends a copy of the packet to the neighbour whose address is in the first register.
+    /// The offset of the TTL, or of the hop limit.
+    pub(crate) fn ttl_at(&self) -> u32 {
+        if self.family == Family::Ip6 { 7 } else { 8 }
+    }
+
+    /// Sends a copy of the packet to the neighbour whose address is in the first register. Does not match a packet whose
+    /// TTL is used up.
     pub(crate) fn duplicate(&mut self, interface: u32) -> &mut Self {
+        // `dup` decrements the TTL without testing it, from 0 to 255, so a loop between nodes would never end.
+        self.load(Base::Network, self.ttl_at(), 1, SECOND).compare_in(SECOND, Is::Above, &[1]);
         self.value(SECOND, &interface.to_ne_bytes()).expression("dup", |it| {
             it.number(1, FIRST);
             it.number(2, SECOND);

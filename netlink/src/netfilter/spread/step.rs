@@ -167,10 +167,6 @@ impl Step {
 }
 
 impl Rule<'_, '_> {
-    pub(in crate::netfilter) fn ttl_at(&self) -> u32 {
-        if self.family == Family::Ip6 { 7 } else { 8 }
-    }
-
     pub(in crate::netfilter) fn set_ttl(&mut self, ttl: u8) -> &mut Self {
         let at = self.ttl_at();
         // The length, and the kind and offset of the checksum.
