@@ -48,16 +48,16 @@ fn nft_lists_the_rules_as_they_were_meant() {
             "ether saddr 02:00:00:00:00:0a accept",
             "tcp flags syn / syn,ack ip saddr . tcp sport . ip daddr . tcp dport @kept_tcp update @reconnected { ip saddr . tcp sport . ip daddr . tcp dport }",
             "tcp flags syn / syn,ack delete @kept_tcp { ip saddr . tcp sport . ip daddr . tcp dport }",
-            "ip saddr . tcp sport . ip daddr . tcp dport @kept_tcp counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\" drop",
-            "icmp type destination-unreachable counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\"",
-            "icmp type 11-12 counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\"",
+            "ip saddr . tcp sport . ip daddr . tcp dport @kept_tcp counter packets 0 bytes 0 ip ttl > 1 dup to 192.0.2.1 device \"lo\" drop",
+            "icmp type destination-unreachable counter packets 0 bytes 0 ip ttl > 1 dup to 192.0.2.1 device \"lo\"",
+            "icmp type 11-12 counter packets 0 bytes 0 ip ttl > 1 dup to 192.0.2.1 device \"lo\"",
             "tcp flags syn / syn,ack update @handed { ip saddr . tcp sport . ip daddr . tcp dport }",
             "oif \"lo\" accept",
             "ip saddr @still_1 tcp flags syn,ack / syn,ack drop",
             "ip saddr @reset_1 tcp flags rst / rst,ack drop",
             "arp saddr ip @say_1 arp saddr ip set 192.0.2.2",
             "arp operation request arp daddr ip @say_1 drop",
-            "ip saddr . udp sport . ip daddr . udp dport @kept_udp counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\" drop",
+            "ip saddr . udp sport . ip daddr . udp dport @kept_udp counter packets 0 bytes 0 ip ttl > 1 dup to 192.0.2.1 device \"lo\" drop",
             "iifname \"cygnet-mv\" accept",
             "flags dynamic,timeout",
             "timeout 2m",
@@ -72,7 +72,9 @@ fn nft_lists_the_rules_as_they_were_meant() {
         steer.set([(six, Effect::ForwardNew(to, NewFlows::New))]).expect("handing over");
         let shown = listed();
         assert!(
-            shown.contains("@kept_tcp counter packets 0 bytes 0 dup to fe80::1 device \"lo\" drop"),
+            shown.contains(
+                "@kept_tcp counter packets 0 bytes 0 ip6 hoplimit > 1 dup to fe80::1 device \"lo\" drop"
+            ),
             "{shown}"
         );
         assert!(shown.contains("icmpv6 type 1-4 "), "{shown}");
