@@ -466,7 +466,8 @@ impl OldHolder {
                 self.is_new_holder_known = true;
                 // Connections that began after the move are not ours.
                 self.flows.retain(|flow| list.binary_search(flow).is_ok());
-                let released = self.udp.take_released();
+                // The list after a close follows at once, before the new holder has stopped forwarding.
+                let released = if closes { Vec::new() } else { self.udp.take_released() };
                 let mut actions = self.report_ended(&remove);
                 // Once the address is back, their clients are served here again.
                 if self.keeps() && !released.is_empty() {

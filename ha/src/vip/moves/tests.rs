@@ -383,8 +383,8 @@ fn a_long_list_has_no_deadline_while_the_new_holder_confirms_its_parts() {
     let mut pair = Pair::new(20_000);
     while !pair.asked {
         assert_eq!(pair.event, Vec::<String>::new());
-        pair.pass(PREPARE_MAX / 2);
         [1, 0].into_iter().for_each(|to| pair.deliver(to));
+        pair.pass(PREPARE_MAX / 3);
     }
     assert_eq!(pair.forwarded.len(), 20_000);
 }

@@ -393,7 +393,7 @@ impl PlannedMoves {
                 match (&planned.fate, count) {
                     _ if request.kind == RequestKind::DryRun => {}
                     (ConnectionFate::Reset(why), Ok(FlowCounts { connections: 1.., .. })) => {
-                        next.reset = Some(why.clone())
+                        next.reset = Some(why.clone());
                     }
                     _ => next.takeover_by = Some(planned.to),
                 }

@@ -217,7 +217,7 @@ impl ChainWriter<'_> {
         self.accept_others();
         // This also applies to a new connection that the old holder forwards: from here on it is ours.
         self.rule(|it| {
-            _ = it.syn(false).in_set(kept).change_set(SetChange::Update, FlowSet::Reconnected.name())
+            _ = it.syn(false).in_set(kept).change_set(SetChange::Update, FlowSet::Reconnected.name());
         });
         self.rule(|it| _ = it.syn(false).change_set(SetChange::Delete, kept));
         self.rule(|it| _ = it.syn(false).verdict(Verdict::Accept));

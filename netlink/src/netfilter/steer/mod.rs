@@ -114,7 +114,7 @@ impl Steer {
         steer.local_clients = LocalClients::read()?;
         match tunnel {
             Some(ends) if steer.tables.has(Part::Members, ends.own.address) => {
-                drop(steer.keep_tunnel(tunnel)?)
+                drop(steer.keep_tunnel(tunnel)?);
             }
             _ => {
                 tunnel::close()?;

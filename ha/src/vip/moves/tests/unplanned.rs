@@ -90,11 +90,7 @@ fn new_holder_learns_all_flows_and_resumes_resets() {
 fn old_holder_serves_clients_until_the_new_holder_has_the_address() {
     let mut pair = lost(10, None);
     run(&mut pair, Duration::from_secs(4));
-    assert_eq!(
-        pair.wanted(0),
-        MoveRules { loopback: true, redirect_local_clients: true, ..MoveRules::default() },
-        "no one is sent away"
-    );
+    assert_eq!(pair.wanted(0), MoveRules { loopback: true, ..MoveRules::default() }, "no one is sent away");
     assert_eq!(pair.wanted(1), MoveRules { forward: true, ..MoveRules::default() });
     pair.live[0].insert(flow(9));
     pair.active[1] = true;

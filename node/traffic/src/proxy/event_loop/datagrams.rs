@@ -165,7 +165,7 @@ impl Datagrams {
                 let _ = reply.try_send(passed);
             }
             UdpCommand::List(addresses, reply) => {
-                drop(reply.try_send(self.udp.sessions(&addresses, local.now)))
+                drop(reply.try_send(self.udp.sessions(&addresses, local.now)));
             }
             UdpCommand::Close(flows) => self.udp.end_listed(&flows, local.now),
         }

@@ -413,7 +413,7 @@ impl EventLoop {
                 Command::Receive(receiver) if !self.stopping => self.datagrams.listen(*receiver, &self.local),
                 Command::Listen(_) | Command::Receive(_) => {}
                 Command::Udp(command) => {
-                    self.datagrams.run_command(command, &self.plans.current(), &self.local)
+                    self.datagrams.run_command(command, &self.plans.current(), &self.local);
                 }
                 Command::Quic(command) => quic::run_command(command, &mut self.connections, &mut self.local),
                 Command::Unlisten(address) => {

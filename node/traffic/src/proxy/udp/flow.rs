@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
+use serde::{Deserialize, Serialize};
 
-use super::passed::Progress;
 use super::recent::Saved;
 use super::sockets::SocketId;
 use crate::availability::RESOLUTION;
@@ -47,6 +47,17 @@ pub(super) struct Flow {
     pub(super) waiting_since: Option<Time>,
     /// The count of responses when the flow last gave its client a result.
     sampled_responses: Option<u32>,
+}
+
+/// The counters of a flow, as an upgrade passes them on. Fields are only added, and keep their names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    age: Duration,
+    response_time: Duration,
+    to_client: u64,
+    from_client: u64,
+    requests: u32,
+    responses: u32,
 }
 
 impl Flow {

@@ -19,7 +19,9 @@
 //! [`crate::health::datagrams`] finds the silent servers.
 
 mod flow;
+mod host;
 mod life;
+mod listening;
 pub(crate) mod passed;
 mod quarantine;
 mod recent;
@@ -29,7 +31,7 @@ mod table;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,17 +40,18 @@ use cygnet_netlink::sockets::flows;
 use cygnet_netlink::sockets::udp::{Inbox, Listener, Outbox};
 
 use self::flow::Flow;
+use self::host::LISTENER;
+pub(super) use self::host::{Host, Token};
+use self::listening::Listening;
 use self::passed::PassedFlow;
 use self::recent::RecentDatagrams;
 use self::sockets::{SocketId, Sockets};
-use self::table::{FlowId, FlowTable, Key};
+use self::table::{FlowId, Key};
 
 use crate::availability::Evidence;
-use crate::balance::{NoServer, refresh};
 use crate::clients::ClientTable;
 use crate::log::Record;
 use crate::plan::{Admin, ServerState, ServicePlan};
-use crate::proxy::io::cursor::Cursor;
 use crate::proxy::limits::capacity::Capacity;
 
 /// Maximum number of flows over all workers, unless the settings say otherwise. The kernel has 28,232 ports for each
@@ -64,49 +67,6 @@ const RESPONSES_PER_TURN: usize = 16;
 
 /// After this many responses from one socket in one turn, its server is assumed to send bursts of datagrams.
 const TRAIN: usize = 4;
-
-/// Identifies a registered UDP socket in its events.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Token(u32);
-
-/// Set in the tokens of listeners.
-const LISTENER: u32 = 1 << 31;
-
-impl Token {
-    /// The token as a number of 32 bits.
-    pub(super) fn to_bits(self) -> u32 {
-        self.0
-    }
-
-    /// The inverse of [`Token::to_bits`].
-    pub(super) fn from_bits(bits: u32) -> Self {
-        Self(bits)
-    }
-}
-
-/// The services that flows need from their worker.
-pub(super) trait Host {
-    /// Reports input on a descriptor (level-triggered) until it is closed.
-    fn watch(&self, socket: BorrowedFd<'_>, token: Token) -> io::Result<()>;
-
-    /// Stops reporting input on a descriptor that another process has too. Closing it would not.
-    fn unwatch(&self, socket: BorrowedFd<'_>);
-
-    /// Whether the kernel has reported all descriptors with input in this turn.
-    fn returned_all_events(&self) -> bool;
-
-    /// Whether all services refuse this client.
-    fn is_banned(&self, client: SocketAddr) -> bool;
-
-    /// Counts and logs that there is no server for a client.
-    fn refused(&self, service: &ServicePlan, client: SocketAddr, why: &NoServer, now: Time);
-
-    /// Logs that a flow to this server could not be started, or that the server refuses its datagrams.
-    fn failed(&self, service: &ServicePlan, server: usize, error: &io::Error, now: Time);
-
-    /// Logs that a flow does not start from the configured source address.
-    fn source_replaced(&self, service: &ServicePlan, error: &io::Error, now: Time);
-}
 
 /// A flow as shown to an operator.
 pub(super) struct OpenFlow<'a> {
@@ -127,38 +87,6 @@ pub struct UdpSession {
     /// The name of its service.
     pub service: Arc<str>,
     pub age: Duration,
-}
-
-/// A listening address.
-#[derive(Debug)]
-struct Listening {
-    at: SocketAddr,
-    socket: Listener,
-    service: Arc<ServicePlan>,
-    flows: FlowTable<Flow>,
-    /// The flows that are visited next.
-    cursor: Cursor,
-}
-
-impl Listening {
-    /// The addresses and ports in the datagrams of a flow. A listener on `[::]` has IPv4 addresses in their mapped form.
-    fn on_the_wire(&self, key: &Key) -> flows::Flow {
-        let client = SocketAddr::new(key.client.ip().to_canonical(), key.client.port());
-        let service = SocketAddr::new(key.to.unwrap_or(self.at).ip().to_canonical(), self.at.port());
-        flows::Flow::udp(client, service)
-    }
-
-    /// Samples some flows, and keeps their sticky entries from expiring. Under Pen's rules those do expire.
-    fn visit_flows(&mut self, clients: &ClientTable, unix: u32, worker: usize, now: Time) {
-        let service = &self.service;
-        let renews = service.sticky.is_some() && !service.settings.quirks.remembers_attempts;
-        for (key, flow) in self.flows.next_part(&mut self.cursor) {
-            flow.sample(key.client, service, worker, now);
-            if renews {
-                refresh(service, clients, key.client.ip(), flow.server, unix);
-            }
-        }
-    }
 }
 
 /// The UDP part of a worker.
@@ -248,13 +176,7 @@ impl Udp {
         let index = self.listeners.iter().position(Option::is_none).unwrap_or(self.listeners.len());
         let number = u32::try_from(index).map_err(io::Error::other)?;
         host.watch(socket.as_fd(), Token(number | LISTENER))?;
-        let listening = Listening {
-            at,
-            socket,
-            service: Arc::clone(service),
-            flows: FlowTable::default(),
-            cursor: Cursor::default(),
-        };
+        let listening = Listening::new(at, socket, Arc::clone(service));
         self.batches.get_or_insert_default();
         match self.listeners.get_mut(index) {
             Some(free) => *free = Some(listening),
@@ -385,7 +307,7 @@ impl Udp {
         let mut passed = Vec::with_capacity(self.flows);
         for listening in self.listeners.drain(..).flatten() {
             host.unwatch(listening.socket.as_fd());
-            passed.extend(passed::take(listening, &mut self.sockets, host, now));
+            passed.extend(listening.pass_on(&mut self.sockets, host, now));
         }
         self.flows = 0;
         passed
@@ -403,7 +325,7 @@ impl Udp {
         for (index, listening) in self.listeners.iter_mut().enumerate() {
             let Some(listening) = listening else { continue };
             let flows = listening.socket.inode().map(&mut take).unwrap_or_default();
-            self.flows += passed::resume(flows, (index, listening), &mut self.sockets, host, now);
+            self.flows += listening.resume(flows, index, &mut self.sockets, host, now);
         }
         self.flows - before
     }
@@ -460,7 +382,7 @@ impl Udp {
         }
         let mut left = EXPIRED_PER_TICK;
         for index in 0..self.listeners.len() {
-            while let Some(flow) = self.listeners[index].as_ref().and_then(|known| expired(known, now)) {
+            while let Some(flow) = self.listeners[index].as_ref().and_then(|known| known.expired(now)) {
                 if left == 0 {
                     return;
                 }
@@ -555,14 +477,6 @@ impl Udp {
             batches.outbox.flush(&listening.socket);
         }
     }
-}
-
-/// The oldest flow, if it was idle for too long. Never early: the table may have missed datagrams for up to
-/// its grain.
-fn expired(listening: &Listening, now: Time) -> Option<FlowId> {
-    let limit = listening.service.settings.idle_timeout?;
-    let (flow, seen) = listening.flows.oldest()?;
-    (now.since(seen) >= limit + table::GRAIN).then_some(flow)
 }
 
 /// Whether the error is temporary: there is no input, or the send buffer is full. The flow continues.

@@ -7,6 +7,7 @@ mod moves;
 
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, UdpSocket};
+use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, Endpoint, Transport};
@@ -15,6 +16,7 @@ use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 
 use super::*;
+use crate::balance::NoServer;
 use crate::clients::ClientTable;
 use crate::plan::tests::one_service;
 use crate::plan::{Admin, ListenAt, Plan, Registry, SourceAddress};
