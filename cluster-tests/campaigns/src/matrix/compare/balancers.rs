@@ -106,6 +106,8 @@ pub(super) trait Balancers {
     fn upgrade(&mut self) -> Result<()>;
     /// Moves the addresses to lb2.
     fn move_address(&mut self) -> Result<()>;
+    /// Undoes [`Balancers::move_address`].
+    fn move_address_back(&mut self, setup: &Setup) -> Result<()>;
 
     /// Applies a change of the virtual addresses.
     fn apply_addresses(&mut self, setup: &Setup) -> Result<()> {

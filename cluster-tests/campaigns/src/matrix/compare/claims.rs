@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::measures::Measures;
-use super::services::{Protocol, Service};
+use super::services::Service;
 
 /// A service with so many failed requests at the end of a trial has a lasting fault.
 const LASTING_FAILURES: usize = 6;
@@ -78,7 +78,7 @@ impl Claims {
             let errors = [
                 self.wrong_state(*service, measures, aftermath),
                 self.wrong_count(*service, measures),
-                self.wrong_promise(*service, measures),
+                self.wrong_promise(measures),
             ];
             untrue.extend(
                 errors.into_iter().flatten().map(|what| Untrue { service: Some(service.name()), what }),
@@ -110,10 +110,9 @@ impl Claims {
             .then(|| format!("{count} connections counted, {} open", measures.open))
     }
 
-    fn wrong_promise(&self, service: Service, measures: &Measures) -> Option<String> {
+    fn wrong_promise(&self, measures: &Measures) -> Option<String> {
         let lost = measures.reset + measures.hung;
-        let is_promised =
-            service.kind.protocol != Protocol::Udp && self.transcript.contains(" 0 were broken");
+        let is_promised = self.transcript.contains(" 0 were broken");
         (is_promised && lost > 0).then(|| format!("\"0 were broken\", but {lost} sessions were lost"))
     }
 }

@@ -256,6 +256,7 @@ impl Client {
         let began = Instant::now();
         let mut connection = self.in_time(self.connector.connect(self.service, self.address)).await?;
         let response = self.in_time(connection.exchange(UPGRADE, &self.headers())).await?;
+        lock(&self.history).flow_sources.extend(response.source);
         self.record(began, Ok(response));
         lock(&self.history).session = Some(Fate::Open);
         Ok(connection)
@@ -271,6 +272,7 @@ impl Client {
             let began = Instant::now();
             let response = self.in_time(connection.exchange(PING, "")).await;
             if self.service.is_udp() {
+                lock(&self.history).flow_sources.extend(response.as_ref().ok().and_then(|it| it.source));
                 let fate = if self.record(began, response) { Fate::Open } else { Fate::Hung };
                 lock(&self.history).session = Some(fate);
             } else if let Err(error) = response {

@@ -131,6 +131,13 @@ impl Balancers for CygnetNodes {
         self.command(from, &["switchover", "--to", to, "--yes"])
     }
 
+    fn move_address_back(&mut self, setup: &Setup) -> Result<()> {
+        let [to, from] = BALANCERS;
+        self.start_keepalived(setup, to)?;
+        self.active = to;
+        self.command(from, &["switchover", "--to", to, "--yes"])
+    }
+
     fn set_active(&mut self, node: &'static str) {
         self.active = node;
     }

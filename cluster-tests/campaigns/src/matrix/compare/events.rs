@@ -26,6 +26,8 @@ pub(super) struct Event {
     pub leaves_fault: bool,
     /// Whether Cygnet must lose no request and no session, however the peer does.
     pub is_lossless: bool,
+    /// Whether a long UDP flow breaks when its server sees a new source, as a TURN call or a DTLS session does.
+    pub needs_same_source: bool,
     pub applies_to: fn(&Service) -> bool,
     /// Changes the configuration with which the pair starts.
     pub prepare: fn(&mut Setup),
@@ -47,6 +49,7 @@ const NOTHING: Event = Event {
     is_move: false,
     leaves_fault: false,
     is_lossless: false,
+    needs_same_source: false,
     applies_to: |_| true,
     prepare: |_| {},
     run: |_| Ok(()),
@@ -57,6 +60,14 @@ const PLANNED_MOVE: Event =
     Event { is_move: true, leaves_fault: true, run: |stage| stage.balancers.move_address(), ..NOTHING };
 
 const LOSSLESS_MOVE: Event = Event { is_move: true, is_lossless: true, ..NOTHING };
+
+/// nginx keeps long flows only in the sticky services.
+const CALLS: Event = Event {
+    is_lossless: true,
+    needs_same_source: true,
+    applies_to: |service| service.kind.name == "sticky-udp",
+    ..NOTHING
+};
 
 /// Each node has its own server, which the virtual address tracks.
 const LOCAL_SERVERS: Event = Event {
@@ -391,6 +402,30 @@ pub(super) const EVENTS: &[Event] = &[
             stage.wait(API_TIME.saturating_sub(began.elapsed()).as_secs())
         },
         ..LOSSLESS_MOVE
+    },
+    Event {
+        name: "calls-upgrade",
+        description: "UDP calls must keep their source through an upgrade (sticky-udp)",
+        run: |stage| stage.balancers.upgrade(),
+        ..CALLS
+    },
+    Event {
+        name: "calls-move",
+        description: "UDP calls must keep their source through a planned move (sticky-udp)",
+        is_move: true,
+        run: |stage| stage.balancers.move_address(),
+        ..CALLS
+    },
+    Event {
+        name: "calls-move-back",
+        description: "UDP calls must keep their source through a planned move, and the move back (sticky-udp)",
+        is_move: true,
+        run: |stage| {
+            stage.balancers.move_address()?;
+            stage.wait(6)?;
+            stage.move_address_back()
+        },
+        ..CALLS
     },
 ];
 

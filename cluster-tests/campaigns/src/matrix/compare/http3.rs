@@ -38,7 +38,7 @@ impl Http3 {
         if let Some((machine, received)) = &mut self.download {
             received.mark_unchanged();
             received.changed().await.context("the download has ended")?;
-            return Ok(Response { machine: machine.clone(), cookie: None });
+            return Ok(Response { machine: machine.clone(), cookie: None, source: None });
         }
         let mut connection = self.connection.take().context("an earlier request has failed")?;
         let path = if request == UPGRADE { DOWNLOAD } else { request }.trim_start_matches("GET").trim();
@@ -56,7 +56,7 @@ impl Http3 {
         } else {
             self.connection = Some(connection);
         }
-        Ok(Response { machine, cookie: None })
+        Ok(Response { machine, cookie: None, source: None })
     }
 }
 

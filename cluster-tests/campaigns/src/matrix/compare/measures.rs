@@ -1,6 +1,8 @@
 //! Turns the histories of a service's clients into figures. Pure.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -33,6 +35,8 @@ pub(super) enum Fate {
 pub(super) struct History {
     pub requests: Vec<Request>,
     pub session: Option<Fate>,
+    /// The sources that servers have seen in the client's long UDP flow.
+    pub flow_sources: BTreeSet<SocketAddr>,
 }
 
 impl History {
@@ -49,6 +53,8 @@ pub(super) struct Course<'a> {
     pub harm: &'a Harm,
     /// The machines that are configured and work at the end.
     pub working: Vec<Machine>,
+    /// Whether a UDP flow with a new source counts as reset.
+    pub needs_same_source: bool,
 }
 
 /// The figures of one service in one trial.
@@ -94,7 +100,7 @@ impl Measures {
             }
         }
         for history in histories {
-            measures.count_session(service, history, course.harm);
+            measures.count_session(service, history, course);
         }
         if service.kind.is_sticky {
             measures.moved = histories.iter().filter(|history| has_moved(history, course.harm)).count();
@@ -104,9 +110,11 @@ impl Measures {
         measures
     }
 
-    fn count_session(&mut self, service: Service, history: &History, harm: &Harm) {
+    fn count_session(&mut self, service: Service, history: &History, course: &Course<'_>) {
+        let harm = course.harm;
         let machine = history.machines().next().unwrap_or_default();
         match history.session {
+            Some(_) if course.needs_same_source && history.flow_sources.len() > 1 => self.reset += 1,
             Some(Fate::Open) => self.open += 1,
             // A flow can continue on another server, so its own is no excuse. One lost datagram is not a hang.
             Some(Fate::Hung) if service.is_udp() => {
@@ -147,14 +155,15 @@ mod tests {
     fn measure(service: &str, rounds: &str, session: Option<Fate>, harm: &Harm) -> Measures {
         let began = Instant::now();
         let mut ended = began;
-        let mut history = History { requests: Vec::new(), session };
+        let mut history = History { session, ..History::default() };
         for machine in rounds.chars() {
             let outcome = if machine == '-' { Err(String::new()) } else { Ok(machine.to_string()) };
             history.requests.push(Request { began: ended, took: Duration::ZERO, outcome });
             ended += ROUND;
         }
         let service = Service::select(&[service.to_owned()]).unwrap()[0];
-        Measures::of(service, &[history], &Course { began, ended, harm, working: vec!["a", "b"] })
+        let course = Course { began, ended, harm, working: vec!["a", "b"], needs_same_source: false };
+        Measures::of(service, &[history], &course)
     }
 
     #[test]
@@ -178,6 +187,20 @@ mod tests {
         assert_eq!(measure("tcp", "a", Some(Fate::Reset), &restart).reset, 0);
         assert_eq!(measure("tcp", "b", Some(Fate::Reset), &restart).reset, 1);
         assert_eq!(measure("tcp", "a", Some(Fate::Hung), &restart).hung, 1);
+    }
+
+    #[test]
+    fn a_new_source_resets_a_flow_only_where_the_event_needs_the_same() {
+        let service = Service::select(&["sticky-udp".to_owned()]).unwrap()[0];
+        let now = Instant::now();
+        let harm = &Harm::default();
+        for (ports, needs_same_source, reset) in [([1, 1], true, 0), ([1, 2], true, 1), ([1, 2], false, 0)] {
+            let flow_sources = ports.map(|port| SocketAddr::from(([10, 1, 0, 1], port))).into();
+            let history = History { requests: Vec::new(), session: Some(Fate::Open), flow_sources };
+            let course = Course { began: now, ended: now, harm, working: Vec::new(), needs_same_source };
+            let measures = Measures::of(service, &[history], &course);
+            assert_eq!((measures.reset, measures.open), (reset, 1 - reset), "{ports:?}");
+        }
     }
 
     #[test]

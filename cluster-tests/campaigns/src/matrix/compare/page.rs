@@ -96,8 +96,10 @@ The [failure matrix](failure-matrix.md) covers crashes and network faults.
 - **Measures:** failed requests, the time until the last of them, sessions that are reset or hang, sticky clients that change their server,
   and working servers without a request in the last {ending} s. A TCP session that dies with its server does not count, nor does a client that leaves a dead one.
 - **Worse** means worse in any measure, in two runs out of two, or that Cygnet refuses a command of the event. **Better** means better in some measure and worse in none, in one run.
-- **No loss:** with an added address, a replaced node, a removed password or a slow cloud, one lost request or session of Cygnet fails the comparison.
+- **No loss:** with an added address, a replaced node, a removed password, a slow cloud or calls, one lost request or session of Cygnet fails the comparison.
   A removed user who gets in counts as a failed request. The peers get each edit on both nodes, and Cygnet on one.
+- **Calls:** in these events, a long UDP flow counts as reset if its server sees a new source address or port, which ends a TURN call or a DTLS session.
+  A reload stands for the upgrade of nginx, because both replace its workers.
 - **Noise:** a difference counts if it exceeds {MARGINS}. A slower recovery also needs two more failed requests.
   A run is discarded if its clients were late for lack of CPU.
 - **Untrue** counts the verdicts, states of services and numbers of connections that contradict the clients or the servers. **Alerts** are those that a hook gets.

@@ -85,10 +85,7 @@ impl Balancers for PeerNodes {
         command.args(["-e", "stderr", "-c"]).arg(write_nginx_file(setup, node, None)?);
         let nginx = Process::start(&format!("nginx-{node}"), command)?;
         wait::until(LIMIT, "HAProxy to start", || Ok(haproxy_worker(node))).with_context(|| haproxy.log())?;
-        let keepalived = Keepalived::start_with(
-            node,
-            &keepalived_file(setup, node, &setup.addresses(), back_address(node)),
-        )?;
+        let keepalived = start_keepalived(setup, node)?;
         self.nodes.insert(node, Node { keepalived, haproxy, nginx });
         Ok(())
     }
@@ -144,10 +141,21 @@ impl Balancers for PeerNodes {
         self.nodes.get_mut(BALANCERS[0]).context("the node does not run")?.keepalived.stop()
     }
 
+    /// The preferred node preempts the other one.
+    fn move_address_back(&mut self, setup: &Setup) -> Result<()> {
+        let node = self.nodes.get_mut(BALANCERS[0]).context("the node does not run")?;
+        node.keepalived = start_keepalived(setup, BALANCERS[0])?;
+        Ok(())
+    }
+
     /// Before version 1.27.3, nginx resolves the names of an upstream only at a reload.
     fn follow_dns(&mut self, setup: &Setup) -> Result<()> {
         self.reload_nginx(setup, None)
     }
+}
+
+fn start_keepalived(setup: &Setup, node: &str) -> Result<Keepalived> {
+    Keepalived::start_with(node, &keepalived_file(setup, node, &setup.addresses(), back_address(node)))
 }
 
 fn haproxy_command(node: &str, command: &str) -> Result<String> {

@@ -177,7 +177,8 @@ impl Server {
         let mut buffer = [0; 64];
         loop {
             let (length, client) = socket.recv_from(&mut buffer).await?;
-            socket.send_to(&[&buffer[..length], self.name.as_bytes()].concat(), client).await?;
+            let suffix = format!("{} {client}", self.name);
+            socket.send_to(&[&buffer[..length], suffix.as_bytes()].concat(), client).await?;
         }
     }
 

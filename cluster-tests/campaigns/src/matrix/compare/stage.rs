@@ -108,6 +108,11 @@ impl Stage {
         wait_for_addresses(&self.lab, &self.setup)
     }
 
+    pub(super) fn move_address_back(&mut self) -> Result<()> {
+        self.balancers.move_address_back(&self.setup)?;
+        wait_for_addresses(&self.lab, &self.setup)
+    }
+
     /// Replaces a node by an empty machine with the same name and addresses.
     pub(super) fn replace(&mut self, node: &'static str) -> Result<()> {
         self.balancers.remove_member(node)?;

@@ -119,7 +119,13 @@ fn measure(stage: &mut Stage, event: &Event) -> Result<Trial> {
 
     let machines = stage.setup.servers.iter().map(|(_, machine)| *machine);
     let (working, dead): (Vec<_>, Vec<_>) = machines.partition(|machine| stage.servers.is_working(machine));
-    let course = Course { began, ended, harm: &stage.servers.harm, working };
+    let course = Course {
+        began,
+        ended,
+        harm: &stage.servers.harm,
+        working,
+        needs_same_source: event.needs_same_source,
+    };
     let mut services = Vec::new();
     for &service in &stage.setup.services {
         let histories = stage.clients.histories(service);

@@ -1,7 +1,8 @@
 //! The requests and responses of clients and servers.
 //!
 //! All TCP services carry HTTP/1.1 without bodies, so that one client and one server suit them all. A response names its
-//! machine in a header. A UDP server returns the request, followed by the name of its machine.
+//! machine in a header. A UDP server returns the request, followed by the name of its machine and the source
+//! that it sees.
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -54,6 +55,8 @@ pub(super) async fn read_head(stream: &mut impl Stream) -> Result<String> {
 pub(super) struct Response {
     pub machine: String,
     pub cookie: Option<String>,
+    /// The source that a UDP server sees.
+    pub source: Option<SocketAddr>,
 }
 
 /// Opens the connections of clients.
@@ -142,7 +145,7 @@ async fn exchange_heads(stream: &mut impl Stream, request: &str, headers: &str) 
         value.trim().split(';').next().map(str::to_owned)
     };
     let machine = header("machine").with_context(|| head.lines().next().unwrap_or_default().to_owned())?;
-    Ok(Response { machine, cookie: header("set-cookie") })
+    Ok(Response { machine, cookie: header("set-cookie"), source: None })
 }
 
 async fn exchange_datagrams(socket: &UdpSocket, request: &str) -> Result<Response> {
@@ -151,8 +154,9 @@ async fn exchange_datagrams(socket: &UdpSocket, request: &str) -> Result<Respons
     loop {
         let length = socket.recv(&mut buffer).await?;
         // A late response to an earlier request is skipped.
-        if let Some(machine) = String::from_utf8_lossy(&buffer[..length]).strip_prefix(request) {
-            return Ok(Response { machine: machine.to_owned(), cookie: None });
+        if let Some(response) = String::from_utf8_lossy(&buffer[..length]).strip_prefix(request) {
+            let (machine, source) = response.rsplit_once(' ').context("no source")?;
+            return Ok(Response { machine: machine.to_owned(), cookie: None, source: Some(source.parse()?) });
         }
     }
 }
