@@ -99,6 +99,7 @@ want_lab() {
     want slapd have slapd
     want mosquitto have mosquitto
     want kamailio have kamailio
+    want coturn have turnserver
     want dovecot-imapd have dovecot
     want nginx-light have nginx
     want libnginx-mod-stream test -e "$STREAM"
@@ -234,7 +235,6 @@ want_examples() {
     want rsyslog have rsyslogd
     want xrdp have xrdp
     want vsftpd have vsftpd
-    want coturn have turnserver
     want redis-sentinel have redis-sentinel
     want patroni have patroni
     want python3-etcd test -e /usr/lib/python3/dist-packages/etcd
@@ -281,7 +281,7 @@ units_of() {
             frr | ufw | firewalld | fail2ban) say "$package.service" ;;
             bind9) say named.service ;;
             dovecot-imapd) say dovecot.service dovecot.socket ;;
-            slapd | mosquitto | kamailio | postfix | rabbitmq-server | freeradius | rsyslog) say "$package.service" ;;
+            slapd | mosquitto | kamailio | coturn | postfix | rabbitmq-server | freeradius | rsyslog) say "$package.service" ;;
             xrdp) say xrdp.service xrdp-sesman.service ;;
             nginx-light) say nginx.service ;;
             nftables) ;; # its unit is disabled as it comes

@@ -1,6 +1,6 @@
 //! Switch ports that filter, as those of a cloud do.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use anyhow::{Context, Result};
 
@@ -22,6 +22,18 @@ pub fn filter_sources(node: &str, permitted: &[IpAddr]) -> Result<()> {
     load(&format!(
         "add rule bridge ports entry iifname {port} ip saddr != {{ {permitted} }} drop
         add rule bridge ports entry iifname {port} arp saddr ip != {{ {permitted} }} drop\n"
+    ))
+}
+
+/// As [`filter_sources`], for IPv6. Link-local sources pass, and so does duplicate address detection.
+///
+/// # Errors
+/// If `nft` fails.
+pub fn filter_ipv6_sources(node: &str, permitted: &[Ipv6Addr]) -> Result<()> {
+    let port = port(node, FRONT);
+    let permitted: String = permitted.iter().map(|address| format!(", {address}")).collect();
+    load(&format!(
+        "add rule bridge ports entry iifname {port} ip6 saddr != {{ ::, fe80::/10{permitted} }} drop\n"
     ))
 }
 

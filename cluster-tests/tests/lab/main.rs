@@ -25,6 +25,7 @@ mod failover;
 mod filtered_moves;
 mod first_day;
 mod fitness;
+mod flows;
 mod forward;
 mod groups;
 mod grow;

@@ -6,9 +6,12 @@ mod both;
 mod bytes;
 mod flushed;
 mod healed;
+mod local_clients;
 mod many;
+mod many_addresses;
 mod real;
-mod six;
+pub(crate) mod session;
+pub(crate) mod six;
 mod slow;
 mod storm;
 mod unasked;
@@ -20,7 +23,7 @@ use anyhow::{Context, Result, ensure};
 use cygnet_lab::command::Signal;
 use cygnet_lab::enter;
 use cygnet_lab::figures::{figure, is_benchmark, runs};
-use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, SECURE, SERVICE, VIP};
+use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, SECURE, SERVICE};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings, secure};
 use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::scenario::{CygnetPair, print_report};
@@ -29,6 +32,9 @@ use serde_json::Value;
 
 /// Sessions beside the churn.
 const SESSIONS: usize = 200;
+/// After a move, the former holder keeps the address on its interface for up to this long. What works only for that
+/// reason fails afterwards.
+pub(crate) const SETTLING: Duration = Duration::from_secs(3);
 /// No new connection may take longer, us. On a machine that does other work the scheduler alone costs as much.
 const SLOWEST_US: u64 = 200_000;
 
@@ -55,13 +61,14 @@ fn ruleset(node: &str) -> Result<String> {
     Ok(all.split_inclusive("\n}\n").filter(|table| !table.contains(" cygnet_probe_")).collect())
 }
 
-/// No table, and no address on the loopback.
-fn nothing_is_left(node: &str) -> Result<()> {
+/// No table, and no address on the loopback. A tunnel outlasts the move, with the one chain that protects its port.
+pub(crate) fn nothing_is_left(node: &str) -> Result<()> {
     wait::until(LIMIT, &format!("{node} to have tidied up"), || {
         let rules = ruleset(node)?;
         let loopback = in_node(node, &["ip", "address", "show", "dev", "lo"])?;
-        let ours = ["192.0.2.", "2001:db8:"].iter().any(|front| loopback.contains(front));
-        Ok((rules.is_empty() && !ours).then_some(()))
+        let ours = ["192.0.2.", "10.9.", "2001:db8:"].iter().any(|front| loopback.contains(front));
+        let is_tunnel = rules.matches("chain ").count() == 1 && rules.contains("udp dport 7301");
+        Ok(((rules.is_empty() || is_tunnel) && !ours).then_some(()))
     })
     .with_context(what_is_left)
 }
@@ -92,7 +99,7 @@ fn drain(all: &CygnetPair, node: &str) -> Result<Option<Value>> {
 }
 
 /// The complete output of a command.
-fn said_of(done: &Output) -> String {
+pub(crate) fn said_of(done: &Output) -> String {
     String::from_utf8_lossy(&done.stdout).into_owned() + &String::from_utf8_lossy(&done.stderr)
 }
 
@@ -180,7 +187,8 @@ fn moves_in_the_middle_of_drains_keep_the_connections_that_both_nodes_have_accep
             let other = all.node(to)?.json(&["vip"])?;
             let sends_on = &other["vips"][0]["moved"]["sends_on"];
             ensure!(sends_on["to"] == from && sends_on["connections"].as_u64() >= Some(1), "{other}");
-            ensure!(other.to_string().contains(&format!("ip cygnet keep_{VIP}")), "{other}");
+            let rule = other["vips"][0]["moved"]["rules"][0].as_str().with_context(|| other.to_string())?;
+            in_node(to, &["nft", &format!("list chain {rule}")])?;
         }
         let since = probe::unix_ms();
         for probe in probes {
@@ -231,9 +239,9 @@ fn a_move_that_the_kernel_refuses_leaves_the_address_where_it_is_and_breaks_noth
         let all = pair()?;
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
         let since = probe::unix_ms();
-        for (node, chain) in [("lb1", "hand"), ("lb2", "keep")] {
-            // A foreign chain with the same name.
-            in_node(node, &["nft", &format!("add table ip cygnet; add chain ip cygnet {chain}_{VIP}")])?;
+        for node in BALANCERS {
+            // Another program's table with the same name.
+            in_node(node, &["nft", "add table ip cygnet; add chain ip cygnet foreign"])?;
             let refused = all.node("lb1")?.command(&["switchover", "--to", "lb2", "--yes"])?;
             let said = String::from_utf8_lossy(&refused.stdout).into_owned();
             ensure!(refused.status.code() == Some(6) && said.contains("stays"), "{refused:?}");

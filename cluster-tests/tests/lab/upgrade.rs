@@ -165,7 +165,7 @@ fn an_upgrade_keeps_sync_groups_and_carp_addresses_in_place() -> Result<()> {
 }
 
 /// A program that does not take over.
-fn stand_in(end: &str) -> Result<PathBuf> {
+pub(crate) fn stand_in(end: &str) -> Result<PathBuf> {
     let file = Path::new(enter::FILES).join(format!("cygnet-{end}"));
     std::fs::write(
         &file,

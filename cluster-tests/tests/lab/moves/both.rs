@@ -28,7 +28,7 @@ fn a_vhid_with_both_families_has_one_holder_and_moves_with_the_connections_of_bo
         let also_listen = services.map(|service| service.to_string()).to_vec();
         let cluster = ClusterSettings { preempt: false, also_listen, more, ..ClusterSettings::default() };
         let all = CygnetPair::start(&cluster)?;
-        six::number(&all)?;
+        six::number(&all.pair.lab)?;
         let first = all.pair.lab.one_holder(SIX, STEADY, LIMIT)?;
         let second = if first == "lb1" { "lb2" } else { "lb1" };
         let holds = |node: &str| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::enter;
+use cygnet_lab::net::Lab;
 use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::probe::{self, Probe};
@@ -14,9 +15,12 @@ use cygnet_lab::wait;
 use super::{in_node, nothing_is_left, said_of};
 
 /// The virtual address, and those of the nodes beside it.
-const VIP6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 2, 0, 0, 0, 0, 0x100);
-const OWN: [(&str, &str); 3] =
+pub(crate) const VIP6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 2, 0, 0, 0, 0, 0x100);
+pub(crate) const OWN: [(&str, &str); 3] =
     [("lb1", "2001:db8:2::1"), ("lb2", "2001:db8:2::2"), (CLIENT, "2001:db8:2::10")];
+
+/// Lets [`VIP6`] move with the pair's IPv4 address: a line of its `[[vip]]`.
+pub(crate) const UNADVERTISED: &str = "unadvertised = ['2001:db8:2::100']\n";
 
 /// Only an address that has passed the kernel's check for duplicates can be used.
 pub(super) fn usable(node: &str, address: &str) -> Result<()> {
@@ -27,10 +31,9 @@ pub(super) fn usable(node: &str, address: &str) -> Result<()> {
 }
 
 /// Gives the nodes and the client their addresses.
-pub(super) fn number(all: &CygnetPair) -> Result<()> {
+pub(crate) fn number(lab: &Lab) -> Result<()> {
     for (node, address) in OWN {
-        all.pair.lab.ip(node, &format!("address add {address}/64 dev {FRONT}"))?;
-        usable(node, address)?;
+        lab.ip(node, &format!("address add {address}/64 dev {FRONT} nodad"))?;
     }
     Ok(())
 }
@@ -50,7 +53,7 @@ fn sessions_over_ipv6_go_on_when_the_address_moves_there_and_back() -> Result<()
             ..ClusterSettings::default()
         };
         let all = CygnetPair::start(&cluster)?;
-        number(&all)?;
+        number(&all.pair.lab)?;
         let six = IpAddr::V6(VIP6);
         let holds = |node: &str| {
             wait::until(LIMIT, &format!("{node} to hold {VIP6}"), || {

@@ -83,7 +83,7 @@ fn nothing_goes_on(node: &str, holds: bool) -> Result<()> {
         let loopback = in_node(node, &["ip", "address", "show", "dev", "lo"])?;
         let right = match holds {
             true => rules.is_empty(),
-            false => chains.len() == 1 && chains[0].contains(&format!("chain reset_{VIP}")),
+            false => chains.len() == 1 && rules.contains(" rst") && rules.contains(&VIP.to_string()),
         };
         Ok((right && !loopback.contains(&VIP.to_string())).then_some(()))
     })
