@@ -159,14 +159,28 @@ impl Table {
 
     /// Frees the source ports of these connections, if the entries that have them now are closed or untranslated.
     pub fn delete_closed(&self, connections: &[Connection]) -> io::Result<()> {
+        self.delete_selected(connections, |body| {
+            message::entry(body).filter(Entry::is_closed).or_else(|| message::untranslated(body))
+        })
+    }
+
+    /// Deletes those connections of a list from [`Table::unreplied`] that still have no reply. A listing takes so long that
+    /// some have been established meanwhile, and neither of their ends would learn of the deletion.
+    pub(crate) fn delete_unreplied(&self, connections: &[Connection]) -> io::Result<()> {
+        self.delete_selected(connections, |body| message::entry(body).filter(|entry| !entry.replied))
+    }
+
+    /// Reads the current entries of these connections, and deletes those that `select` returns.
+    fn delete_selected(
+        &self,
+        connections: &[Connection],
+        select: impl Fn(&[u8]) -> Option<Entry>,
+    ) -> io::Result<()> {
         // Small batches keep the time between the check and the deletion short.
         for batch in connections.chunks(GET_BATCH) {
-            let mut closed = Vec::new();
-            self.get(batch, |body| {
-                let entry = message::entry(body).filter(Entry::is_closed);
-                closed.extend(entry.or_else(|| message::untranslated(body)).map(|entry| entry.connection));
-            })?;
-            self.delete(&closed)?;
+            let mut selected = Vec::new();
+            self.get(batch, |body| selected.extend(select(body).map(|entry| entry.connection)))?;
+            self.delete(&selected)?;
         }
         Ok(())
     }

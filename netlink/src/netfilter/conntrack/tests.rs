@@ -1,8 +1,10 @@
+use std::net::UdpSocket;
+
 use proptest::prelude::*;
 
 use super::message::{delete, insert};
 use super::*;
-use crate::testns::{in_namespace, runtime};
+use crate::testns::{DEADLINE, in_namespace, run, runtime, uninterrupted};
 
 /// Connections to one service, over both families.
 fn connections(count: u16) -> Vec<Connection> {
@@ -71,6 +73,27 @@ fn connection_to_a_new_server_is_not_mistaken_for_the_old_one() {
         let mut sorted = new.clone();
         sorted.sort();
         assert_eq!(listed, sorted);
+    });
+}
+
+#[test]
+fn a_flow_that_gets_its_reply_after_the_listing_is_not_deleted_as_unreplied() {
+    in_namespace(|| {
+        run("nft", "add table ip nat ; add chain ip nat out { type nat hook output priority 0 ; }");
+        run("nft", "add rule ip nat out udp dport 53 dnat to 127.0.0.1:5353");
+        let server = UdpSocket::bind("127.0.0.1:5353").expect("bound");
+        server.set_read_timeout(Some(DEADLINE)).expect("set");
+        let [served, _waiting] = ["127.0.0.1:1001", "127.0.0.1:1002"].map(|address| {
+            UdpSocket::bind(address).and_then(|client| client.send_to(b"?", "127.0.0.1:53")).expect("sent");
+            uninterrupted(|| server.recv_from(&mut [0])).expect("received").1
+        });
+        let table = Table::open().expect("ctnetlink");
+        let listed = table.unreplied(|_| true).expect("listed");
+        assert_eq!(listed.len(), 2);
+        server.send_to(b"!", served).expect("sent");
+        table.delete_unreplied(&listed).expect("deleted");
+        let left = table.connections(|_| true).expect("listed");
+        assert_eq!(Vec::from_iter(left.iter().map(|flow| flow.client)), [served]);
     });
 }
 

@@ -65,7 +65,7 @@ impl Unreplied {
         let known = servers(&Vec::from_iter(now), |service| service.servers.iter().copied().collect());
         self.displaced
             .retain(|(service, _), home| !is_back(*service, *home) && known.contains(&(*service, *home)));
-        table.delete(&moving).map(drop)
+        table.delete_unreplied(&moving)
     }
 }
 
@@ -77,7 +77,7 @@ fn release_inherited(services: &[Service]) -> io::Result<()> {
     let usable = servers(&Vec::from_iter(services), selectable);
     let table = Table::open()?;
     let waiting = table.unreplied(|flow| index.find(flow).is_some_and(|it| !usable.contains(&it)))?;
-    table.delete(&waiting).map(drop)
+    table.delete_unreplied(&waiting)
 }
 
 /// Services by their ports.
