@@ -25,6 +25,12 @@ chaos: $(CAMPAIGNS_BUILD) ## overlapping faults and commands against a real clus
 	CYGNET_BIN=$(CYGNET) $(CAMPAIGNS) chaos --keep $(TARGET)/chaos \
 		$(if $(SEED),--seed $(SEED)) $(if $(DURATION),--duration $(DURATION)) $(ARGS)
 
+mixed: ## a pair in which one node runs the previous release, built
+## from the history (or CYGNET_OLD_BIN)
+	@scripts/deps.sh lab
+	@program=$(if $(CYGNET_OLD_BIN),$(abspath $(CYGNET_OLD_BIN)),$$(scripts/test/previous-release.sh)) && \
+		CYGNET_OLD_BIN=$$program PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all previous_release::" scripts/test/run.sh
+
 repeat: ## each test with threads, sockets or the clock, many times,
 ## idle and beside busy loops
 	@scripts/deps.sh test

@@ -48,6 +48,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # `make mixed` builds the previous release from the history.
+          fetch-depth: 0
       - name: Let root read the repository, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: taiki-e/install-action@v2

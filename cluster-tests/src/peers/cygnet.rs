@@ -48,6 +48,27 @@ pub fn program() -> Result<PathBuf> {
     found.context("the program cygnet is not built: cargo build -p cygnet, or set CYGNET_BIN")
 }
 
+/// Copies a program among the lab's files, and returns the copy. An upgrade refuses a program below a folder that
+/// others may write, and a build may replace it during the run.
+///
+/// # Errors
+/// If the program is missing.
+pub fn install(program: &Path, name: &str) -> Result<PathBuf> {
+    let copy = Path::new(enter::FILES).join(name);
+    std::fs::copy(program, &copy).with_context(|| format!("cannot copy {}", program.display()))?;
+    Ok(copy)
+}
+
+/// The program of the previous release: `CYGNET_OLD_BIN`.
+///
+/// # Errors
+/// If that is not set.
+pub fn previous_program() -> Result<PathBuf> {
+    let path = std::env::var_os("CYGNET_OLD_BIN");
+    path.map(PathBuf::from)
+        .context("the previous release is missing: run `make mixed`, or set CYGNET_OLD_BIN")
+}
+
 /// A node's own file.
 #[derive(Clone, Debug)]
 pub struct NodeSettings {
@@ -70,6 +91,8 @@ pub struct NodeSettings {
     pub more: String,
     /// Extra environment variables for the node's program.
     pub environment: Vec<(&'static str, String)>,
+    /// The program with which the node starts, if not [`program`].
+    pub program: Option<PathBuf>,
 }
 
 impl NodeSettings {
@@ -92,6 +115,7 @@ impl NodeSettings {
             top: String::new(),
             more: String::new(),
             environment: Vec::new(),
+            program: None,
         }
     }
 
@@ -366,7 +390,7 @@ impl Cygnet {
     pub fn start(settings: &NodeSettings) -> Result<Self> {
         let name = settings.name.clone();
         let config = Self::write_files(settings)?;
-        let mut command = in_node(&name, program()?);
+        let mut command = in_node(&name, settings.program.clone().map_or_else(program, Ok)?);
         command.args(["run", "--config"]).arg(config).envs(settings.environment.clone());
         let process = Process::start(&format!("cygnet-{name}"), command)?;
         Ok(Self { name, process })

@@ -58,6 +58,7 @@ mod pen_suite;
 mod port_ranges;
 mod ports;
 mod pressure;
+mod previous_release;
 mod probes;
 mod proxy_protocol;
 mod quorum;
