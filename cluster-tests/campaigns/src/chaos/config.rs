@@ -7,9 +7,9 @@ use cygnet_lab::page_port;
 use cygnet_lab::pebble::Pebble;
 
 use super::topology::{
-    ADVERT_INTERVAL, ASSETS, CACHE, CHECK_INTERVAL, DATABASES, FALL, INSIDE, ISLAND_FAR, ISLAND_GATEWAY,
-    ISLAND_VIP, KEEP_ALIVE, Mode, NAME_SERVER, Name, POOL, PORTAL, PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC,
-    Protocol, SERVICES, SHOP, STORE, Service, VIPS, address,
+    ADVERT_INTERVAL, ASSETS, CACHE, CALLS, CHECK_INTERVAL, DATABASES, FALL, FLOW_TIMEOUT, INSIDE, ISLAND_FAR,
+    ISLAND_GATEWAY, ISLAND_VIP, KEEP_ALIVE, Mode, NAME_SERVER, Name, POOL, PORTAL, PORTAL_HOST,
+    PORTAL_NODE_PORT, PUBLIC, Protocol, SERVICES, SHOP, STORE, Service, VIPS, address,
 };
 use super::world::hooks;
 
@@ -36,8 +36,17 @@ pub(super) struct Features {
     /// Passive checks, and the switch for probes.
     pub newest: bool,
     pub http3: bool,
+    /// Ranges of ports, and bans, which came with the same release.
+    pub ranges: bool,
     /// The schedule chooses this one.
     pub mode: Mode,
+}
+
+impl Features {
+    /// The part of [`SERVICES`] that a run with these features has.
+    pub(super) fn services(self) -> impl Iterator<Item = &'static Service> {
+        SERVICES.into_iter().filter(move |service| self.ranges || !service.has_range())
+    }
 }
 
 /// The path to which a rule of the site responds with the name of the variant.
@@ -95,7 +104,7 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
             );
         }
     }
-    for service in SERVICES {
+    for service in features.services() {
         text += &service_table(service, variant);
         text += &check_table(service, variant);
         text += &server_tables(service, variant, features);
@@ -127,8 +136,9 @@ fn crowd(variant: Name) -> String {
 
 /// The name that only [`with_other_names`] gives to a service.
 pub(super) const NEW_NAME: Name = "depot";
-/// A proxied and a forwarded service exchange their names, and a third one gets a new name.
-const RENAMES: [(Name, Name); 3] = [(CACHE.name, SHOP.name), (SHOP.name, CACHE.name), (STORE.name, NEW_NAME)];
+/// A proxied and a forwarded service exchange their names, and two others get new names.
+const RENAMES: [(Name, Name); 4] =
+    [(CACHE.name, SHOP.name), (SHOP.name, CACHE.name), (STORE.name, NEW_NAME), (CALLS.name, "voice")];
 
 /// The name of a service in a file [`with_other_names`].
 pub(super) fn other_name(service: &Service) -> Name {
@@ -182,21 +192,29 @@ fn kind(service: &Service) -> &'static str {
 }
 
 fn service_table(service: &Service, variant: Name) -> String {
-    let Service { name, port, .. } = service;
-    let mut text = format!("[[service]]\nname = \"{name}\"\nlisten = [\"{}:{port}\"]\n", PUBLIC.address);
+    let Service { name, port, data_ports, .. } = service;
+    let mut listen = vec![format!("{}:{port}", PUBLIC.address)];
+    let mut text = format!("[[service]]\nname = \"{name}\"\n");
+    if service.has_range() {
+        listen.push(format!("{}:{}-{}", PUBLIC.address, data_ports.start, data_ports.end - 1));
+        text += "algorithm = \"source-hash\"\n";
+    }
+    text += &format!("listen = {listen:?}\n");
     // `when_none = "refuse"` would keep readers from the primary.
     if service.protocol != Protocol::RedisReplica {
         text += "when_none = \"refuse\"\n";
     }
     if service.kernel {
         text += &format!("forward = \"kernel\"\nsource = \"{}\"\n", INSIDE.address);
+    } else if service.protocol == Protocol::Udp {
+        text += &format!("transport = \"udp\"\nidle_timeout = \"{}s\"\n", FLOW_TIMEOUT.as_secs());
     } else if variant == "timeouts" {
         text += "connect_timeout = \"2s\"\nidle_timeout = \"never\"\n";
     }
     if service.machines == DATABASES {
         text += "min_usable = 1\n";
     }
-    if service.pooled {
+    if service.is_sticky() {
         text += "sticky = \"12h\"\n";
     }
     text
@@ -220,7 +238,8 @@ fn check_table(service: &Service, variant: Name) -> String {
 }
 
 fn server_tables(service: &Service, variant: Name, features: Features) -> String {
-    let (kind, port) = (kind(service), service.server_port());
+    let kind = kind(service);
+    let port = if service.has_range() { "*".to_owned() } else { service.server_port().to_string() };
     let table = |name: &str, host: String, more: &str| {
         format!("[[{kind}.server]]\nname = \"{name}\"\naddress = \"{host}:{port}\"\n{more}")
     };
@@ -229,11 +248,14 @@ fn server_tables(service: &Service, variant: Name, features: Features) -> String
     }
     let mut tables = Vec::new();
     for (weight, machine) in (1..).zip(service.machines) {
-        let more = match variant {
+        let mut more = match variant {
             "weights" => format!("weight = {weight}\n"),
             QUEUED if *service == ASSETS => "max = 1\n".to_owned(),
             _ => String::new(),
         };
+        if service.protocol == Protocol::Udp {
+            more += &format!("check_port = {}\n", SHOP.server_port());
+        }
         tables.push(table(machine, address(machine).to_string(), &more));
     }
     if let Some(backup) = service.backup.filter(|_| features.backup) {

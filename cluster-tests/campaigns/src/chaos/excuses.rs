@@ -53,6 +53,8 @@ excuses! {
         Expected("The operator has asked to end these connections.");
     Unlisted "unlisted" "The machine had left DNS.",
         Expected("DNS defines the servers, so a machine without a record is none.");
+    Banned "banned" "The client was banned.",
+        Expected("A ban ends the connections of its clients.");
     OwnChecks "own-checks" "A node without contact acted on its own checks.",
         Expected("No other node can confirm a failed check then.");
 
@@ -77,6 +79,12 @@ excuses! {
         KnownLimit("a-move-keeps-connections-only-while-the-nodes-have-contact");
     SpreadApart "spread-apart" "The nodes of a spread address had no contact.",
         KnownLimit("nodes-without-contact-reset-each-others-connections");
+    ShareMoved "share-moved" "A node of a spread address lost or regained its share during a UDP flow.",
+        KnownLimit("other-limits-of-spread-addresses");
+    FaultyHolder "faulty-holder" "The address left a node that had a fault, during a UDP flow.",
+        Expected("The flow begins anew on the node that does better.");
+    OneExchange "one-exchange" "A UDP flow had had only one request and one response.",
+        Expected("Such a flow is not kept, so that a flood of queries cannot delay a move.");
     HinderedStop "hindered-stop" "A stop had no ready standby, or slow servers.",
         Expected("A stop waits two seconds for connections, and new ones need another node.");
     Flush "flush" "A firewall dropped packets, or had replaced Cygnet's rules.",
@@ -100,6 +108,8 @@ excuses! {
 
     NotReplicated "not-replicated" "A change could not reach the node yet.",
         KnownLimit("a-drain-reaches-only-the-connected-nodes");
+    BansRewritten "bans-rewritten" "A change of the configuration may have rewritten the bans in the kernel.",
+        KnownLimit("bans-in-the-kernel-pause-while-their-table-is-written");
     StickyUnshared "sticky-unshared" "The client first connected while the log was held up.",
         KnownLimit("new-sticky-clients-are-not-saved-without-a-quorum");
     OldProcess "old-process" "The old process of an upgrade had the connection.",

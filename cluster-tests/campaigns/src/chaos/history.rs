@@ -88,6 +88,10 @@ pub(super) enum Fact {
     RenewCommand {
         succeeded: bool,
     },
+    /// A ban may be in effect: from the start of `ban add` to the success of `ban remove`.
+    Banning,
+    /// A ban is in effect: from the success of `ban add` to the start of `ban remove`.
+    Banned,
     /// The address hook exits with an error.
     CloudDown,
     /// The chat's hook exits with an error on this node.
@@ -108,11 +112,14 @@ impl Fact {
     /// Whether this is a reason for a verdict other than OK.
     pub(super) fn may_degrade(self) -> bool {
         use Fact::{
-            Committed, Holds, NameServerDown, Older, Outdated, Primary, Renamed, Slow, Spread, Unlisted,
+            Banned, Banning, Committed, Holds, NameServerDown, Older, Outdated, Primary, Renamed, Slow,
+            Spread, Unlisted,
         };
         !matches!(
             self,
-            Committed(_)
+            Banned
+                | Banning
+                | Committed(_)
                 | Holds(_)
                 | Primary(_)
                 | Older(_)

@@ -10,6 +10,7 @@
 //! tracked interface that leads nowhere.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::Range;
 use std::time::Duration;
 
 use cygnet_lab::pair::{BACK, BALANCERS, FRONT, VIP};
@@ -38,6 +39,8 @@ pub(super) const DEPARTURE: Duration = Duration::from_secs(6).saturating_add(SLA
 pub(super) const PROBED_WITHIN: Duration = Duration::from_secs(45).saturating_add(REACTION);
 /// The site's `keep_alive`. It exceeds [`DEPARTURE`], and is short because `server drain --wait` waits for it.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(12);
+/// The `idle_timeout` of [`CALLS`]. It exceeds every brief fault, and is short because `server drain --wait` waits for it.
+pub(super) const FLOW_TIMEOUT: Duration = Duration::from_secs(10);
 /// The lifetime of the site's certificates. Half of it passes within a run, and a sixth suffices for an order.
 pub(super) const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(120);
 
@@ -60,6 +63,10 @@ pub(super) enum Mode {
     /// Both, with `spread` and `routed`, behind [`ROUTER`].
     Routed,
 }
+
+/// The network that the action `ban` bans. No other client has an address in it.
+pub(super) const BANNABLE: Ipv4Addr = Ipv4Addr::new(10, 128, 128, 0);
+pub(super) const BANNABLE_PREFIX: u32 = 17;
 
 /// The host that runs BIRD in [`Mode::Routed`], and is the others' gateway to [`PUBLIC`].
 pub(super) const ROUTER: Name = "router";
@@ -99,6 +106,8 @@ pub(super) enum Protocol {
     Http,
     /// HTTP/1.1 or HTTP/2 over TLS, balanced by request.
     Https,
+    /// Each datagram gets one response.
+    Udp,
 }
 
 /// A service at the public address.
@@ -106,12 +115,14 @@ pub(super) enum Protocol {
 pub(super) struct Service {
     pub name: Name,
     pub port: u16,
+    /// A range beside `port`. The servers of such a service have the port `*`.
+    pub data_ports: Range<u16>,
     pub protocol: Protocol,
     /// `forward = "kernel"`.
     pub kernel: bool,
     /// `on_down = "close"`.
     pub closes: bool,
-    /// The servers come from [`POOL`], and clients are sticky.
+    /// The servers come from [`POOL`].
     pub pooled: bool,
     pub machines: &'static [Name],
     pub backup: Option<Name>,
@@ -120,6 +131,7 @@ pub(super) struct Service {
 pub(super) const CACHE: Service = Service {
     name: "cache",
     port: 6379,
+    data_ports: 0..0,
     protocol: Protocol::Redis,
     kernel: false,
     closes: true,
@@ -143,8 +155,16 @@ pub(super) const WIKI: Service = Service {
     machines: &WEB_SERVERS,
     ..SHOP
 };
-/// The services that balance by connection.
-pub(super) const SERVICES: [&Service; 7] = [&CACHE, &STORE, &REPORTS, &LOOKUPS, &SHOP, &API, &WIKI];
+pub(super) const FILES: Service =
+    Service { name: "files", port: 85, data_ports: 5000..5003, kernel: false, ..SHOP };
+pub(super) const MIRROR: Service = Service { name: "mirror", port: 86, data_ports: 5010..5013, ..SHOP };
+pub(super) const CALLS: Service =
+    Service { name: "calls", port: 3478, data_ports: 5020..5023, protocol: Protocol::Udp, ..FILES };
+/// The services that balance by connection or by flow.
+pub(super) const SERVICES: [&Service; 10] =
+    [&CACHE, &STORE, &REPORTS, &LOOKUPS, &SHOP, &API, &WIKI, &FILES, &MIRROR, &CALLS];
+/// The services that also have clients in [`BANNABLE`]: one for each path on which a ban is enforced.
+pub(super) const BANNING: [&Service; 3] = [&FILES, &MIRROR, &CALLS];
 
 /// The `[[site]]`.
 pub(super) const PORTAL: Service =
@@ -161,9 +181,23 @@ impl Service {
     pub(super) fn server_port(&self) -> u16 {
         match self.protocol {
             Protocol::Redis | Protocol::RedisReplica => REDIS_PORT,
-            Protocol::Http => self.port,
+            Protocol::Http | Protocol::Udp => self.port,
             Protocol::Https => 8080,
         }
+    }
+
+    pub(super) fn has_range(&self) -> bool {
+        !self.data_ports.is_empty()
+    }
+
+    /// The ports on which it listens.
+    pub(super) fn ports(&self) -> impl Iterator<Item = u16> + Clone + use<> {
+        std::iter::once(self.port).chain(self.data_ports.clone())
+    }
+
+    /// Whether it has `sticky`.
+    pub(super) fn is_sticky(&self) -> bool {
+        self.pooled || *self == FILES
     }
 }
 
@@ -182,6 +216,10 @@ pub(super) fn address(machine: Name) -> IpAddr {
 
 pub(super) fn machine_at(ip: IpAddr) -> Option<Name> {
     machines().find(|machine| address(machine) == ip)
+}
+
+pub(super) fn is_bannable(client: IpAddr) -> bool {
+    matches!(client, IpAddr::V4(client) if (client.to_bits() ^ BANNABLE.to_bits()).leading_zeros() >= BANNABLE_PREFIX)
 }
 
 pub(super) fn other_balancer(node: Name) -> Name {

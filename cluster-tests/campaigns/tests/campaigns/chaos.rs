@@ -1,5 +1,7 @@
 //! Short schedules of `make chaos`: two that were drawn, and those that once broke a promise (docs/develop/chaos.md).
 
+use std::path::PathBuf;
+
 use anyhow::{Result, bail};
 use cygnet_campaigns::chaos::{self, ChaosResult, Programs, Schedule, Until, Violation};
 use cygnet_lab::enter;
@@ -7,17 +9,17 @@ use cygnet_lab::peers::cygnet;
 use cygnet_lab::repeat::{self, ShortOfCpu};
 
 fn keeps_its_promises(schedule: &Schedule) -> Result<()> {
-    run(schedule, true)
+    run(schedule, true, None)
 }
 
 /// As [`keeps_its_promises`], for a schedule that proves nothing unless each step is carried out.
 fn keeps_its_promises_in_full(schedule: &Schedule) -> Result<()> {
-    run(schedule, false)
+    run(schedule, false, None)
 }
 
-fn run(schedule: &Schedule, may_skip: bool) -> Result<()> {
+fn run(schedule: &Schedule, may_skip: bool, older: Option<PathBuf>) -> Result<()> {
     enter::lab(|| {
-        let programs = Programs { current: cygnet::program()?, older: None };
+        let programs = Programs { current: cygnet::program()?, older };
         let report = chaos::run(schedule, &programs, Until::Starved)?;
         println!("\nexcuses: {}", report.excuses);
         if let Some(error) = &report.abandoned {
@@ -221,4 +223,51 @@ fn a_deposed_primary_gets_no_write_and_a_node_without_the_chat_blocks_no_alert()
 #[test]
 fn the_verdict_follows_the_repair_of_the_route_to_forwarded_clients() -> Result<()> {
     keeps_its_promises(&"finally no-route-to-clients:holder".parse()?)
+}
+
+/// Each planned change, with time for the flows to show its effect.
+const PLANNED: &str = "0s upgrade holder\n2s apply weights\n4s switchover holder\njudge\n\
+                       0s upgrade standby\n2s rename-services for 1s\n4s switchover holder\njudge";
+
+#[test]
+fn udp_flows_outlive_upgrades_changes_switchovers_and_a_drain() -> Result<()> {
+    keeps_its_promises_in_full(&format!("{PLANNED}\n0s drain-node holder for 2500ms\njudge").parse()?)
+}
+
+#[test]
+fn udp_flows_on_a_spread_address_outlive_upgrades_changes_and_switchovers() -> Result<()> {
+    keeps_its_promises_in_full(&format!("cluster pair spread\n{PLANNED}").parse()?)
+}
+
+#[test]
+fn a_ban_holds_through_an_upgrade_a_switchover_and_a_kill() -> Result<()> {
+    let steps =
+        "0s ban standby until judged\n3s upgrade holder\n5s switchover holder\n8s kill-node holder for 1s";
+    keeps_its_promises_in_full(&format!("{steps}\njudge").parse()?)
+}
+
+/// In these, lb1 runs the previous release until its first upgrade.
+mod previous_release {
+    use super::*;
+
+    fn keeps_its_promises(schedule: &str) -> Result<()> {
+        run(&schedule.parse()?, false, Some(cygnet::previous_program()?))
+    }
+
+    /// Moves and faults in both directions, and then the upgrade of lb1.
+    const STEPS: &str = "0s ban standby for 6s\n1s switchover holder\n3s apply weights\njudge\n\
+                         0s kill-node holder for 1500ms\n3s kill-server web1 until judged\njudge\n\
+                         0s drain-node holder for 2500ms\njudge\n0s upgrade holder\n3s upgrade standby\njudge";
+
+    #[test]
+    #[ignore = "make mixed"]
+    fn a_mixed_pair_keeps_its_promises() -> Result<()> {
+        keeps_its_promises(STEPS)
+    }
+
+    #[test]
+    #[ignore = "make mixed"]
+    fn a_mixed_pair_keeps_them_on_a_spread_address() -> Result<()> {
+        keeps_its_promises(&format!("cluster pair spread\n{STEPS}"))
+    }
 }

@@ -59,8 +59,9 @@ fn drain_wait(turn: &Turn<'_>) -> Result<()> {
         command.join().map_err(|_| anyhow!("the command panicked"))
     })?;
     sleep(SLACK / 2);
-    let (timeline, sessions) = (history.timeline(), clients.traffic().sessions);
-    let survivor = sessions.iter().find(|session| {
+    let timeline = history.timeline();
+    let traffic = clients.traffic();
+    let survivor = traffic.sessions_and_flows().find(|session| {
         session.machine == machine && session.worked > returned && !timeline.was_mixed(session.opened)
     });
     let was = |grace, which: &dyn Fn(Fact) -> bool| {
@@ -73,8 +74,8 @@ fn drain_wait(turn: &Turn<'_>) -> Result<()> {
             && session.service.kernel
             && spans.any(|span| span.fact.drops_packets_of(machine))
     };
-    let was_missed =
-        was(PROBED_WITHIN, &|fact| fact.drops_packets_of(machine)) || sessions.iter().any(is_forwarded_loss);
+    let was_missed = was(PROBED_WITHIN, &|fact| fact.drops_packets_of(machine))
+        || traffic.sessions.iter().any(is_forwarded_loss);
     let mut recent = timeline.around(returned, returned, KEEP_ALIVE + DEPARTURE);
     let excuse = Excuse::first([
         (Excuse::YoungProcess, recent.any(|span| matches!(span.fact, Fact::Upgrading(_)))),

@@ -1,6 +1,7 @@
 //! The actions. Each is a blocking function that claims its resources, records its facts, injects its fault, calls
 //! [`Turn::hold`], and repairs the fault.
 
+mod bans;
 mod databases;
 mod disks;
 mod drains;
@@ -85,6 +86,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Action> {
         databases::ACTIONS,
         requests::ACTIONS,
         settings::ACTIONS,
+        bans::ACTIONS,
     ];
     tables.into_iter().flatten()
 }

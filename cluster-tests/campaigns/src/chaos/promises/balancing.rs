@@ -1,4 +1,4 @@
-//! Promises about the choice of a server.
+//! Promises about the choice of a server and of its port.
 
 use std::collections::BTreeMap;
 
@@ -33,6 +33,30 @@ pub(super) const BACKUP: Promise = Promise {
     mixed: true,
     check: backup,
 };
+
+pub(super) const SAME_PORT: Promise = Promise {
+    name: "same-port",
+    text: "A client of a range of ports reached its server at the port that it had used.",
+    class: Class::Safety,
+    mixed: true,
+    check: same_port,
+};
+
+fn same_port(scene: &Scene<'_>) -> Result<()> {
+    for request in scene.traffic.requests.iter().filter(|request| request.service.has_range()) {
+        let Ok(response) = &request.outcome else { continue };
+        ensure!(
+            response.port == request.port,
+            "a client of {} used port {} at {}, and reached port {} of {}",
+            request.service.name,
+            request.port,
+            At(request.sent),
+            response.port,
+            response.machine
+        );
+    }
+    Ok(())
+}
 
 /// The requests of new clients with the machines that served them.
 fn new_clients<'a>(scene: &'a Scene<'_>) -> impl Iterator<Item = (&'a Request, Name)> {

@@ -109,8 +109,8 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
             bail!("{node} lists {session}, whose client was reset");
         } else if !rows.is_empty() && is_gone(scene, before) {
             // A frozen server does not close its side, so the connection lasts although its client has left.
-            let is_seen = servers::peers(session.machine)?.contains(&session.peer)
-                || servers::half_closed_peers(session.machine)?.contains(&session.peer);
+            let is_seen = servers::established(session.machine)?.contains(&session.at_server())
+                || servers::half_closed(session.machine)?.contains(&session.at_server());
             ensure!(is_seen, "{node} lists {session}, which both its client and its server have closed");
         }
     }
@@ -120,11 +120,16 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
 fn ended(scene: &Scene<'_>) -> Result<()> {
     let (sessions, timeline) = (&scene.traffic.sessions, &scene.timeline);
     for machine in machines() {
-        let peers = servers::peers(machine)?;
+        let established = servers::established(machine)?;
         for (index, session) in sessions.iter().enumerate().filter(|(_, session)| session.machine == machine)
         {
-            let is_reused = || sessions[index + 1..].iter().any(|later| later.peer == session.peer);
-            let is_left = peers.contains(&session.peer) && !is_reused() && is_gone(scene, session);
+            let is_reused = || {
+                sessions[index + 1..]
+                    .iter()
+                    .any(|later| later.machine == machine && later.at_server() == session.at_server())
+            };
+            let is_left =
+                established.contains(&session.at_server()) && !is_reused() && is_gone(scene, session);
             ensure!(
                 !is_left || scene.excuses(Excuse::OlderProgram.when(timeline.was_mixed(session.opened))),
                 "{machine} still has {session}: {:?}",

@@ -5,9 +5,11 @@
 mod addresses;
 mod alerts;
 mod balancing;
+mod bans;
 mod certificates;
 mod connections;
 mod fitness;
+mod flows;
 mod hosts;
 mod idle;
 mod page;
@@ -80,9 +82,14 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
         &readers::NO_SECOND_PRIMARY,
         &sessions::SURVIVE,
         &sessions::RESPOND,
+        &flows::SURVIVE,
+        &flows::RESPOND,
+        &bans::ENFORCED,
+        &bans::LIFTED,
         &balancing::DRAIN,
         &balancing::STICKY,
         &balancing::BACKUP,
+        &balancing::SAME_PORT,
         &requests::SUCCEED,
         &requests::OWN_RESPONSE,
         &requests::POST_ONCE,

@@ -152,7 +152,14 @@ mod tests {
 
     fn read_at(second: u64) -> Request {
         let sent = Time::from_secs(second);
-        Request { service: &REPORTS, sender: Sender::New, sent, finished: sent, outcome: Err(String::new()) }
+        Request {
+            service: &REPORTS,
+            port: REPORTS.port,
+            sender: Sender::New,
+            sent,
+            finished: sent,
+            outcome: Err(String::new()),
+        }
     }
 
     #[test]

@@ -71,9 +71,14 @@ pub(super) fn has_outage(scene: &Scene<'_>, service: &Service) -> bool {
 
 /// Succeeds if the latest new clients of `service` were served.
 pub(super) fn is_served(scene: &Scene<'_>, service: &Service) -> Result<()> {
+    serves(scene, service, Sender::New)
+}
+
+/// Succeeds if the latest requests of `sender` to `service` were served.
+pub(super) fn serves(scene: &Scene<'_>, service: &Service, sender: Sender) -> Result<()> {
     let requests = scene.traffic.requests.iter().rev();
     let latest: Vec<_> = requests
-        .filter(|request| request.service == service && request.sender == Sender::New)
+        .filter(|request| request.service == service && request.sender == sender)
         .take(SAMPLE)
         .collect();
     ensure!(latest.len() == SAMPLE, "{} has had no clients yet", service.name);

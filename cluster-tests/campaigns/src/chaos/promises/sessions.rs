@@ -7,7 +7,7 @@ use super::{Class, Promise, Scene, readers};
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{
-    CONNTRACK_TIMEOUT, Name, Protocol, REACTION, SHORTEST_OUTAGE, SILENCE, SLACK, other_balancer,
+    CONNTRACK_TIMEOUT, Name, Protocol, REACTION, SHORTEST_OUTAGE, SILENCE, SLACK, is_bannable, other_balancer,
 };
 use crate::chaos::world::clients::{QUIET_TIMEOUT, Session, State};
 
@@ -103,18 +103,21 @@ fn expires_in_older_program(timeline: &Timeline, session: &Session, time: Time) 
 }
 
 /// The excuse, if any, for the end of a session that worked last at `session.worked` and failed by `time`.
-fn may_end(timeline: &Timeline, session: &Session, time: Time) -> Option<Excuse> {
+pub(super) fn may_end(timeline: &Timeline, session: &Session, time: Time) -> Option<Excuse> {
     // Holders are sampled, so a client may notice a move before the history does.
     let has_begun = |span: &&Span| span.from <= time || matches!(span.fact, Fact::Holds(_) | Fact::Starved);
     let spans: Vec<&Span> =
         timeline.around(session.worked, time + SLACK / 2, REACTION).filter(has_begun).collect();
     let flush = || Excuse::Flush.when(met_flush(&spans, session));
-    lost_server(&spans, session, time).or_else(|| match session.proxy() {
-        Some(node) if timeline.is_spread() => breaks_spread(&spans, node),
-        Some(node) => breaks_proxy(&spans, node).or_else(flush),
-        None => flush()
-            .or_else(|| breaks_forwarding(&spans, session))
-            .or_else(|| Excuse::ConntrackExpired.when(outlasts_conntrack(&spans, session))),
+    let was_banned = is_bannable(session.client.ip()) && spans.iter().any(|span| span.fact == Fact::Banning);
+    Excuse::Banned.when(was_banned).or_else(|| lost_server(&spans, session, time)).or_else(|| {
+        match session.proxy() {
+            Some(node) if timeline.is_spread() => breaks_spread(&spans, node),
+            Some(node) => breaks_proxy(&spans, node).or_else(flush),
+            None => flush()
+                .or_else(|| breaks_forwarding(&spans, session))
+                .or_else(|| Excuse::ConntrackExpired.when(outlasts_conntrack(&spans, session))),
+        }
     })
 }
 
@@ -130,7 +133,7 @@ fn lost_server(spans: &[&Span], session: &Session, time: Time) -> Option<Excuse>
     let has_other_role = match service.protocol {
         Protocol::Redis => !spans.iter().any(was_primary) || spans.iter().any(was_demoted),
         Protocol::RedisReplica => readers::may_have_to_leave(spans, session, time),
-        Protocol::Http | Protocol::Https => false,
+        Protocol::Http | Protocol::Https | Protocol::Udp => false,
     };
     // With one node out of contact, the other one's checks are all the evidence that there is.
     let is_alone = spans.iter().any(|span| span.fact.separates_nodes());
@@ -236,7 +239,8 @@ mod tests {
     fn session_of(service: &str) -> Session {
         let service = SERVICES.into_iter().find(|known| known.name == service).unwrap();
         let peer = (if service.kernel { INSIDE.address } else { back_address("lb1") }, 1).into();
-        let first = Response { machine: service.machines[0], peer, is_success: true };
+        let first =
+            Response { machine: service.machines[0], peer, port: service.server_port(), is_success: true };
         Session { worked: Time::from_secs(50), ..Session::new(service, peer, first, Time::from_secs(10)) }
     }
 

@@ -192,6 +192,7 @@ mod tests {
         let sent = Time::from_secs(second);
         Request {
             service: SERVICES[0],
+            port: SERVICES[0].port,
             sender: Sender::New,
             sent,
             finished: sent,

@@ -1,4 +1,5 @@
-//! The clients, and the record of what they saw: new clients with one request, sticky clients, busy sessions and quiet ones.
+//! The clients, and the record of what they saw: new clients with one request, sticky clients, busy sessions, quiet ones,
+//! and long UDP flows.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::str::FromStr;
@@ -16,11 +17,14 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
+use super::datagrams::Datagrams;
 use super::https::{self, Connector, Version};
 use super::lock;
+use super::servers::Socket;
+use crate::chaos::config::Features;
 use crate::chaos::history::{At, History, Time};
 use crate::chaos::topology::{
-    Name, PORTAL, PUBLIC, Protocol, SERVICES, SILENCE, STORE, Service, WIKI, machine_at,
+    BANNABLE, BANNING, Name, PORTAL, PUBLIC, Protocol, SILENCE, STORE, Service, WIKI, machine_at,
 };
 
 /// The pause between the new clients of a service.
@@ -36,6 +40,8 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(90);
 pub(in crate::chaos) const SESSION_ARRIVAL: Duration = Duration::from_secs(4);
 /// Sessions last for these times in turn, so that young and old ones exist at every moment.
 const LIFETIMES_S: [u64; 4] = [70, 30, 12, 6];
+/// The lifetime of a session from [`BANNABLE`].
+const BANNABLE_LIFETIME: Duration = Duration::from_secs(30);
 /// The quiet sessions of each site. They are spread over [`SILENCE`], so that one has bulk data soon after any event.
 const QUIET_SESSIONS: u32 = 4;
 /// More than an unscaled TCP window.
@@ -44,7 +50,8 @@ const BULK: usize = 128 << 10;
 pub(in crate::chaos) const QUIET_TIMEOUT: Duration = SILENCE.saturating_add(Duration::from_secs(3));
 /// With `spread`, each node is almost certain to get one of them.
 const WAITING_CLIENTS: usize = 8;
-const STICKY_CLIENTS: u8 = 6;
+/// The sticky clients of each service that has `sticky`.
+const STICKY_CLIENTS: usize = 6;
 /// Every other connection has a new address, counted from here.
 const FIRST_CLIENT: Ipv4Addr = Ipv4Addr::new(10, 129, 0, 0);
 
@@ -54,6 +61,8 @@ pub(in crate::chaos) struct Response {
     pub machine: Name,
     /// The source of the connection as the server sees it.
     pub peer: SocketAddr,
+    /// The server's own port.
+    pub port: u16,
     /// False if a database rejected the command.
     pub is_success: bool,
 }
@@ -62,6 +71,8 @@ pub(in crate::chaos) struct Response {
 pub(in crate::chaos) enum Sender {
     /// A client that has never connected before.
     New,
+    /// The same from [`BANNABLE`].
+    Bannable,
     /// A client that connects again and again from this address.
     Sticky(Ipv4Addr),
     /// A session that was opened at this time.
@@ -71,6 +82,8 @@ pub(in crate::chaos) enum Sender {
 #[derive(Clone, Debug)]
 pub(in crate::chaos) struct Request {
     pub service: &'static Service,
+    /// The port to which the client has sent it.
+    pub port: u16,
     pub sender: Sender,
     pub sent: Time,
     pub finished: Time,
@@ -89,12 +102,12 @@ pub(in crate::chaos) enum State {
     Open,
     /// The client has closed the session.
     Closed,
-    /// The other side has reset or closed the session.
+    /// The other side has reset or closed the session, or the server of a flow has seen another source.
     Broken(Time, String),
     TimedOut(Time),
 }
 
-/// A long connection that has had at least one response.
+/// A long connection or UDP flow that has had at least one response.
 #[derive(Clone, Debug)]
 pub(in crate::chaos) struct Session {
     pub service: &'static Service,
@@ -102,6 +115,8 @@ pub(in crate::chaos) struct Session {
     pub client: SocketAddr,
     pub machine: Name,
     pub peer: SocketAddr,
+    /// The server's own port.
+    pub port: u16,
     pub opened: Time,
     /// When the first response arrived. The connection may be that young, if its SYN was repeated.
     pub established: Time,
@@ -122,13 +137,14 @@ impl Session {
         first: Response,
         opened: Time,
     ) -> Self {
-        let Response { machine, peer, .. } = first;
+        let Response { machine, peer, port, .. } = first;
         let (worked, state, expires) = (opened, State::Open, Time::MAX);
         Self {
             service,
             client,
             machine,
             peer,
+            port,
             opened,
             established: opened,
             worked,
@@ -136,6 +152,10 @@ impl Session {
             expires,
             is_quiet: false,
         }
+    }
+
+    pub(in crate::chaos) fn at_server(&self) -> Socket {
+        Socket { port: self.port, peer: self.peer }
     }
 
     /// The node whose proxy carries the session; none if the kernel forwards it.
@@ -149,7 +169,8 @@ impl std::fmt::Display for Session {
         let Self { service, client, machine, .. } = self;
         let (path, opened) = (self.proxy().unwrap_or("the kernel"), At(self.opened));
         let (quiet, service) = (if self.is_quiet { "quiet " } else { "" }, service.name);
-        write!(f, "the {quiet}{service} session of {client} to {machine} through {path} (opened at {opened})")
+        let kind = if self.service.protocol == Protocol::Udp { "flow" } else { "session" };
+        write!(f, "the {quiet}{service} {kind} of {client} to {machine} through {path} (opened at {opened})")
     }
 }
 
@@ -160,12 +181,21 @@ pub(in crate::chaos) struct Traffic {
     pub since: Time,
     pub requests: Vec<Request>,
     pub sessions: Vec<Session>,
+    /// A UDP client has one for each source that a server has seen.
+    pub flows: Vec<Session>,
+}
+
+impl Traffic {
+    pub(in crate::chaos) fn sessions_and_flows(&self) -> impl Iterator<Item = &Session> {
+        self.sessions.iter().chain(&self.flows)
+    }
 }
 
 pub(in crate::chaos) struct Clients {
     runtime: Runtime,
     /// Runs the clients behind NAT.
     home: Runtime,
+    features: Features,
     shared: Arc<Shared>,
 }
 
@@ -173,26 +203,30 @@ struct Shared {
     history: Arc<History>,
     traffic: Mutex<Traffic>,
     next_address: AtomicU32,
+    next_bannable: AtomicU32,
 }
 
 impl Clients {
     /// Starts the new clients of all services, and with a `connector` those of the site.
-    pub(super) fn start(history: Arc<History>, connector: Option<Connector>) -> Result<Self> {
-        let shared =
-            Shared { history, traffic: Mutex::default(), next_address: FIRST_CLIENT.to_bits().into() };
+    pub(super) fn start(
+        history: Arc<History>,
+        features: Features,
+        connector: Option<Connector>,
+    ) -> Result<Self> {
+        let shared = Shared {
+            history,
+            traffic: Mutex::default(),
+            next_address: FIRST_CLIENT.to_bits().into(),
+            next_bannable: BANNABLE.to_bits().into(),
+        };
         let clients = Self {
             runtime: inside::runtime(CLIENT)?,
             home: inside::runtime(BEHIND_NAT.client)?,
+            features,
             shared: Arc::new(shared),
         };
-        for service in SERVICES {
-            let shared = Arc::clone(&clients.shared);
-            clients.runtime.spawn(async move {
-                loop {
-                    tokio::spawn(Arc::clone(&shared).request(service, Sender::New));
-                    sleep(ARRIVAL).await;
-                }
-            });
+        for service in features.services() {
+            clients.runtime.spawn(Arc::clone(&clients.shared).arrive(service, Sender::New, ARRIVAL));
         }
         if let Some(connector) = connector {
             let shared = Arc::clone(&clients.shared);
@@ -206,29 +240,19 @@ impl Clients {
         Ok(clients)
     }
 
-    /// Discards the requests of the start-up, and starts the sticky clients and the sessions.
+    /// Discards the requests of the start-up, and starts the other clients.
     pub(super) fn begin(&self) {
         *lock(&self.shared.traffic) = Traffic { since: self.shared.history.now(), ..Traffic::default() };
-        for host in 1..=STICKY_CLIENTS {
-            let (shared, sender) =
-                (Arc::clone(&self.shared), Sender::Sticky(Ipv4Addr::new(10, 128, 0, host)));
-            self.runtime.spawn(async move {
-                loop {
-                    Arc::clone(&shared).request(&WIKI, sender).await;
-                    sleep(THINK_TIME).await;
-                }
-            });
+        let sticky = self.features.services().filter(|service| service.is_sticky());
+        for (host, service) in (1..).zip(sticky.flat_map(|service| [service; STICKY_CLIENTS])) {
+            self.runtime.spawn(Arc::clone(&self.shared).come_back(service, Ipv4Addr::new(10, 128, 0, host)));
         }
-        for service in SERVICES {
-            let shared = Arc::clone(&self.shared);
-            self.runtime.spawn(async move {
-                for (number, seconds) in LIFETIMES_S.into_iter().cycle().enumerate() {
-                    tokio::spawn(Arc::clone(&shared).session(service, Duration::from_secs(seconds)));
-                    if number + 1 >= LIFETIMES_S.len() {
-                        sleep(SESSION_ARRIVAL).await;
-                    }
-                }
-            });
+        for service in self.features.services() {
+            self.runtime.spawn(Arc::clone(&self.shared).open_sessions(service));
+            if BANNING.contains(&service) {
+                self.runtime.spawn(Arc::clone(&self.shared).arrive(service, Sender::Bannable, THINK_TIME));
+                self.runtime.spawn(Arc::clone(&self.shared).keep_bannable_session(service));
+            }
         }
         for (runtime, nat) in [(&self.runtime, None), (&self.home, Some(BEHIND_NAT.router_address()))] {
             for number in 0..QUIET_SESSIONS {
@@ -252,16 +276,17 @@ impl Clients {
     /// Opens connections through the proxy of `node` whose clients send nothing more, and returns those that work.
     pub(in crate::chaos) fn open_waiting(&self, node: Name) -> Vec<std::net::TcpStream> {
         let opening: Vec<_> = (0..WAITING_CLIENTS)
-            .map(|_| self.runtime.spawn(Connection::open(&WIKI, self.shared.new_address())))
+            .map(|_| self.runtime.spawn(Connection::open(&WIKI, WIKI.port, self.shared.new_address())))
             .collect();
         let opened = opening.into_iter().filter_map(|task| self.runtime.block_on(task).ok()?.ok());
         let through_node = opened.filter(|(_, first)| first.peer.ip() == back_address(node));
         through_node.filter_map(|(connection, _)| connection.stream.into_inner().into_std().ok()).collect()
     }
 
-    /// Makes the clients close these sessions instead of sending their next request.
+    /// Makes the clients close these sessions and flows instead of sending their next request.
     pub(in crate::chaos) fn close(&self, which: impl Fn(&Session) -> bool) {
-        for session in lock(&self.shared.traffic).sessions.iter_mut().filter(|session| which(session)) {
+        let Traffic { sessions, flows, .. } = &mut *lock(&self.shared.traffic);
+        for session in sessions.iter_mut().chain(flows).filter(|session| which(session)) {
             session.expires = Time::ZERO;
         }
     }
@@ -272,16 +297,78 @@ impl Shared {
         Ipv4Addr::from_bits(self.next_address.fetch_add(1, Ordering::Relaxed))
     }
 
-    fn record(&self, service: &'static Service, sender: Sender, sent: Time, outcome: Result<Response>) {
-        let (finished, outcome) = (self.history.now(), outcome.map_err(|error| format!("{error:#}")));
-        lock(&self.traffic).requests.push(Request { service, sender, sent, finished, outcome });
+    fn bannable_address(&self) -> Ipv4Addr {
+        Ipv4Addr::from_bits(self.next_bannable.fetch_add(1, Ordering::Relaxed))
     }
 
-    async fn request(self: Arc<Self>, service: &'static Service, sender: Sender) {
-        let address = if let Sender::Sticky(address) = sender { address } else { self.new_address() };
+    /// Starts new clients for ever, at each port in turn.
+    async fn arrive(self: Arc<Self>, service: &'static Service, sender: Sender, pause: Duration) {
+        for port in service.ports().cycle() {
+            tokio::spawn(Arc::clone(&self).request(service, port, sender));
+            sleep(pause).await;
+        }
+    }
+
+    /// Runs a sticky client, which uses each port in turn.
+    async fn come_back(self: Arc<Self>, service: &'static Service, address: Ipv4Addr) {
+        for port in service.ports().cycle() {
+            Arc::clone(&self).request(service, port, Sender::Sticky(address)).await;
+            sleep(THINK_TIME).await;
+        }
+    }
+
+    /// Starts sessions or flows for ever: one of each lifetime at once, and then one after the other.
+    async fn open_sessions(self: Arc<Self>, service: &'static Service) {
+        // Each port gets each lifetime.
+        let plan = service.ports().cycle().flat_map(|port| LIFETIMES_S.map(|seconds| (port, seconds)));
+        for (number, (port, seconds)) in plan.enumerate() {
+            let lifetime = Duration::from_secs(seconds);
+            tokio::spawn(Arc::clone(&self).stay(service, port, self.new_address(), lifetime));
+            if number + 1 >= LIFETIMES_S.len() {
+                sleep(SESSION_ARRIVAL).await;
+            }
+        }
+    }
+
+    /// Has one session or flow from [`BANNABLE`] whenever that is possible, for the next ban to end.
+    async fn keep_bannable_session(self: Arc<Self>, service: &'static Service) {
+        for port in service.ports().cycle() {
+            Arc::clone(&self).stay(service, port, self.bannable_address(), BANNABLE_LIFETIME).await;
+            sleep(THINK_TIME).await;
+        }
+    }
+
+    async fn stay(self: Arc<Self>, service: &'static Service, port: u16, from: Ipv4Addr, lifetime: Duration) {
+        match service.protocol {
+            Protocol::Udp => self.flow(service, port, from, lifetime).await,
+            _ => self.session(service, port, from, lifetime).await,
+        }
+    }
+
+    fn record(
+        &self,
+        service: &'static Service,
+        port: u16,
+        sender: Sender,
+        sent: Time,
+        outcome: Result<Response>,
+    ) {
+        let (finished, outcome) = (self.history.now(), outcome.map_err(|error| format!("{error:#}")));
+        lock(&self.traffic).requests.push(Request { service, port, sender, sent, finished, outcome });
+    }
+
+    async fn request(self: Arc<Self>, service: &'static Service, port: u16, sender: Sender) {
+        let address = match sender {
+            Sender::Sticky(address) => address,
+            Sender::Bannable => self.bannable_address(),
+            Sender::New | Sender::Session(_) => self.new_address(),
+        };
         let sent = self.history.now();
-        let outcome = Connection::open(service, address).await.map(|(_, response)| response);
-        self.record(service, sender, sent, outcome);
+        let outcome = match service.protocol {
+            Protocol::Udp => open_flow(port, address).await.map(|(_, response)| response),
+            _ => Connection::open(service, port, address).await.map(|(_, response)| response),
+        };
+        self.record(service, port, sender, sent, outcome);
     }
 
     async fn site_request(self: Arc<Self>, connector: Connector) {
@@ -291,12 +378,12 @@ impl Shared {
             parse_response(&connection.exchange(&https::Request::get("/")).await?.body, true)
         };
         let outcome = timeout(REQUEST_TIMEOUT, exchange).await.context("timeout").and_then(|outcome| outcome);
-        self.record(&PORTAL, Sender::New, sent, outcome);
+        self.record(&PORTAL, PORTAL.port, Sender::New, sent, outcome);
     }
 
-    async fn session(self: Arc<Self>, service: &'static Service, lifetime: Duration) {
+    async fn session(&self, service: &'static Service, port: u16, from: Ipv4Addr, lifetime: Duration) {
         let opened = self.history.now();
-        let Ok((mut connection, first)) = Connection::open(service, self.new_address()).await else { return };
+        let Ok((mut connection, first)) = Connection::open(service, port, from).await else { return };
         let session = Session::new(service, connection.client, first, opened);
         let index = self.add(Session { expires: opened + lifetime, ..session });
         let end = loop {
@@ -306,7 +393,7 @@ impl Shared {
                 break State::Closed;
             }
             match timeout(SESSION_TIMEOUT, connection.exchange()).await {
-                Ok(Ok(response)) => self.record(service, Sender::Session(opened), sent, Ok(response)),
+                Ok(Ok(response)) => self.record(service, port, Sender::Session(opened), sent, Ok(response)),
                 Ok(Err(error)) => break State::Broken(self.history.now(), format!("{error:#}")),
                 Err(_) => break State::TimedOut(self.history.now()),
             }
@@ -315,11 +402,52 @@ impl Shared {
         self.end(index, end);
     }
 
+    /// Runs a UDP client that sends from one port all the time. It notices no end of its flow, but its server does.
+    async fn flow(&self, service: &'static Service, port: u16, from: Ipv4Addr, lifetime: Duration) {
+        let opened = self.history.now();
+        let Ok((socket, first)) = open_flow(port, from).await else { return };
+        let mut index = {
+            let flow = Session::new(service, socket.client, first, opened);
+            let flows = &mut lock(&self.traffic).flows;
+            flows.push(Session { established: self.history.now(), expires: opened + lifetime, ..flow });
+            flows.len() - 1
+        };
+        loop {
+            sleep(THINK_TIME).await;
+            let sent = self.history.now();
+            if sent > lock(&self.traffic).flows[index].expires {
+                break;
+            }
+            if let Ok(Ok(response)) = timeout(THINK_TIME, socket.exchange()).await {
+                index = self.follow_flow(index, sent, response);
+            }
+        }
+        lock(&self.traffic).flows[index].state = State::Closed;
+    }
+
+    /// Records a response to the client of a flow. Returns the index of that flow, or of the one that has replaced it.
+    fn follow_flow(&self, index: usize, sent: Time, response: Response) -> usize {
+        let now = self.history.now();
+        let flows = &mut lock(&self.traffic).flows;
+        let flow = &mut flows[index];
+        if (flow.machine, flow.peer) == (response.machine, response.peer) {
+            flow.worked = sent;
+            return index;
+        }
+        let change = format!("{} sees {} instead of {}", response.machine, response.peer, flow.peer);
+        self.history.log(format_args!("{flow}: {change}"));
+        flow.state = State::Broken(now, change);
+        let next = Session::new(flow.service, flow.client, response, sent);
+        let next = Session { established: now, expires: flow.expires, ..next };
+        flows.push(next);
+        flows.len() - 1
+    }
+
     /// Runs a quiet session of [`STORE`] until it fails. `nat` is the public address of the client's router, if it has one.
     async fn quiet_session(&self, nat: Option<Ipv4Addr>, delay: Duration) {
         let opened = self.history.now();
         let from = if nat.is_some() { Ipv4Addr::UNSPECIFIED } else { self.new_address() };
-        let Ok((mut connection, first)) = Connection::open(&STORE, from).await else { return };
+        let Ok((mut connection, first)) = Connection::open(&STORE, STORE.port, from).await else { return };
         // The router keeps the port, because it has only one client.
         let client = (nat.unwrap_or(from), connection.client.port()).into();
         let index = self.add(Session { is_quiet: true, ..Session::new(&STORE, client, first, opened) });
@@ -354,6 +482,13 @@ impl Shared {
     }
 }
 
+/// Sends the first datagram of a flow.
+async fn open_flow(port: u16, from: Ipv4Addr) -> Result<(Datagrams, Response)> {
+    let socket = Datagrams::open(from, port).await?;
+    let response = timeout(REQUEST_TIMEOUT, socket.exchange()).await.context("timeout")??;
+    Ok((socket, response))
+}
+
 /// The reason why Redis has ended a silence.
 enum Wakeup {
     Timeout,
@@ -369,11 +504,11 @@ struct Connection {
 
 impl Connection {
     /// Connects, and sends the first request.
-    async fn open(service: &Service, from: Ipv4Addr) -> Result<(Self, Response)> {
+    async fn open(service: &Service, port: u16, from: Ipv4Addr) -> Result<(Self, Response)> {
         let open = async {
             let socket = TcpSocket::new_v4()?;
             socket.bind((from, 0).into())?;
-            let stream = socket.connect((PUBLIC.address, service.port).into()).await?;
+            let stream = socket.connect((PUBLIC.address, port).into()).await?;
             let client = stream.local_addr()?;
             let mut connection = Self { stream: BufReader::new(stream), client, protocol: service.protocol };
             let response = connection.exchange().await?;
@@ -393,7 +528,7 @@ impl Connection {
                 let _end = self.line().await?;
                 parse_response(&info, result.starts_with(':'))
             }
-            Protocol::Https => bail!("this connection has no TLS"),
+            Protocol::Https | Protocol::Udp => bail!("this connection is plain TCP"),
             Protocol::Http => {
                 self.stream.write_all(b"GET / HTTP/1.1\r\nHost: lab\r\n\r\n").await?;
                 let status = self.line().await?;
@@ -435,9 +570,10 @@ pub(super) fn field<T: FromStr>(line: &str, key: &str) -> Option<T> {
 }
 
 /// Parses the two ends of the connection as the server reports them.
-fn parse_response(line: &str, is_success: bool) -> Result<Response> {
+pub(super) fn parse_response(line: &str, is_success: bool) -> Result<Response> {
     let ends: Option<(SocketAddr, SocketAddr)> = field(line, "addr=").zip(field(line, "laddr="));
-    let response =
-        ends.and_then(|(peer, own)| Some(Response { machine: machine_at(own.ip())?, peer, is_success }));
+    let response = ends.and_then(|(peer, own)| {
+        Some(Response { machine: machine_at(own.ip())?, peer, port: own.port(), is_success })
+    });
     response.with_context(|| format!("unexpected response {line:?}"))
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod browsers;
 pub(super) mod clients;
+mod datagrams;
 pub(super) mod disks;
 pub(super) mod hooks;
 pub(super) mod host;
@@ -35,8 +36,8 @@ use super::excuses::Tally;
 use super::history::{Fact, History};
 use super::run::Programs;
 use super::topology::{
-    CERTIFICATE_LIFETIME, DATABASES, Mode, NAME_SERVER, Name, POOL, PORTAL, PUBLIC, SERVICES, SPARE, Service,
-    VIPS, Vip, WEB_SERVERS, address,
+    CERTIFICATE_LIFETIME, DATABASES, Mode, NAME_SERVER, Name, POOL, PORTAL, PUBLIC, SPARE, Service, VIPS,
+    Vip, WEB_SERVERS, address,
 };
 
 /// The interval at which the kernels are queried for the virtual addresses.
@@ -110,7 +111,7 @@ impl World {
         }
         history.set(Fact::Committed("plain"), true);
         Ok(Self {
-            clients: Clients::start(Arc::clone(&history), connector.clone())?,
+            clients: Clients::start(Arc::clone(&history), features, connector.clone())?,
             browsers: Browsers::new(Arc::clone(&history), connector)?,
             name_server: Mutex::new(name_server),
             claims: Mutex::default(),
@@ -140,7 +141,7 @@ impl World {
 
     /// The services that have a listener.
     pub(super) fn services(&self) -> impl Iterator<Item = &'static Service> {
-        SERVICES.into_iter().chain(self.authority.is_some().then_some(&PORTAL))
+        self.features.services().chain(self.authority.is_some().then_some(&PORTAL))
     }
 
     /// The addresses that only their holder has on a link. All belong to one sync group.

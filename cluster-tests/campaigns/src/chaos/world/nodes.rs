@@ -38,10 +38,9 @@ impl Nodes {
         history: Arc<History>,
     ) -> Result<Self> {
         let members = BALANCERS.into_iter().chain(witness.then_some(WITNESS)).collect();
-        // An upgrade refuses a program below a folder that others may write, and a build may replace it during the run.
-        let install = |program: &Path, name| fs::copy(program, file(name)).map(|_| file(name));
-        let older = programs.older.as_deref().map(|older| install(older, "cygnet-older")).transpose()?;
-        let programs = Programs { current: install(&programs.current, "cygnet")?, older };
+        let older =
+            programs.older.as_deref().map(|older| cygnet::install(older, "cygnet-older")).transpose()?;
+        let programs = Programs { current: cygnet::install(&programs.current, "cygnet")?, older };
         let nodes = Self { members, programs, features, history, processes: Mutex::default() };
         nodes.members.iter().copied().try_for_each(disks::create)?;
         nodes.form_cluster()?;
@@ -219,6 +218,7 @@ pub(super) fn features(program: &Path) -> Result<Features> {
         page: has(Features { page: true, ..Features::default() })?,
         newest: has(Features { newest: true, ..Features::default() })?,
         http3: has(Features { http3: true, ..Features::default() })?,
+        ranges: has(Features { ranges: true, ..Features::default() })?,
         ..Features::default()
     })
 }

@@ -9,9 +9,10 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use cygnet_lab::command::{self, Signal};
 use cygnet_lab::peers::cygnet::LIMIT;
+use cygnet_lab::peers::nginx_stream_module;
 use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::wait;
 
@@ -19,7 +20,7 @@ use super::browsers::ORDER_PATH;
 use super::{file, lock};
 use crate::chaos::config::{ROUTED_PATH, UPLOAD_PATH};
 use crate::chaos::topology::{
-    ASSETS, DATABASES, Name, PORTAL, Protocol, REDIS_PORT, SERVICES, address, machines,
+    ASSETS, CALLS, DATABASES, Name, PORTAL, Protocol, REDIS_PORT, SERVICES, address, machines,
 };
 
 pub(in crate::chaos) struct Servers(Mutex<BTreeMap<Name, Process>>);
@@ -51,19 +52,32 @@ impl Servers {
     }
 }
 
-/// The peers of the machine's established connections, according to its kernel.
-pub(in crate::chaos) fn peers(machine: Name) -> Result<BTreeSet<SocketAddr>> {
-    peers_in(machine, "established")
+/// Identifies a connection at its server. The peer alone does not: a node uses one source port for several ports of a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::chaos) struct Socket {
+    pub port: u16,
+    pub peer: SocketAddr,
 }
 
-/// The peers that have closed their side of a connection which the machine's server still has open.
-pub(in crate::chaos) fn half_closed_peers(machine: Name) -> Result<BTreeSet<SocketAddr>> {
-    peers_in(machine, "close-wait")
+/// The machine's established connections, according to its kernel.
+pub(in crate::chaos) fn established(machine: Name) -> Result<BTreeSet<Socket>> {
+    parse_sockets(&sockets(machine, "established")?)
 }
 
-fn peers_in(machine: Name, state: &str) -> Result<BTreeSet<SocketAddr>> {
-    let sockets = sockets(machine, state)?;
-    sockets.lines().map(|line| Ok(line.split_whitespace().nth(3).context("no peer")?.parse()?)).collect()
+/// The connections that the peer has closed, and that the machine's server still has open.
+pub(in crate::chaos) fn half_closed(machine: Name) -> Result<BTreeSet<Socket>> {
+    parse_sockets(&sockets(machine, "close-wait")?)
+}
+
+fn parse_sockets(listing: &str) -> Result<BTreeSet<Socket>> {
+    let mut sockets = BTreeSet::new();
+    for line in listing.lines() {
+        let [_, _, own, peer, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            bail!("unexpected socket {line:?}")
+        };
+        sockets.insert(Socket { port: own.parse::<SocketAddr>()?.port(), peer: peer.parse()? });
+    }
+    Ok(sockets)
 }
 
 /// The numbers of the POST requests that the machine's nginx has logged.
@@ -106,15 +120,20 @@ fn redis(machine: Name, primary: Name) -> Command {
 fn nginx(machine: Name) -> Result<Command> {
     let services =
         SERVICES.into_iter().filter(|service| service.protocol == Protocol::Http).chain([&PORTAL, &ASSETS]);
-    let listen: String = services.map(|service| format!("listen {};", service.server_port())).collect();
+    let ports = services.flat_map(|service| service.data_ports.clone().chain([service.server_port()]));
+    let listen: String = ports.map(|port| format!("listen {port};")).collect();
+    let listen_udp: String = CALLS.ports().map(|port| format!("listen {port} udp;")).collect();
+    let stream_module = nginx_stream_module();
     let modules = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let temporary: String = modules.iter().map(|module| format!("{module}_temp_path .;")).collect();
-    // The body has the two addresses in the format of Redis's CLIENT INFO.
-    let body = "addr=$remote_addr:$remote_port laddr=$server_addr:$server_port id=$arg_id variant=$http_x_variant\\n";
+    // The format is that of Redis's CLIENT INFO.
+    let ends = "addr=$remote_addr:$remote_port laddr=$server_addr:$server_port";
+    let body = format!("{ends} id=$arg_id variant=$http_x_variant\\n");
     let orders = order_log(machine).display().to_string();
     let flag = failure_flag(machine).display().to_string();
     let text = format!(
-        "daemon off; master_process off; user root; pid pid; events {{ }}
+        "load_module {stream_module}; daemon off; master_process off; user root; pid pid; events {{ }}
+         stream {{ server {{ {listen_udp} return '{ends}'; }} }}
          http {{
              access_log off; keepalive_timeout 1h; keepalive_requests 1000000; {temporary}
              log_format ids $arg_id;
@@ -164,5 +183,18 @@ impl Admin {
 
     pub(in crate::chaos) fn follow(&mut self, primary: Name) -> Result<()> {
         self.send(&format!("REPLICAOF {} {REDIS_PORT}", address(primary)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_to_another_port_does_not_stand_for_a_closed_one_from_the_same_source() {
+        let open = parse_sockets("0  0  10.1.0.24:83  10.1.0.1:40000\n").unwrap();
+        let peer = "10.1.0.1:40000".parse().unwrap();
+        assert!(open.contains(&Socket { port: 83, peer }));
+        assert!(!open.contains(&Socket { port: 82, peer }));
     }
 }
