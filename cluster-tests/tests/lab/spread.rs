@@ -343,7 +343,14 @@ fn a_holder_that_is_killed_before_its_new_process_has_rules_loses_only_its_own_c
         tcp flags & syn != 0 tcp dport 7300 drop; tcp flags & syn != 0 tcp sport 7300 drop; }; }";
     enter::lab(|| {
         let mut cluster = Cluster::start(Settings::new(Mode::Holder))?;
+        // These connections begin on one node, so later the packets of some visit the dead node on their way to it.
+        let others = [NODES[0], NODES[2]];
+        others.into_iter().try_for_each(|node| cluster.set_ready(node, false))?;
+        cluster.settle()?;
         let load = Load::start(&cluster)?;
+        others.into_iter().try_for_each(|node| cluster.set_ready(node, true))?;
+        cluster.settle()?;
+        load.wait_until_served_by(&cluster.serving())?;
         nft(NODES[0], NO_NEW_LINKS)?;
         cluster.upgrade(NODES[0])?;
         cluster.kill_with_late_guard(NODES[0], Duration::from_millis(200))?;

@@ -266,7 +266,7 @@ impl Machine {
 
     /// Records that a node's rules have returned a probe.
     pub(crate) fn on_echo(&mut self, now: Time, node: u64) {
-        self.roster.vouch(now, node);
+        self.roster.receive_echo(now, node);
     }
 
     /// The heartbeats that go with a report.

@@ -34,6 +34,9 @@ const HEARTBEAT_AFTER: Duration = Duration::from_millis(250);
 /// The interval of heartbeats for a node that counts as dead.
 const DEAD_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A returned probe, or another node's word, is a sign of life for this long.
+const VOUCHED_FOR: Duration = SUSPECT_AFTER.saturating_mul(2);
+
 /// The two limits for a node that is being upgraded. The new process has 15 s to take over.
 const PAUSED_SUSPECT_AFTER: Duration = Duration::from_secs(5);
 const PAUSED_GONE_AFTER: Duration = Duration::from_secs(20);
@@ -52,6 +55,8 @@ pub(super) struct Peer {
     heard_in_heartbeat: Option<Time>,
     /// When its kernel last returned a probe, or another node heard it.
     vouched: Option<Time>,
+    /// When its kernel last returned a probe. Some networks pass none.
+    echoed: Option<Time>,
     next_heartbeat: Time,
     last_on_walk: Option<Time>,
     /// Since when our packets do not reach it, although its reports arrive.
@@ -100,11 +105,15 @@ impl Peer {
 
     /// Whether its reports have stopped for good.
     pub(super) fn is_silent(&self, now: Time) -> bool {
-        now.since(self.heard) >= self.limits().1
+        now.since(self.heard) >= self.limits(now).1
     }
 
-    fn limits(&self) -> (Duration, Duration) {
-        if self.report.is_paused {
+    /// The silence after which the node is a suspect, and that after which it leaves the walk.
+    fn limits(&self, now: Time) -> (Duration, Duration) {
+        // The rules stay throughout an upgrade. A node that no longer returns probes swallows the packets that visit it.
+        let has_lost_rules =
+            self.echoed.is_some_and(|echoed| now.since(echoed.max(self.heard)) >= VOUCHED_FOR);
+        if self.report.is_paused && !has_lost_rules {
             (PAUSED_SUSPECT_AFTER, PAUSED_GONE_AFTER)
         } else {
             (SUSPECT_AFTER, GONE_AFTER)
@@ -149,6 +158,7 @@ impl Roster {
                     heard_on_link: now,
                     heard_in_heartbeat: None,
                     vouched: None,
+                    echoed: None,
                     next_heartbeat: now,
                     last_on_walk: None,
                     unreachable: None,
@@ -171,8 +181,16 @@ impl Roster {
         report.hears.iter().for_each(|node| self.vouch(now, *node));
     }
 
+    /// Records that a node's rules have returned a probe.
+    pub(super) fn receive_echo(&mut self, now: Time, node: u64) {
+        self.vouch(now, node);
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.echoed = Some(now);
+        }
+    }
+
     /// Records a sign that a node's kernel passes packets on.
-    pub(super) fn vouch(&mut self, now: Time, node: u64) {
+    fn vouch(&mut self, now: Time, node: u64) {
         self.peers.get_mut(&node).into_iter().for_each(|peer| peer.vouched = Some(now));
     }
 
@@ -219,10 +237,9 @@ impl Roster {
                 is_silent && peer.report.holds && is_unreachable(*id, &peer.report)
             });
             peer.unreachable = is_cut_off.then(|| peer.unreachable.unwrap_or(now));
-            let is_vouched =
-                is_silent && peer.vouched.is_some_and(|then| now.since(then) < 2 * SUSPECT_AFTER);
+            let is_vouched = is_silent && peer.vouched.is_some_and(|then| now.since(then) < VOUCHED_FOR);
             let silence = now.since(peer.unreachable.map_or(peer.heard, |since| since.min(peer.heard)));
-            let (suspect_after, gone_after) = peer.limits();
+            let (suspect_after, gone_after) = peer.limits(now);
             peer.is_suspect = silence >= suspect_after;
             peer.last_on_walk = peer.is_on_walk.then_some(now).or(peer.last_on_walk);
             peer.is_on_walk &= peer.report.is_member && (silence < gone_after || is_vouched);
@@ -281,7 +298,7 @@ impl Roster {
             |holder: u64| self.alive().any(|(_, it)| it.hears.contains(&holder) && it.hears.contains(&own));
         self.all().any(|(id, peer)| {
             peer.report.holds
-                && (now.since(peer.heard) < peer.limits().0 || peer.is_on_walk && is_relayed(id))
+                && (now.since(peer.heard) < peer.limits(now).0 || peer.is_on_walk && is_relayed(id))
         })
     }
 

@@ -161,6 +161,37 @@ fn the_silence_of_an_upgrade_changes_nothing_on_either_node() {
     }
 }
 
+/// A pair whose lb2 is being upgraded, and has returned probes for this many tenths of a second.
+fn beside_an_upgrade(tenths: u32) -> Pair {
+    let mut pair = Pair::new(&settings(&[HTTP]));
+    pair.peer.as_mut().unwrap().is_paused = true;
+    pair.run(100);
+    pair.peer = None;
+    for _ in 0..tenths {
+        pair.machine.on_echo(pair.now, 2);
+        assert_eq!(pair.table_after(100), (vec![1, 2], vec![2]));
+    }
+    pair
+}
+
+#[test]
+fn a_node_that_dies_in_its_upgrade_is_left_out_when_its_rules_stop_returning_probes() {
+    let mut pair = beside_an_upgrade(30);
+    assert_eq!(pair.table_after(800), (vec![1, 2], vec![2]));
+    assert_eq!(pair.table_after(200), (vec![1], vec![]));
+    assert!(pair.run(100).drops_unknown, "it may only be cut off");
+}
+
+#[test]
+fn stalls_of_this_node_do_not_keep_a_node_that_has_died_in_its_upgrade() {
+    let mut pair = beside_an_upgrade(5);
+    for _ in 0..2 {
+        pair.now = pair.now + Duration::from_millis(400);
+        pair.run(1500);
+    }
+    assert_eq!(pair.table_after(100), (vec![1], vec![]));
+}
+
 #[test]
 fn a_node_that_reports_but_gets_no_packets_is_left_out_and_shown() {
     let mut second_holder = Pair::new(&settings(&[HTTP]));
