@@ -12,7 +12,7 @@ use crate::chaos::world::clients::Sender;
 
 pub(super) const ENFORCED: Promise = Promise {
     name: "ban",
-    text: "A banned client was not served, and its sessions and flows ended.",
+    text: "A banned client was not served, and its sessions ended.",
     class: Class::Safety,
     mixed: true,
     check: enforced,
@@ -41,7 +41,7 @@ fn enforced(scene: &Scene<'_>) -> Result<()> {
                 At(request.sent)
             );
         }
-        for session in scene.traffic.sessions_and_flows().filter(|session| is_bannable(session.client.ip())) {
+        for session in scene.traffic.sessions.iter().filter(|session| is_bannable(session.client.ip())) {
             // A session that works after the ban has not been ended by it.
             let alive = session.worked.min(ban.until);
             let is_late = alive >= due && session.established <= ban.until;

@@ -24,7 +24,7 @@ use super::servers::Socket;
 use crate::chaos::config::Features;
 use crate::chaos::history::{At, History, Time};
 use crate::chaos::topology::{
-    BANNABLE, BANNING, Name, PORTAL, PUBLIC, Protocol, SILENCE, STORE, Service, WIKI, machine_at,
+    BANNABLE, BANNING, Name, PORTAL, PUBLIC, Protocol, SILENCE, STORE, Service, WIKI, is_bannable, machine_at,
 };
 
 /// The pause between the new clients of a service.
@@ -71,7 +71,7 @@ pub(in crate::chaos) struct Response {
 pub(in crate::chaos) enum Sender {
     /// A client that has never connected before.
     New,
-    /// The same from [`BANNABLE`].
+    /// A new client or a UDP flow from [`BANNABLE`].
     Bannable,
     /// A client that connects again and again from this address.
     Sticky(Ipv4Addr),
@@ -406,6 +406,8 @@ impl Shared {
     async fn flow(&self, service: &'static Service, port: u16, from: Ipv4Addr, lifetime: Duration) {
         let opened = self.history.now();
         let Ok((socket, first)) = open_flow(port, from).await else { return };
+        // A flow that begins anew may get its former source port, so only the responses show the effect of a ban.
+        let sender = if is_bannable(from.into()) { Sender::Bannable } else { Sender::Session(opened) };
         let mut index = {
             let flow = Session::new(service, socket.client, first, opened);
             let flows = &mut lock(&self.traffic).flows;
@@ -419,6 +421,7 @@ impl Shared {
                 break;
             }
             if let Ok(Ok(response)) = timeout(THINK_TIME, socket.exchange()).await {
+                self.record(service, port, sender, sent, Ok(response));
                 index = self.follow_flow(index, sent, response);
             }
         }
