@@ -267,7 +267,7 @@ mod previous_release {
 
     #[test]
     #[ignore = "make mixed"]
-    fn a_mixed_pair_keeps_them_on_a_spread_address() -> Result<()> {
+    fn a_mixed_pair_keeps_them_while_both_nodes_serve() -> Result<()> {
         keeps_its_promises(&format!("cluster pair spread\n{STEPS}"))
     }
 }
