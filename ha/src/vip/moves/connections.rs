@@ -364,6 +364,10 @@ impl KeptConnections {
                 Some(Err(_)) | None => {}
             }
             side.machine.set_gets_clients(vip.may_be_assigned_here());
+            if let Some(router) = node.peers.status(side.peer()).and_then(|status| status.router(vip.name()))
+            {
+                side.machine.set_new_holder_active(router.active);
+            }
             self.feed_outgoing(now, vip, node, |machine| machine.listed(now, list));
             self.update(now, vip, node);
         } else if let Some(side) = self.incoming.as_mut().filter(|side| side.id() == move_id) {

@@ -109,6 +109,8 @@ pub struct OldHolder {
     is_new_holder_known: bool,
     /// The network may still deliver new clients here, because a hook has not reassigned the address yet.
     gets_clients: bool,
+    /// The new holder reports that it has lost the address again, perhaps to a third node.
+    has_moved_on: bool,
     /// The start, or the last confirmation.
     progress: Time,
     /// See [`crate::vip::shared::extra_move_time`].
@@ -161,6 +163,7 @@ impl OldHolder {
             is_unplanned,
             is_new_holder_known: false,
             gets_clients: false,
+            has_moved_on: false,
             progress: now,
             extra_time: Duration::ZERO,
             // After an unplanned move, the clients have begun new flows before the new holder gets the list.
@@ -271,7 +274,7 @@ impl OldHolder {
                 && self.udp.is_kept()
                 && self.drain_policy.has_udp_service,
             // Until a hook has reassigned the address, the network would deliver their packets here.
-            redirect_local_clients: loopback && self.keeps() && !self.gets_clients,
+            redirect_local_clients: loopback && self.keeps() && !self.gets_clients && !self.has_moved_on,
         }
     }
 
@@ -325,6 +328,11 @@ impl OldHolder {
     /// While set, the forwarding goes on even without connections.
     pub fn set_gets_clients(&mut self, gets_clients: bool) {
         self.gets_clients = gets_clients;
+    }
+
+    /// Sets whether the new holder reports the address as its own. That means nothing before the move is complete.
+    pub fn set_new_holder_active(&mut self, is_active: bool) {
+        self.has_moved_on = self.keeps() && !is_active;
     }
 
     /// Whether the move has ended.

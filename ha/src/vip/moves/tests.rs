@@ -390,6 +390,15 @@ fn a_long_list_has_no_deadline_while_the_new_holder_confirms_its_parts() {
 }
 
 #[test]
+fn local_clients_are_sent_to_the_new_holder_only_while_it_has_the_address() {
+    let mut pair = moved(1, DrainPolicy::default());
+    for is_active in [true, false, true] {
+        pair.old_holder.as_mut().unwrap().set_new_holder_active(is_active);
+        assert_eq!(pair.wanted(0).redirect_local_clients, is_active);
+    }
+}
+
+#[test]
 fn connection_of_a_reconnected_client_is_closed() {
     let mut pair = moved(3, DrainPolicy::default());
     pair.begins_anew(flow(1001));
