@@ -228,7 +228,7 @@ fn connections_that_are_left_at_the_deadline_are_closed_and_the_drain_ends() -> 
         let closed = report.sessions.iter().all(|session| ["reset", "eof"].contains(&session.fate.as_str()));
         ensure!(closed, "{}", report.fates());
         all.node("lb1")?.wait_event("closes 5 connections")?;
-        all.node("lb1")?.wait_event("5 were closed")?;
+        all.node("lb1")?.wait_event("5 connections were closed")?;
         BALANCERS.iter().try_for_each(|node| nothing_is_left(node))
     })
 }

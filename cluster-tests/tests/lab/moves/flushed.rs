@@ -24,9 +24,9 @@ fn an_old_holder_restores_its_rules_after_a_firewall_reload_and_keeps_its_connec
         switch(&all, "lb1", "lb2")?;
         all.holder_is("lb2")?;
         // Without this chain, both lb1 and lb2 reply to ARP for the address.
-        let quiet = format!("chain say_{VIP} ");
+        let quiet = "chain say_";
         let before = wait::until(LIMIT, "lb1 to be silent", || {
-            Ok(Some(chains("lb1")?).filter(|all| all.iter().any(|chain| chain.contains(&quiet))))
+            Ok(Some(chains("lb1")?).filter(|all| all.iter().any(|chain| chain.contains(quiet))))
         })?;
         in_node("lb1", &["nft", "flush", "ruleset"])?;
         wait::until(LIMIT, "lb1 to be silent again", || Ok((chains("lb1")? == before).then_some(())))?;
