@@ -49,7 +49,7 @@ fn pair_on(pair: Pair, more: String) -> Result<CygnetPair> {
     CygnetPair::start_on(pair, &NodeSettings::pair(), &cluster)
 }
 
-fn in_node(node: &str, words: &[&str]) -> Result<String> {
+pub(crate) fn in_node(node: &str, words: &[&str]) -> Result<String> {
     let mut all = vec![format!("--net=/run/netns/{node}"), "--".to_owned()];
     all.extend(words.iter().map(|word| (*word).to_owned()));
     command::run("nsenter", &all)

@@ -6,9 +6,10 @@ use std::time::Instant;
 use cygnet_lab::command::Signal;
 use cygnet_lab::figures::{figure, is_benchmark};
 use cygnet_lab::inside;
-use cygnet_lab::pair::{CLIENT, SERVICE};
+use cygnet_lab::pair::{CLIENT, FRONT, SERVICE};
 
 use super::*;
+use crate::moves::in_node;
 use crate::moves::session::Session;
 use crate::probes::firewall;
 
@@ -127,6 +128,42 @@ fn flows_start_again_when_their_former_holder_is_killed() -> Result<()> {
         all.node_mut("lb1")?.kill()?;
         ensure_restart(&server, &flows, "kill -9 of the former holder")?;
         BALANCERS.into_iter().try_for_each(nothing_is_left)
+    })
+}
+
+#[test]
+fn flows_start_again_when_their_former_holder_loses_its_link_to_the_clients() -> Result<()> {
+    enter::lab(|| {
+        let (all, server, flows) = flows_after_a_move(&cluster())?;
+        all.pair.lab.link_down("lb1", FRONT)?;
+        ensure_restart(&server, &flows, "a lost link of the former holder")
+    })
+}
+
+#[test]
+fn flows_start_again_when_the_switch_port_of_their_former_holder_falls_silent() -> Result<()> {
+    enter::lab(|| {
+        let (all, server, flows) = flows_after_a_move(&cluster())?;
+        all.pair.lab.cut_port("lb1", FRONT)?;
+        ensure_restart_within(Duration::from_secs(4), &server, &flows, "a silent port of the former holder")
+    })
+}
+
+/// Datagrams that arrive while the rules are missing begin flows on the new holder, with the same ports.
+#[test]
+fn the_next_move_keeps_no_flow_that_has_begun_during_a_firewall_reload() -> Result<()> {
+    enter::lab(|| {
+        let (all, server, flows) = flows_after_a_move(&cluster())?;
+        // This prolongs the moment without rules, which is otherwise too short to hit for certain.
+        in_node(
+            "lb2",
+            &["nft", "insert rule ip cygnet keep_1 accept; insert rule ip6 cygnet keep_1 accept"],
+        )?;
+        (0..2).try_for_each(|_| server.ensure_sources(&flows, &["lb1", "lb2"]))?;
+        in_node("lb2", &["nft", "flush", "ruleset"])?;
+        all.node("lb2")?.wait_event("the rules for moves, and they were restored")?;
+        let moved = switch_over(&all, "lb2")?;
+        ensure_move_kept(&moved, 0)
     })
 }
 

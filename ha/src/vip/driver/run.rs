@@ -197,7 +197,7 @@ impl Driver {
                 }
             }
             ended = self.steering.next() => {
-                let input = self.steering.on_ended(ended, &mut self.context);
+                let input = self.steering.on_ended(ended, &self.lists, &mut self.context);
                 self.inputs(input);
             }
             finished = self.spreading.next() => {

@@ -24,6 +24,7 @@ use worker::{RuleResult, RuleWorker};
 
 use super::context::Context;
 use super::kernel::KERNEL_TIMEOUT;
+use super::lists::Lists;
 use super::paths;
 use super::routing::KeptRoutes;
 use crate::vip::core::{Input, MoveRules, RouterId, RuleChange};
@@ -215,7 +216,7 @@ impl Steering {
     }
 
     /// Handles the end of a task. Returns the input for the core.
-    pub(super) fn on_ended(&mut self, ended: Ended, context: &mut Context) -> Option<Input> {
+    pub(super) fn on_ended(&mut self, ended: Ended, lists: &Lists, context: &mut Context) -> Option<Input> {
         let running = self.running.take()?;
         // After a panic the rules are opened again.
         let (rules, result) = ended.unwrap_or_else(|error| {
@@ -224,7 +225,7 @@ impl Steering {
         });
         self.table = rules;
         result.released.iter().for_each(|address| context.guardian.release_loopback(*address));
-        self.report_restored(context);
+        self.on_restored(lists, context);
         if running.is_restore {
             context.events.set_fault(&NOT_RESTORED, result.added.as_ref().err());
         }
@@ -328,10 +329,12 @@ impl Steering {
         }
     }
 
-    fn report_restored(&mut self, context: &Context) {
+    fn on_restored(&mut self, lists: &Lists, context: &Context) {
         if let Table::Open(steer) = &mut self.table
             && steer.was_restored()
         {
+            // Without the rules, the old holder's UDP clients have begun flows here. The next move would keep these instead.
+            lists.close(steer.forwarded_udp_flows());
             let what = "another program had changed the rules for moves, and they were restored";
             let why = "reloading a firewall deletes the rules of all programs (`nft flush ruleset`); \
                        connections that went on after a move may have broken";

@@ -711,6 +711,12 @@ impl Holder {
         self.reconcile(now)
     }
 
+    /// Whether an interface that the router needs is known not to work.
+    #[must_use]
+    pub fn has_link_fault(&self) -> bool {
+        self.obstacles.has_link_fault()
+    }
+
     /// Why the sync group keeps this router out of the election.
     #[must_use]
     pub fn barred(&self) -> Option<&str> {

@@ -30,6 +30,12 @@ impl Obstacles {
         }
     }
 
+    /// Whether an interface that the router needs is known not to work.
+    pub(super) fn has_link_fault(&self) -> bool {
+        let mut links = self.other_links.iter().map(|(_, link)| *link).chain([self.interface.link]);
+        links.any(|link| !matches!(link, Link::Up | Link::Unknown))
+    }
+
     /// The first obstacle of this router itself. `is_surveyed`: the kernel has reported the router's addresses.
     pub(super) fn first(&self, settings: &VipSettings, is_surveyed: bool) -> Option<String> {
         let name = &settings.interface;

@@ -113,11 +113,20 @@ impl KeptConnections {
     }
 
     fn restart_udp_if_needed(&mut self, now: Time, vip: &mut Vip, node: &mut Node) {
-        let Some(side) = &self.outgoing else { return };
-        // A node that only watches has released its ports.
-        if vip.only_watches() || node.why_udp_restarts_on(side.peer()).is_some() {
-            self.feed_outgoing(now, vip, node, OldHolder::restart_udp_flows);
+        let Some(side) = self.outgoing.as_ref().filter(|side| side.machine.lists_udp()) else { return };
+        let only_watches = vip.only_watches().then(|| "this node has released its ports".to_owned());
+        if let Some(why) = only_watches.or_else(|| node.why_udp_restarts_on(side.peer())) {
+            self.restart_udp_flows(now, &why, vip, node);
         }
+    }
+
+    /// Lets the UDP flows of the outgoing move start again on the new holder.
+    pub(crate) fn restart_udp_flows(&mut self, now: Time, why: &str, vip: &mut Vip, node: &mut Node) {
+        if let Some(FlowCounts { udp: count @ 1.., .. }) = self.remaining_counts() {
+            let what = format!("{count} UDP flows that went on here start again on the active node");
+            vip.emit(node, Severity::Warning, what, why);
+        }
+        self.feed_outgoing(now, vip, node, OldHolder::restart_udp_flows);
     }
 
     pub(crate) fn list_remaining_now(&mut self, now: Time) {
@@ -651,6 +660,11 @@ impl KeptConnections {
     /// The same at the move, with the UDP flows that have started again.
     pub(crate) fn counts_at_move(&self) -> Option<FlowCounts> {
         self.outgoing.as_ref().filter(|side| side.machine.keeps()).map(|side| side.machine.counts_at_move())
+    }
+
+    /// Since when this process keeps the UDP flows of an address that has moved.
+    pub(crate) fn keeps_udp_since(&self) -> Option<Time> {
+        self.outgoing.as_ref().filter(|side| side.machine.lists_udp())?.machine.left().map(|left| left.since)
     }
 
     /// How old the UDP flows in a list for this move must be; `None` if the list needs none.

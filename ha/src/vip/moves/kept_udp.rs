@@ -17,35 +17,34 @@ enum Fate {
     /// They are listed like connections.
     #[default]
     Kept,
-    /// They start again on the new holder. `count`: their number in the last list.
-    Restarted { count: usize },
+    /// They are served by whichever node has the address. `count`: their number in the last list.
+    Unlisted { count: usize },
 }
 
 impl KeptUdp {
     pub(super) fn new(is_kept: bool) -> Self {
-        Self { fate: if is_kept { Fate::Kept } else { Fate::Restarted { count: 0 } }, released: Vec::new() }
+        Self { fate: if is_kept { Fate::Kept } else { Fate::Unlisted { count: 0 } }, released: Vec::new() }
     }
 
     pub(super) fn is_kept(&self) -> bool {
         self.fate == Fate::Kept
     }
 
-    /// Keeps no flows from now on.
-    pub(super) fn restart(&mut self) {
-        self.fate = Fate::Restarted { count: 0 };
+    pub(super) fn stop_listing(&mut self) {
+        self.fate = Fate::Unlisted { count: 0 };
     }
 
     /// The number of flows that [`KeptUdp::filter`] has last taken out.
-    pub(super) fn restarted(&self) -> usize {
+    pub(super) fn unlisted(&self) -> usize {
         match self.fate {
             Fate::Kept => 0,
-            Fate::Restarted { count } => count,
+            Fate::Unlisted { count } => count,
         }
     }
 
     /// Takes the UDP flows out of a list, unless they are kept.
     pub(super) fn filter(&mut self, list: &mut Vec<Flow>) {
-        if let Fate::Restarted { count } = &mut self.fate {
+        if let Fate::Unlisted { count } = &mut self.fate {
             *count = list.extract_if(.., |flow| flow.is_udp()).count();
         }
     }

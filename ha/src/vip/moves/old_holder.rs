@@ -283,12 +283,15 @@ impl OldHolder {
         self.extra_time = extra_time;
     }
 
+    /// Whether the lists have UDP flows.
+    #[must_use]
+    pub fn lists_udp(&self) -> bool {
+        self.udp.is_kept()
+    }
+
     /// Lets the UDP flows start again on the new holder. While the move is under way, that begins with the next list.
     pub fn restart_udp_flows(&mut self) -> Vec<OldHolderAction> {
-        if !self.udp.is_kept() {
-            return Vec::new();
-        }
-        self.udp.restart();
+        self.udp.stop_listing();
         if self.keeps() { self.release_udp_flows() } else { Vec::new() }
     }
 
@@ -316,6 +319,7 @@ impl OldHolder {
     pub fn udp_age_min(&self, now: Time) -> Option<Duration> {
         match self.step {
             Step::Kept { since } => self.udp.is_kept().then(|| self.inherited_age + now.since(since)),
+            Step::Back => None,
             _ => (!self.is_unplanned).then_some(Duration::ZERO),
         }
     }
@@ -580,7 +584,7 @@ impl OldHolder {
             (Step::TakingOver, false) => {
                 self.step = Step::Kept { since: now };
                 self.moved = FlowCounts::of(&self.flows);
-                self.moved.udp += self.udp.restarted();
+                self.moved.udp += self.udp.unlisted();
                 self.next_poll = now + POLL_INTERVAL;
                 Vec::new()
             }
@@ -597,6 +601,8 @@ impl OldHolder {
             }
             (Step::Kept { .. }, true) => {
                 self.step = Step::Back;
+                // The flows go on without the peer's rules, which a VPN would keep in place for ever.
+                self.udp.stop_listing();
                 Vec::new()
             }
             // The address left through another move or a failure, so the connections here are lost.

@@ -31,6 +31,10 @@ const ADVERT_AGE_MAX: Duration = Duration::from_secs(3);
 /// Another router counts as a second holder until it is silent for this many intervals.
 const RIVAL_INTERVALS: u32 = 3;
 
+fn advert_age_max(vip: &Vip) -> Duration {
+    ADVERT_AGE_MAX.max(vip.settings().interval * 3)
+}
+
 /// Another host's ARP claim to the address.
 #[derive(Clone, Copy, Debug)]
 struct ArpClaim {
@@ -62,7 +66,12 @@ impl Claims {
     /// The source of an advert that is recent enough to show where the address is.
     pub(super) fn recent_advertiser(&self, now: Time, vip: &Vip) -> Option<IpAddr> {
         let (at, source) = self.last_advert?;
-        (now.since(at) <= ADVERT_AGE_MAX.max(vip.settings().interval * 3)).then_some(source)
+        (now.since(at) <= advert_age_max(vip)).then_some(source)
+    }
+
+    /// Whether no advert has arrived for too long. Only the time from `since` on counts.
+    pub(super) fn is_silent(&self, now: Time, since: Time, vip: &Vip) -> bool {
+        now.since(self.last_advert().unwrap_or(since).max(since)) > advert_age_max(vip)
     }
 
     /// Whether an advert that arrives now is the first of a holder that was out of contact. A standby can get one too: it may

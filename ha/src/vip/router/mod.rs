@@ -580,6 +580,13 @@ impl VirtualRouter {
     }
 
     pub(crate) fn poll_moves(&mut self, now: Time, node: &mut Node) {
+        // The new holder forwards UDP flows over the link of its adverts. Their clients would never try another way.
+        if let Some(since) = self.connections.keeps_udp_since()
+            && (self.vip.holder.has_link_fault() || self.claims.is_silent(now, since, &self.vip))
+        {
+            let why = "this node does not hear the active node on the clients' network";
+            self.connections.restart_udp_flows(now, why, &mut self.vip, node);
+        }
         self.connections.poll(now, &mut self.vip, node);
     }
 

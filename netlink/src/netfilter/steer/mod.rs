@@ -210,9 +210,17 @@ impl Steer {
         self.tables.remove_flows(FlowSet::KeptUdp, &udp)
     }
 
+    /// The UDP flows that are forwarded to their old holders.
+    #[must_use]
+    pub fn forwarded_udp_flows(&self) -> Vec<Flow> {
+        self.tables.listed_flows(FlowSet::KeptUdp).collect()
+    }
+
     /// Whether any connection to these addresses is forwarded to the old holder.
-    pub fn forwards_connections(&mut self, addresses: &[IpAddr]) -> io::Result<bool> {
-        Ok(!self.tables.flows(FlowSet::KeptTcp, &addresses.iter().copied().collect())?.is_empty())
+    #[must_use]
+    pub fn forwards_connections(&self, addresses: &[IpAddr]) -> bool {
+        let addresses: BTreeSet<&IpAddr> = addresses.iter().collect();
+        self.tables.listed_flows(FlowSet::KeptTcp).any(|flow| addresses.contains(&flow.service.ip()))
     }
 
     /// Stops forwarding the flows for which this host has a connection of its own: their clients have reconnected here

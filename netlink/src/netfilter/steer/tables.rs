@@ -122,11 +122,16 @@ impl Tables {
         self.flows.get(&set).is_some_and(|flows| flows.contains(flow))
     }
 
+    /// All flows of a set that this process fills.
+    pub(super) fn listed_flows(&self, set: FlowSet) -> impl Iterator<Item = Flow> {
+        self.flows.get(&set).into_iter().flatten().copied()
+    }
+
     /// The flows of these addresses in a set.
     pub(super) fn flows(&mut self, set: FlowSet, addresses: &BTreeSet<IpAddr>) -> io::Result<Vec<Flow>> {
         let is_wanted = |flow: &Flow| addresses.contains(&flow.service.ip());
         if !set.is_filled_by_packets() {
-            return Ok(self.flows.get(&set).into_iter().flatten().copied().filter(is_wanted).collect());
+            return Ok(self.listed_flows(set).filter(is_wanted).collect());
         }
         let families: BTreeSet<Family> = addresses.iter().copied().map(Family::from).collect();
         self.retry_restored(|tables| {

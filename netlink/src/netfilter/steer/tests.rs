@@ -626,57 +626,55 @@ fn a_udp_flow_stays_on_the_old_holder_and_a_new_one_begins_on_the_new_holder_whi
 
 #[test]
 fn a_client_on_the_old_holder_reaches_the_new_one_and_keeps_its_older_connection() {
-    redirect_a_local_client(VIP, "192.0.2.1", "192.0.2.2");
+    in_namespace(|| redirect_a_local_client(VIP, "192.0.2.1", "192.0.2.2"));
 }
 
 #[test]
 fn a_client_on_the_old_holder_reaches_the_new_one_over_ipv6() {
-    redirect_a_local_client("2001:db8::100", "2001:db8::1", "2001:db8::2");
+    in_namespace(|| redirect_a_local_client("2001:db8::100", "2001:db8::1", "2001:db8::2"));
 }
 
 /// `a`, `b`: the own addresses of the old and the new holder.
-fn redirect_a_local_client(vip: &'static str, a: &'static str, b: &'static str) {
-    in_namespace(move || {
-        two_hosts();
-        let service = SocketAddr::new(address(vip), 80);
-        for (name, own) in [("a", a), ("b", b)] {
-            inside(name, || {
-                if service.is_ipv6() {
-                    ip(&format!("address add {own}/64 dev eth0 nodad"));
-                }
-                ip(&format!("address add {vip} dev lo"));
-                let listener = TcpListener::bind(SocketAddr::new(address("::"), 80)).expect("a listener");
-                std::thread::spawn(move || serve(&listener, name.as_bytes()[0]));
-                crate::testns::until(|| TcpStream::connect(service).is_ok());
-            });
-        }
-        inside("a", || {
-            let routing = || ["-4 rule", "-6 rule"].map(|command| ip(&format!("-details {command}")));
-            let connect = || TcpStream::connect_timeout(&service, DEADLINE).expect("connected");
-            let before = routing();
-            let mut older = connect();
-            let mut steer = Steer::open().expect("nf_tables");
-            let redirect = Redirect {
-                address: address(vip),
-                holder: address(b),
-                interface: host(2).interface,
-                source: address(a),
-                connected_from: BTreeSet::new(),
-            };
-            steer.redirect_local_clients(std::slice::from_ref(&redirect)).expect("redirected");
-            let mut newer = connect();
-            assert_eq!([ask(&mut older), ask(&mut newer)], *b"ab");
-
-            let mut steer = Steer::inherit(&BTreeSet::from([address(vip)]), None).expect("inherited");
-            assert_eq!([ask(&mut older), ask(&mut newer)], *b"ab");
-            steer.redirect_local_clients(&[redirect]).expect("written again");
-            assert_eq!([ask(&mut older), ask(&mut newer)], *b"ab");
-
-            clear().expect("as the guard does");
-            assert_eq!(routing(), before);
-            assert!(!ip("route show table all").contains("1989998"));
-            assert_eq!(ask(&mut connect()), b'a');
+fn redirect_a_local_client(vip: &str, a: &str, b: &str) {
+    two_hosts();
+    let service = SocketAddr::new(address(vip), 80);
+    for (name, own) in [("a", a), ("b", b)] {
+        inside(name, || {
+            if service.is_ipv6() {
+                ip(&format!("address add {own}/64 dev eth0 nodad"));
+            }
+            ip(&format!("address add {vip} dev lo"));
+            let listener = TcpListener::bind(SocketAddr::new(address("::"), 80)).expect("a listener");
+            std::thread::spawn(move || serve(&listener, name.as_bytes()[0]));
+            crate::testns::until(|| TcpStream::connect(service).is_ok());
         });
+    }
+    inside("a", || {
+        let routing = || ["-4 rule", "-6 rule"].map(|command| ip(&format!("-details {command}")));
+        let connect = || TcpStream::connect_timeout(&service, DEADLINE).expect("connected");
+        let before = routing();
+        let mut older = connect();
+        let mut steer = Steer::open().expect("nf_tables");
+        let redirect = Redirect {
+            address: address(vip),
+            holder: address(b),
+            interface: host(2).interface,
+            source: address(a),
+            connected_from: BTreeSet::new(),
+        };
+        steer.redirect_local_clients(std::slice::from_ref(&redirect)).expect("redirected");
+        let mut newer = connect();
+        assert_eq!([ask(&mut older), ask(&mut newer)], *b"ab");
+
+        let mut steer = Steer::inherit(&BTreeSet::from([address(vip)]), None).expect("inherited");
+        assert_eq!([ask(&mut older), ask(&mut newer)], *b"ab");
+        steer.redirect_local_clients(&[redirect]).expect("written again");
+        assert_eq!([ask(&mut older), ask(&mut newer)], *b"ab");
+
+        clear().expect("as the guard does");
+        assert_eq!(routing(), before);
+        assert!(!ip("route show table all").contains("1989998"));
+        assert_eq!(ask(&mut connect()), b'a');
     });
 }
 

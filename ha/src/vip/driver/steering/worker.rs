@@ -241,7 +241,7 @@ impl RuleWorker {
     ) -> io::Result<()> {
         steer.add_flows(add)?;
         steer.remove_flows(remove)?;
-        if own == OwnFlows::Unchecked || !steer.forwards_connections(&self.addresses)? {
+        if own == OwnFlows::Unchecked || !steer.forwards_connections(&self.addresses) {
             return Ok(());
         }
         // A client that has reconnected is ours now.

@@ -81,3 +81,14 @@ fn an_unplanned_move_lists_no_flows() {
     let (old_holder, _) = OldHolder::begin_unplanned(Time::ZERO);
     assert_eq!(old_holder.udp_age_min(Time::ZERO), None);
 }
+
+#[test]
+fn when_the_address_is_back_its_flows_go_on_and_the_move_ends_without_them() {
+    let mut pair = moved_with_flows(policy(), |_| {});
+    pair.live[0].remove(&flow(1000));
+    pair.active = [true, false];
+    pair.give(|old_holder, now| old_holder.active(now, true));
+    (0..4).for_each(|_| look(&mut pair));
+    assert_eq!(pair.live[0], BTreeSet::from([udp(1000), udp(1001)]));
+    assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
+}

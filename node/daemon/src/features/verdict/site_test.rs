@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 
 /// The shortest time between two tests that clients cause.
 const INTERVAL: Duration = Duration::from_secs(10);
+/// The same after a test that found no server. Such tests cost the servers nothing, and the first real one is overdue.
+const NO_SERVER_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two tests while they fail.
 const FAILING_INTERVAL: Duration = Duration::from_secs(5);
 /// An address moves once each test for this long has failed here and passed on another node. Meanwhile the tests follow
@@ -161,6 +163,7 @@ impl SiteTest {
         let interval = match self.comparison {
             Comparison::Suspected(_) => Duration::ZERO,
             _ if self.fails() => FAILING_INTERVAL,
+            _ if self.result == Some(SiteTestResult::NoServer) => NO_SERVER_INTERVAL,
             _ => INTERVAL,
         };
         let has_rested = self.began.is_none_or(|began| now.since(began) >= interval);

@@ -293,3 +293,12 @@ fn an_alarm_is_a_sentence_with_numbers() {
         assert_eq!(format!("{} {} {what}", condition.kind, condition.reason.verdict), expected);
     }
 }
+
+#[test]
+fn a_test_that_found_no_server_is_repeated_within_a_second_while_clients_come() {
+    let mut test = SiteTest::new(1, false);
+    test.want_now();
+    assert!(try_test(&mut test, 0, &SiteTestResult::NoServer, Elsewhere::Unknown));
+    test.on_clients(false);
+    assert!(try_test(&mut test, 1, &SiteTestResult::Passed(String::new()), Elsewhere::Unknown));
+}
