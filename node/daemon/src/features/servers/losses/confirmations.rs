@@ -22,6 +22,8 @@ pub(super) struct Confirmations {
 struct Loss {
     requested: Option<Time>,
     is_confirmed: bool,
+    /// It has been confirmed at some time. If the peers lose the service too, that is no sign that this node has recovered.
+    began_here: bool,
 }
 
 impl Confirmations {
@@ -54,6 +56,7 @@ impl Confirmations {
         let mut confirmed = Vec::new();
         for (name, is_reached) in results {
             let Some(loss) = self.services.get_mut(&name) else { continue };
+            loss.began_here |= is_reached;
             if !std::mem::replace(&mut loss.is_confirmed, is_reached) && is_reached {
                 confirmed.push(name);
             }
@@ -64,6 +67,11 @@ impl Confirmations {
     /// Whether the peers have yet to respond about some loss.
     pub(super) fn is_pending(&self) -> bool {
         self.in_flight > 0 || self.services.values().any(|loss| loss.requested.is_none())
+    }
+
+    /// Whether this node still lacks a service that it has lost alone.
+    pub(super) fn may_be_worse_here(&self) -> bool {
+        self.services.values().any(|loss| loss.began_here)
     }
 
     pub(super) fn confirmed(&self) -> impl Iterator<Item = &String> {
@@ -95,5 +103,18 @@ mod tests {
 
         confirmations.update(&[]);
         assert_eq!(confirmations.confirmed().count(), 0);
+    }
+
+    #[test]
+    fn a_loss_of_this_node_alone_outlasts_a_stop_of_all_servers() {
+        let mut confirmations = Confirmations::default();
+        confirmations.update(&["web".to_owned()]);
+        for (round, is_reached, may_be_worse) in [(0, false, false), (1, true, true), (2, false, true)] {
+            confirmations.take_due(Time::ZERO + INTERVAL * round).unwrap();
+            confirmations.record(vec![("web".to_owned(), is_reached)]);
+            assert_eq!(confirmations.may_be_worse_here(), may_be_worse, "in round {round}");
+        }
+        confirmations.update(&[]);
+        assert!(!confirmations.may_be_worse_here());
     }
 }

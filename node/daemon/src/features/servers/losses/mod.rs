@@ -82,7 +82,8 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
         delay = (began.elapsed() * DELAY_FACTOR).clamp(BATCH_DELAY, connect_test::INTERVAL);
         let passed_by = programs.update(&lost.all, &peers);
         if let Some(vips) = &servers.node.vips {
-            let defers_preemption = is_incomplete || servers.verdicts.may_be_worse_here();
+            let defers_preemption =
+                is_incomplete || confirmations.may_be_worse_here() || servers.verdicts.may_be_worse_here();
             vips.set_lost_services(LostServices { defers_preemption, passed_by, ..lost });
         }
         if let Some(services) = confirmations.take_due(servers.node.now()) {
