@@ -191,7 +191,7 @@ fn flows_leave_a_holder_that_stops() -> Result<()> {
 }
 
 #[test]
-fn flows_stay_on_a_holder_whose_tracked_program_fails() -> Result<()> {
+fn flows_leave_a_holder_whose_tracked_program_fails() -> Result<()> {
     const CHECKED: &str = "127.0.0.1:7000";
     enter::lab(|| {
         let (all, server) = start(&cluster())?;
@@ -202,9 +202,7 @@ fn flows_stay_on_a_holder_whose_tracked_program_fails() -> Result<()> {
         let flows = Flow::open(&BOTH_FAMILIES, 3)?;
         drop(on_lb1);
         all.node("lb2")?.wait_vip(LIMIT, "lb2 to be active", |vip| vip.role == "active")?;
-        std::thread::sleep(2 * SETTLING);
-        server.ensure_sources(&flows, &["lb1"])?;
-        close_flows(&all, "lb1")
+        ensure_restart(&server, &flows, "a failure of the tracked program")
     })
 }
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE, VIP};
+use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE};
 use cygnet_lab::peers::cygnet::LIMIT;
 use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::scenario::print_report;

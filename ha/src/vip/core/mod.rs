@@ -47,7 +47,7 @@ pub use super::router::{Sent, VirtualRouter, WireState};
 pub use super::shared::{
     FlowCounts, Input, InterfaceState, Listed, MoveReply, MoveRequest, MoveRules, Moved, Neighbour,
     NewConnections, NotMoved, Order, OwnFlows, Readiness, RouterId, RuleChange, RulesUpdate, SavedMove,
-    UdpSelection, extra_move_time,
+    extra_move_time,
 };
 use groups::SyncGroups;
 use planned_move::Planner;
@@ -664,25 +664,6 @@ impl VipCore {
         let moved = router.connections().view(now, rules, &self.node.peers);
         let drained = self.spreads.machine(router.name()).and_then(|machine| Some(machine.left(now)?.0));
         MovedView { left: moved.left.or(drained), ..moved }
-    }
-
-    /// The UDP flows that belong in the result of an [`Order::List`]; `None`: none does.
-    pub fn udp_selection(
-        &self,
-        now: Time,
-        router: &VirtualRouter,
-        move_id: Option<u64>,
-    ) -> Option<UdpSelection> {
-        let Some(move_id) = move_id else { return Some(UdpSelection::default()) };
-        let is_worse = router.rank().damper.yields(now, true);
-        Some(UdpSelection {
-            age_min: router.connections().udp_age_min(now, move_id)?,
-            except_services: if is_worse {
-                self.ranker.lost().of(router.name()).clone()
-            } else {
-                BTreeSet::new()
-            },
-        })
     }
 
     /// Lists the remaining connections of all addresses, with at most `limit` flows in total.

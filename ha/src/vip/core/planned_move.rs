@@ -89,7 +89,7 @@ impl Planner<'_> {
             (Some(not_kept), None) => ConnectionFate::Break(not_kept),
             (None, None) => ConnectionFate::Survive,
         };
-        let why_udp_restarts = self.node.why_udp_restarts_on(to).filter(|_| spread.is_none());
+        let why_udp_restarts = router.why_udp_restarts(now, to, self.node).filter(|_| spread.is_none());
         if fate == ConnectionFate::Survive && spread.is_none() && !request.dry_run {
             router.begin_planned_move(now, to, self.node);
             return Ok(PlannedMove::with_forwarding(now, name, to, why_udp_restarts));

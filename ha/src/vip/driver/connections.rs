@@ -8,8 +8,6 @@ use std::time::Duration;
 use cygnet_netlink::netfilter::steer::FLOWS_MAX;
 use cygnet_netlink::sockets::flows::{self, Flow};
 
-use crate::vip::shared::UdpSelection;
-
 /// The connections that the kernel cannot list: those of QUIC have no socket of their own. Both calls may block briefly.
 pub trait UnlistedConnections: Send + Sync {
     /// The connections to these addresses.
@@ -33,8 +31,6 @@ pub trait UdpFlows: Send + Sync {
 pub struct UdpFlow {
     /// Its ports.
     pub flow: Flow,
-    /// The name of its service.
-    pub service: Arc<str>,
     /// The time since its first datagram.
     pub age: Duration,
 }
@@ -51,8 +47,8 @@ pub struct Connections(Arc<OnceLock<Sources>>);
 /// The flows that one list is to have.
 pub(super) struct Query {
     pub(super) addresses: Vec<IpAddr>,
-    /// `None`: only connections.
-    pub(super) udp: Option<UdpSelection>,
+    /// How old its UDP flows must be; `None`: it has only connections.
+    pub(super) udp_age_min: Option<Duration>,
 }
 
 impl Connections {
@@ -72,7 +68,7 @@ impl Connections {
         let sources = self.0.get();
         let unlisted =
             by_address(sources.map(|it| it.unlisted.list(&addresses)).unwrap_or_default(), |flow| flow);
-        let sources = sources.filter(|_| queries.iter().any(|query| query.udp.is_some()));
+        let sources = sources.filter(|_| queries.iter().any(|query| query.udp_age_min.is_some()));
         let udp = by_address(sources.map(|it| it.udp.list(&addresses)).unwrap_or_default(), |udp| &udp.flow);
         let list = |query: &&Query| {
             let mut all: Vec<Flow> = of_query(&tcp, query).copied().collect();
@@ -104,9 +100,7 @@ impl Connections {
 
 impl Query {
     fn selects(&self, udp: &UdpFlow) -> bool {
-        self.udp
-            .as_ref()
-            .is_some_and(|it| udp.age >= it.age_min && !it.except_services.contains(&*udp.service))
+        self.udp_age_min.is_some_and(|age_min| udp.age >= age_min)
     }
 }
 

@@ -57,7 +57,7 @@ impl Lists {
         let Some(router) = context.core.router(id) else { return };
         let query = Query {
             addresses: router.settings().all_addresses().collect(),
-            udp: context.core.udp_selection(context.now(), router, move_id),
+            udp_age_min: router.udp_age_min(context.now(), move_id),
         };
         let time_limit = if move_id.is_none() && close.is_none() { COUNT_TIMEOUT } else { Duration::MAX };
         self.submit(close, query, time_limit, move |listed| Input::Listed { router: id, move_id, listed });
@@ -66,9 +66,8 @@ impl Lists {
     /// Closes the flows in `close`, and lists the connections of a spread address. Its UDP flows follow their buckets.
     pub(super) fn list_spread(&self, vip: String, addresses: Vec<IpAddr>, close: Vec<Flow>) {
         let close = (!close.is_empty()).then_some(close);
-        self.submit(close, Query { addresses, udp: None }, Duration::MAX, |listed| Input::SpreadListed {
-            vip,
-            listed,
+        self.submit(close, Query { addresses, udp_age_min: None }, Duration::MAX, |listed| {
+            Input::SpreadListed { vip, listed }
         });
     }
 

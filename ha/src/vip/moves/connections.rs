@@ -107,17 +107,8 @@ impl KeptConnections {
         self.is_close_failure_reported = false;
         let id = node.random() | 1;
         self.outgoing = Some(Side::new(now, id, to, node.is_filtered(vip.name(), to), machine));
-        self.restart_udp_if_needed(now, vip, node);
         self.run_outgoing(now, actions, vip, node);
         self.update(now, vip, node);
-    }
-
-    fn restart_udp_if_needed(&mut self, now: Time, vip: &mut Vip, node: &mut Node) {
-        let Some(side) = self.outgoing.as_ref().filter(|side| side.machine.lists_udp()) else { return };
-        let only_watches = vip.only_watches().then(|| "this node has released its ports".to_owned());
-        if let Some(why) = only_watches.or_else(|| node.why_udp_restarts_on(side.peer())) {
-            self.restart_udp_flows(now, &why, vip, node);
-        }
     }
 
     /// Lets the UDP flows of the outgoing move start again on the new holder.
@@ -401,7 +392,6 @@ impl KeptConnections {
     /// Runs the timers, and ends the moves with lost peers.
     pub(crate) fn poll(&mut self, now: Time, vip: &mut Vip, node: &mut Node) {
         self.update_resets(now, vip, node);
-        self.restart_udp_if_needed(now, vip, node);
         let is_due = self.poll_timeout().is_some_and(|due| due <= now);
         self.rules.end_retry_delay(now);
         let lost = [
@@ -662,9 +652,10 @@ impl KeptConnections {
         self.outgoing.as_ref().filter(|side| side.machine.keeps()).map(|side| side.machine.counts_at_move())
     }
 
-    /// Since when this process keeps the UDP flows of an address that has moved.
-    pub(crate) fn keeps_udp_since(&self) -> Option<Time> {
-        self.outgoing.as_ref().filter(|side| side.machine.lists_udp())?.machine.left().map(|left| left.since)
+    /// The peer that forwards this node's UDP flows, or is about to. With it, since when it does so for this process.
+    pub(crate) fn udp_forwarder(&self) -> Option<(u64, Option<Time>)> {
+        let side = self.outgoing.as_ref().filter(|side| side.machine.lists_udp())?;
+        Some((side.peer(), side.machine.left().map(|left| left.since)))
     }
 
     /// How old the UDP flows in a list for this move must be; `None` if the list needs none.

@@ -498,6 +498,39 @@ impl VirtualRouter {
     /// Begins a planned move that keeps the connections.
     pub(crate) fn begin_planned_move(&mut self, now: Time, to: u64, node: &mut Node) {
         self.connections.begin_planned(now, to, &mut self.vip, node);
+        if let Some(why) = self.why_udp_restarts(now, to, node) {
+            self.connections.restart_udp_flows(now, &why, &mut self.vip, node);
+        }
+    }
+
+    /// Why UDP flows start again on that node, even where connections go on; `None`: they can stay here. A UDP client never
+    /// tries another way, so its flow stays only on a node that has no more faults than the holder.
+    pub(crate) fn why_udp_restarts(&self, now: Time, to: u64, node: &Node) -> Option<String> {
+        let Rank { ranking, damper, .. } = self.rank();
+        let serves_more =
+            ranking.peers.iter().any(|(id, peer)| *id == to && peer.faults.lost < ranking.own.faults.lost);
+        if node.is_stopping {
+            Some("this node is being stopped".to_owned())
+        } else if self.vip.only_watches() {
+            Some("this node has released its ports".to_owned())
+        } else if serves_more && damper.yields(now, true) {
+            Some(format!("{} can serve more services", node.peers.name(to)))
+        } else {
+            let keeps = node.peers.status(to)?.keeps.as_ref()?;
+            (!keeps.udp_flows).then(|| format!("{} is of an older version", node.peers.name(to)))
+        }
+    }
+
+    /// Why the packets that the holder has forwarded since `since` cannot arrive. They take the link of its adverts.
+    fn why_unreachable(&self, now: Time, since: Time) -> Option<String> {
+        let is_cut_off = self.vip.holder.has_link_fault() || self.claims.is_silent(now, since, &self.vip);
+        is_cut_off.then(|| "this node does not hear the active node on the clients' network".to_owned())
+    }
+
+    /// How old the UDP flows in the result of an [`Order::List`] must be; `None` if it needs none. A flow that has begun
+    /// since the move is not the listed one, although it has the same ports.
+    pub(crate) fn udp_age_min(&self, now: Time, move_id: Option<u64>) -> Option<Duration> {
+        move_id.map_or(Some(Duration::ZERO), |id| self.connections.udp_age_min(now, id))
     }
 
     fn begin_unplanned_move(&mut self, now: Time, node: &mut Node) {
@@ -580,12 +613,11 @@ impl VirtualRouter {
     }
 
     pub(crate) fn poll_moves(&mut self, now: Time, node: &mut Node) {
-        // The new holder forwards UDP flows over the link of its adverts. Their clients would never try another way.
-        if let Some(since) = self.connections.keeps_udp_since()
-            && (self.vip.holder.has_link_fault() || self.claims.is_silent(now, since, &self.vip))
+        if let Some((to, kept_since)) = self.connections.udp_forwarder()
+            && let Some(why) =
+                self.why_udp_restarts(now, to, node).or_else(|| self.why_unreachable(now, kept_since?))
         {
-            let why = "this node does not hear the active node on the clients' network";
-            self.connections.restart_udp_flows(now, why, &mut self.vip, node);
+            self.connections.restart_udp_flows(now, &why, &mut self.vip, node);
         }
         self.connections.poll(now, &mut self.vip, node);
     }

@@ -19,7 +19,7 @@ pub(crate) use planned_moves::{
     AfterCount, ConnectionFate, OpenRequest, PlannedMove, RequestKind, TAKEOVER_TIMEOUT,
 };
 pub use planned_moves::{FlowCounts, MoveReply, MoveRequest, Moved, NotMoved};
-pub use rules::{MoveRules, Neighbour, NewConnections, OwnFlows, RuleChange, RulesUpdate, UdpSelection};
+pub use rules::{MoveRules, Neighbour, NewConnections, OwnFlows, RuleChange, RulesUpdate};
 pub use saved_move::SavedMove;
 pub(crate) use saved_move::{MoveEnd, SavedSide};
 pub(crate) use saved_move::{SavedNewHolder, SavedOldHolder};

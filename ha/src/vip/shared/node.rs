@@ -101,15 +101,6 @@ impl Node {
         if self.can_keep_connections() { self.peers.keeps(to).err() } else { Some(self.why_not_kept.clone()) }
     }
 
-    /// Why UDP flows start again on that node, even where connections go on; `None`: they can stay here.
-    pub(crate) fn why_udp_restarts_on(&self, to: u64) -> Option<String> {
-        if self.is_stopping {
-            return Some("this node is being stopped".to_owned());
-        }
-        let keeps = self.peers.status(to)?.keeps.as_ref()?;
-        (!keeps.udp_flows).then(|| format!("{} is of an older version", self.peers.name(to)))
-    }
-
     pub(crate) fn order(&mut self, order: Order) {
         self.orders.push(order);
     }

@@ -2,9 +2,7 @@
 
 #![allow(missing_docs, reason = "the names of most fields say it all")]
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
@@ -49,15 +47,6 @@ impl MoveRules {
         forward_new_udp: true,
         redirect_local_clients: true,
     };
-}
-
-/// The UDP flows that belong in a list of connections.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UdpSelection {
-    /// A flow that has begun since the move is not the listed one, although it has the same ports.
-    pub age_min: Duration,
-    /// The services that this node cannot serve, while another node can. A UDP client would never leave by itself.
-    pub except_services: BTreeSet<String>,
 }
 
 /// The other node of a move.

@@ -21,7 +21,7 @@ impl UdpFlows for ProxiedFlows {
     fn list(&self, addresses: &[IpAddr]) -> Vec<UdpFlow> {
         let sessions =
             self.0.upgrade().map(|traffic| traffic.workers.udp().sessions(addresses)).unwrap_or_default();
-        sessions.into_iter().map(|UdpSession { flow, service, age }| UdpFlow { flow, service, age }).collect()
+        sessions.into_iter().map(|UdpSession { flow, age }| UdpFlow { flow, age }).collect()
     }
 
     fn close(&self, flows: &[Flow]) {

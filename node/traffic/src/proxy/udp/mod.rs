@@ -84,8 +84,6 @@ pub(super) struct OpenFlow<'a> {
 pub struct UdpSession {
     /// The addresses and ports in its client's datagrams.
     pub flow: flows::Flow,
-    /// The name of its service.
-    pub service: Arc<str>,
     pub age: Duration,
 }
 
@@ -279,8 +277,7 @@ impl Udp {
         let mut sessions = Vec::new();
         for listening in self.listeners.iter().flatten() {
             for (_, key, _, flow) in listening.flows.iter().filter(|(.., flow)| flow.is_session()) {
-                let service = Arc::clone(&listening.service.name);
-                sessions.push(UdpSession { flow: listening.on_the_wire(key), service, age: flow.age(now) });
+                sessions.push(UdpSession { flow: listening.on_the_wire(key), age: flow.age(now) });
             }
         }
         sessions.retain(|session| addresses.contains(&session.flow.service.ip()));
