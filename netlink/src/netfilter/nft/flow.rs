@@ -24,7 +24,7 @@ impl Rule<'_, '_> {
         self.load(Base::Transport, 2, 2, port + 1 + length / 4)
     }
 
-    /// Adds the flow of a TCP segment to a set, or removes it.
+    /// Adds the flow of a TCP segment or UDP datagram to a set, or removes it.
     pub(crate) fn change_set(&mut self, change: SetChange, set: &str) -> &mut Self {
         self.key().expression("dynset", |it| {
             it.text(1, set);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::effect::{Effect, Part, Translation, arp_request_chain};
+use super::effect::{Effect, Part, Translation, arp_request_chain, sent_chain};
 use crate::netfilter::nft::objects::delete_chain;
 use crate::netfilter::nft::rule::octets;
 use crate::netfilter::nft::set::{Type, change_named, delete_named, new_named};
@@ -52,10 +52,11 @@ impl Chain {
         format!("{}_{}", self.part.prefix(), self.id.suffix())
     }
 
-    /// Its names in the kernel: [`Part::Arp`] needs two hooks.
+    /// Its names in the kernel: two parts need two hooks.
     pub(super) fn names(&self) -> Vec<String> {
-        match self.part {
-            Part::Arp => vec![arp_request_chain(&self.id.suffix()), self.name()],
+        match (self.id, self.part) {
+            (_, Part::Arp) => vec![arp_request_chain(&self.id.suffix()), self.name()],
+            (ChainId::Number(_), Part::Keep) => vec![self.name(), sent_chain(&self.id.suffix())],
             _ => vec![self.name()],
         }
     }

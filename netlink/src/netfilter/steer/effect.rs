@@ -21,6 +21,8 @@ const HAND_PRIORITY: i32 = -340;
 const HAND_TRANSLATED_PRIORITY: i32 = -90;
 /// Before source NAT: a connection that the kernel forwards does not depend on the other node.
 const MIRROR_PRIORITY: i32 = 0;
+/// After the host's firewall.
+const SENT_PRIORITY: i32 = 1000;
 
 /// Marks the responses that this node relays for the other one. They pass the output hook like its own.
 const RELAYED_MARK: u32 = 0x20c9;
@@ -33,7 +35,7 @@ const ARP_OUT: u32 = 1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Forwards the flows of [`super::Steer::add_flows`], and ICMP errors, to the old holder. A client that reconnects from
-    /// the same port is served here.
+    /// the same port is served here, and so is a UDP flow whose datagrams this host's firewall does not let out.
     Forward(Neighbour),
     /// Forwards new connections to the new holder, and remembers them.
     ForwardNew(Neighbour, NewFlows),
@@ -135,6 +137,11 @@ pub(super) fn arp_request_chain(suffix: &str) -> String {
     format!("ask_{suffix}")
 }
 
+/// The second chain of [`Part::Keep`], for the datagrams that the first one has forwarded.
+pub(super) fn sent_chain(suffix: &str) -> String {
+    format!("sent_{suffix}")
+}
+
 /// Whether the kernel translates the packets of some services, which the chains must let pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Translation {
@@ -172,7 +179,10 @@ impl Effect {
             Translation::Present => HAND_TRANSLATED_PRIORITY,
         };
         match self {
-            Self::Forward(to) => chain.forward(to),
+            Self::Forward(to) => {
+                chain.forward(to);
+                ChainWriter { name: &sent_chain(suffix), ..chain }.record_sent();
+            }
             Self::ForwardNew(to, which) => chain.forward_new(to, *which, hand_priority),
             Self::ForwardNewUdp(to) => chain.forward_new_udp(to, hand_priority),
             Self::Reassemble => chain.reassemble(),
@@ -223,12 +233,23 @@ impl ChainWriter<'_> {
         self.rule(|it| _ = it.syn(false).verdict(Verdict::Accept));
         self.accept_forwarded(to);
         self.rule(|it| _ = it.in_set(kept).copy_to(to).verdict(Verdict::Drop));
-        self.rule(|it| _ = it.udp_in_set(FlowSet::KeptUdp.name()).copy_to(to).verdict(Verdict::Drop));
+        // The copy has passed the outgoing hooks when the next rule runs. If it was dropped there, this host serves the
+        // original, because a UDP client would never try another way.
+        let (kept_udp, sent) = (FlowSet::KeptUdp.name(), FlowSet::SentUdp.name());
+        self.rule(|it| _ = it.udp_in_set(kept_udp).copy_to(to));
+        self.rule(|it| _ = it.udp_in_set(kept_udp).udp_in_set(sent).verdict(Verdict::Drop));
         // Destination unreachable, time exceeded, parameter problem; ICMPv6 has "packet too big" among them.
         let errors: &[(u8, u8)] = if self.family == Family::Ip6 { &[(1, 4)] } else { &[(3, 3), (11, 12)] };
         for &(first, last) in errors {
             self.rule(|it| _ = it.icmp(first, last).copy_to(to));
         }
+    }
+
+    fn record_sent(&mut self) {
+        self.hook(POSTROUTING, SENT_PRIORITY);
+        self.rule(|it| {
+            it.udp_in_set(FlowSet::KeptUdp.name()).change_set(SetChange::Update, FlowSet::SentUdp.name());
+        });
     }
 
     fn forward_new(&mut self, to: &Neighbour, which: NewFlows, priority: i32) {

@@ -182,7 +182,7 @@ impl Steer {
     /// Forgets the flows that a part has for these addresses.
     pub fn forget_flows(&mut self, part: Part, addresses: &[IpAddr]) -> io::Result<()> {
         let addresses: BTreeSet<IpAddr> = addresses.iter().copied().collect();
-        for set in FlowSet::ALL.into_iter().filter(|set| set.part() == part) {
+        for set in FlowSet::ALL.into_iter().filter(|set| set.ends_with() == Some(part)) {
             let flows = self.tables.flows(set, &addresses)?;
             self.tables.remove_flows(set, &flows)?;
         }

@@ -38,6 +38,9 @@ const RECONNECTED_MAX: u32 = 16_384;
 /// How long these are remembered: long enough for several reports to the old holder, as one may be lost.
 const RECONNECTED_LIFETIME: Duration = Duration::from_secs(10);
 
+/// How long a forwarded datagram shows that its flow passes this host's firewall.
+const SENT_LIFETIME: Duration = Duration::from_secs(1);
+
 /// A set of flows in each table of IPv4 and IPv6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FlowSet {
@@ -45,6 +48,8 @@ pub(super) enum FlowSet {
     KeptTcp,
     /// The old holder's UDP flows.
     KeptUdp,
+    /// Those of them whose forwarded datagrams have just left this host.
+    SentUdp,
     /// The old holder's connections whose clients have reconnected to this host.
     Reconnected,
     /// The new connections that were forwarded to the new holder.
@@ -54,32 +59,34 @@ pub(super) enum FlowSet {
 }
 
 impl FlowSet {
-    pub(super) const ALL: [Self; 5] =
-        [Self::KeptTcp, Self::KeptUdp, Self::Reconnected, Self::Handed, Self::OwnUdp];
+    pub(super) const ALL: [Self; 6] =
+        [Self::KeptTcp, Self::KeptUdp, Self::SentUdp, Self::Reconnected, Self::Handed, Self::OwnUdp];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::KeptTcp => "kept_tcp",
             Self::KeptUdp => "kept_udp",
+            Self::SentUdp => "sent_udp",
             Self::Reconnected => "reconnected",
             Self::Handed => "handed",
             Self::OwnUdp => "own_udp",
         }
     }
 
-    /// The part whose rules use the set.
-    pub(super) fn part(self) -> Part {
+    /// The part with which the set's flows must end; `None` if they can be left to expire.
+    pub(super) fn ends_with(self) -> Option<Part> {
         match self {
-            Self::KeptTcp | Self::KeptUdp | Self::Reconnected => Part::Keep,
-            Self::Handed => Part::Hand,
-            Self::OwnUdp => Part::HandUdp,
+            Self::KeptTcp | Self::KeptUdp | Self::Reconnected => Some(Part::Keep),
+            Self::SentUdp => None,
+            Self::Handed => Some(Part::Hand),
+            Self::OwnUdp => Some(Part::HandUdp),
         }
     }
 
     pub(super) fn kind(self) -> FlowKind {
         match self {
             Self::KeptTcp | Self::Reconnected | Self::Handed => FlowKind::Connection,
-            Self::KeptUdp | Self::OwnUdp => FlowKind::Udp,
+            Self::KeptUdp | Self::SentUdp | Self::OwnUdp => FlowKind::Udp,
         }
     }
 
@@ -87,6 +94,7 @@ impl FlowSet {
     fn limits(self) -> (u32, Option<Duration>) {
         match self {
             Self::KeptTcp | Self::KeptUdp | Self::OwnUdp => (LISTED_MAX, None),
+            Self::SentUdp => (LISTED_MAX, Some(SENT_LIFETIME)),
             Self::Reconnected => (RECONNECTED_MAX, Some(RECONNECTED_LIFETIME)),
             Self::Handed => (HANDED_MAX, Some(HANDED_FOR)),
         }
@@ -94,7 +102,7 @@ impl FlowSet {
 
     /// Whether packets add its flows, so that only the kernel knows them.
     pub(super) fn is_filled_by_packets(self) -> bool {
-        matches!(self, Self::Reconnected | Self::Handed)
+        matches!(self, Self::SentUdp | Self::Reconnected | Self::Handed)
     }
 }
 

@@ -57,7 +57,9 @@ fn nft_lists_the_rules_as_they_were_meant() {
             "ip saddr @reset_1 tcp flags rst / rst,ack drop",
             "arp saddr ip @say_1 arp saddr ip set 192.0.2.2",
             "arp operation request arp daddr ip @say_1 drop",
-            "ip saddr . udp sport . ip daddr . udp dport @kept_udp counter packets 0 bytes 0 ip ttl > 1 dup to 192.0.2.1 device \"lo\" drop",
+            "ip saddr . udp sport . ip daddr . udp dport @kept_udp counter packets 0 bytes 0 ip ttl > 1 dup to 192.0.2.1 device \"lo\"\n",
+            "@kept_udp ip saddr . udp sport . ip daddr . udp dport @sent_udp drop",
+            "@kept_udp update @sent_udp { ip saddr . udp sport . ip daddr . udp dport }",
             "iifname \"cygnet-mv\" accept",
             "flags dynamic,timeout",
             "timeout 2m",
@@ -138,7 +140,7 @@ fn foreign_table_with_our_name_is_neither_used_nor_deleted() {
             run("nft", &format!("delete table {family} cygnet"));
         }
         steer.set([(address(VIP), Effect::Forward(neighbour()))]).expect("forwarding");
-        assert_eq!(steer.chains(&[address(VIP)]), ["ip cygnet keep_1"]);
+        assert_eq!(steer.chains(&[address(VIP)]), ["ip cygnet keep_1", "ip cygnet sent_1"]);
         assert!(listed().contains(OURS.mark), "{}", listed());
         clear().expect("deleted");
         assert_eq!(listed(), "");
@@ -498,8 +500,8 @@ fn thousands_of_addresses_share_their_chains() {
         steer
             .set([(all[7], Effect::ForwardNew(neighbour(), NewFlows::Known))])
             .expect("moved to another chain");
-        assert_eq!(listed().matches("chain ").count(), 5);
-        assert_eq!(steer.chains(&all[7..8])[1], "ip cygnet hand_2");
+        assert_eq!(listed().matches("chain ").count(), 6);
+        assert_eq!(steer.chains(&all[7..8])[2], "ip cygnet hand_2");
         assert!(!run("nft", "list set ip cygnet hand_1").contains("10.9.0.7,"));
         effects.iter().for_each(|effect| steer.remove(effect.part(), &all).expect("removed"));
         assert_eq!(listed(), "");
