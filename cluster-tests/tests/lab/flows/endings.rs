@@ -149,6 +149,26 @@ fn flows_start_again_when_the_switch_port_of_their_former_holder_falls_silent() 
     })
 }
 
+#[test]
+fn flows_start_again_when_their_former_holder_loses_its_own_addresses() -> Result<()> {
+    enter::lab(|| {
+        let (_all, server, flows) = flows_after_a_move(&cluster())?;
+        in_node("lb1", &["ip", "address", "flush", "dev", FRONT, "scope", "global"])?;
+        ensure_restart(&server, &flows, "the former holder has lost its addresses")
+    })
+}
+
+#[test]
+fn flows_start_again_when_the_firewall_of_the_new_holder_drops_what_it_forwards() -> Result<()> {
+    enter::lab(|| {
+        let (_all, server, flows) = flows_after_a_move(&cluster())?;
+        let rules = "add table inet own; add chain inet own out { type filter hook output priority 0; }; \
+                     add rule inet own out meta l4proto udp ct state untracked drop";
+        in_node("lb2", &["nft", rules])?;
+        ensure_restart(&server, &flows, "a new outgoing rule of the new holder")
+    })
+}
+
 /// Datagrams that arrive while the rules are missing begin flows on the new holder, with the same ports.
 #[test]
 fn the_next_move_keeps_no_flow_that_has_begun_during_a_firewall_reload() -> Result<()> {

@@ -711,10 +711,10 @@ impl Holder {
         self.reconcile(now)
     }
 
-    /// Whether an interface that the router needs is known not to work.
+    /// Whether an interface that the router needs is known not to work, or to lack an address of this node.
     #[must_use]
     pub fn has_link_fault(&self) -> bool {
-        self.obstacles.has_link_fault()
+        self.obstacles.has_link_fault(self.addresses.is_surveyed())
     }
 
     /// Why the sync group keeps this router out of the election.

@@ -30,10 +30,11 @@ impl Obstacles {
         }
     }
 
-    /// Whether an interface that the router needs is known not to work.
-    pub(super) fn has_link_fault(&self) -> bool {
+    /// Whether an interface that the router needs is known not to work, or to lack an address of this node.
+    pub(super) fn has_link_fault(&self, is_surveyed: bool) -> bool {
         let mut links = self.other_links.iter().map(|(_, link)| *link).chain([self.interface.link]);
-        links.any(|link| !matches!(link, Link::Up | Link::Unknown))
+        let lacks_address = is_surveyed && self.interface.link == Link::Up && self.interface.source.is_none();
+        lacks_address || links.any(|link| !matches!(link, Link::Up | Link::Unknown))
     }
 
     /// The first obstacle of this router itself. `is_surveyed`: the kernel has reported the router's addresses.

@@ -524,7 +524,7 @@ impl VirtualRouter {
     /// Why the packets that the holder has forwarded since `since` cannot arrive. They take the link of its adverts.
     fn why_unreachable(&self, now: Time, since: Time) -> Option<String> {
         let is_cut_off = self.vip.holder.has_link_fault() || self.claims.is_silent(now, since, &self.vip);
-        is_cut_off.then(|| "this node does not hear the active node on the clients' network".to_owned())
+        is_cut_off.then(|| "this node is cut off from the active node on the clients' network".to_owned())
     }
 
     /// How old the UDP flows in the result of an [`Order::List`] must be; `None` if it needs none. A flow that has begun
