@@ -169,6 +169,22 @@ fn flows_start_again_when_the_firewall_of_the_new_holder_drops_what_it_forwards(
     })
 }
 
+/// A known limit: no node sees this fault.
+#[test]
+fn close_frees_flows_whose_responses_the_former_holder_drops() -> Result<()> {
+    enter::lab(|| {
+        let (all, server, flows) = flows_after_a_move(&cluster())?;
+        let rules = format!(
+            "add table inet own; add chain inet own out {{ type filter hook output priority 0; }}; \
+             add rule inet own out oifname {FRONT} meta l4proto udp drop"
+        );
+        in_node("lb1", &["nft", &rules])?;
+        ensure!(server.ensure_sources(&flows, &["lb1"]).is_err(), "the responses still arrive");
+        text_of(&all, "lb1", &["connections", "close", "--service", "calls", "--yes"])?;
+        ensure_restart(&server, &flows, "a close of flows that hang")
+    })
+}
+
 /// Datagrams that arrive while the rules are missing begin flows on the new holder, with the same ports.
 #[test]
 fn the_next_move_keeps_no_flow_that_has_begun_during_a_firewall_reload() -> Result<()> {
