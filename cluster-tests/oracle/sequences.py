@@ -122,7 +122,9 @@ class Player(Dice):
         """Both programs have checked all servers once before they get requests."""
         own = "/client"
         status = self.send(own)[0]
-        checks = [head.splitlines() for head in heads if own not in head]
+        requests = [head.splitlines() for head in heads if own not in head]
+        # Cygnet's test of the site may arrive before the first check. Like a client, it names the site's address.
+        checks = [lines for lines in requests if parse_headers(lines[1:]).get("host") != self.address]
         if not checks:
             return {"status": status, "check": "none"}
         headers = parse_headers(checks[0][1:])
