@@ -37,7 +37,7 @@ enum Event {
     SwitchoverBack,
 }
 
-/// What the session of a real protocol must survive, in this order.
+/// The session of a real protocol must survive these events, in this order.
 const EVENTS: [Event; 3] = [Event::Upgrade, Event::Switchover, Event::SwitchoverBack];
 
 impl Event {

@@ -1,4 +1,4 @@
-//! What the old holder of a move does with its UDP flows.
+//! The old holder of a move keeps its UDP flows, or releases them to the new holder.
 //!
 //! A UDP client never reconnects: its next datagram has the same ports, and begins a flow on whichever node it reaches. So
 //! a flow that is to end here first leaves the list, which makes the new holder serve its client, and is closed afterwards.

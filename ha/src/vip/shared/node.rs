@@ -15,7 +15,7 @@ use crate::spread::TUNNEL_PORT;
 use crate::vip::peers::Peers;
 use crate::vip::peers::message::PeerMessage;
 
-/// What each timeout of a move gets in addition on a node with this many virtual addresses. The kernel adds and removes
+/// Each timeout of a move grows by this time on a node with this many virtual addresses. The kernel adds and removes
 /// them one by one, and all may move at once. Each takes below a millisecond on an idle machine.
 #[must_use]
 pub fn extra_move_time(addresses: usize) -> Duration {
@@ -39,7 +39,7 @@ pub(crate) struct Node {
     pub(crate) own_macs: Vec<Mac>,
     /// Why this node cannot keep connections through a move; empty if it can.
     pub(crate) why_not_kept: String,
-    /// What each timeout of a move gets in addition, for the size of the configuration: see [`extra_move_time`].
+    /// Each timeout of a move grows by this time: see [`extra_move_time`].
     pub(crate) extra_time: Duration,
     orders: Vec<Order>,
     /// The published views of the routers are out of date.

@@ -1,4 +1,4 @@
-//! What the rules can do for an address, and the chains that do it.
+//! Each effect on the packets of an address, and the chains that implement it.
 //!
 //! Two nodes that forward a packet to each other would never stop, so packets from the neighbour are never forwarded.
 
@@ -31,7 +31,7 @@ const RELAYED_MARK: u32 = 0x20c9;
 const ARP_IN: u32 = 0;
 const ARP_OUT: u32 = 1;
 
-/// What the rules do for an address.
+/// One way in which the rules treat the packets of an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Forwards the flows of [`super::Steer::add_flows`], and ICMP errors, to the old holder. A client that reconnects from

@@ -62,7 +62,7 @@ pub(crate) fn extra_time(node: &NodeContext) -> Duration {
         + longest.map_or(Duration::ZERO, |limit| VERIFY_TIMEOUT + limit + move_timeout(node))
 }
 
-/// What a move may take in addition for the number of virtual addresses: once to prepare it, and once for the takeover.
+/// A move may take this much longer for the number of virtual addresses: once to prepare it, and once for the takeover.
 pub(crate) fn time_for_addresses(node: &NodeContext) -> Duration {
     2 * extra_move_time(node.vip_views().iter().map(|view| view.addresses.len()).sum())
 }

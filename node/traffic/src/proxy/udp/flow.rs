@@ -104,7 +104,7 @@ impl Flow {
         }
     }
 
-    /// What the next process needs to [`Flow::resume`] it.
+    /// The next process passes these counters to [`Flow::resume`].
     pub(super) fn progress(&self, now: Time) -> Progress {
         Progress {
             age: self.age(now),

@@ -1,4 +1,4 @@
-//! What the flows need from their worker.
+//! The interface through which flows use their worker.
 
 use std::io;
 use std::net::SocketAddr;
