@@ -102,7 +102,7 @@ impl Rule<'_, '_> {
     }
 
     /// Matches if the port at this offset of the transport header is one of the range.
-    pub(super) fn port_in(&mut self, offset: u32, ports: RangeInclusive<u16>) -> &mut Self {
+    pub(in crate::netfilter) fn port_in(&mut self, offset: u32, ports: RangeInclusive<u16>) -> &mut Self {
         self.load(Base::Transport, offset, 2, FIRST).is_port_in(ports)
     }
 

@@ -23,6 +23,7 @@ mod transaction;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 pub use routed::{ROUTED_LINK, ensure_routed_link};
@@ -48,6 +49,8 @@ pub struct Spread {
     pub address: IpAddr,
     /// The ports of the proxied services. Other packets stay with the holder.
     pub ports: BTreeSet<(Transport, u16)>,
+    /// The TCP ports that only the holder serves, if this node is not the holder. It resets none of their connections.
+    pub holder_ports: Vec<RangeInclusive<u16>>,
     /// Whether the hash includes the client's port.
     pub with_port: bool,
     /// The interface on which the clients' packets arrive.

@@ -9,6 +9,7 @@
 //! | ip, ip6 | `here_ADDRESS` | sends reassembled datagrams to their owner, and ICMP errors to all nodes |
 //! | ip, ip6 | `whose_ADDRESS` | accepts a TCP packet for which there is a socket |
 //! | ip, ip6 | `walk_DIGEST` | sends any other to the next node |
+//! | ip, ip6 | `deliver`, `stray_ADDRESS` | input: drops the segments of the holder's connections, which this node would reset |
 //! | all three | `owner_DIGEST` | sends a packet to its owner, unless that is this node |
 //! | ip, ip6 | `members`, `mss` | with the tunnel: drops its packets from other hosts, and makes room for its header |
 //! | arp | `ask`, `say` | ignores requests for the address, and keeps it out of our own requests |
@@ -136,6 +137,7 @@ pub(super) fn plan(all: &[Spread], tunnel: Option<&Tunnel>, interfaces: &Interfa
         }
         let table = plan.entry(family).or_default();
         planner.add_prerouting(table);
+        planner.add_input(table);
         if let Some(tunnel) = tunnel.filter(|_| spread.link == super::TUNNEL) {
             let mss = tunnel.mss(address, interface.mtu);
             table.hook("mss", OUTPUT).rules.push((family, vec![From(address), SynAck, LimitMss(mss)]));
@@ -215,6 +217,18 @@ impl<'s> Planner<'s> {
         rules.extend(self.icmp_errors().map(to_all));
         let here = table.add(named("here", address), family, rules);
         table.hook("arrive", PREROUTING).rules.push((family, vec![To(address), NotFromLoopback, Goto(here)]));
+    }
+
+    /// Neighbours may still send the holder's packets here, for example if this node was the holder before a reboot. The
+    /// address is local, and the rules of kernel forwarding may not exist yet, so the kernel would respond with a reset.
+    fn add_input(&self, table: &mut TablePlan) {
+        if self.spread.holder_ports.is_empty() {
+            return;
+        }
+        let mut rules = vec![vec![HasSocket, Accept], vec![Syn, Accept]];
+        rules.extend(self.spread.holder_ports.iter().map(|ports| vec![TcpPorts(ports.clone()), Drop]));
+        let stray = table.add(named("stray", self.address), self.family, rules);
+        table.hook("deliver", INPUT).rules.push((self.family, vec![To(self.address), Goto(stray)]));
     }
 
     fn add_whose(&self, table: &mut TablePlan, owner: &str) -> String {

@@ -1,6 +1,7 @@
 //! The matches and statements of which the rules consist, and their encoding.
 
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
 use super::{BucketMap, heartbeat};
 use crate::netfilter::conntrack::Transport;
@@ -29,6 +30,7 @@ pub(super) enum Step {
     ToAny(Vec<(IpAddr, Transport, u16)>),
     NotTo(Vec<(IpAddr, Transport, u16)>),
     UdpPort(u16),
+    TcpPorts(RangeInclusive<u16>),
     TtlAbove(u8),
     Fragment,
     /// An ICMP message with a type in this range.
@@ -131,6 +133,7 @@ impl Step {
             Self::UdpPort(port) => {
                 rule.protocol(UDP).load(Base::Transport, 2, 2, FIRST).compare(Is::Equal, &port.to_be_bytes())
             }
+            Self::TcpPorts(ports) => rule.protocol(TCP).port_in(2, ports.clone()),
             Self::TtlAbove(ttl) => {
                 let at = rule.ttl_at();
                 rule.load(Base::Network, at, 1, FIRST).compare(Is::Above, &[*ttl])

@@ -3,7 +3,7 @@
 mod lab;
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{TcpStream, UdpSocket};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 
 use super::*;
 use crate::testns::{DEADLINE, in_namespace, inside, ip, run, settle, uninterrupted, until};
@@ -138,6 +138,35 @@ fn a_packet_that_no_node_knows_gets_a_reset() {
         }
         all.iter().for_each(|(stream, _)| assert_eq!(request(stream), Err(ErrorKind::ConnectionReset)));
         assert!(lab.count(3, |it| it.unknown) >= 12);
+    });
+}
+
+/// The router stands for a neighbour that has the MAC of a former holder, which has rebooted.
+#[test]
+fn a_node_does_not_reset_the_connections_of_the_holder() {
+    in_namespace(|| {
+        let mut lab = Lab::new();
+        lab.set_ready(&NODES);
+        let mut view = lab.view(2, &NODES);
+        view.iter_mut().for_each(|spread| spread.holder = None);
+        lab.apply(2, &view);
+        let forwarded_port = OTHER_PORT + 1;
+        for (client, vip) in clients(1000..1001) {
+            let listener = on(1, || TcpListener::bind((vip, forwarded_port)).expect("a listener"));
+            let mut stream = connect_to(client, (vip, forwarded_port).into());
+            let (mut accepted, _) = listener.accept().expect("a connection");
+            accepted.set_read_timeout(Some(DEADLINE)).expect("set");
+
+            let node_2 = if vip.is_ipv4() { "192.0.2.2" } else { "2001:db8::2" };
+            ip(&format!("route add {vip} via {node_2}"));
+            stream.write_all(b"?").expect("sent");
+            // This exchange takes the same path later, so a reset would have arrived by its end.
+            assert_eq!(request(&connect_to((client.ip(), 1001).into(), (vip, OTHER_PORT).into())), Ok(2));
+            assert!(stream.take_error().expect("read").is_none(), "{client} was reset");
+
+            ip(&format!("route delete {vip}"));
+            accepted.read_exact(&mut [0]).expect("the retransmission");
+        }
     });
 }
 

@@ -68,6 +68,7 @@ fn describe(layout: &Layout, address: IpAddr, (maps, hops): (&Maps, &Hops), snap
     let settings = &layout.settings;
     let interface = settings.interface_of(address).to_owned();
     let ports = layout.ports.iter().filter(|(_, port)| port.ip() == address);
+    let holder_ports = settings.ports.of_holder.iter().filter(|range| !layout.holds && range.ip() == address);
     let arp_sender = || {
         let own = hop(settings, address, &layout.location);
         let index = snapshot.link(&interface).filter(|_| !settings.routed).map(|link| link.index);
@@ -77,6 +78,7 @@ fn describe(layout: &Layout, address: IpAddr, (maps, hops): (&Maps, &Hops), snap
     Spread {
         address,
         ports: ports.map(|(transport, port)| (*transport, port.port())).collect(),
+        holder_ports: holder_ports.map(|range| range.ports()).collect(),
         with_port: layout.with_port,
         link: if layout.location.is_tunnelled { TUNNEL.to_owned() } else { interface.clone() },
         echo: layout.location.mac.filter(|_| layout.location.is_tunnelled || interface == settings.interface),

@@ -93,6 +93,7 @@ impl Lab {
             Spread {
                 address,
                 ports: [(Transport::Tcp, PORT), (Transport::Udp, PORT)].into(),
+                holder_ports: if node == NODES[0] { Vec::new() } else { vec![OTHER_PORT..=OTHER_PORT + 1] },
                 with_port: true,
                 interface: "eth0".to_owned(),
                 link: self.tunnel.map_or("eth0", |_| TUNNEL).to_owned(),
