@@ -92,7 +92,7 @@ release: ## the optimised program: target/release/cygnet
 	cargo build --release --locked -p cygnet
 
 manual: ## regenerate docs/reference from the source
-	CYGNET_RECORD=1 cargo test --locked --quiet --workspace --lib --bin cygnet --test suite reference_is_current
+	CYGNET_RECORD=1 cargo test --locked --quiet --workspace --lib --test suite reference_is_current
 
 clean: ## remove what was built
 	cargo clean

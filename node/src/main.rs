@@ -1,7 +1,5 @@
 //! The `cygnet` program. When it is invoked as `pen` or `penctl`, it acts as that program.
 
-mod cli;
-
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::ExitCode;
@@ -24,7 +22,7 @@ fn main() -> ExitCode {
     if let Some(end) = front_end(&noun, &noun, arguments) {
         return end;
     }
-    cli::main()
+    cygnet_cli::main()
 }
 
 /// Runs `pen` or `penctl` if `name` is one of them. `called` is the name in their error messages.

@@ -18,7 +18,7 @@ cargo nextest --version >/dev/null 2>&1 || die "cargo-nextest is needed: cargo i
 result=0
 # shellcheck disable=SC2086 # words
 cargo nextest run --target-dir "$FAST" --cargo-profile "$PROFILE" --locked --no-fail-fast \
-    -p cygnet -p cygnet-traffic -p cygnet-pen -p cygnet-netlink \
+    -p cygnet -p cygnet-cli -p cygnet-traffic -p cygnet-pen -p cygnet-netlink \
     --features cygnet/fast-tls,cygnet-traffic/fast-tls,cygnet-netlink/fast-tls \
     -E 'not package(cygnet-netlink) + test(/^tls::/)' ${TEST_ARGS:-} || result=$?
 # Scenarios: the lab is built as always, and is a client with the system's library.

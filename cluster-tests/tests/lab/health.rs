@@ -170,7 +170,7 @@ fn a_locally_failed_check_moves_the_address_only_to_a_node_with_more_servers() -
             &format!("{} ms", since.elapsed().as_millis()),
         );
         let events = checked.said("lb1", &["events"])?;
-        ensure!(events.contains("web cannot be served from here, but from lb2"), "{events}");
+        ensure!(events.contains("this node cannot serve web, but lb2 can"), "{events}");
         for (server, _) in SERVERS {
             checked.cut("lb1", server, false)?;
         }

@@ -285,7 +285,7 @@ fn a_holder_yields_only_if_the_other_node_still_reaches_the_servers() -> Result<
         servers_out_of_reach(&all, "lb2", false)?;
         all.holder_is("lb2")?;
         let events = all.node("lb1")?.json(&["events"])?.to_string();
-        ensure!(events.contains("web cannot be served from here, but from lb2"), "{events}");
+        ensure!(events.contains("this node cannot serve web, but lb2 can"), "{events}");
         // The preferred node takes it back when it has been well for ten seconds, not before.
         servers_out_of_reach(&all, "lb1", false)?;
         wait::holds_for(Duration::from_secs(8), "lb2 holds the address", || {

@@ -61,7 +61,7 @@ impl fmt::Display for OwnKeys {
             Self::Locked => "this node lacks the key of the cluster's authority",
             Self::Unwanted => "no service here ends TLS",
             Self::OlderMember => "a member runs an older version, or has not reported yet",
-            Self::NotYet => "the nodes have not agreed on one yet",
+            Self::NotYet => "the nodes have not agreed on a shared key yet",
         })
     }
 }

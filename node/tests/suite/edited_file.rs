@@ -190,7 +190,7 @@ fn apply_without_a_path_applies_the_edit_of_a_member_but_no_outdated_copy() {
     fs::write(node.path("elsewhere"), format!("{text}max = 9\n")).unwrap();
     assert!(node.cygnet(&["config", "apply", "--yes", node.path("elsewhere").to_str().unwrap()]).ok());
     let outdated = apply();
-    assert!(outdated.code == Some(6) && outdated.err.contains("it is outdated"), "{outdated:?}");
+    assert!(outdated.code == Some(6) && outdated.err.contains("is outdated"), "{outdated:?}");
 }
 
 #[test]

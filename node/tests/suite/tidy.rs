@@ -116,9 +116,9 @@ const PURE: &[&str] = &[
     "node/traffic/src/health/pool/",
     "node/traffic/src/health/protocol/",
     "node/traffic/src/health/verdict.rs",
-    "node/src/cli/top/pane",
-    "node/src/cli/top/state.rs",
-    "node/src/cli/top/view.rs",
+    "node/cli/src/top/pane",
+    "node/cli/src/top/state.rs",
+    "node/cli/src/top/view.rs",
     "node/pen/src/environment",
     "node/pen/src/command",
     "node/pen/src/model",
@@ -187,7 +187,7 @@ const TEXT_BOUNDARIES: &[&str] = &[
     "node/daemon/src/reporting/alerts/core.rs",
     "node/daemon/src/types/report.rs",
     "node/daemon/src/types/servers.rs",
-    "node/src/cli/config/shared_files.rs",
+    "node/cli/src/config/shared_files.rs",
     "node/traffic/src/health/protocol/",
     "node/traffic/src/tls/error.rs",
 ];
@@ -311,7 +311,7 @@ fn only_boundaries_search_messages() {
     let methods = ["contains", "starts_with", "ends_with", "strip_prefix", "split_once", "rsplit_once"];
     let searches: Vec<String> =
         messages.iter().flat_map(|message| methods.map(|method| format!("{message}.{method}("))).collect();
-    let crates = ["node/daemon/src/", "node/src/", "node/traffic/src/", "node/pen/src/"];
+    let crates = ["node/daemon/src/", "node/cli/src/", "node/traffic/src/", "node/pen/src/"];
     let mut broken = Vec::new();
     for (path, text) in files(".rs") {
         let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));

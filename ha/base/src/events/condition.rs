@@ -78,15 +78,15 @@ kinds! {
     RequestsFail = "requests-fail", Some(Alert), Is("not serving clients");
     /// A node has as many connections as its limit on open files allows, so new clients wait. The verdict is `DOWN`.
     ConnectionLimit = "connection-limit", Some(Alert), Is("at the connection limit");
-    /// A part of a node has failed that service or a failover may need, such as its guard process or the copying of forwarded
-    /// connections. The text names it.
+    /// A part of a node has failed, and clients or a failover may need that part. Examples are the guard process and the
+    /// copying of forwarded connections. The text names the part.
     NodeFault = "node-fault", Some(Alert), Has("a fault");
     /// A less important part of a node has failed: for example, the metrics have no listener, the password of a check is unreadable, or a switch port
     /// has a small MTU. See docs/pair/path-tests.md.
     NodeImpaired = "node-impaired", Some(Warning), Is("impaired");
     /// Several servers of a service claim to be the primary.
     TwoPrimaries = "two-primaries", Some(Alert), Has("more than one primary");
-    /// Writers are refused, because the only primary is a former one. See docs/services/databases.md.
+    /// Clients that write are refused, because the only server that claims to be the primary was replaced earlier. See docs/services/databases.md.
     DeposedPrimary = "deposed-primary", Some(Alert), Has("only a deposed primary");
     /// Within the last 10 s, a client was refused because of `max`, `queue` or `queue_timeout`.
     QueueFull = "queue-full", Some(Alert), Is("full and refusing clients");

@@ -162,7 +162,7 @@ impl Unit<'_> {
             return (cause == Some(Cause::Isolation) && own.lost > 0).then(|| {
                 let lost = Vec::from_iter(self.lost);
                 format!(
-                    "{} cannot be served from here, and not every other node says whether it can",
+                    "this node cannot serve {}, and not every other node reports whether it can",
                     FirstNames(&lost)
                 )
             });
@@ -172,7 +172,7 @@ impl Unit<'_> {
             let only_here: Vec<&String> =
                 self.lost.iter().filter(|name| shared.binary_search(name).is_err()).collect();
             return Some(format!(
-                "{} cannot be served from here, but from {}",
+                "this node cannot serve {}, but {} can",
                 FirstNames(&only_here),
                 node.peers.name(*id)
             ));

@@ -112,7 +112,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     cookie = "lb"
     cookie = http::token, since: SITES_LEVEL, inheritable: true;
 
-    /// Uses the application's own cookie for `cookie`, for clients that return no other.
+    /// Makes `cookie` name the application's own cookie, such as `JSESSIONID`, for clients that return no other cookie.
     /// Values: `true` or `false`.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
@@ -230,8 +230,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Values: `true` or `false`.
     /// Applies to: sites, and services with `balance = "request"`, if they have TLS 1.3.
     ///
-    /// It excludes `transparent`, `accept_proxy`, `route`, ranges of ports, and a UDP service on the same port. From
-    /// `[defaults.http]`, it applies only where none of these is in the way. With `client_authorities`, HTTP/3 is not
+    /// It excludes `transparent`, `accept_proxy`, `route`, ranges of ports, and a UDP service on the same port. If you set
+    /// it in `[defaults.http]`, services with one of these settings get no HTTP/3. With `client_authorities`, HTTP/3 is not
     /// announced, because browsers present no certificate over it. See docs/web/http3.md.
     ///
     ///     http3 = true

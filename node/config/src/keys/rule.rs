@@ -221,7 +221,8 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Runs these scripts on the rule's servers, which get FastCGI instead of HTTP (docs/web/php.md).
     /// Values: paths below the directory, each with at most one wildcard: `*` within a name, or `**` across directories.
     ///
-    /// With `files`, a script runs only if it is a regular file there. Without `files`, its name decides, and `fastcgi` needs a `root`.
+    /// With `files`, a script runs only if it is a regular file there. Without `files`, Cygnet does not check
+    /// that the script exists, and `fastcgi` needs a `root`.
     /// What follows the script in the request's path is its `PATH_INFO`.
     ///
     ///     files = "/var/www/wordpress"

@@ -17,9 +17,11 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::OnceCell;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_openssl::SslStream;
+
+use crate::base::task;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an attempt to connect runs before the next address is tried as well (RFC 8305 section 5).
@@ -43,7 +45,7 @@ impl HttpClient {
     async fn context(&self) -> Result<&ClientContext, String> {
         let tls = self.tls.clone();
         let load = || async {
-            let context = spawn_blocking(move || ClientContext::new(&tls)).await;
+            let context = task::spawn_blocking(move || ClientContext::new(&tls)).await;
             context.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
         };
         self.context.get_or_try_init(load).await

@@ -7,4 +7,5 @@ pub mod exit;
 pub mod http_client;
 pub mod process;
 pub mod secrets;
+pub(crate) mod task;
 pub mod version;

@@ -10,6 +10,6 @@ pub fn set(version: &'static str) {
 }
 
 /// The version of the program, or of this crate in its tests.
-pub(crate) fn get() -> &'static str {
+pub fn get() -> &'static str {
     VERSION.get().copied().unwrap_or(env!("CARGO_PKG_VERSION"))
 }

@@ -15,9 +15,9 @@ use cygnet_netlink::sockets::stream::Origin;
 use cygnet_traffic::health::probe::syn_probe;
 use futures_util::future::join_all;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use crate::base::task;
 use crate::features::cluster::former;
 use crate::features::node_mode::other_daemon::{self, OtherDaemon};
 use crate::features::probes::ports_of;
@@ -100,7 +100,7 @@ impl DaemonWatch {
         }
         let now = Instant::now();
         if self.next_search.is_none_or(|due| due <= now) {
-            if let Some(found) = spawn_blocking(other_daemon::find).await.ok()? {
+            if let Some(found) = task::spawn_blocking(other_daemon::find).await.ok()? {
                 *self = Self { last_seen: Some(found), ..Self::default() };
                 return None;
             }

@@ -6,6 +6,7 @@ use cygnet_config::model::{ClusterConfig, LogTo, NodeConfig, SharedFile};
 use cygnet_config::{CLUSTER_FILE, Problem};
 
 use super::configuration::preflight::{Change, network_problems, read_network, unusable_files};
+use crate::base::task;
 use crate::features::acme;
 use crate::features::node_check::peers::is_unlisted;
 use crate::shared::running::{check, problem_lines};
@@ -13,7 +14,7 @@ use crate::shared::running::{check, problem_lines};
 /// Describes each problem of this machine with the cluster's configuration. They are only warnings, because scripts may
 /// install files between the join and the start.
 pub async fn warnings(node: NodeConfig, text: String) -> Vec<String> {
-    let lines = match tokio::task::spawn_blocking(move || problems(&node, &text)).await {
+    let lines = match task::spawn_blocking(move || problems(&node, &text)).await {
         Ok(Ok(problems)) => problem_lines(&problems),
         Ok(Err(objection)) => objection,
         Err(error) => format!("the configuration could not be checked: {error}"),

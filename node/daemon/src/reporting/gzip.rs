@@ -13,7 +13,8 @@ use cygnet_traffic::http::compression::accepts_gzip;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::stream::{self, TryStreamExt as _};
-use tokio::task::spawn_blocking;
+
+use crate::base::task;
 
 /// A shorter body fits into one packet anyway.
 const BODY_BYTES_MIN: u64 = 1024;
@@ -48,7 +49,7 @@ async fn next_chunk(remaining: Remaining) -> io::Result<Option<(Vec<u8>, Remaini
         return Ok(Some((encoder.finish()?, None)));
     };
     // A chunk may have megabytes, which would delay the health checks on this thread.
-    spawn_blocking(move || {
+    task::spawn_blocking(move || {
         encoder.write_all(&plain)?;
         encoder.flush()?;
         Ok(Some((mem::take(encoder.get_mut()), Some((body, encoder)))))

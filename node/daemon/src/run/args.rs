@@ -8,7 +8,8 @@ use clap::{Args, ValueEnum};
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet run site.toml\n\n\
     With FILE, the node keeps its state in ~/.local/state/cygnet, and serves that file alone. With a node file, it \
-    is a member of a cluster. With neither, it serves the files in /etc/cygnet alone, and keeps its state in /var/lib/cygnet. \
+    is a member of a cluster. With neither, it serves the files in /etc/cygnet alone, and keeps its state in /var/lib/cygnet, \
+    or in ~/.local/state/cygnet if only that directory has a state from an earlier run. \
     In each case, `cygnet config apply` applies an edit.")]
 pub struct RunArgs {
     /// A cluster file, or a directory of them, to serve on this machine alone; needs no node file and no root

@@ -42,6 +42,7 @@ use crate::base::api;
 use crate::base::exit::Exit;
 use crate::base::process::signals::Signals;
 use crate::base::process::{exit_status, logging, systemd};
+use crate::base::task;
 use crate::features::cluster::identity;
 use crate::features::sessions::lost_clients;
 use crate::operations::configuration::cluster_file;
@@ -232,7 +233,7 @@ async fn run_node(
     };
     let tasks = node.spawn_tasks(network_state, running, reloads);
     let serving = serve_api(&node, listener);
-    let settling = tokio::spawn(complete_start(Arc::clone(&node), succession));
+    let settling = task::spawn(complete_start(Arc::clone(&node), succession));
     run_until_stopped(&node, tasks, serving, settling, retirement, signals).await
 }
 
@@ -315,7 +316,7 @@ fn relay_signals(node: &Node, successor: u32) -> Option<JoinHandle<anyhow::Resul
     }
     let relay =
         Relay::new(directory.clone()).inspect_err(|error| tracing::warn!(%error, "cannot relay signals"));
-    Some(tokio::spawn(relay.ok()?.run(successor)))
+    Some(task::spawn(relay.ok()?.run(successor)))
 }
 
 /// The API task, with the channels that start and stop it.
@@ -334,7 +335,7 @@ fn serve_api(node: &Arc<Node>, listener: UnixListener) -> ApiTask {
     let roles =
         node.context.config.roles.as_ref().map(|roles| api::accounts::resolve(roles, &node.context.events));
     let (events, upgrade) = (node.context.events.clone(), Arc::clone(&node.upgrader.state));
-    let task = tokio::spawn(async move {
+    let task = task::spawn(async move {
         // Nothing is ever sent: dropping the sender is the signal.
         let _ = opened.await;
         let is_node = move |pid| upgrade.is_own_process(pid);
@@ -369,7 +370,7 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Sett
                 let _ = node.reloader.reload(standalone::AUTHOR).await;
             }
         }
-        tokio::spawn(Arc::clone(&node.upgrader.cluster_file).warn_if_different(known_after));
+        task::spawn(Arc::clone(&node.upgrader.cluster_file).warn_if_different(known_after));
     }
     settled
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use cygnet_config::model::{ClusterConfig, Service, TlsConnect};
 use cygnet_config::shared_files::with_copies;
 use cygnet_config::{Problem, all_servers};
-use tokio::task::spawn_blocking;
 
 use super::layout::Layout;
 use super::read_node;
 use super::standalone::Reloader;
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::task;
 use crate::features::certificates::reload::record_reload;
 use crate::features::cluster::identity;
 use crate::shared::context::{NodeContext, Traffic};
@@ -30,7 +30,7 @@ pub(super) async fn check(
         Arc::clone(&node.running.borrow().configured)
     };
     let source = reloader.file.path().to_owned();
-    let checked = spawn_blocking(move || {
+    let checked = task::spawn_blocking(move || {
         check_node_file(&layout)?;
         traffic.map_or(Ok(()), |traffic| check_files_in_use(&node, &traffic, &next, &source))
     });

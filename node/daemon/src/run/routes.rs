@@ -8,7 +8,6 @@ use axum::extract::connect_info::ConnectInfo;
 use axum::response::Response;
 use axum::routing::{get, post};
 use cygnet_netlink::process::privilege::Privilege;
-use tokio::task::spawn_blocking;
 
 use super::layout::Layout;
 use super::next_start;
@@ -17,6 +16,7 @@ use crate::base::api::handler::body;
 use crate::base::api::roles::ConnectedCaller;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Command, command, respond};
+use crate::base::task;
 use crate::operations::configuration::status::shell_word;
 use crate::operations::upgrade::UpgradeState;
 use crate::operations::upgrade::predecessor::describe_move;
@@ -56,7 +56,7 @@ async fn setup(State(handles): State<Arc<Handles>>) -> Response {
         default_page: loopback::inherited(&node.files).and_then(|page| page.listen.first().copied()),
         missing_capabilities: missing.map(|it| it.name().to_owned()).collect(),
         outdated: runs_deleted_code(),
-        node_file_changed: spawn_blocking(move || layout.has_new_node_file()).await.unwrap_or(true),
+        node_file_changed: task::spawn_blocking(move || layout.has_new_node_file()).await.unwrap_or(true),
         blocking_move: describe_move(node),
     };
     respond(async { Ok(setup) }).await

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::base::api::ApiResult;
+use crate::base::task;
 use crate::shared::lifecycle::{End, Inherited, Lifecycle};
 use crate::shared::meter::Meter;
 use crate::shared::observer::Observer;
@@ -227,6 +228,6 @@ impl Traffic {
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Option<T> {
         let traffic = Arc::clone(traffic?);
-        tokio::task::spawn_blocking(move || work(&traffic)).await.ok()
+        task::spawn_blocking(move || work(&traffic)).await.ok()
     }
 }

@@ -13,11 +13,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::lifecycle::{End, Lifecycle};
 use super::saved_file::RETRY_DELAY;
+use crate::base::task;
 
 /// Maximum total size of the files that an upgrade passes on. Escaped, they fit into a message of any released version.
 const UPGRADE_BYTES_MAX: usize = 384 * 1024;
@@ -60,7 +60,7 @@ impl Lifecycle for StateFiles {
 
     async fn close(self: Arc<Self>, end: End) {
         if end != End::Withdraw {
-            let _ = spawn_blocking(move || self.retry()).await;
+            let _ = task::spawn_blocking(move || self.retry()).await;
         }
     }
 }
@@ -124,7 +124,7 @@ impl StateFiles {
         while unwritten.wait_for(|files| !files.is_empty()).await.is_ok() {
             sleep(RETRY_DELAY).await;
             let files = Arc::clone(&self);
-            let _ = spawn_blocking(move || files.retry()).await;
+            let _ = task::spawn_blocking(move || files.retry()).await;
         }
     }
 

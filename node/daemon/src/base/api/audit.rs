@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::handler::{ApiResult, Body, body, error_response, respond, short_line};
 use super::roles::{Caller, ConnectedCaller, changes_something};
 use super::types::{AUTHOR_BYTES_MAX, ApiError, COMMENT_BYTES_MAX, ErrorCode};
+use crate::base::task;
 
 /// The subject and the kind of audit events.
 const COMMAND: &str = "command";
@@ -82,7 +83,7 @@ pub(crate) async fn record(State(events): State<EventLog>, request: Request, nex
     }
     let caller = request.extensions().get::<ConnectInfo<ConnectedCaller>>();
     let caller = caller.and_then(|ConnectInfo(connected)| connected.caller.clone());
-    let carried = tokio::spawn(async move {
+    let carried = task::spawn(async move {
         let response = next.run(request).await;
         if let Some(recorded) = response.extensions().get::<AuditedCommand>() {
             write_event(&events, recorded, response.extensions().get(), caller.as_ref());

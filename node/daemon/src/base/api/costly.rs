@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use super::handler::error_response;
 use super::roles::{ConnectedCaller, Role};
 use super::types::{ApiError, ErrorCode};
+use crate::base::task;
 
 /// The routes that parse whole configurations. Readers get one at a time.
 const PARSING: [&str; 9] = [
@@ -65,6 +66,6 @@ pub(super) async fn isolate(State(permits): State<Permits>, request: Request, ne
         let _permit = permit;
         runtime.block_on(next.run(request))
     };
-    let response = tokio::task::spawn_blocking(work).await;
+    let response = task::spawn_blocking(work).await;
     response.unwrap_or_else(|error| error_response(ApiError::new(ErrorCode::Error, error.to_string(), "")))
 }

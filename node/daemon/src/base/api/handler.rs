@@ -15,6 +15,7 @@ use serde::Serialize;
 use super::audit::NotDone;
 use super::costly::{self, Permits};
 use super::types::{ApiError, ErrorCode, Reply};
+use crate::base::task;
 
 /// Maximum size of a request body in bytes: the largest configuration as JSON, including escapes.
 pub const BODY_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX;
@@ -127,7 +128,7 @@ pub(crate) fn check_name(name: &str) -> ApiResult<()> {
 pub(crate) async fn detached<T: Send + 'static>(
     work: impl Future<Output = ApiResult<T>> + Send + 'static,
 ) -> ApiResult<T> {
-    tokio::spawn(work)
+    task::spawn(work)
         .await
         .unwrap_or_else(|error| Err(ApiError::new(ErrorCode::Error, error.to_string(), "")))
 }

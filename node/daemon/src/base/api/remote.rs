@@ -26,6 +26,7 @@ use tokio_openssl::SslStream;
 use super::pool::{Bounded, Pools};
 use super::roles::{Caller, ConnectedCaller, Roles};
 use super::socket::guarded;
+use crate::base::task;
 
 /// Maximum number of remote connections of operators, and again of readers. They do not count against the
 /// limit for commands on this machine.
@@ -64,7 +65,7 @@ pub async fn serve_remote(
     events: EventLog,
 ) -> io::Result<()> {
     let (queue, clients) = mpsc::channel(1);
-    tokio::spawn(accept_clients(listener, credentials, queue, events.clone()));
+    task::spawn(accept_clients(listener, credentials, queue, events.clone()));
     let service = guarded(router, events).into_make_service_with_connect_info::<ConnectedCaller>();
     axum::serve(Authenticated { clients, roles, pools: Pools::new(REMOTE_CONNECTIONS_MAX) }, service).await
 }
@@ -116,7 +117,7 @@ async fn accept_clients(
             oldest.abort();
         }
         let (context, queue, refusals) = (tls_context(&credentials()), queue.clone(), Arc::clone(&refusals));
-        handshakes.push_back(tokio::spawn(async move {
+        handshakes.push_back(task::spawn(async move {
             let result = timeout(HANDSHAKE_TIMEOUT, handshake(context, stream)).await;
             match result.unwrap_or_else(|_| Err("the handshake took too long".to_owned())) {
                 // The receiver is gone when the node stops.

@@ -13,6 +13,7 @@ use cygnet_traffic::health::{PASSWORD_BYTES_MAX, Password};
 use cygnet_traffic::tls::KeptCertificates;
 
 use super::keys;
+use crate::base::task;
 
 const UNREADABLE: Fault =
     Fault::warning("node", "of health checks cannot be read", "restore it; the next check reads it again");
@@ -97,7 +98,7 @@ impl Passwords {
         events: EventLog,
     ) -> Result<Password, String> {
         let reload = move || self.reload(&source, &kept, &events);
-        tokio::task::spawn_blocking(reload).await.map_err(|error| error.to_string())?
+        task::spawn_blocking(reload).await.map_err(|error| error.to_string())?
     }
 
     fn reload(

@@ -18,12 +18,12 @@ use instant_acme::{
 };
 use openssl::base64::{decode_block, encode_block};
 use openssl::sha::sha256;
-use tokio::task::spawn_blocking;
 
 use super::record::{Account, Challenge, ChallengeKind, Order, SealedKey, account_id};
 use super::step::{Cause, OrderStatus, Rejection, Scope, Step, StepError, StepResult, Task};
 use super::transport::Transport;
 use crate::base::secrets::passwords;
+use crate::base::task;
 use crate::features::hooks::command;
 
 pub(super) use problem::printable;
@@ -119,7 +119,7 @@ impl Session<'_> {
         let contact = self.contact();
         let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
         let (eab, kept) = (authority.eab.clone(), Arc::clone(&self.client.kept));
-        let read = spawn_blocking(move || eab.map(|eab| external_key(&eab, &kept)).transpose());
+        let read = task::spawn_blocking(move || eab.map(|eab| external_key(&eab, &kept)).transpose());
         let external = read.await.map_err(refused)?.map_err(refused)?;
         let new =
             NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
@@ -170,7 +170,8 @@ impl Session<'_> {
         if !named.is_empty() {
             return Err(StepError { scope: Scope::Names(named), ..refused(reasons.join("; ")) }.into());
         }
-        let key = spawn_blocking(move || x509::new_key(key_type)).await.map_err(refused)?.map_err(refused)?;
+        let key =
+            task::spawn_blocking(move || x509::new_key(key_type)).await.map_err(refused)?.map_err(refused)?;
         let key = self.seal(id, &key)?;
         let identifier =
             |name: &String| name.parse().map_or_else(|_| Identifier::Dns(name.clone()), Identifier::Ip);

@@ -9,7 +9,7 @@ use cygnet_ha::state::AcmeRecords;
 use cygnet_traffic::tls::KeptCertificates;
 use futures_util::FutureExt;
 use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::client::Client;
@@ -19,6 +19,7 @@ use super::ledger::{FILE, Unshared};
 use super::publish::Publisher;
 use super::step::{Cause, StepError, StepResult, Task};
 use super::{Acme, Request};
+use crate::base::task;
 use crate::shared::context::NodeContext;
 use crate::types::acme::{AcmeCertificate, AcmeReport};
 
@@ -167,7 +168,7 @@ impl Driver {
 
     async fn save(&mut self, unshared: Unshared) {
         let files = Arc::clone(&self.node.files);
-        let written = spawn_blocking(move || files.write_json(FILE, &unshared)).await;
+        let written = task::spawn_blocking(move || files.write_json(FILE, &unshared)).await;
         let error = written.unwrap_or_else(|error| Err(error.into())).err().map(|error| error.to_string());
         self.with_core(|renewer, inputs| renewer.on_saved(error, inputs));
     }

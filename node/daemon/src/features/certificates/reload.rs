@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::expiry::ExpiryMonitor;
 use crate::base::costly::Throttle;
+use crate::base::task;
 use crate::features::countries;
 use crate::features::local_files::LocalFiles;
 use crate::shared::context::{NodeContext, Traffic};
@@ -75,7 +76,7 @@ pub(crate) async fn watch(
         let kept = Arc::clone(&kept);
         let last = reviewed.take();
         // Files may be on a slow disk, or on another machine.
-        let pass = tokio::task::spawn_blocking(move || {
+        let pass = task::spawn_blocking(move || {
             Throttle::run(|| {
                 let (reloaded, reviewed) = match last {
                     Some(last) if last.is_current(&current) => {

@@ -15,6 +15,7 @@ use cygnet_traffic::plan::served_names;
 use cygnet_traffic::tls::{KeptCertificates, Parts, bundle, facts, flaws_of};
 
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::task;
 use crate::features::acme::Acme;
 use crate::shared::context::NodeContext;
 use crate::types::certificates::{
@@ -89,7 +90,7 @@ impl CertificateStore {
             return Err(ApiError::new(ErrorCode::Refused, error, "choose another name, and `add` it"));
         }
         // The TLS library can be slow with a large key.
-        let checked = tokio::task::spawn_blocking(move || {
+        let checked = task::spawn_blocking(move || {
             if let Some(PemText { file, text }) = password {
                 let password = Password::of_file(text.as_bytes());
                 return password.map(|password| password.to_kept()).map_err(|why| format!("{file}: {why}"));

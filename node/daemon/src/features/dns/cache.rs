@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use super::driver::{LOOKUP_TIMEOUT, build_resolver};
 use super::{LookupFailure, lock};
+use crate::base::task;
 use crate::shared::context::NodeContext;
 
 /// A name that no check has needed for this long is forgotten, such as that of a former primary.
@@ -49,7 +50,7 @@ impl Cache {
         let entry = names.entry(name.to_owned()).or_insert_with(new);
         if entry.next_lookup <= now {
             entry.next_lookup = now + Dns::TTL_MIN;
-            tokio::spawn(look_up(Arc::clone(&self.node), name.to_owned(), entry.result.clone()));
+            task::spawn(look_up(Arc::clone(&self.node), name.to_owned(), entry.result.clone()));
         }
         Some(entry.result.subscribe())
     }

@@ -7,13 +7,14 @@ use cygnet_base::levels::LARGE_POOLS_LEVEL;
 use cygnet_base::resolved::ResolvedAddresses;
 use cygnet_config::model::{ClusterConfig, Endpoint, Service};
 use cygnet_netlink::network::kernel::{Kernel, Snapshot};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::core::{Action, Agreed, Inputs, POLL_INTERVAL, Tracker};
 use super::pending::{FILE, Saved};
 use super::resolver::Resolver;
 use super::{Found, HostNames, LookupFailure, OwnAddresses, lock};
+use crate::base::task;
 use crate::features::health::Monitor;
 use crate::shared::context::NodeContext;
 use crate::shared::network::sources::{NetworkView, source_towards, virtual_addresses};
@@ -133,7 +134,7 @@ impl Driver {
 
     async fn save(&self, saved: Saved) {
         let files = Arc::clone(&self.hosts.node.files);
-        let written = spawn_blocking(move || files.write_json(FILE, &saved)).await;
+        let written = task::spawn_blocking(move || files.write_json(FILE, &saved)).await;
         let error = written.unwrap_or_else(|error| Err(error.into())).err().map(|error| error.to_string());
         self.with_core(|tracker, inputs| tracker.on_saved(error, inputs));
     }

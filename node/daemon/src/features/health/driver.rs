@@ -19,6 +19,7 @@ use super::saved::{Claims, FILE};
 use super::service::Upstream;
 use super::{Key, Monitor, events, local, port_test};
 use crate::base::secrets::passwords::Passwords;
+use crate::base::task;
 use crate::features::sessions::Sessions;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::types::counts;
@@ -205,7 +206,7 @@ impl Driver {
         }
         for (Upstream { key: (service, server), address, state }, health) in ending {
             let (node, sessions) = (Arc::clone(&node), Arc::clone(&self.sessions));
-            tokio::spawn(async move {
+            task::spawn(async move {
                 let closed = sessions.close(state, &counts::Upstream::new(&service, &server, &address)).await;
                 events::closed(&node.events, (&service, &server), closed, health);
             });

@@ -10,6 +10,8 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::base::task;
+
 /// The number of bytes that are kept from the end of a command's output.
 const OUTPUT_BYTES: usize = 2048;
 /// How long to wait for a killed command to exit, and for processes outside its group to close the output.
@@ -86,7 +88,7 @@ pub(super) async fn run_until(
         (watch::channel(Vec::new()), watch::channel(Vec::new()));
     // The task outlives this call if the command leaves a process running, which a closed pipe would kill.
     let reading =
-        tokio::spawn(async move { tokio::join!(read_tail(out, out_tail), read_tail(err, err_tail)) });
+        task::spawn(async move { tokio::join!(read_tail(out, out_tail), read_tail(err, err_tail)) });
     let line = [line, b"\n"].concat();
     let work = async {
         if let Some(input) = &mut input {

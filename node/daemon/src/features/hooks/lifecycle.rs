@@ -3,12 +3,12 @@
 use std::sync::{Arc, PoisonError};
 
 use cygnet_base::events::Severity;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::Hooks;
 use super::core::{Core, STOP_TIMEOUT};
 use super::driver::POLL_INTERVAL;
+use crate::base::task;
 use crate::shared::lifecycle::{End, Lifecycle};
 
 /// The file with the pending events, in the state directory.
@@ -49,14 +49,14 @@ impl Hooks {
     /// Creates the core, unless it exists. Without a readable file, the hooks begin with the next event.
     pub(super) async fn restore(&self) {
         let (node, files) = (&self.node, Arc::clone(&self.node.files));
-        let stored = spawn_blocking(move || files.read_json(FILE)).await.unwrap_or_default();
+        let stored = task::spawn_blocking(move || files.read_json(FILE)).await.unwrap_or_default();
         let own = (node.log.status().id, node.events.life());
         self.core().get_or_insert_with(|| Core::restore(own, stored, node.is_upgrade()));
     }
 
     /// The disk may be slow, and no hook waits for it.
     async fn save(self: Arc<Self>, end: Option<End>) {
-        let saved = spawn_blocking(move || {
+        let saved = task::spawn_blocking(move || {
             let mut is_closed = self.is_file_closed.lock().unwrap_or_else(PoisonError::into_inner);
             let stored = self.core().as_ref().and_then(|core| core.save(end)).filter(|_| !*is_closed);
             *is_closed |= end.is_some();

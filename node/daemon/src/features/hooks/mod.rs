@@ -46,6 +46,7 @@ pub use supervise::{SuperviseArgs, supervise};
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::base::secrets::passwords;
+use crate::base::task;
 use crate::features::events;
 use crate::features::probes::Probes;
 use crate::shared::context::NodeContext;
@@ -228,7 +229,7 @@ async fn attempt(
 async fn send_webhook(hooks: &Hooks, hook: &Hook, message: &Message) -> Delivery {
     let (source, kept) = (hook.secret.clone(), hooks.kept.watch().borrow().clone());
     let secret =
-        tokio::task::spawn_blocking(move || source.map(|source| passwords::read(&source, &kept)).transpose());
+        task::spawn_blocking(move || source.map(|source| passwords::read(&source, &kept)).transpose());
     match secret.await {
         Ok(Ok(secret)) => webhook::send(hook, secret, message).await,
         Ok(Err(why)) => Delivery::failed(format!("its secret cannot be read: {why}")),

@@ -16,10 +16,10 @@ use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::plan::check_files;
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::base::secrets::passwords;
+use crate::base::task;
 use crate::features::{acme, hooks};
 use crate::shared::context::NodeContext;
 use crate::shared::tasks::Tasks;
@@ -56,7 +56,7 @@ async fn run(node: Arc<NodeContext>, kept: Arc<KeptCertificates>, unassignable: 
     let mut running = node.running.clone();
     loop {
         let cluster = Arc::clone(&running.borrow().configured);
-        let checking = spawn_blocking({
+        let checking = task::spawn_blocking({
             let config = Arc::clone(&node.config);
             let cluster = Arc::clone(&cluster);
             let kept = Arc::clone(&kept);

@@ -8,12 +8,12 @@ use std::time::Duration;
 use cygnet_base::time::milliseconds;
 use cygnet_base::vip::{Mode, VipSettings};
 use cygnet_ha::vip::{Role, VipView};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::other_daemon;
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::task;
 use crate::shared::context::NodeContext;
 
 /// Beyond the four intervals after which a daemon that has just started takes over.
@@ -37,7 +37,7 @@ pub(crate) fn may_get_clients(views: &[VipView]) -> bool {
 /// # Errors
 /// [`ErrorCode::Refused`]: keepalived or ucarp still runs here.
 pub(crate) async fn check_alone(node: &str) -> ApiResult<()> {
-    let Ok(Some(daemon)) = spawn_blocking(other_daemon::find).await else { return Ok(()) };
+    let Ok(Some(daemon)) = task::spawn_blocking(other_daemon::find).await else { return Ok(()) };
     let error = format!("{daemon} runs on {node}, and both would add and remove the same addresses");
     Err(ApiError::new(
         ErrorCode::Refused,

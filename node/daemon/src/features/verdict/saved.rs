@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::Verdicts;
+use crate::base::task;
 use crate::shared::state_files::StateFiles;
 
 const FILE: &str = "baselines.json";
@@ -46,7 +46,7 @@ struct ReleasedBaseline {
 
 /// Reads the file. One of version 0.4.0 is rewritten at once, so that its URLs leave the disk.
 pub(super) async fn load(files: Arc<StateFiles>) -> Saved {
-    spawn_blocking(move || read(&files)).await.unwrap_or_default()
+    task::spawn_blocking(move || read(&files)).await.unwrap_or_default()
 }
 
 /// Writes the file whenever it differs from what was `written` last. Runs until it is dropped.
@@ -65,7 +65,7 @@ pub(super) async fn keep_current(verdicts: &Verdicts, mut written: Saved) {
 pub(super) async fn save(verdicts: &Verdicts) {
     let Some(saved) = verdicts.records().save() else { return };
     let files = Arc::clone(&verdicts.node.files);
-    let _ = spawn_blocking(move || {
+    let _ = task::spawn_blocking(move || {
         if !saved.is_empty() || files.read(FILE).is_ok() {
             write(&files, &saved);
         }

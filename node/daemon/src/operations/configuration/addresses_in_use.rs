@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 
 use super::preflight::read_network;
 use crate::base::secrets::keys;
+use crate::base::task;
 
 /// Probes for the addresses that only `new` has. If this node cannot probe, there is no warning.
 pub async fn warnings(node: &Arc<NodeConfig>, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
@@ -27,7 +28,7 @@ pub async fn warnings(node: &Arc<NodeConfig>, old: &ClusterConfig, new: &Cluster
             &snapshot,
         )))
     };
-    let conflicts = tokio::task::spawn_blocking(probe).await.ok().flatten().unwrap_or_default();
+    let conflicts = task::spawn_blocking(probe).await.ok().flatten().unwrap_or_default();
     let warning = |Conflict { address, interface, mac, .. }: Conflict| {
         format!(
             "{address} is in use: {mac} responds for it on {interface}, and would compete for its clients; remove it \

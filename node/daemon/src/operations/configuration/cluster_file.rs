@@ -14,13 +14,13 @@ use cygnet_base::clock::unix_ms;
 use cygnet_base::events::Severity;
 use cygnet_config::directory;
 use cygnet_ha::state::Configuration;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::shared_files::bases::BaseStore;
 use super::shared_files::sources::{self, Attached};
 use super::source::{Source, misnamed_file};
 use super::stamps::Stamps;
+use crate::base::task;
 use crate::shared::context::NodeContext;
 use crate::shared::parsed;
 use crate::types::configuration::{ConfigVersion, FileFacts};
@@ -150,7 +150,7 @@ impl ClusterFile {
     pub(crate) async fn refresh(self: &Arc<Self>) {
         let refreshed = async {
             let (reading, file) = (Arc::clone(&self.reading).lock_owned().await, Arc::clone(self));
-            spawn_blocking(move || {
+            task::spawn_blocking(move || {
                 file.compare();
                 drop(reading);
             })

@@ -47,6 +47,7 @@ use shared_files::{contents, fallback, lineage};
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::costly::aside;
+use crate::base::task;
 use crate::features::acme::Acme;
 use crate::features::dns::{self, HostNames};
 use crate::features::forward::ForwardState;
@@ -249,7 +250,7 @@ impl ConfigManager {
         let is_start = config.standalone && self.node.running.borrow().version == 0;
         let change = Change { elsewhere: self.addresses_elsewhere(), is_start };
         let check = move || check_change(&config, &cluster, &kept, &text, &files, &change);
-        let checked = tokio::task::spawn_blocking(check).await;
+        let checked = task::spawn_blocking(check).await;
         let objection = checked.unwrap_or_else(|error| Err(error.to_string())).err()?;
         Some(PeerCheck { node: self.node.config.name.clone(), reached: true, objection: Some(objection) })
     }

@@ -397,9 +397,9 @@ fn loss_warnings(losses: &[String], version: u64, old: &ClusterConfig, new: &Clu
     let mut warnings =
         vec![format!("clients lose {lost}; to undo this change: cygnet config rollback {version}{force}")];
     if is_second_file(old, new) {
-        let remedy = "to add to it, keep all files in one directory, and apply that";
+        let remedy = "to keep them, put all files into one directory, and apply that";
         warnings.push(format!(
-            "this replaces the whole configuration, and has none of its sites and services; {remedy}"
+            "this replaces the whole configuration, and keeps none of the former sites and services; {remedy}"
         ));
     }
     warnings

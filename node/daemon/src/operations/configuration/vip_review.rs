@@ -17,6 +17,7 @@ use super::ConfigManager;
 use super::preflight::read_network;
 use super::trial::TEXT_SENT_MAX;
 use crate::base::secrets::keys;
+use crate::base::task;
 use crate::features::cluster::membership::other_addresses;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::connections::Gap;
@@ -85,7 +86,7 @@ pub(crate) async fn here(manager: &ConfigManager, new: Arc<ClusterConfig>) -> Re
         let known = warnings(&running.configured)?;
         Ok(warnings(&new)?.into_iter().filter(|it| !known.contains(it)).take(WARNINGS_MAX).collect())
     };
-    tokio::task::spawn_blocking(review).await.unwrap_or_else(|error| Err(error.to_string()))
+    task::spawn_blocking(review).await.unwrap_or_else(|error| Err(error.to_string()))
 }
 
 fn is_needed(old: &ClusterConfig, new: &ClusterConfig) -> bool {

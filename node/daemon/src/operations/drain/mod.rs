@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
+use crate::base::task;
 use crate::features::connections::OpenConnections;
 use crate::features::node_mode::file::{DrainFile, Drained};
 use crate::features::node_mode::watching;
@@ -71,7 +72,7 @@ impl NodeDrain {
             tester::retest(&self.switchover.verdicts).await;
         }
         // The addresses must be taken back even if the client disconnects meanwhile.
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             let since = Instant::now();
             let (changed, warning) = self.set(&change).await?;
             drop(postponed);
@@ -138,7 +139,7 @@ impl NodeDrain {
     /// A node whose disk is full or hangs needs the drain most, so a failure is only a warning.
     async fn store(&self) -> Result<(), String> {
         let file = Arc::clone(&self.file);
-        let why = match timeout(STORE_TIMEOUT, tokio::task::spawn_blocking(move || file.store())).await {
+        let why = match timeout(STORE_TIMEOUT, task::spawn_blocking(move || file.store())).await {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Ok(Err(error))) => error.to_string(),
             Ok(Err(error)) => error.to_string(),

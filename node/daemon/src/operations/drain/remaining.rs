@@ -9,6 +9,7 @@ use cygnet_ha::vip::driver::{RemainingConnections, VipHandle};
 use cygnet_netlink::sockets::flows::{self, FlowKind, Idle};
 use cygnet_traffic::proxy::OpenConnection;
 
+use crate::base::task;
 use crate::features::connections::OpenConnections;
 use crate::features::connections::routes::ConnectionsApi as _;
 use crate::types::connections::Selection;
@@ -22,7 +23,7 @@ pub(crate) async fn drains(connections: &OpenConnections, vips: &VipHandle, limi
     }
     // Connections that this list lacks are shown without service and server.
     let (open, _) = connections.connections(Selection::default()).await.unwrap_or_default();
-    let known = tokio::task::spawn_blocking(move || {
+    let known = task::spawn_blocking(move || {
         let known = index_by_client(open);
         left.into_iter().map(|one| describe_drain(one, &known)).collect()
     });

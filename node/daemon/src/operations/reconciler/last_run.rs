@@ -7,6 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::base::task;
 use crate::shared::context::NodeContext;
 use crate::shared::state_files::StateFiles;
 
@@ -25,7 +26,7 @@ pub(crate) async fn record(node: Arc<NodeContext>) {
         let now = running.borrow_and_update().version;
         let files = Arc::clone(&node.files);
         // The disk may be slow, and nothing waits for this.
-        let written = tokio::task::spawn_blocking(move || write_version(&files, now)).await;
+        let written = task::spawn_blocking(move || write_version(&files, now)).await;
         if let Ok(Err(error)) = written {
             tracing::warn!(%error, "which configuration runs here could not be written down");
         }

@@ -22,6 +22,7 @@ use super::binary::trusted;
 use super::retire::Retirement;
 use super::successor::{FIRST_STAGE, SUCCESSOR};
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::task;
 use crate::features::certificates::lifecycle::CertificatesInUse;
 use crate::features::old_processes::OLD_PROCESSES_MAX;
 use crate::shared::context::{NodeContext, Traffic};
@@ -456,7 +457,7 @@ impl Predecessor {
     async fn all_sockets(&self) -> std::io::Result<Vec<(Name, OwnedFd)>> {
         let traffic = self.upgrader.traffic.clone();
         let gather = move || traffic.map(|traffic| traffic.workers.sockets()).transpose();
-        let served = tokio::task::spawn_blocking(gather).await.map_err(std::io::Error::other)??;
+        let served = task::spawn_blocking(gather).await.map_err(std::io::Error::other)??;
         let served = served.map(|all| all.take_all()).unwrap_or_default();
         let mut all: Vec<(Name, OwnedFd)> =
             served.into_iter().map(|(at, one)| (Name::from(&at), one)).collect();
@@ -546,7 +547,7 @@ impl Predecessor {
         let sent = tokio::time::timeout(ABORT_TIMEOUT, self.channel.send(&message, &[])).await;
         tracing::debug!(?sent, "sent the abort to the new process");
         if let Some(other) = self.other.take() {
-            let ended = tokio::task::spawn_blocking(move || -> std::io::Result<()> {
+            let ended = task::spawn_blocking(move || -> std::io::Result<()> {
                 if !other.wait(ABORT_TIMEOUT)? {
                     other.kill()?;
                     other.wait(ABORT_TIMEOUT)?;

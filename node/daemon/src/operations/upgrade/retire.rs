@@ -11,6 +11,7 @@ use super::adoption::Listener;
 use super::{flows, moves, orphan};
 use crate::base::process::signals::Signals;
 use crate::base::process::systemd;
+use crate::base::task;
 use crate::features::old_processes::names::ServiceNames;
 use crate::features::old_processes::query;
 use crate::shared::context::{NodeContext, Traffic};
@@ -87,7 +88,7 @@ impl Retirement {
             |leaves: bool| traffic.inspect(|traffic| traffic.workers.quic().leave_ports(leaves));
         leave_ports(true);
         let mut stopped =
-            tokio::task::spawn_blocking(move || data_path.map(|traffic| traffic.workers.stop(deadline)));
+            task::spawn_blocking(move || data_path.map(|traffic| traffic.workers.stop(deadline)));
         let within = |time: Duration| {
             if let Some(traffic) = traffic {
                 traffic.workers.stop_within(time);

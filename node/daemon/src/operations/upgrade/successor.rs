@@ -18,6 +18,7 @@ use super::predecessor::own_program;
 use super::state::Started;
 use crate::base::api;
 use crate::base::process::systemd;
+use crate::base::task;
 use crate::features::old_processes::HandedProcess;
 use crate::operations::configuration::preflight::check_upgrade;
 use crate::shared::lifecycle::Inherited;
@@ -220,7 +221,7 @@ async fn prepare(
     check_same_node(&config, state).map_err(anyhow::Error::msg)?;
     if !state.text.is_empty() {
         let (own, text) = (Arc::clone(&config), state.text.clone());
-        let looked = tokio::task::spawn_blocking(move || check_upgrade(&own, &text));
+        let looked = task::spawn_blocking(move || check_upgrade(&own, &text));
         looked.await?.map_err(anyhow::Error::msg)?;
     }
     Ok(config)

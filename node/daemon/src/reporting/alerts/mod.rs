@@ -14,11 +14,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use self::core::{Core, Inputs, Stored};
 
+use crate::base::task;
 use crate::reporting::status::agreement::Worst;
 use crate::reporting::status::collect::StatusCollector;
 use crate::reporting::status::{Status, local};
@@ -85,7 +85,7 @@ impl Alerts {
         loop {
             let (began, collector, is_caught_up) = (Instant::now(), Arc::clone(&status), *caught_up.borrow());
             // With thousands of servers this takes too long for the threads that serve the links between the nodes.
-            let status = spawn_blocking(move || collector.evaluate()).await;
+            let status = task::spawn_blocking(move || collector.evaluate()).await;
             let took = began.elapsed();
             if let Ok(status) = status {
                 let worst = worst.update(&status.conditions, self.node.now());
@@ -142,13 +142,13 @@ impl Alerts {
     /// Without a readable file, conditions that still exist are announced again.
     async fn restore(&self) {
         let (node, files) = (&self.node, Arc::clone(&self.node.files));
-        let stored: Stored = spawn_blocking(move || files.read_json(FILE)).await.unwrap_or_default();
+        let stored: Stored = task::spawn_blocking(move || files.read_json(FILE)).await.unwrap_or_default();
         self.saved.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&stored);
         *self.core() = Some(Core::restore(node.log.status().id, stored, &node.log.chronicle(), node.now()));
     }
 
     async fn save(self: Arc<Self>) {
-        let written = spawn_blocking(move || {
+        let written = task::spawn_blocking(move || {
             let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
             let Some(stored) = self.core().as_ref().map(Core::save).filter(|stored| *stored != *saved) else {
                 return Ok(());

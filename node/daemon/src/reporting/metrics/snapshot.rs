@@ -129,7 +129,7 @@ fn write_vips(out: &mut MetricWriter<'_>, vips: &[VipView]) -> fmt::Result {
     })?;
     each.gauge(
         "vip_moved_connections",
-        "Connections that a move has left on another node than the address",
+        "Connections that still run on the former active node after a move",
         |vip| vip.moved.connections().unwrap_or_default() as u64,
     )?;
     each.counter("vip_adverts_heard", "Valid advertisements received", |vip| vip.adverts_heard)?;
@@ -160,7 +160,7 @@ fn write_spread(out: &mut MetricWriter<'_>, vips: &[VipView]) -> fmt::Result {
         "Nodes that get new clients of a spread or routed address",
         |(_, spread)| spread.serving().count() as u64,
     )?;
-    each.gauge("vip_share_ratio", "This node's part of the buckets, 0 to 1", |(_, spread)| {
+    each.gauge("vip_share_ratio", "This node's share of a spread address, 0 to 1", |(_, spread)| {
         spread.here().map_or(0.0, |here| here.buckets as f64 / BUCKETS as f64)
     })?;
     each.gauge(
@@ -176,7 +176,7 @@ fn write_spread(out: &mut MetricWriter<'_>, vips: &[VipView]) -> fmt::Result {
     })?;
     each.counter(
         "vip_packets_walked",
-        "Packets without a socket here, passed to the next node",
+        "Packets that belong to no connection here, and were passed to the next node",
         |(_, it)| it.packets.walked,
     )?;
     each.counter("vip_packets_unknown", "Packets without a socket on any node", |(_, it)| it.packets.unknown)
@@ -184,9 +184,11 @@ fn write_spread(out: &mut MetricWriter<'_>, vips: &[VipView]) -> fmt::Result {
 
 fn write_services(out: &mut MetricWriter<'_>, services: &[ServiceFacts]) -> fmt::Result {
     let each = &mut ItemWriter { out, items: services, labels: |service| [("service", &service.name)] };
-    each.gauge("service_connections", "Connections of clients now, or requests at a server", |service| {
-        service.connections
-    })?;
+    each.gauge(
+        "service_connections",
+        "Open client connections, or the requests now at servers if the service balances by request",
+        |service| service.connections,
+    )?;
     each.counter("service_accepted", "Connections of clients since the start", |service| service.total)?;
     each.gauge("service_waiting", "Clients in the queue", |service| service.waiting)?;
     each.counter("service_failed", "Client connections that no server accepted", |service| service.failed)?;
@@ -232,7 +234,7 @@ fn write_outcomes(out: &mut MetricWriter<'_>, all: &[ServiceTimings]) -> fmt::Re
     let outcomes = all.iter().flat_map(|of| of.outcomes.iter().map(move |outcome| (&*of.service, outcome)));
     out.counters(
         "service_outcomes",
-        "Requests, and connections without requests, by what their clients have got",
+        "Results for clients: one for each HTTP request, and one for each connection without requests",
         outcomes,
         |(service, (outcome, count))| {
             (

@@ -7,7 +7,6 @@ use axum::body::Body;
 use futures_util::stream::{self, StreamExt as _};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 /// The size of a chunk. A shorter text is sent in one piece, with its length.
@@ -55,7 +54,7 @@ pub(super) async fn body(
     let (chunks, mut received) = mpsc::channel(1);
     let deadline = Instant::now() + BODY_TIMEOUT;
     let mut writer = Writer { text: String::new(), chunks, runtime: Handle::current(), deadline };
-    spawn_blocking(move || {
+    tokio::task::spawn_blocking(move || {
         let _permit = permit;
         write(&mut writer).and_then(|()| writer.send(true))
     });

@@ -25,6 +25,7 @@ use tokio_openssl::SslStream;
 use super::gate::Gate;
 use super::logins::Client;
 use crate::base::api::CONNECTION_TIME_MAX;
+use crate::base::task;
 
 /// Maximum number of connections. A browser opens up to six.
 const CONNECTIONS_MAX: usize = 128;
@@ -71,7 +72,7 @@ impl Connections {
             has_logged_in: Arc::clone(&has_logged_in),
             closing: self.closing.subscribe(),
         };
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             let Some(ssl) = ssl else { return session.run(stream).await };
             if let Ok(Some(stream)) = timeout(IDLE_TIMEOUT, handshake(ssl, stream)).await {
                 session.run(stream).await;

@@ -31,7 +31,7 @@ use std::time::Duration;
 use cygnet_base::clock::unix_ms;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use catalog::Catalog;
@@ -44,6 +44,7 @@ use totals::Totals;
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::costly::aside;
+use crate::base::task;
 use crate::features::acme::Acme;
 use crate::features::events;
 use crate::features::servers::Servers;
@@ -188,7 +189,7 @@ impl Statistics {
     /// Loads the file, and records the history and the changes of state. Runs until it is dropped.
     async fn record(self: Arc<Self>) {
         let file = Arc::clone(&self.file);
-        let mut records: Records = spawn_blocking(move || file.read()).await.unwrap_or_default();
+        let mut records: Records = task::spawn_blocking(move || file.read()).await.unwrap_or_default();
         if unix_ms().abs_diff(records.saved_unix_ms) > STATES_AGE_MAX_MS {
             records.states = States::default();
         }
@@ -320,7 +321,7 @@ impl Statistics {
     /// Writes the file on a thread that may block.
     fn save(&self, records: Arc<Mutex<Records>>) -> JoinHandle<()> {
         let (file, servers) = (Arc::clone(&self.file), Arc::clone(&self.sources.servers));
-        spawn_blocking(move || {
+        tokio::task::spawn_blocking(move || {
             let mut records = records.blocking_lock();
             records.read_here(&servers, Duration::ZERO);
             records.saved_unix_ms = unix_ms();

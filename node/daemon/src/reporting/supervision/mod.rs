@@ -28,6 +28,7 @@ use super::status::collect::StatusCollector;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Command, command, respond};
 use crate::base::costly::aside;
+use crate::base::task;
 use crate::shared::context::NodeContext;
 use crate::shared::parsed;
 use crate::types::configuration::{SUPERVISION_MARGIN, Supervise, Supervision, SupervisionState};
@@ -79,7 +80,7 @@ impl Supervisor {
                 aside(|| successors(&working, &self.services_of(version - 1), &self.services_of(version)));
             working.extend(renamed);
             let core = Core::new(working, self.node.now() + left.saturating_sub(SUPERVISION_MARGIN));
-            tokio::spawn(async move {
+            task::spawn(async move {
                 let result = self.run(version, core).await;
                 if self.latest.borrow().version == version {
                     self.latest.send_replace(result);

@@ -16,13 +16,13 @@ use cygnet_netlink::process::journal::{self, Priority};
 use cygnet_traffic::proxy::InheritedSockets;
 use tokio::signal::unix::Signal;
 use tokio::sync::{Mutex, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{AUTHOR, ports};
 use crate::base::api::roles::Role;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::process::{exit_status, logging, systemd};
+use crate::base::task;
 use crate::features::dns;
 use crate::operations::configuration::ConfigManager;
 use crate::operations::configuration::cluster_file::{self, ClusterFile, Content};
@@ -152,7 +152,7 @@ impl Reloader {
 
     async fn read(&self) -> Content {
         let path = self.file.path().to_owned();
-        spawn_blocking(move || cluster_file::read(&path)).await.map_err(|error| error.to_string())?
+        task::spawn_blocking(move || cluster_file::read(&path)).await.map_err(|error| error.to_string())?
     }
 
     fn readable<'c>(&self, content: &'c Content) -> Result<&'c Source, Refusal> {
@@ -239,7 +239,7 @@ impl Reloader {
         let is_start = self.configuration.node.running.borrow().version == 0;
         let manager = Arc::clone(&self.configuration);
         let file = Arc::clone(&self.file);
-        let attach = spawn_blocking(move || {
+        let attach = task::spawn_blocking(move || {
             let mut attached = sources::attach(&mut read, &directory, &committed, &manager.bases.of(None));
             // A refused start would leave nothing running, so the stored contents stand in for the files that a reload refuses.
             if is_start && !attached.is_incomplete {
@@ -263,7 +263,7 @@ impl Reloader {
     async fn check_ports(&self, new: Arc<ClusterConfig>, file: &str, text: &str) -> Result<(), Refusal> {
         let running = Arc::clone(&self.configuration.node.running.borrow().configured);
         let early = self.early.tcp_addresses();
-        let obstacles = spawn_blocking(move || ports::obstacles(&new, &running, &early)).await;
+        let obstacles = task::spawn_blocking(move || ports::obstacles(&new, &running, &early)).await;
         let obstacles = obstacles.map_err(|error| ApiError::new(ErrorCode::Error, error.to_string(), ""))?;
         if obstacles.is_empty() {
             return Ok(());

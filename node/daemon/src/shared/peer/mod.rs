@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
+use crate::base::task;
 use crate::shared::context::NodeContext;
 use crate::shared::view::Presence;
 use crate::types::connections::{Connections, Gap, Row, SilentNode};
@@ -152,7 +153,7 @@ impl Peers {
             }
             Ok(Envelope::Request { id, request }) => {
                 let (peers, work) = (Arc::clone(self), handle(request));
-                tokio::spawn(async move {
+                task::spawn(async move {
                     let result = match peers.permits.try_acquire() {
                         Ok(_permit) => work.await.map(|response| peers.truncate(from, response)),
                         Err(_) => Err("it is busy with other requests".to_owned()),

@@ -534,7 +534,7 @@ impl<'a> Builder<'a, '_> {
             Some(limit) if limit.counts_requests && self.scope.is_http => {
                 self.cx.notes.different(
                     id,
-                    "only the requests that the rule lets pass count, and the rate recovers steadily",
+                    "the limit is kept, but refused requests do not count, and the rate recovers steadily",
                 );
                 self.set_rate_status(refusal, id);
                 if limit.counts_more_than(&rest) {

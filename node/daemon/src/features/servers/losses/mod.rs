@@ -15,6 +15,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::Servers;
 use crate::base::costly::aside;
+use crate::base::task;
 use crate::features::cluster::fitness::unknown_services;
 use crate::features::health::connect_test;
 use crate::shared::ability;
@@ -63,7 +64,7 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
             Some(Ok(results)) = requests.join_next() => {
                 // A server that a peer has reached may have just returned.
                 let (health, confirmed) = (servers.health.clone(), confirmations.record(results));
-                tokio::spawn(async move { connect_test::unreachable(&health, confirmed).await });
+                task::spawn(async move { connect_test::unreachable(&health, confirmed).await });
             }
         }
         let running = Arc::clone(&running.borrow_and_update());

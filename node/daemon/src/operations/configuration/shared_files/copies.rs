@@ -16,6 +16,7 @@ use cygnet_config::shared_files;
 use cygnet_ha::state::{FileContents, Version};
 
 use super::sources;
+use crate::base::task;
 use crate::shared::context::NodeContext;
 use crate::shared::parsed;
 
@@ -91,7 +92,7 @@ pub(crate) async fn maintain(node: Arc<NodeContext>) {
     loop {
         tokio::time::sleep(MAINTENANCE_INTERVAL).await;
         let node = Arc::clone(&node);
-        _model = tokio::task::spawn_blocking(move || maintain_once(&node)).await.ok().flatten();
+        _model = task::spawn_blocking(move || maintain_once(&node)).await.ok().flatten();
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use super::TIMEOUT;
 use super::findings::{TrialResult, findings};
 use crate::base::secrets::passwords;
+use crate::base::task;
 use crate::features::health::{Key, local};
 use crate::operations::configuration::ConfigManager;
 use crate::types::configuration::Finding;
@@ -35,7 +36,7 @@ pub(super) async fn run(manager: &ConfigManager, vips: Vec<Vip>) -> Vec<Finding>
         local::Contexts::default().targets(&vips).into_iter().map(with_password).collect::<Vec<_>>()
     };
     let mut checks = Vec::new();
-    for (vip, target) in tokio::task::spawn_blocking(prepare).await.unwrap_or_default() {
+    for (vip, target) in task::spawn_blocking(prepare).await.unwrap_or_default() {
         checks.push(async move {
             let late = |_| CheckOutcome::Skipped(format!("the trial ends after {} s", TIMEOUT.as_secs()));
             let outcome = match target {

@@ -1,0 +1,111 @@
+//! `cygnet reload`.
+
+use clap::Args;
+use cygnet_base::events::ConditionKind;
+
+use super::config::own_files::has_cluster_file;
+use super::config::{lint_notes, print_difference};
+use super::exit::{CommandResult, Exit};
+use super::output::printable;
+use super::upgrade::UpgradeArgs;
+use super::{Session, upgrade};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::operations::configuration::source::skipped_files;
+use cygnet_daemon::reporting::status::Status;
+use cygnet_daemon::types::configuration::{ConfigVersion, Reload, Reloaded, Setup};
+use cygnet_daemon::types::findings::Reason;
+use cygnet_daemon::types::upgrade::Upgrade;
+
+/// `cygnet reload`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example: cygnet reload\n\n\
+    Prints the changes, and exits with 0 when they run. If a file has an error, it prints that, exits with 1, and changes nothing. \
+    It works only on a standalone node, and never asks. `cygnet config apply` works there and in a cluster.")]
+pub(super) struct ReloadArgs {
+    /// For service managers: first upgrade, if the program or a library was replaced. On a member of a cluster, this applies no edit. It exits with 3 if an edit waits for `cygnet config apply`
+    #[arg(long)]
+    upgrade: bool,
+}
+
+pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult {
+    let setup = setup(session);
+    let may_be_member =
+        setup.as_ref().map_or_else(|error| error.code == ErrorCode::NotFound, |it| !it.standalone);
+    if args.upgrade && may_be_member {
+        let unapplied = unapplied_edit(session)
+            .map(|Reason { what, remedy, .. }| (what, remedy))
+            .or_else(|| unapplied_first_file(setup.as_ref().ok()?, session));
+        let exit = reload_member(setup.ok().as_ref(), session)?;
+        let Some((what, remedy)) = unapplied else { return Ok(exit) };
+        let line =
+            format!("{what}, and a reload does not change the configuration of a cluster; run: {remedy}");
+        writeln!(session.screen.err, "error: {}", printable(&line))?;
+        return Ok(Exit::Differs);
+    }
+    let setup = setup?;
+    if args.upgrade && setup.outdated {
+        if session.screen.is_json() {
+            upgrade::send(&Upgrade { author: session.author.to_owned(), ..Upgrade::default() }, session)?;
+        } else {
+            upgrade::run(&UpgradeArgs::default(), session)?;
+        }
+    }
+    let reloaded: Reloaded =
+        session.client.post("/v1/reload", &Reload { author: session.author.to_owned() })?;
+    if session.screen.write_if_json(&reloaded)? {
+        return Ok(Exit::Ok);
+    }
+    print_difference(&reloaded.difference, session)?;
+    if !reloaded.difference.losses.is_empty() {
+        session.screen.line(
+            "note: a rollback lasts until the next reload or start, unless you restore the files too",
+        )?;
+    }
+    if !session.client.is_remote() {
+        session.screen.list("note: ", &skipped_files(&setup.source))?;
+    }
+    if reloaded.difference.changed {
+        session.screen.list("warning: ", &reloaded.difference.side_effects)?;
+        let running: ConfigVersion = session.client.get("/v1/config")?;
+        let cluster = cygnet_config::parse_cluster(&running.text, "").unwrap_or_default();
+        session.screen.list("note: ", &lint_notes(&cluster))?;
+        session.screen.line(&format!("v{} runs", reloaded.version))?;
+    }
+    Ok(Exit::Ok)
+}
+
+/// The edit of the cluster file or of a shared file that waits for `config apply`.
+pub(super) fn unapplied_edit(session: &Session<'_>) -> Option<Reason> {
+    let status: Status = session.client.get("/v1/status").ok()?;
+    let mut conditions = status.conditions.into_iter();
+    Some(conditions.find(|it| it.kind == ConditionKind::ConfigUnapplied.word())?.reason)
+}
+
+/// The cluster file of a new cluster, and the remedy. The status reports no edit while there is no version to compare.
+fn unapplied_first_file(setup: &Setup, session: &Session<'_>) -> Option<(String, String)> {
+    let status: Status = session.client.get("/v1/status").ok()?;
+    let is_waiting = status.facts.config.committed == 0 && has_cluster_file(&setup.source);
+    is_waiting
+        .then(|| (format!("{} was never applied", setup.source.display()), "cygnet config apply".to_owned()))
+}
+
+/// A move prevents the upgrade, but that is no failure if the new process would equal the running one.
+fn reload_member(setup: Option<&Setup>, session: &mut Session<'_>) -> CommandResult {
+    let Some(Setup { outdated: false, node_file_changed: false, blocking_move: Some(why), .. }) = setup
+    else {
+        return upgrade::run(&UpgradeArgs::default(), session);
+    };
+    let line = format!("the process was kept: its program and node file are unchanged, and {why}");
+    session.screen.json_or_line(&setup, &line)?;
+    Ok(Exit::Ok)
+}
+
+/// The node's setup; [`ErrorCode::NotFound`] if it runs a version without that route.
+pub(super) fn setup(session: &Session<'_>) -> Result<Setup, ApiError> {
+    session.client.get("/v1/setup").map_err(|error| match error.code {
+        ErrorCode::NotFound => {
+            ApiError::new(error.code, "the node runs an older version", "run `cygnet upgrade` first")
+        }
+        _ => error,
+    })
+}
