@@ -1,6 +1,7 @@
 //! The nodes find a firewall or a route that would drop their clients, and raise no false alarm (docs/pair/path-tests.md).
 
-use std::net::SocketAddr;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -12,7 +13,7 @@ use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, NodeSettings};
 use cygnet_lab::probe::ask;
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::spread::{Cluster, Load, Mode, NODES, Settings};
-use cygnet_lab::{command, enter, wait};
+use cygnet_lab::{command, enter, inside, wait};
 
 /// The slowest detection, a recovery of the elections, and a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -74,6 +75,27 @@ fn a_closed_standby_is_named_and_a_closed_holder_yields() -> Result<()> {
         let total = &lb1.get("/v1/status")?["services"][0]["total"];
         ensure!(*total == 1, "probes count as clients: {total}");
         Ok(())
+    })
+}
+
+/// A known limit: only attempts to connect count as a stall.
+#[test]
+fn dropped_responses_move_the_address_only_when_a_client_tries_to_connect() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let lb1 = all.node("lb1")?;
+        wait_for(lb1, &["OK ", "probes: verified lb1", "ago, lb2"])?;
+        serve_one_client()?;
+        let connect =
+            || inside::call(CLIENT, || Ok(TcpStream::connect_timeout(&SERVICE, Duration::from_secs(1))));
+        let mut open = connect()??;
+
+        firewall("lb1", "output", "tcp sport 80 drop")?;
+        open.write_all(b"\n")?;
+        wait_for(lb1, &["OK ", "active=lb1", "in its firewall (output)"])?;
+
+        wait::until(LIMIT, "a new connection", || Ok(connect()?.ok()))?;
+        wait_for(lb1, &["active=lb2"])
     })
 }
 
