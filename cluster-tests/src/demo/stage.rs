@@ -80,6 +80,7 @@ impl Stage {
         stage.wait_until_ok()?;
         if stage.lab.holders(VIP)? != ["lb1"] {
             stage.lb2.json(&["switchover", "--to", "lb1", "--yes"])?;
+            stage.wait_for_holder("lb1")?;
         }
         Ok(stage)
     }
