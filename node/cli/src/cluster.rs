@@ -231,15 +231,9 @@ fn join_cluster(
     let token = JoinToken::parse(token)
         .map_err(|error| ApiError::new(ErrorCode::Usage, error.to_string(), "cygnet token create"))?;
     let generated = if file.exists() { None } else { second.text(address, session)? };
-    if generated.is_none() && matches!(file.try_exists(), Ok(false)) {
-        let error = format!("this machine has no node file: {} does not exist", file.display());
-        let remedy = "write that file, or let this command write it: add --cluster with the name of the cluster \
-                      (in the node file of a member), and --vip with a virtual address";
-        return Err(ApiError::new(ErrorCode::Error, error, remedy).into());
-    }
     let draft = generated.as_ref().map(|text| Draft::write(file, text)).transpose()?;
-    let text =
-        generated.map_or_else(|| read(file), |text| Ok(ConfigText::new(text, file.display().to_string())))?;
+    let text = generated
+        .map_or_else(|| read_for_join(file), |text| Ok(ConfigText::new(text, file.display().to_string())))?;
     let (config, new) = newcomer(&text)?;
     if let Some(what) = without_address(&config) {
         let remedy = format!("correct `address` in [cluster] of {}: it is this node's own", file.display());
@@ -274,6 +268,19 @@ fn join_cluster(
         session.screen.line(&format!("{node} is node {id} of the cluster {cluster}; {next}"))?;
     }
     Ok(Exit::Ok)
+}
+
+/// Reads the node file. A machine that replaces a lost one may have none.
+fn read_for_join(file: &Path) -> Result<ConfigText, ApiError> {
+    read(file).map_err(|mut error| {
+        if matches!(file.try_exists(), Ok(false)) {
+            error.remedy =
+                "write that file, or let this command write it: add --cluster with the name of the cluster \
+                            (see the node file of a member), and --vip with a virtual address"
+                    .to_owned();
+        }
+        error
+    })
 }
 
 fn list_members(session: &mut Session<'_>) -> CommandResult {
