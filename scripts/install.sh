@@ -41,7 +41,7 @@ if [ -e "$ROOT/README.md" ]; then
     doc=$PREFIX/share/doc/cygnet
     install -d -m 0755 "$DESTDIR$doc"
     install -m 0644 "$ROOT/README.md" "$ROOT/CHANGELOG.md" "$DESTDIR$doc/"
-    (cd "$ROOT" && find docs -path docs/develop -prune -o \( -name '*.md' -o -name '*.png' \) -print) | while read -r page; do
+    (cd "$ROOT" && find docs -path docs/develop -prune -o \( -name '*.md' -o -name '*.png' -o -name '*.svg' \) -print) | while read -r page; do
         install -D -m 0644 "$ROOT/$page" "$DESTDIR$doc/$page"
     done
     "$ROOT/scripts/package/moved-pages.sh" "$DESTDIR$doc/docs"
