@@ -125,7 +125,7 @@ fn a_second_file_is_applied_with_a_warning_whose_command_undoes_it() {
     user.write("new.toml", &(blog(&user) + &blog(&user).replace("blog.test", "shop.test")));
     assert_fails(&user.cygnet("config apply new.toml"), 6, &["STOP SERVING localhost"]);
     let applied = user.cygnet("config apply new.toml --yes");
-    assert!(applied.ok() && applied.out.contains("in one directory") && user.get().is_err(), "{applied:?}");
+    assert!(applied.ok() && applied.out.contains("into one directory") && user.get().is_err(), "{applied:?}");
     assert!(applied.err.contains("until the next start"), "{applied:?}");
     let undo = applied.out.lines().find_map(|line| line.split_once("undo this change: cygnet ")).unwrap().1;
     let undone = user.cygnet(&format!("{undo} --yes --json"));
