@@ -276,7 +276,7 @@ fn read_for_join(file: &Path) -> Result<ConfigText, ApiError> {
         if matches!(file.try_exists(), Ok(false)) {
             error.remedy =
                 "write that file, or let this command write it: add --cluster with the name of the cluster \
-                            (see the node file of a member), and --vip with a virtual address"
+                 (see the node file of a member), and --vip with a virtual address"
                     .to_owned();
         }
         error

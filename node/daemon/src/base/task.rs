@@ -13,6 +13,7 @@ pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 's
 }
 
 /// As [`tokio::task::spawn_blocking`]: the work begins at once, and goes on if the returned future is dropped.
+/// Work that nobody awaits, or whose handle is stored, uses the function of tokio itself.
 pub(crate) fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> + Unpin {
