@@ -123,3 +123,42 @@ pub(super) fn tunnel(layouts: &[Layout]) -> Option<Tunnel> {
         others: layout.peers.iter().filter_map(|(node, at)| member(*node, at)).collect(),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use cygnet_base::vip::Protocol;
+    use cygnet_base::vip::spread::Ports;
+
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_is_not_the_holder_drops_the_holders_ports_of_each_address() {
+        let addresses = vec![[192, 0, 2, 100].into(), [192, 0, 2, 101].into()];
+        let of_holder = ["192.0.2.100:5432", "192.0.2.101:7000-7009"].map(|range| range.parse().unwrap());
+        let settings = Arc::new(VipSettings {
+            ports: Ports { of_holder: of_holder.into(), ..Ports::default() },
+            ..VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, addresses)
+        });
+        let dropped_ports = |holds: bool| {
+            let layout = Layout {
+                settings: Arc::clone(&settings),
+                node: 1,
+                ports: BTreeSet::new(),
+                with_port: false,
+                walk: BTreeSet::new(),
+                owners: Owners::new(),
+                syn_walk: false,
+                drops_unknown: false,
+                holds,
+                holder: None,
+                offers_route: false,
+                location: Location::default(),
+                peers: BTreeMap::new(),
+            };
+            let (spreads, _) = Tables::default().describe(&[layout], &Snapshot::default());
+            spreads.into_iter().map(|spread| spread.holder_ports).collect::<Vec<_>>()
+        };
+        assert_eq!(dropped_ports(false), [[5432..=5432], [7000..=7009]]);
+        assert_eq!(dropped_ports(true), [[], []]);
+    }
+}
