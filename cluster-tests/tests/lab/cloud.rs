@@ -55,7 +55,9 @@ fn start(has_anti_spoofing: bool) -> Result<CygnetPair> {
         enter::FILES
     );
     let assign = format!("{login}; sleep $(cat delay); [ ! -e read-only.$node ] || exit 1; {}", assignment());
-    let find = format!("{login}; cat assignee");
+    // The file `pause.NODE` stops that node's next query, until the test removes `paused`.
+    let pause = "! mv pause.$node paused 2> /dev/null || while [ -e paused ]; do sleep 0.05; done";
+    let find = format!("{login}; {pause}; cat assignee");
     let more = format!(
         "[[hook]]\nname = 'address'\nevents = ['active']\nlatest_only = true\n\
          command = ['/bin/sh', '-c', {assign:?}]\nverify = ['/bin/sh', '-c', {find:?}]\n"
@@ -98,6 +100,26 @@ fn a_switchover_and_a_drain_last_until_a_slow_hook_has_ended() -> Result<()> {
             ensure!(is_assigned_to("lb1"));
             Ok(())
         })
+    })
+}
+
+#[test]
+fn a_drain_succeeds_if_the_address_leaves_while_it_is_prepared() -> Result<()> {
+    enter::lab(|| {
+        let all = start(false)?;
+        let lb1 = all.node("lb1")?;
+        fs::write(file("pause.lb2"), "")?;
+        std::thread::scope(|scope| {
+            let drain = scope.spawn(|| lb1.json(&["node", "drain", "--yes"]));
+            wait::until(LIMIT, "the drain's query", || Ok(file("paused").exists().then_some(())))?;
+            // A forced move sends no query.
+            lb1.json(&["switchover", "--yes", "--force"])?;
+            fs::remove_file(file("paused"))?;
+            let drained = drain.join().expect("no panic")?;
+            ensure!(drained["gives_up"][0] == "www" && drained["moved"][0].is_null(), "{drained}");
+            Ok(())
+        })?;
+        wait_for(lb1, &["active=lb2", "drained"])
     })
 }
 

@@ -73,6 +73,9 @@ use super::takeover::Blocker;
 /// Minimum interval for restoring an address, in case another daemon keeps removing it.
 pub const READD_SPACING: Duration = Duration::from_secs(1);
 
+/// Why a planned move cannot begin on a node that is not active.
+pub const NOT_HELD: &str = "this node does not hold it";
+
 /// The other process of this node during an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OtherProcess {
@@ -628,7 +631,7 @@ impl Holder {
             return Err("another daemon moves it; this node only watches".to_owned());
         }
         if self.role != Role::Active {
-            return Err("this node does not hold it".to_owned());
+            return Err(NOT_HELD.to_owned());
         }
         if self.settings.priority == PRIORITY_OWNER && source.is_some() {
             return Err("this node owns it (priority 255); give it a lower priority".to_owned());

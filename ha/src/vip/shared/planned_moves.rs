@@ -15,6 +15,7 @@ use cygnet_base::time::{Time, milliseconds};
 use cygnet_netlink::sockets::flows::Flow;
 use serde::{Deserialize, Serialize};
 
+use crate::vip::holder::NOT_HELD;
 use crate::vip::peers::Peers;
 
 /// Timeout for a peer to take an address over; it needs some milliseconds, more on a busy machine.
@@ -95,6 +96,20 @@ pub struct NotMoved {
     pub vip: String,
     /// Why the address has not moved.
     pub why: String,
+}
+
+impl NotMoved {
+    /// An address that had left the node before its move could begin.
+    #[must_use]
+    pub fn not_held(vip: String) -> Self {
+        Self { vip, why: NOT_HELD.to_owned() }
+    }
+
+    /// Whether the address had left the node before its move could begin.
+    #[must_use]
+    pub fn is_not_held(&self) -> bool {
+        self.why == NOT_HELD
+    }
 }
 
 /// The effect of a move on the connections of its address.

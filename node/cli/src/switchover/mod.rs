@@ -119,7 +119,7 @@ impl Requests<'_> {
         let mut done = post(&request, session)?;
         let reported = addresses(&done);
         let gone = vips.into_iter().filter(|vip| !reported.contains(vip));
-        done.refused.extend(gone.map(|vip| NotMoved { vip, why: "this node does not hold it".to_owned() }));
+        done.refused.extend(gone.map(NotMoved::not_held));
         Ok(self.warn_of_pull(done))
     }
 }

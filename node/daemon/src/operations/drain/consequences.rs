@@ -122,7 +122,9 @@ pub(crate) fn planned_move(set: &NodeSet, change: &SetNode) -> Option<SwitchOver
 ///
 /// # Errors
 /// [`ErrorCode::Refused`]: connections would break, and `force` is not set.
-pub(crate) fn record_move(set: &mut NodeSet, done: SwitchedOver, force: bool) -> Result<(), ApiError> {
+pub(crate) fn record_move(set: &mut NodeSet, mut done: SwitchedOver, force: bool) -> Result<(), ApiError> {
+    // An address can leave while the drain is prepared. The drain then has nothing to hand over.
+    done.refused.retain(|kept| !kept.is_not_held());
     if !done.refused.is_empty() && !force {
         let stays = done.refused.iter().map(|kept| format!("{}: {}", kept.vip, kept.why));
         let stays: Vec<String> = stays.collect();
