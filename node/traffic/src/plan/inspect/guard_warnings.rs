@@ -157,8 +157,8 @@ mod tests {
         for (condition, location, text) in [
             ("path_regex = '^/old(.*)'", "https://new.test{1}", "new.test.other.invalid"),
             ("path_regex = '^/old/(.*)'", "{scheme}://{host}:8443{1}", "/old/@other.invalid"),
-            ("path_regex = '^/u/(.*)'", "//{1}.new.test/", "leads to other.invalid"),
-            ("path = '/go'", "https://{rest}", "leads to other.invalid"),
+            ("path_regex = '^/u/(.*)'", "//{1}.new.test/", "lead to other.invalid"),
+            ("path = '/go'", "https://{rest}", "lead to other.invalid"),
             ("path = '/go'", "https://new.test{query.next}", "with parameter next"),
             ("path_regex = '^/old(/.*)'", "https://new.test{1}", ""),
             ("path_regex = '(.*)'", "https://new.test{1}", ""),
@@ -167,6 +167,23 @@ mod tests {
             ("path = '/old'", "https://new.test{rest}", ""),
         ] {
             expect(&site(&format!("{{ {condition}, redirect = '{location}' }}")), text);
+        }
+    }
+
+    #[test]
+    fn a_redirect_to_the_requested_host_is_reported_only_if_a_link_can_extend_that_host() {
+        let service = "[[service]]\nname = 'web'\nhttp.balance = 'request'\nlisten = ['127.0.0.1:80']\n\
+                       servers = ['10.1.0.1:80']";
+        for host in ["{host}", "{header.host}"] {
+            for (rest, text) in [("{uri}", ""), ("{1}", ".other.invalid")] {
+                let rule = format!("{{ path_regex = '^/old(.*)', redirect = 'https://{host}{rest}' }}");
+                expect(&site(&rule), text);
+                expect(&format!("{service}\nrule = [{rule}]"), text);
+            }
+            expect(
+                &format!("{service}\nrule = [{{ unless.path = '/a', redirect = 'https://{host}{{uri}}' }}]"),
+                "",
+            );
         }
     }
 

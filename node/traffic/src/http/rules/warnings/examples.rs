@@ -42,11 +42,14 @@ impl Example {
         for (at, (name, value)) in self.query.iter().enumerate() {
             target.extend([if at == 0 { "?" } else { "&" }, name.as_str(), "=", value.as_str()]);
         }
-        let fields: String = self
+        let mut fields: String = self
             .headers
             .iter()
             .flat_map(|(name, value)| [name.as_str(), ": ", value.as_str(), "\r\n"])
             .collect();
+        if !self.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host")) {
+            fields.extend(["Host: ", self.host.as_str(), "\r\n"]);
+        }
         let request = Request {
             method: self.method.as_bytes(),
             target: target.as_bytes(),

@@ -6,6 +6,8 @@ use super::Warning;
 use super::examples::{Example, Site, paths_with};
 
 const FOREIGN_HOST: &str = "other.invalid";
+/// Stands in for the name of a service that has none.
+const OWN_HOST: &str = "own.invalid";
 
 /// The proxy itself keeps a redirect that begins as a path on its host.
 pub(super) fn may_be_open(rule: &Rule) -> bool {
@@ -19,7 +21,11 @@ pub(super) fn may_be_open(rule: &Rule) -> bool {
 pub(super) fn open_redirect(site: &Site<'_>, rule: usize) -> Option<Warning> {
     let Rule { when, redirect, .. } = &site.service.rules[rule];
     let location = redirect.as_ref()?;
-    let usual = site.examples(rule, rule).find(|example| site.matches(rule, example))?;
+    let mut usual = site.examples(rule, rule).find(|example| site.matches(rule, example))?;
+    // A browser that follows a link always sends a host.
+    if usual.host.is_empty() {
+        OWN_HOST.clone_into(&mut usual.host);
+    }
     for (before, after) in [(".", ""), ("@", ""), ("", "/"), ("/", "")] {
         let text = format!("{before}{FOREIGN_HOST}{after}");
         let mut query: Vec<_> =
@@ -34,7 +40,9 @@ pub(super) fn open_redirect(site: &Site<'_>, rule: usize) -> Option<Warning> {
             {
                 return Some(Warning {
                     rule,
-                    what: format!("a link can choose the host of this redirect: {example} leads to {host}"),
+                    what: format!(
+                        "a link can choose the host of this redirect: {example} would lead to {host}"
+                    ),
                     remedy: "write a `/` between the host and the variable".to_owned(),
                 });
             }
