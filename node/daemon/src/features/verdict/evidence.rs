@@ -55,7 +55,7 @@ pub(super) fn describe(votes: ServiceVotes, uptime_ms: u64, unix_ms: u64) -> Evi
     let summary = if clients > 0 {
         format!("{served} of {clients} clients served")
     } else if votes.idle_ms.is_some_and(|idle_ms| idle_ms <= milliseconds(MEMORY)) {
-        "no client has a vote".to_owned()
+        "no recent client counts for the verdict".to_owned()
     } else {
         let since = moment(votes.idle_ms.unwrap_or(uptime_ms), unix_ms);
         let doubt = if votes.has_expired { "; the last ones failed" } else { "" };
@@ -145,7 +145,7 @@ mod tests {
         let failing = [(1, None), (2, Some("banned")), (3, Some("status 500")), (4, Some("status 500"))];
         let voters = failing.map(|(host, failure)| voter(host, 1, failure)).into();
         assert_eq!(summary(votes(voters, Some(1))), "1 of 4 clients served (status 500: 2, banned: 1)");
-        assert_eq!(summary(votes(Vec::new(), Some(9))), "no client has a vote");
+        assert_eq!(summary(votes(Vec::new(), Some(9))), "no recent client counts for the verdict");
         assert_eq!(summary(votes(Vec::new(), Some(480))), "no client since 03:12");
         assert_eq!(summary(votes(Vec::new(), None)), "no client since 2027-01-01");
         let expired = ServiceVotes { has_expired: true, ..votes(Vec::new(), Some(3900)) };
