@@ -3,9 +3,9 @@
 use clap::Args;
 use cygnet_base::events::ConditionKind;
 
-use super::config::own_files::has_cluster_file;
+use super::config::own_files::{has_cluster_file, reload_local_files, unread_files};
 use super::config::{lint_notes, print_difference};
-use super::exit::{CommandResult, Exit};
+use super::exit::{CommandResult, Exit, Stop};
 use super::output::printable;
 use super::upgrade::UpgradeArgs;
 use super::{Session, upgrade};
@@ -22,7 +22,7 @@ use cygnet_daemon::types::upgrade::Upgrade;
     Prints the changes, and exits with 0 when they run. If a file has an error, it prints that, exits with 1, and changes nothing. \
     It works only on a standalone node, and never asks. `cygnet config apply` works there and in a cluster.")]
 pub(super) struct ReloadArgs {
-    /// For service managers: first upgrade, if the program or a library was replaced. On a member of a cluster, this applies no edit. It exits with 3 if an edit waits for `cygnet config apply`
+    /// For service managers: first upgrade, if the program or a library was replaced. On a member of a cluster, this applies no edit. It exits with 3 if an edit waits for `cygnet config apply`, or if a changed certificate or other local file is unusable
     #[arg(long)]
     upgrade: bool,
 }
@@ -32,15 +32,7 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
     let may_be_member =
         setup.as_ref().map_or_else(|error| error.code == ErrorCode::NotFound, |it| !it.standalone);
     if args.upgrade && may_be_member {
-        let unapplied = unapplied_edit(session)
-            .map(|Reason { what, remedy, .. }| (what, remedy))
-            .or_else(|| unapplied_first_file(setup.as_ref().ok()?, session));
-        let exit = reload_member(setup.ok().as_ref(), session)?;
-        let Some((what, remedy)) = unapplied else { return Ok(exit) };
-        let line =
-            format!("{what}, and a reload does not change the configuration of a cluster; run: {remedy}");
-        writeln!(session.screen.err, "error: {}", printable(&line))?;
-        return Ok(Exit::Differs);
+        return run_on_member(setup.ok().as_ref(), session);
     }
     let setup = setup?;
     if args.upgrade && setup.outdated {
@@ -52,9 +44,36 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
     }
     let reloaded: Reloaded =
         session.client.post("/v1/reload", &Reload { author: session.author.to_owned() })?;
-    if session.screen.write_if_json(&reloaded)? {
-        return Ok(Exit::Ok);
+    if !session.screen.write_if_json(&reloaded)? {
+        print_reloaded(&reloaded, &setup, session)?;
     }
+    let Some(unusable) = reload_local_files(session) else { return Ok(Exit::Ok) };
+    // A service manager shows only whether the command has failed.
+    let (word, exit) = if args.upgrade { ("error", Exit::Differs) } else { ("warning", Exit::Ok) };
+    writeln!(session.screen.err, "{word}: {}", printable(&unusable))?;
+    Ok(exit)
+}
+
+/// `reload --upgrade` on a member. `setup` is `None` if the node runs an older version.
+fn run_on_member(setup: Option<&Setup>, session: &mut Session<'_>) -> CommandResult {
+    let waiting = unapplied_edit(session)
+        .map(|Reason { what, remedy, .. }| (what, remedy))
+        .or_else(|| unapplied_first_file(setup?, session))
+        .map(|(what, remedy)| {
+            format!("{what}, and a reload does not change the configuration of a cluster; run: {remedy}")
+        });
+    let errors: Vec<String> = waiting.into_iter().chain(reload_local_files(session)).collect();
+    let exit = reload_member(setup, session)?;
+    if let Some(warning) = setup.filter(|_| !session.client.is_remote()).and_then(unread_files) {
+        writeln!(session.screen.err, "warning: {}", printable(&warning))?;
+    }
+    for error in &errors {
+        writeln!(session.screen.err, "error: {}", printable(error))?;
+    }
+    Ok(if errors.is_empty() { exit } else { Exit::Differs })
+}
+
+fn print_reloaded(reloaded: &Reloaded, setup: &Setup, session: &mut Session<'_>) -> Result<(), Stop> {
     print_difference(&reloaded.difference, session)?;
     if !reloaded.difference.losses.is_empty() {
         session.screen.line(
@@ -71,7 +90,7 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
         session.screen.list("note: ", &lint_notes(&cluster))?;
         session.screen.line(&format!("v{} runs", reloaded.version))?;
     }
-    Ok(Exit::Ok)
+    Ok(())
 }
 
 /// The edit of the cluster file or of a shared file that waits for `config apply`.

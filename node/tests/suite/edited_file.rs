@@ -2,11 +2,13 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use std::fs::{self, File};
+use std::net::TcpListener;
+use std::os::unix::fs::symlink;
 use std::time::{Duration, SystemTime};
 
 use cygnet_ha::state::configuration::HISTORY_VERSIONS;
 
-use crate::node::{Node, Servers, answer, signal, until};
+use crate::node::{Node, Servers, answer, own_address, signal, until};
 
 const EDITED: &str = "was edited and not applied";
 
@@ -173,6 +175,8 @@ fn a_reload_of_a_member_fails_while_an_edit_waits() {
 #[test]
 fn apply_without_a_path_applies_the_edit_of_a_member_but_no_outdated_copy() {
     let mut node = Node::new("source = \"127.0.0.1\"");
+    let stopped = node.cygnet(&["config", "apply", "--yes"]);
+    assert!(!stopped.ok() && stopped.err.contains("is it running"), "{stopped:?}");
     node.start();
     let apply = || node.cygnet(&["config", "apply", "--yes"]);
     let missing = apply();
@@ -217,4 +221,70 @@ fn the_check_of_a_members_directory_fails_for_a_broken_shared_or_local_list() {
         fs::write(node.path(list), "10.0.0.1\n").unwrap();
         assert!(check().ok());
     }
+}
+
+#[test]
+fn a_member_names_the_files_that_its_cluster_file_leaves_out() {
+    let mut node = Node::new("source = \"127.0.0.1\"");
+    node.start();
+    let apply = || node.cygnet(&["config", "apply", "--yes"]);
+    fs::write(node.path("cluster.toml"), node.service(&Servers::start(["s1"]))).unwrap();
+    fs::copy(node.path("node.toml"), node.path("lb2.toml")).unwrap();
+    assert_eq!(apply().err, "");
+
+    fs::create_dir(node.path("conf.d")).unwrap();
+    let more =
+        format!("[[service]]\nname = 'more'\nlisten = ['{}:9009']\nservers = ['127.0.0.1:1']", own_address());
+    fs::write(node.path("conf.d/more.toml"), more).unwrap();
+    for ran in [apply(), node.cygnet(&["reload", "--upgrade"])] {
+        assert!(ran.ok() && ran.err.contains("conf.d/more.toml; to use all"), "{ran:?}");
+    }
+    fs::remove_file(node.path("lb2.toml")).unwrap();
+    assert!(apply_directory(&node, "").contains("+ service more"));
+    assert_eq!(apply().err, "");
+}
+
+#[test]
+fn apply_without_a_path_takes_a_shared_file_that_the_node_cannot_read() {
+    let node = member_with_lists();
+    // Only a process that runs in the folder `private` finds the target of this link.
+    fs::create_dir(node.path("private")).unwrap();
+    fs::write(node.path("private/edited"), "10.0.0.2\n").unwrap();
+    fs::remove_file(node.path("one")).unwrap();
+    symlink("/proc/self/cwd/edited", node.path("one")).unwrap();
+    assert!(!reports_edit(&node));
+    let applied = answer(node.question(&["config", "apply", "--yes"]).current_dir(node.path("private")));
+    assert!(applied.ok() && applied.out.contains("~ file one"), "{applied:?}");
+}
+
+#[test]
+fn a_member_reports_a_local_file_whose_edit_it_cannot_use() {
+    let node = member_with_lists();
+    fs::write(node.path("own"), "no address\n").unwrap();
+    let applied = node.cygnet(&["config", "apply", "--yes"]);
+    assert!(applied.ok() && applied.err.contains("is not in use"), "{applied:?}");
+    // The second reload goes to the process that the first one has started.
+    for _ in 0..2 {
+        let reloaded = node.cygnet(&["reload", "--upgrade"]);
+        assert!(reloaded.code == Some(3) && reloaded.err.contains("/own"), "{reloaded:?}");
+    }
+    fs::write(node.path("own"), "10.0.0.2\n").unwrap();
+    assert!(node.cygnet(&["reload", "--upgrade"]).ok());
+}
+
+#[test]
+fn a_member_warns_of_a_new_port_that_is_in_use_before_the_change() {
+    let mut node = Node::new("source = \"127.0.0.1\"");
+    node.start();
+    let text = node.service(&Servers::start(["s1"]));
+    node.apply(&text);
+    let dry_run = |text: &str| {
+        fs::write(node.path("cluster.toml"), text).unwrap();
+        node.cygnet(&["config", "apply", "--dry-run"]).out
+    };
+    assert!(!dry_run(&format!("{text}max = 7\n")).contains("cannot listen"), "its own port is no obstacle");
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let printed = dry_run(&text.replace(&node.listen().to_string(), &address));
+    assert!(printed.contains(&format!("cannot listen on {address}")), "{printed}");
 }

@@ -23,7 +23,7 @@ use super::super::Session;
 use super::super::exit::{CommandResult, Exit, Stop};
 use super::super::output::printable;
 use super::{
-    describe_pending_confirmation, lint_notes, own_files, print_difference, shared_files, stale, supervision,
+    describe_pending_confirmation, lint_notes, own_files, print_difference, shared_files, supervision,
 };
 
 /// Default of `--wait`. A node applies a version within milliseconds, and a starting node within
@@ -117,7 +117,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
     if args.file.is_none() {
         own_files::refuse_outdated(&path, &difference, session)?;
     }
-    let unapplied = own_files::review(&text, &path, session)?;
+    let warnings = own_files::review(&text, &path, &difference, session)?;
     if let Some(expected) = options.if_version.filter(|expected| *expected != difference.version) {
         let error = format!("version {} is running, not {expected}", difference.version);
         let remedy = "check `cygnet config diff FILE` and apply again";
@@ -133,7 +133,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
         }
     }
     warn_beside_json(&difference, session)?;
-    for warning in unapplied.into_iter().chain(stale::warning(&text.file, &difference, session)) {
+    for warning in warnings {
         writeln!(session.screen.err, "warning: {}", printable(&warning))?;
     }
     if !options.force {
@@ -163,7 +163,11 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
     };
     let working = options.working_services(&difference, session)?;
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
-    finish(applied, working, options, session)
+    let exit = finish(applied, working, options, session)?;
+    if let Some(warning) = own_files::reload_local_files(session) {
+        writeln!(session.screen.err, "warning: {}", printable(&warning))?;
+    }
+    Ok(exit)
 }
 
 fn question(action: &str, difference: &ConfigDiff) -> String {

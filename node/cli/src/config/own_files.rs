@@ -3,11 +3,14 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use cygnet_base::names::FirstNames;
+use cygnet_config::diff::Change;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::operations::configuration::source::Source;
+use cygnet_daemon::operations::configuration::source::{Source, files_beside};
 use cygnet_daemon::operations::configuration::status::shell_word;
-use cygnet_daemon::types::configuration::{ConfigDiff, ConfigText, Setup};
+use cygnet_daemon::types::configuration::{ConfigDiff, ConfigText, FilesReloaded, Setup};
 
+use super::stale;
 use crate::{Session, reload};
 
 /// The file or directory of the node on this machine. `verb` is the subcommand, for the error.
@@ -19,6 +22,8 @@ pub(super) fn source(verb: &str, session: &Session<'_>) -> Result<PathBuf, ApiEr
             // A directory with only a node file is that of a node which has joined.
             Ok(setup) if setup.standalone || has_cluster_file(&setup.source) => return Ok(setup.source),
             Ok(setup) => format!("this node has no cluster file at {}", setup.source.display()),
+            // Only `check` works without a node.
+            Err(error) if error.code == ErrorCode::Unreachable && verb != "check" => return Err(error),
             Err(error) => error.error,
         }
     };
@@ -39,8 +44,9 @@ pub(super) fn refuse_outdated(
     session: &Session<'_>,
 ) -> Result<(), ApiError> {
     let is_first_version = difference.version == 0;
+    // Shared files have their own rule for outdated sources, which also holds if the node may not read them.
     if is_first_version
-        || difference.changes.is_empty()
+        || difference.changes.iter().all(Change::is_of_file)
         || reload::setup(session)?.standalone
         || reload::unapplied_edit(session).is_some()
     {
@@ -59,27 +65,68 @@ pub(super) fn refuse_outdated(
 }
 
 /// Fails if `path` is the source of a standalone node, whose next start would refuse it, as for a port in use.
-/// Returns a warning for each edit that the apply does not make, or that does not last.
-pub(super) fn review(text: &ConfigText, path: &Path, session: &Session<'_>) -> Result<Vec<String>, ApiError> {
-    if session.client.is_remote() {
-        return Ok(Vec::new());
-    }
-    // An older node cannot tell.
-    let Ok(setup) = reload::setup(session) else { return Ok(Vec::new()) };
+/// Returns a warning for each edit that the apply does not make, that does not last, or that it undoes.
+pub(super) fn review(
+    text: &ConfigText,
+    path: &Path,
+    difference: &ConfigDiff,
+    session: &Session<'_>,
+) -> Result<Vec<String>, ApiError> {
+    // An older node has no route for its setup.
+    let setup = if session.client.is_remote() { None } else { reload::setup(session).ok() };
     let mut warnings = Vec::new();
-    if setup.standalone && is_source(path, &setup) {
-        session.client.post::<ConfigDiff>("/v1/reload/check", text)?;
-    } else if setup.standalone {
-        warnings.push(format!(
-            "this lasts until the next start or reload, which reads {}",
-            setup.source.display()
-        ));
-    } else if setup.node_file_changed {
-        let node_file = setup.node_file.display();
-        warnings
-            .push(format!("the edit of {node_file} is not applied; that needs `systemctl reload cygnet`"));
+    match setup {
+        // These files are the only source of the node, so they cannot be stale.
+        Some(setup) if setup.standalone && is_source(path, &setup) => {
+            session.client.post::<ConfigDiff>("/v1/reload/check", text)?;
+            return Ok(warnings);
+        }
+        Some(setup) if setup.standalone => {
+            let source = setup.source.display();
+            warnings.push(format!("this lasts until the next start or reload, which reads {source}"));
+        }
+        Some(setup) => {
+            if setup.node_file_changed {
+                let node_file = setup.node_file.display();
+                warnings.push(format!(
+                    "the edit of {node_file} is not applied; that needs `systemctl reload cygnet`"
+                ));
+            }
+            if is_source(path, &setup) {
+                warnings.extend(unread_files(&setup));
+            }
+        }
+        None => {}
     }
+    warnings.extend(stale::warning(&text.file, difference, session));
     Ok(warnings)
+}
+
+/// A warning if a member takes only its `cluster.toml`, while that has other cluster files beside it.
+pub(crate) fn unread_files(setup: &Setup) -> Option<String> {
+    let directory = setup.source.parent().filter(|_| !setup.source.is_dir())?;
+    let files: Vec<String> =
+        files_beside(&setup.source).iter().map(|file| file.display().to_string()).collect();
+    if files.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the configuration comes from {} alone, and lacks {}; to use all these files from now on: cygnet config apply {}",
+        setup.source.display(),
+        FirstNames(&files),
+        shell_word(&directory.to_string_lossy())
+    ))
+}
+
+/// Has the node read its certificates and other local files now. Describes those whose new content it cannot use.
+pub(crate) fn reload_local_files(session: &Session<'_>) -> Option<String> {
+    // An older node lacks the route, and reads the files within seconds.
+    let reloaded: FilesReloaded = session.client.post("/v1/reload/files", &serde_json::json!({})).ok()?;
+    let why = reloaded.unusable.values().next()?;
+    Some(format!(
+        "a changed file of {} is not in use: {why}; correct it before a restart, which loses its former version",
+        FirstNames(&Vec::from_iter(reloaded.unusable.keys()))
+    ))
 }
 
 fn is_source(path: &Path, setup: &Setup) -> bool {

@@ -22,16 +22,16 @@ pub(super) fn warning(file: &str, difference: &ConfigDiff, session: &Session<'_>
 
     let rollback = diff(&parse_cluster(&running.text, "").ok()?, &parse_cluster(&base.text, "").ok()?);
     let undone = difference.changes.iter().filter(|change| rollback.iter().any(|it| overlaps(change, it)));
-    let objects: Vec<String> = undone.map(|change| change.object.clone()).collect();
-    if objects.is_empty() {
+    let undone: Vec<&Change> = undone.collect();
+    if undone.is_empty() {
         return None;
     }
-    let is_file = |object: &String| object.starts_with("file ");
+    let objects: Vec<&str> = undone.iter().map(|change| change.object.as_str()).collect();
     let mut sources = Vec::new();
-    if !objects.iter().all(is_file) {
+    if !undone.iter().all(|change| change.is_of_file()) {
         sources.push(format!("`cygnet config diff {}`", base.entry.version));
     }
-    if objects.iter().any(is_file) {
+    if undone.iter().any(|change| change.is_of_file()) {
         sources.push(format!(
             "shared-files/*/DIGEST/ in a node's state_dir, while v{} runs",
             running.entry.version

@@ -32,6 +32,14 @@ pub struct Change {
     pub fields: Vec<FieldChange>,
 }
 
+impl Change {
+    /// Whether the object is a shared file.
+    #[must_use]
+    pub fn is_of_file(&self) -> bool {
+        self.object.starts_with("file ")
+    }
+}
+
 /// The kind of change to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

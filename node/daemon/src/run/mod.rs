@@ -46,6 +46,7 @@ use crate::base::task;
 use crate::features::cluster::identity;
 use crate::features::sessions::lost_clients;
 use crate::operations::configuration::cluster_file;
+use crate::operations::configuration::ports;
 use crate::operations::switchover::assignment;
 use crate::operations::upgrade::{self, Retirement, Settled, Started, Succession, UpgradeState, settle};
 use crate::shared::context::Traffic;
@@ -195,7 +196,7 @@ async fn run_node(
     let (running, running_seen) = watch::channel(Arc::new(Running::default()));
     let inheritance = succession.as_mut().map(Succession::inheritance).unwrap_or_default();
     if let Some(cluster) = own_file {
-        standalone::listen_early(&cluster, &inheritance.sockets);
+        ports::listen_early(&cluster, &inheritance.sockets);
     }
     let opening = async {
         let parts = start::open(&config, events, running_seen, inheritance).await?;

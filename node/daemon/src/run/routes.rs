@@ -17,12 +17,13 @@ use crate::base::api::roles::ConnectedCaller;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Command, command, respond};
 use crate::base::task;
+use crate::features::certificates::reload::record_reload;
 use crate::operations::configuration::status::shell_word;
 use crate::operations::upgrade::UpgradeState;
 use crate::operations::upgrade::predecessor::describe_move;
 use crate::reporting::page::loopback;
 use crate::shared::context::Traffic;
-use crate::types::configuration::{ConfigText, Reload, Setup};
+use crate::types::configuration::{ConfigText, FilesReloaded, Reload, Setup};
 
 pub(super) struct Handles {
     pub(super) layout: Layout,
@@ -37,6 +38,7 @@ pub(super) fn routes(handles: Handles) -> Router {
         .route("/v1/setup/check", post(check_setup))
         .route("/v1/reload", post(reload))
         .route("/v1/reload/check", post(check))
+        .route("/v1/reload/files", post(reload_files))
         .with_state(Arc::new(handles))
 }
 
@@ -82,6 +84,16 @@ async fn reload(State(handles): State<Arc<Handles>>, request: Body<Reload>) -> R
         Ok(handles.standalone().await?.reload(&author).await?)
     })
     .await
+}
+
+async fn reload_files(State(handles): State<Arc<Handles>>) -> Response {
+    let node = Arc::clone(&handles.reloader.configuration.node);
+    let reload = move |traffic: &Traffic| {
+        let reloaded = traffic.registry.refresh_files();
+        record_reload(&node.events, &reloaded);
+        FilesReloaded { unusable: reloaded.unusable }
+    };
+    respond(async { Ok(Traffic::blocking(handles.traffic.as_ref(), reload).await.unwrap_or_default()) }).await
 }
 
 async fn check(

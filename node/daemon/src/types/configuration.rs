@@ -187,6 +187,13 @@ pub struct Reloaded {
     pub difference: ConfigDiff,
 }
 
+/// The response to `POST /v1/reload/files`, which reads the node's certificates and other local files at once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FilesReloaded {
+    /// The services that keep the former version of a file, each with the reason.
+    pub unusable: BTreeMap<String, String>,
+}
+
 /// `GET /v1/setup`: how this node is installed on its machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {

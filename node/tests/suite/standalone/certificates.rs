@@ -127,6 +127,28 @@ fn a_reload_warns_of_a_new_certificate_that_clients_refuse() {
 }
 
 #[test]
+fn a_renewed_certificate_is_in_use_when_a_command_returns_or_the_command_names_it() {
+    let mut user = User::ordinary();
+    issue(&user, "good", "good", "first");
+    let tls = "tls = { certificate = 'good.crt', key = 'good.key' }";
+    user.serve(&user.site(server("one")).replace("localhost", "good.test").replace("tls = false", tls));
+    let show = format!("openssl s_client -connect {} -servername good.test </dev/null", user.listen);
+    for (command, code) in [("config apply --yes", 0), ("reload", 0), ("reload --upgrade", 3)] {
+        let version = command.replace(' ', "");
+        issue(&user, "good", "good", &version);
+        let renewed = user.cygnet(command);
+        assert!(renewed.ok() && renewed.err.is_empty(), "{renewed:?}");
+        assert!(user.run(&show).out.contains(&format!("good-{version}\n")));
+
+        issue(&user, "other", "good", "other");
+        assert!(user.run("mv other.crt good.crt").ok());
+        let mismatched = user.cygnet(command);
+        assert!(mismatched.code == Some(code) && mismatched.err.contains("is not in use"), "{mismatched:?}");
+        assert!(user.run(&show).out.contains(&format!("good-{version}\n")));
+    }
+}
+
+#[test]
 fn a_restart_keeps_a_local_certificate() {
     let mut user = User::ordinary();
     let site = user.site(server("one")).replace("tls = false", "tls = true");

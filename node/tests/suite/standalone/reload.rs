@@ -120,6 +120,17 @@ fn apply_without_a_path_applies_the_own_files_unless_a_start_would_refuse_them()
 }
 
 #[test]
+fn the_own_files_are_not_called_stale_after_a_start_has_applied_them() {
+    let mut user = serve_directory();
+    user.end("TERM");
+    user.write("sites/blog.toml", &blog(&user));
+    user.start("cygnet run sites");
+    fs::remove_file(user.path("sites/blog.toml")).unwrap();
+    let applied = user.cygnet("config apply --yes");
+    assert!(applied.ok() && !applied.err.contains("stale"), "{applied:?}");
+}
+
+#[test]
 fn a_second_file_is_applied_with_a_warning_whose_command_undoes_it() {
     let user = serve_directory();
     user.write("new.toml", &(blog(&user) + &blog(&user).replace("blog.test", "shop.test")));

@@ -17,6 +17,7 @@ pub mod guard;
 mod lockouts;
 mod network_needs;
 mod older_nodes;
+pub(crate) mod ports;
 pub mod preflight;
 pub mod routes;
 pub mod shared_files;
@@ -118,7 +119,7 @@ impl ConfigApi for ConfigManager {
             addresses_in_use::warnings(&self.node.config, old, new),
             vip_review::everywhere(self, old, new, text)
         );
-        [in_use, reviewed].concat()
+        [in_use, reviewed, self.port_warnings(new)].concat()
     }
 
     fn certificate_warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
@@ -253,6 +254,15 @@ impl ConfigManager {
         let checked = task::spawn_blocking(check).await;
         let objection = checked.unwrap_or_else(|error| Err(error.to_string())).err()?;
         Some(PeerCheck { node: self.node.config.name.clone(), reached: true, objection: Some(objection) })
+    }
+
+    /// A standalone node refuses such ports at a reload. A witness opens none, and nor does a node that is set to coexist.
+    fn port_warnings(&self, new: &ClusterConfig) -> Vec<String> {
+        let running = Arc::clone(&self.node.running.borrow());
+        if self.node.config.standalone || self.traffic.is_none() || !running.listens {
+            return Vec::new();
+        }
+        aside(|| ports::warnings(&self.node.config.name, new, &running.configured))
     }
 
     fn file_contents(&self, new: &ClusterConfig, sent: &Attachments) -> ApiResult<FileContents> {

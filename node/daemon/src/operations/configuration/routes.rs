@@ -55,7 +55,7 @@ pub trait ConfigApi: Send + Sync + 'static {
     /// The effects of a change that its file does not show, and that need no `force`.
     fn warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String>;
 
-    /// Warns of new virtual addresses that are in use, and of routes and peers that do not fit a node's network.
+    /// Warns of new virtual addresses and ports that are in use, and of routes and peers that do not fit a node's network.
     fn network_warnings(
         &self,
         old: &ClusterConfig,

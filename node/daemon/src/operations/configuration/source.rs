@@ -103,14 +103,23 @@ pub fn skipped_files(directory: &Path) -> Vec<String> {
     notes.chain(misnamed_file(directory).map(|what| format!("{what}; rename it"))).collect()
 }
 
+/// The cluster files that an apply of the directory of `file` would read besides it.
+#[must_use]
+pub fn files_beside(file: &Path) -> Vec<PathBuf> {
+    let mut files = file.parent().and_then(|directory| files_in(directory).ok()).unwrap_or_default();
+    files.retain(|other| other != file && is_cluster_file(other));
+    files
+}
+
+fn is_cluster_file(file: &Path) -> bool {
+    read_file(file)
+        .is_ok_and(|text| cygnet_config::certain_kind(&text) == Some(cygnet_config::FileKind::Cluster))
+}
+
 /// Describes a cluster file that has the name of the node file, such as the site of a Node.js application.
 pub(super) fn misnamed_file(directory: &Path) -> Option<String> {
-    let is_cluster_file = |file: &PathBuf| {
-        read_file(file)
-            .is_ok_and(|text| cygnet_config::certain_kind(&text) == Some(cygnet_config::FileKind::Cluster))
-    };
     let files = [directory.join(NODE_FILE), directory.join(SUBDIRECTORY).join(NODE_FILE)];
-    let file = files.into_iter().find(is_cluster_file)?;
+    let file = files.into_iter().find(|file| is_cluster_file(file))?;
     Some(format!("{} is not served, because that name is reserved for the node file", file.display()))
 }
 

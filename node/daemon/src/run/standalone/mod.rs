@@ -1,13 +1,12 @@
 //! A standalone node, which serves a cluster file or a directory without a node file.
 //!
 //! It is an ordinary node, and the only member of a cluster that it creates by itself. `directory` has its state and
-//! its socket. `reload` applies the file at the start and on request, after `ports` has checked the listeners. `relay`
-//! keeps the command in its terminal across upgrades.
+//! its socket. `reload` applies the file at the start and on request. `relay` keeps the command in its terminal
+//! across upgrades.
 //!
 //! So it grows into a pair without a migration: it gets a node file, and an upgrade starts a process that reads it.
 
 mod directory;
-mod ports;
 mod relay;
 mod reload;
 
@@ -27,7 +26,6 @@ use crate::shared::parsed;
 use crate::shared::running::problem_lines;
 
 pub use directory::Directory;
-pub(crate) use ports::listen_early;
 pub(crate) use relay::Relay;
 pub(crate) use reload::Reloader;
 

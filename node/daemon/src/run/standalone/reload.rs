@@ -18,13 +18,12 @@ use tokio::signal::unix::Signal;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
-use super::{AUTHOR, ports};
+use super::AUTHOR;
 use crate::base::api::roles::Role;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::process::{exit_status, logging, systemd};
 use crate::base::task;
 use crate::features::dns;
-use crate::operations::configuration::ConfigManager;
 use crate::operations::configuration::cluster_file::{self, ClusterFile, Content};
 use crate::operations::configuration::preflight::file_problems;
 use crate::operations::configuration::routes::{
@@ -32,6 +31,7 @@ use crate::operations::configuration::routes::{
 };
 use crate::operations::configuration::shared_files::{fallback, sources};
 use crate::operations::configuration::source::Source;
+use crate::operations::configuration::{ConfigManager, ports};
 use crate::reporting::page::PortFacts;
 use crate::shared::parsed;
 use crate::shared::running::problem_lines;

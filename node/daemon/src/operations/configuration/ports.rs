@@ -1,8 +1,8 @@
-//! Checks that a standalone node can open the new ports of its file, and opens them early at its start.
+//! Checks that this node can open the new ports of a configuration. A standalone node also opens them early at its start.
 //!
-//! A member of a cluster retries a port instead, because its other services must not wait. A standalone node has a
-//! person at its terminal, and is often started beside other servers of the same user, with which `SO_REUSEPORT` would
-//! share a port unnoticed.
+//! A standalone node refuses a port that is in use. It has a person at its terminal, and is often started beside other
+//! servers of the same user, with which `SO_REUSEPORT` would share a port unnoticed. A member of a cluster only warns,
+//! and retries the port, because its other services must not wait.
 
 use std::collections::HashSet;
 use std::io::ErrorKind;
@@ -20,10 +20,10 @@ const EARLY_PORTS_MAX: usize = 256;
 const PAGE: &str = "page";
 
 /// A port that cannot be opened.
-pub(super) struct Obstacle {
-    pub(super) problem: Problem,
+pub(crate) struct Obstacle {
+    pub(crate) problem: Problem,
     /// Whether another program has the port, and may release it.
-    pub(super) is_in_use: bool,
+    pub(crate) is_in_use: bool,
 }
 
 struct Port {
@@ -55,7 +55,7 @@ pub(crate) fn listen_early(cluster: &ClusterConfig, sockets: &InheritedSockets) 
 }
 
 /// The first obstacle of each key. `early` are the addresses of [`listen_early`]. Blocks on the kernel.
-pub(super) fn obstacles(new: &ClusterConfig, running: &ClusterConfig, early: &[SocketAddr]) -> Vec<Obstacle> {
+pub(crate) fn obstacles(new: &ClusterConfig, running: &ClusterConfig, early: &[SocketAddr]) -> Vec<Obstacle> {
     let mut open = ports(running);
     open.extend(early.iter().map(|&address| Port {
         table: String::new(),
@@ -67,6 +67,17 @@ pub(super) fn obstacles(new: &ClusterConfig, running: &ClusterConfig, early: &[S
     let mut found: Vec<Obstacle> = ports(new).iter().filter(is_new).filter_map(Port::obstacle).collect();
     found.dedup_by(|a, b| a.problem.key == b.problem.key);
     found
+}
+
+/// Warns of the new ports that another program has on the member `node`. Only a port that is in use on all members turns
+/// clients away, so one member's sockets are enough to predict that. Blocks on the kernel.
+pub(super) fn warnings(node: &str, new: &ClusterConfig, running: &ClusterConfig) -> Vec<String> {
+    let in_use = obstacles(new, running, &[]).into_iter().filter(|obstacle| obstacle.is_in_use);
+    in_use
+        .map(|Obstacle { problem, .. }| {
+            format!("{}: {node} {}; {}", problem.key, problem.what, problem.remedy)
+        })
+        .collect()
 }
 
 /// Each port once, with the first table that has it: thousands of sites may share one.
