@@ -62,12 +62,12 @@ service_responds "$FIRST:8001"
 
 say "== a package reports the broken file, and takes over from the running program"
 install_package lb1
-grep 'keeps its previous program or configuration' "$OUT/apt.log"
+grep 'the reload has failed' "$OUT/apt.log"
 runs_installed_program || die "the previous program still runs"
 service_responds "$FIRST:8001"
 write_service 8002
 install_package lb1
-if grep 'keeps its previous\|not started yet' "$OUT/apt.log"; then die "the package reports something untrue"; fi
+if grep 'the reload has failed\|not started yet' "$OUT/apt.log"; then die "the package reports something untrue"; fi
 service_responds "$FIRST:8002"
 stop_client
 

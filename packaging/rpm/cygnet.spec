@@ -43,7 +43,7 @@ if [ -d /run/systemd/system ]; then
     /usr/lib/systemd/systemd-sysctl --prefix=/net/ipv4/tcp_tw_reuse 2>/dev/null || true
     # Never a restart, which would cost connections and may move the address.
     if systemctl --quiet is-active cygnet.service && ! systemctl reload cygnet.service; then
-        echo "cygnet: the node keeps its previous program or configuration; 'journalctl -u cygnet' says why, and what to do" >&2
+        echo "cygnet: the reload has failed, so the new program or an edit is not in use; 'journalctl -u cygnet' says why, and what to do" >&2
     fi
 fi
 
