@@ -12,7 +12,7 @@ use super::{Session, upgrade};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::operations::configuration::source::skipped_files;
 use cygnet_daemon::reporting::status::Status;
-use cygnet_daemon::types::configuration::{ConfigVersion, Reload, Reloaded, Setup};
+use cygnet_daemon::types::configuration::{ConfigVersion, Reload, ReloadFiles, Reloaded, Setup};
 use cygnet_daemon::types::findings::Reason;
 use cygnet_daemon::types::upgrade::Upgrade;
 
@@ -47,11 +47,22 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
     if !session.screen.write_if_json(&reloaded)? {
         print_reloaded(&reloaded, &setup, session)?;
     }
-    let Some(unusable) = reload_local_files(session) else { return Ok(Exit::Ok) };
-    // A service manager shows only whether the command has failed.
-    let (word, exit) = if args.upgrade { ("error", Exit::Differs) } else { ("warning", Exit::Ok) };
-    writeln!(session.screen.err, "{word}: {}", printable(&unusable))?;
-    Ok(exit)
+    let unusable = reload_local_files(ReloadFiles::default(), session);
+    if args.upgrade {
+        return report_unapplied(&unusable, session);
+    }
+    for warning in &unusable {
+        writeln!(session.screen.err, "warning: {}", printable(warning))?;
+    }
+    Ok(Exit::Ok)
+}
+
+/// Prints the edits that are not in use. They are errors, because a service manager shows only whether a reload has failed.
+fn report_unapplied(errors: &[String], session: &mut Session<'_>) -> CommandResult {
+    for error in errors {
+        writeln!(session.screen.err, "error: {}", printable(error))?;
+    }
+    Ok(if errors.is_empty() { Exit::Ok } else { Exit::Differs })
 }
 
 /// `reload --upgrade` on a member. `setup` is `None` if the node runs an older version.
@@ -62,15 +73,13 @@ fn run_on_member(setup: Option<&Setup>, session: &mut Session<'_>) -> CommandRes
         .map(|(what, remedy)| {
             format!("{what}, and a reload does not change the configuration of a cluster; run: {remedy}")
         });
-    let errors: Vec<String> = waiting.into_iter().chain(reload_local_files(session)).collect();
-    let exit = reload_member(setup, session)?;
+    let mut errors = Vec::from_iter(waiting);
+    errors.extend(reload_local_files(ReloadFiles::default(), session));
+    reload_member(setup, session)?;
     if let Some(warning) = setup.filter(|_| !session.client.is_remote()).and_then(unread_files) {
         writeln!(session.screen.err, "warning: {}", printable(&warning))?;
     }
-    for error in &errors {
-        writeln!(session.screen.err, "error: {}", printable(error))?;
-    }
-    Ok(if errors.is_empty() { exit } else { Exit::Differs })
+    report_unapplied(&errors, session)
 }
 
 fn print_reloaded(reloaded: &Reloaded, setup: &Setup, session: &mut Session<'_>) -> Result<(), Stop> {

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::symlink;
 use std::time::{Duration, SystemTime};
 
@@ -273,7 +273,7 @@ fn a_member_reports_a_local_file_whose_edit_it_cannot_use() {
 }
 
 #[test]
-fn a_member_warns_of_a_new_port_that_is_in_use_before_the_change() {
+fn a_member_names_a_new_port_that_is_in_use_before_and_after_the_change() {
     let mut node = Node::new("source = \"127.0.0.1\"");
     node.start();
     let text = node.service(&Servers::start(["s1"]));
@@ -287,4 +287,40 @@ fn a_member_warns_of_a_new_port_that_is_in_use_before_the_change() {
     let address = taken.local_addr().unwrap().to_string();
     let printed = dry_run(&text.replace(&node.listen().to_string(), &address));
     assert!(printed.contains(&format!("cannot listen on {address}")), "{printed}");
+    // The second apply changes nothing.
+    for _ in 0..2 {
+        let applied = node.cygnet(&["config", "apply", "--yes"]);
+        assert!(applied.ok() && applied.out.contains("cannot serve web"), "{applied:?}");
+    }
+}
+
+#[test]
+fn apply_reports_the_local_file_and_the_port_that_only_the_other_node_cannot_use() {
+    let lines = "source = \"127.0.0.1\"";
+    let [mut lb1, mut lb2] = Node::cluster([("lb1", lines), ("lb2", lines)]);
+    // The path of the list leads into each node's own directory.
+    for node in [&mut lb1, &mut lb2] {
+        let directory = node.path("");
+        fs::write(directory.join("own"), "10.0.0.1\n").unwrap();
+        node.spawn_with(|command| _ = command.current_dir(directory));
+    }
+    lb1.decides();
+    let site = |address: SocketAddr| {
+        format!(
+            "[[site]]\nnames = ['a.test']\nlisten = ['{address}']\ntls = false\n\
+             rule = [{{ clients = 'file:/proc/self/cwd/own', respond = 403 }}, {{ respond = 200 }}]\n"
+        )
+    };
+    let text = site(lb1.listen());
+    lb1.apply(&text);
+    fs::write(lb2.path("own"), "no address\n").unwrap();
+    let applied = lb1.try_apply(&text);
+    assert!(applied.ok() && applied.err.contains("on lb2, a changed file"), "{applied:?}");
+    assert!(!applied.err.contains("on lb1"), "{applied:?}");
+
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap();
+    fs::write(lb1.path("cluster.toml"), site(address)).unwrap();
+    let printed = lb1.cygnet(&["config", "apply", "--dry-run"]).out;
+    assert!(printed.contains(&format!("lb2 cannot listen on {address}")), "{printed}");
 }

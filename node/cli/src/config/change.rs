@@ -16,7 +16,7 @@ use cygnet_daemon::operations::configuration::source::skipped_files;
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::configuration::{
     Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion,
-    ConfirmConfig, NodeApplied, RollBack, RolledBack, SUPERVISION_MARGIN,
+    ConfirmConfig, NodeApplied, ReloadFiles, RollBack, RolledBack, SUPERVISION_MARGIN,
 };
 
 use super::super::Session;
@@ -164,7 +164,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
     let working = options.working_services(&difference, session)?;
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
     let exit = finish(applied, working, options, session)?;
-    if let Some(warning) = own_files::reload_local_files(session) {
+    for warning in own_files::reload_local_files(ReloadFiles { all_nodes: true }, session) {
         writeln!(session.screen.err, "warning: {}", printable(&warning))?;
     }
     Ok(exit)
@@ -287,7 +287,7 @@ fn finish(
             }
             waited => waited?,
         },
-        None => Vec::new(),
+        None => session.client.get::<Status>("/v1/status")?.unable(),
     };
     if is_supervised && session.screen.is_json() {
         applied.notes.push(supervision::wait(applied.version, session)?.why);

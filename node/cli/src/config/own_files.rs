@@ -8,7 +8,7 @@ use cygnet_config::diff::Change;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::operations::configuration::source::{Source, files_beside};
 use cygnet_daemon::operations::configuration::status::shell_word;
-use cygnet_daemon::types::configuration::{ConfigDiff, ConfigText, FilesReloaded, Setup};
+use cygnet_daemon::types::configuration::{ConfigDiff, ConfigText, FilesReloaded, ReloadFiles, Setup};
 
 use super::stale;
 use crate::{Session, reload};
@@ -118,15 +118,14 @@ pub(crate) fn unread_files(setup: &Setup) -> Option<String> {
     ))
 }
 
-/// Has the node read its certificates and other local files now. Describes those whose new content it cannot use.
-pub(crate) fn reload_local_files(session: &Session<'_>) -> Option<String> {
+/// Has nodes read their certificates and other local files now. Returns a line for each node that cannot use one.
+pub(crate) fn reload_local_files(request: ReloadFiles, session: &Session<'_>) -> Vec<String> {
     // An older node lacks the route, and reads the files within seconds.
-    let reloaded: FilesReloaded = session.client.post("/v1/reload/files", &serde_json::json!({})).ok()?;
-    let why = reloaded.unusable.values().next()?;
-    Some(format!(
-        "a changed file of {} is not in use: {why}; correct it before a restart, which loses its former version",
-        FirstNames(&Vec::from_iter(reloaded.unusable.keys()))
-    ))
+    let reloaded: FilesReloaded = session.client.post("/v1/reload/files", &request).unwrap_or_default();
+    let describe = |(node, what)| {
+        format!("on {node}, {what}; correct it before a restart, which loses its former version")
+    };
+    reloaded.unusable.into_iter().map(describe).collect()
 }
 
 fn is_source(path: &Path, setup: &Setup) -> bool {

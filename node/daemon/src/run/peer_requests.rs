@@ -112,6 +112,9 @@ impl PeerRequests {
                 let new = parsed::known(&digest).ok_or("it has checked another file meanwhile")?;
                 return configuration::trial::here(configuration, new).await.map(PeerResponse::Trial);
             }
+            PeerRequest::ReloadFiles => {
+                Ok(PeerResponse::FilesReloaded(configuration::file_reload::here(configuration).await))
+            }
             PeerRequest::ReviewVips(text) => return self.review_vips(&text).await,
         };
         response.map_err(|error| error.to_string())
@@ -124,7 +127,7 @@ impl PeerRequests {
 
     async fn review_vips(&self, text: &str) -> Result<PeerResponse, String> {
         let new = costly::aside(|| parsed::peek(text)).ok_or("it cannot parse the configuration")?;
-        let warnings = configuration::vip_review::here(&self.operations.configuration, new).await?;
+        let warnings = configuration::network_review::here(&self.operations.configuration, new).await?;
         Ok(PeerResponse::VipWarnings(warnings))
     }
 }

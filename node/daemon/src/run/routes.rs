@@ -17,13 +17,13 @@ use crate::base::api::roles::ConnectedCaller;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Command, command, respond};
 use crate::base::task;
-use crate::features::certificates::reload::record_reload;
+use crate::operations::configuration::file_reload;
 use crate::operations::configuration::status::shell_word;
 use crate::operations::upgrade::UpgradeState;
 use crate::operations::upgrade::predecessor::describe_move;
 use crate::reporting::page::loopback;
 use crate::shared::context::Traffic;
-use crate::types::configuration::{ConfigText, FilesReloaded, Reload, Setup};
+use crate::types::configuration::{ConfigText, Reload, ReloadFiles, Setup};
 
 pub(super) struct Handles {
     pub(super) layout: Layout,
@@ -86,14 +86,8 @@ async fn reload(State(handles): State<Arc<Handles>>, request: Body<Reload>) -> R
     .await
 }
 
-async fn reload_files(State(handles): State<Arc<Handles>>) -> Response {
-    let node = Arc::clone(&handles.reloader.configuration.node);
-    let reload = move |traffic: &Traffic| {
-        let reloaded = traffic.registry.refresh_files();
-        record_reload(&node.events, &reloaded);
-        FilesReloaded { unusable: reloaded.unusable }
-    };
-    respond(async { Ok(Traffic::blocking(handles.traffic.as_ref(), reload).await.unwrap_or_default()) }).await
+async fn reload_files(State(handles): State<Arc<Handles>>, request: Body<ReloadFiles>) -> Response {
+    respond(async { Ok(file_reload::run(&handles.reloader.configuration, body(request)?).await) }).await
 }
 
 async fn check(

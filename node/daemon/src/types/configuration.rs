@@ -187,10 +187,19 @@ pub struct Reloaded {
     pub difference: ConfigDiff,
 }
 
-/// The response to `POST /v1/reload/files`, which reads the node's certificates and other local files at once.
+/// `POST /v1/reload/files`: reads the changed certificates and other local files at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReloadFiles {
+    /// The other nodes read theirs too.
+    #[serde(default)]
+    pub all_nodes: bool,
+}
+
+/// The response to [`ReloadFiles`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilesReloaded {
-    /// The services that keep the former version of a file, each with the reason.
+    /// The nodes that keep the former version of a file, each with the reason.
     pub unusable: BTreeMap<String, String>,
 }
 

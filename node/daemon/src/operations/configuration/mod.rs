@@ -13,9 +13,11 @@
 pub mod addresses_in_use;
 pub(crate) mod cluster_file;
 mod drains;
+pub(crate) mod file_reload;
 pub mod guard;
 mod lockouts;
 mod network_needs;
+pub(crate) mod network_review;
 mod older_nodes;
 pub(crate) mod ports;
 pub mod preflight;
@@ -25,7 +27,6 @@ pub mod source;
 mod stamps;
 pub mod status;
 pub mod trial;
-pub(crate) mod vip_review;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -117,9 +118,9 @@ impl ConfigApi for ConfigManager {
     async fn network_warnings(&self, old: &ClusterConfig, new: &ClusterConfig, text: &str) -> Vec<String> {
         let (in_use, reviewed) = tokio::join!(
             addresses_in_use::warnings(&self.node.config, old, new),
-            vip_review::everywhere(self, old, new, text)
+            network_review::everywhere(self, old, new, text)
         );
-        [in_use, reviewed, self.port_warnings(new)].concat()
+        [in_use, reviewed].concat()
     }
 
     fn certificate_warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
@@ -254,15 +255,6 @@ impl ConfigManager {
         let checked = task::spawn_blocking(check).await;
         let objection = checked.unwrap_or_else(|error| Err(error.to_string())).err()?;
         Some(PeerCheck { node: self.node.config.name.clone(), reached: true, objection: Some(objection) })
-    }
-
-    /// A standalone node refuses such ports at a reload. A witness opens none, and nor does a node that is set to coexist.
-    fn port_warnings(&self, new: &ClusterConfig) -> Vec<String> {
-        let running = Arc::clone(&self.node.running.borrow());
-        if self.node.config.standalone || self.traffic.is_none() || !running.listens {
-            return Vec::new();
-        }
-        aside(|| ports::warnings(&self.node.config.name, new, &running.configured))
     }
 
     fn file_contents(&self, new: &ClusterConfig, sent: &Attachments) -> ApiResult<FileContents> {

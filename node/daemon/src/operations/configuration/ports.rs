@@ -69,8 +69,13 @@ pub(crate) fn obstacles(new: &ClusterConfig, running: &ClusterConfig, early: &[S
     found
 }
 
-/// Warns of the new ports that another program has on the member `node`. Only a port that is in use on all members turns
-/// clients away, so one member's sockets are enough to predict that. Blocks on the kernel.
+/// Whether `new` has a port that `running` has not.
+pub(super) fn has_new(new: &ClusterConfig, running: &ClusterConfig) -> bool {
+    let open: HashSet<_> = ports(running).iter().map(|port| (port.transport, port.address)).collect();
+    ports(new).iter().any(|port| !open.contains(&(port.transport, port.address)))
+}
+
+/// Warns of the new ports that another program has on the member `node`. Blocks on the kernel.
 pub(super) fn warnings(node: &str, new: &ClusterConfig, running: &ClusterConfig) -> Vec<String> {
     let in_use = obstacles(new, running, &[]).into_iter().filter(|obstacle| obstacle.is_in_use);
     in_use

@@ -28,7 +28,7 @@ pub(crate) const RELAYED_SWITCHOVER_LEVEL: u64 = 4;
 pub(crate) const RANKING_LEVEL: u64 = 6;
 /// The level from which connections outlast a change of the addresses, and those of a move an upgrade.
 pub(crate) const LASTING_MOVES_LEVEL: u64 = 7;
-/// The level that has [`PeerRequest::RunTests`] and [`PeerRequest::Votes`].
+/// The level that has [`PeerRequest::RunTests`], [`PeerRequest::Votes`] and [`PeerRequest::ReloadFiles`].
 const VOTES_LEVEL: u64 = 8;
 
 /// A request to another node.
@@ -59,8 +59,10 @@ pub(crate) enum PeerRequest {
     TryChecks(String),
     /// The same for the text with this digest, whose preflight that node has just made.
     TryChecksOf([u8; 32]),
-    /// Compare the routes and peers of this configuration with that node's network.
+    /// Compare the routes, peers and ports of this configuration with that node's network.
     ReviewVips(String),
+    /// Read the changed certificates and other local files now.
+    ReloadFiles,
     /// Count the recent HTTP responses through that node.
     Responses,
     /// Report the totals and the open connections of that node.
@@ -125,7 +127,7 @@ impl PeerRequest {
             | Self::ReviewVips(_)
             | Self::EnforceBans(_)
             | Self::CheckDrain => 7,
-            Self::RunTests { .. } | Self::Votes(_) => VOTES_LEVEL,
+            Self::RunTests { .. } | Self::Votes(_) | Self::ReloadFiles => VOTES_LEVEL,
         }
     }
 }
@@ -149,6 +151,8 @@ pub(crate) enum PeerResponse {
     ConnectionsEnded(ConnectionsEnded),
     Trial(Trial),
     VipWarnings(Vec<String>),
+    /// A description of the unusable files, if there are any.
+    FilesReloaded(Option<String>),
     Responses(Vec<ResponseCount>),
     Stats(Reading),
     History(Vec<Point>),

@@ -1,4 +1,5 @@
-//! Warns of `routes`, prefix lengths and `peers` that do not fit a node's network. Each node reviews its own.
+//! Warns of `routes`, prefix lengths and `peers` that do not fit a node's network, and of new ports that are in use.
+//! Each node reviews its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,9 +14,9 @@ use cygnet_ha::vip::driver::preview;
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_netlink::network::routes::diversion::{self, Diversion};
 
-use super::ConfigManager;
 use super::preflight::read_network;
 use super::trial::TEXT_SENT_MAX;
+use super::{ConfigManager, ports};
 use crate::base::secrets::keys;
 use crate::base::task;
 use crate::features::cluster::membership::other_addresses;
@@ -34,10 +35,13 @@ pub(super) async fn everywhere(
     new: &ClusterConfig,
     text: &str,
 ) -> Vec<String> {
-    if !is_needed(old, new) {
+    // A standalone node refuses a port that is in use, when it checks its own files.
+    let has_new_ports = !manager.node.config.standalone && ports::has_new(new, old);
+    if !has_new_ports && !has_new_routing(old, new) {
         return Vec::new();
     }
-    let unchecked = |node: &str, why: &str| format!("routes and peers were not checked on {node}: {why}");
+    let unchecked =
+        |node: &str, why: &str| format!("routes, peers and ports were not checked on {node}: {why}");
     let own = here(manager, Arc::new(new.clone())).await;
     let mut warnings = own.unwrap_or_else(|why| vec![unchecked(&manager.node.config.name, &why)]);
     if text.len() > TEXT_SENT_MAX {
@@ -84,12 +88,19 @@ pub(crate) async fn here(manager: &ConfigManager, new: Arc<ClusterConfig>) -> Re
             Ok(all)
         };
         let known = warnings(&running.configured)?;
-        Ok(warnings(&new)?.into_iter().filter(|it| !known.contains(it)).take(WARNINGS_MAX).collect())
+        let mut found = warnings(&new)?;
+        found.retain(|warning| !known.contains(warning));
+        // A witness opens no ports, and nor does a node that is set to coexist.
+        if !node.standalone && manager.traffic.is_some() && running.listens {
+            found.extend(ports::warnings(&node.name, &new, &running.configured));
+        }
+        found.truncate(WARNINGS_MAX);
+        Ok(found)
     };
     task::spawn_blocking(review).await.unwrap_or_else(|error| Err(error.to_string()))
 }
 
-fn is_needed(old: &ClusterConfig, new: &ClusterConfig) -> bool {
+fn has_new_routing(old: &ClusterConfig, new: &ClusterConfig) -> bool {
     let has_other_servers = || servers(old).ne(servers(new));
     let is_affected = |vip: &Vip| {
         let before = old.vips.iter().find(|it| it.name == vip.name && it.mode == vip.mode);
