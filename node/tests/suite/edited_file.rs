@@ -262,13 +262,19 @@ fn a_member_reports_a_local_file_whose_edit_it_cannot_use() {
     let node = member_with_lists();
     fs::write(node.path("own"), "no address\n").unwrap();
     let applied = node.cygnet(&["config", "apply", "--yes"]);
-    assert!(applied.ok() && applied.err.contains("is not in use"), "{applied:?}");
+    assert!(applied.ok() && applied.err.contains("is unusable"), "{applied:?}");
+    until("an upgrade would name it", || node.cygnet(&["upgrade", "--dry-run"]).out.contains("unusable"));
+    fs::write(node.path("own"), "10.0.0.2\n").unwrap();
+    let repaired = node.cygnet(&["reload", "--upgrade"]);
+    assert!(repaired.ok() && !repaired.out.contains("unusable"), "{repaired:?}");
+
+    fs::write(node.path("own"), "no address\n").unwrap();
     // The second reload goes to the process that the first one has started.
     for _ in 0..2 {
         let reloaded = node.cygnet(&["reload", "--upgrade"]);
         assert!(reloaded.code == Some(3) && reloaded.err.contains("/own"), "{reloaded:?}");
     }
-    fs::write(node.path("own"), "10.0.0.2\n").unwrap();
+    fs::write(node.path("own"), "10.0.0.3\n").unwrap();
     assert!(node.cygnet(&["reload", "--upgrade"]).ok());
 }
 
@@ -315,7 +321,7 @@ fn apply_reports_the_local_file_and_the_port_that_only_the_other_node_cannot_use
     lb1.apply(&text);
     fs::write(lb2.path("own"), "no address\n").unwrap();
     let applied = lb1.try_apply(&text);
-    assert!(applied.ok() && applied.err.contains("on lb2, a changed file"), "{applied:?}");
+    assert!(applied.ok() && applied.err.contains("on lb2, a file"), "{applied:?}");
     assert!(!applied.err.contains("on lb1"), "{applied:?}");
 
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -323,4 +329,17 @@ fn apply_reports_the_local_file_and_the_port_that_only_the_other_node_cannot_use
     fs::write(lb1.path("cluster.toml"), site(address)).unwrap();
     let printed = lb1.cygnet(&["config", "apply", "--dry-run"]).out;
     assert!(printed.contains(&format!("lb2 cannot listen on {address}")), "{printed}");
+}
+
+#[test]
+fn an_apply_that_changes_nothing_names_the_node_whose_files_it_could_not_check() {
+    let lines = "source = \"127.0.0.1\"";
+    let [mut lb1, _stopped, mut witness] = Node::cluster([("lb1", lines), ("lb2", lines), ("witness", "")]);
+    witness.spawn();
+    lb1.start();
+    let text = lb1.service(&Servers::start(["s1"]));
+    lb1.apply(&text);
+    let applied = lb1.try_apply(&text);
+    assert!(applied.ok() && applied.err.contains("files of lb2 were not checked"), "{applied:?}");
+    assert!(!applied.err.contains("witness"), "{applied:?}");
 }

@@ -118,14 +118,19 @@ pub(crate) fn unread_files(setup: &Setup) -> Option<String> {
     ))
 }
 
-/// Has nodes read their certificates and other local files now. Returns a line for each node that cannot use one.
+/// Has nodes read their certificates and other local files now. Returns a line for each node that cannot use one,
+/// or that has not responded.
 pub(crate) fn reload_local_files(request: ReloadFiles, session: &Session<'_>) -> Vec<String> {
     // An older node lacks the route, and reads the files within seconds.
     let reloaded: FilesReloaded = session.client.post("/v1/reload/files", &request).unwrap_or_default();
-    let describe = |(node, what)| {
-        format!("on {node}, {what}; correct it before a restart, which loses its former version")
-    };
-    reloaded.unusable.into_iter().map(describe).collect()
+    let unusable = reloaded.unusable.into_iter().map(|(node, what)| {
+        format!("on {node}, {what}; any former version stays in use, but only until a restart")
+    });
+    let unchecked = reloaded
+        .unchecked
+        .into_iter()
+        .map(|(node, why)| format!("the local files of {node} were not checked: {why}"));
+    unusable.chain(unchecked).collect()
 }
 
 fn is_source(path: &Path, setup: &Setup) -> bool {

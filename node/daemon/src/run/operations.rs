@@ -50,6 +50,7 @@ impl Operations {
             configuration: Arc::new(ConfigManager {
                 acme: features.acme.clone(),
                 bases: status.cluster_file.bases.clone(),
+                expiry: servers.expiry.clone(),
                 node: node.clone(),
                 traffic: features.traffic.clone(),
                 kept: features.kept.clone(),

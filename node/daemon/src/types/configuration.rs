@@ -201,6 +201,8 @@ pub struct ReloadFiles {
 pub struct FilesReloaded {
     /// The nodes that keep the former version of a file, each with the reason.
     pub unusable: BTreeMap<String, String>,
+    /// The nodes whose result is unknown, each with the reason.
+    pub unchecked: BTreeMap<String, String>,
 }
 
 /// `GET /v1/setup`: how this node is installed on its machine.

@@ -143,7 +143,7 @@ fn a_renewed_certificate_is_in_use_when_a_command_returns_or_the_command_names_i
         issue(&user, "other", "good", "other");
         assert!(user.run("mv other.crt good.crt").ok());
         let mismatched = user.cygnet(command);
-        assert!(mismatched.code == Some(code) && mismatched.err.contains("is not in use"), "{mismatched:?}");
+        assert!(mismatched.code == Some(code) && mismatched.err.contains("is unusable"), "{mismatched:?}");
         assert!(user.run(&show).out.contains(&format!("good-{version}\n")));
     }
 }

@@ -127,11 +127,7 @@ fn review(
 
 /// Reports the results, reloads the country database, and rotates the ticket keys.
 fn finish(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, reloaded: Refreshed, rotate: bool) {
-    record_reload(&node.events, &reloaded);
-    // New settings whose files are missing leave the old ones in use, too.
-    let kept = node.running.borrow().faults.iter().filter(|fault| fault.kept).cloned().collect::<Vec<_>>();
-    let kept = kept.into_iter().map(|fault| (fault.service.to_string(), fault.text));
-    expiry.set_unusable(kept.chain(reloaded.unusable).collect());
+    publish(node, expiry, &reloaded);
     if let Some(countries) = traffic.registry.countries() {
         countries::reload(&node.events, &countries);
     }
@@ -139,6 +135,15 @@ fn finish(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, reloade
         let what = "the session ticket keys cannot be rotated; the old ones stay in use";
         node.events.record(Severity::Warning, "node", what, error.to_string());
     }
+}
+
+/// Puts the results of a reload into the events and the status.
+pub(crate) fn publish(node: &NodeContext, expiry: &ExpiryMonitor, reloaded: &Refreshed) {
+    record_reload(&node.events, reloaded);
+    // New settings whose files are missing leave the old ones in use, too.
+    let kept = node.running.borrow().faults.iter().filter(|fault| fault.kept).cloned().collect::<Vec<_>>();
+    let kept = kept.into_iter().map(|fault| (fault.service.to_string(), fault.text));
+    expiry.set_unusable(kept.chain(reloaded.unusable.clone()).collect());
 }
 
 /// Reports the files that were read again, and the new faults.

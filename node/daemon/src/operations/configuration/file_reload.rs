@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ConfigManager;
-use crate::features::certificates::reload::record_reload;
+use crate::features::certificates::reload::publish;
 use crate::shared::context::Traffic;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::configuration::{FilesReloaded, ReloadFiles};
@@ -15,7 +15,7 @@ use crate::types::findings::named;
 /// How long the command waits for the disk of another node.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A node that does not respond is left out. Its status reports an unusable file within seconds.
+/// Reloads the files of this node, and on request those of the others.
 pub(crate) async fn run(manager: &ConfigManager, request: ReloadFiles) -> FilesReloaded {
     let of_peers = async {
         if !request.all_nodes {
@@ -26,20 +26,27 @@ pub(crate) async fn run(manager: &ConfigManager, request: ReloadFiles) -> FilesR
         manager.peers.broadcast(None, PeerRequest::ReloadFiles, TIMEOUT, body).await
     };
     let (own, of_peers) = tokio::join!(here(manager), of_peers);
-    let of_peers = of_peers.into_iter().flatten().map(|response| (response.node, response.body));
-    let all = of_peers.chain([(manager.node.config.name.clone(), own)]);
-    FilesReloaded { unusable: all.filter_map(|(node, unusable)| Some((node, unusable?))).collect() }
+    let mut reloaded = FilesReloaded::default();
+    reloaded.unusable.extend(own.map(|what| (manager.node.config.name.clone(), what)));
+    for response in of_peers {
+        match response {
+            Ok(response) => reloaded.unusable.extend(response.body.map(|what| (response.node, what))),
+            Err(silent) => _ = reloaded.unchecked.insert(silent.node, silent.why),
+        }
+    }
+    reloaded
 }
 
 /// Describes the files whose new content this node cannot use, if there are any.
 pub(crate) async fn here(manager: &ConfigManager) -> Option<String> {
     let node = Arc::clone(&manager.node);
+    let expiry = Arc::clone(&manager.expiry);
     let reload = move |traffic: &Traffic| {
         let reloaded = traffic.registry.refresh_files();
-        record_reload(&node.events, &reloaded);
+        publish(&node, &expiry, &reloaded);
         reloaded.unusable
     };
     let unusable = Traffic::blocking(manager.traffic.as_ref(), reload).await?;
     let why = unusable.values().next()?;
-    Some(format!("a changed file of {} is not in use: {why}", named(&Vec::from_iter(unusable.keys()))))
+    Some(format!("a file of {} is unusable: {why}", named(&Vec::from_iter(unusable.keys()))))
 }

@@ -51,6 +51,7 @@ use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::costly::aside;
 use crate::base::task;
 use crate::features::acme::Acme;
+use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::dns::{self, HostNames};
 use crate::features::forward::ForwardState;
 use crate::features::verdict::Verdicts;
@@ -71,6 +72,7 @@ use crate::types::facts::{FactSource, Facts};
 pub(crate) struct ConfigManager {
     pub(crate) acme: Arc<Acme>,
     pub(crate) bases: Arc<BaseStore>,
+    pub(crate) expiry: Arc<ExpiryMonitor>,
     pub(crate) node: Arc<NodeContext>,
     pub(crate) traffic: Option<Arc<Traffic>>,
     pub(crate) kept: Arc<KeptCertificates>,
