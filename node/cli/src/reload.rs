@@ -47,7 +47,7 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
     if !session.screen.write_if_json(&reloaded)? {
         print_reloaded(&reloaded, &setup, session)?;
     }
-    let unusable = reload_local_files(ReloadFiles::default(), session);
+    let unusable = reload_local_files(ReloadFiles::default(), session)?;
     if args.upgrade {
         return report_unapplied(&unusable, session);
     }
@@ -74,7 +74,7 @@ fn run_on_member(setup: Option<&Setup>, session: &mut Session<'_>) -> CommandRes
             format!("{what}, and a reload does not change the configuration of a cluster; run: {remedy}")
         });
     let mut errors = Vec::from_iter(waiting);
-    errors.extend(reload_local_files(ReloadFiles::default(), session));
+    errors.extend(reload_local_files(ReloadFiles::default(), session)?);
     reload_member(setup, session)?;
     if let Some(warning) = setup.filter(|_| !session.client.is_remote()).and_then(unread_files) {
         writeln!(session.screen.err, "warning: {}", printable(&warning))?;

@@ -164,7 +164,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
     let working = options.working_services(&difference, session)?;
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
     let exit = finish(applied, working, options, session)?;
-    for warning in own_files::reload_local_files(ReloadFiles { all_nodes: true }, session) {
+    for warning in own_files::reload_local_files(ReloadFiles { all_nodes: true }, session)? {
         writeln!(session.screen.err, "warning: {}", printable(&warning))?;
     }
     Ok(exit)

@@ -11,6 +11,8 @@ use cygnet_daemon::operations::configuration::status::shell_word;
 use cygnet_daemon::types::configuration::{ConfigDiff, ConfigText, FilesReloaded, ReloadFiles, Setup};
 
 use super::stale;
+use crate::exit::Stop;
+use crate::output::printable;
 use crate::{Session, reload};
 
 /// The file or directory of the node on this machine. `verb` is the subcommand, for the error.
@@ -118,19 +120,27 @@ pub(crate) fn unread_files(setup: &Setup) -> Option<String> {
     ))
 }
 
-/// Has nodes read their certificates and other local files now. Returns a line for each node that cannot use one,
-/// or that has not responded.
-pub(crate) fn reload_local_files(request: ReloadFiles, session: &Session<'_>) -> Vec<String> {
-    // An older node lacks the route, and reads the files within seconds.
-    let reloaded: FilesReloaded = session.client.post("/v1/reload/files", &request).unwrap_or_default();
-    let unusable = reloaded.unusable.into_iter().map(|(node, what)| {
+/// Has nodes read their certificates and other local files now, and warns of each node whose result is unknown.
+/// Returns a line for each node that cannot use a file.
+pub(crate) fn reload_local_files(
+    request: ReloadFiles,
+    session: &mut Session<'_>,
+) -> Result<Vec<String>, Stop> {
+    let mut reloaded = FilesReloaded::default();
+    match session.client.post("/v1/reload/files", &request) {
+        Ok(response) => reloaded = response,
+        // An older node lacks the route, and reads the files within seconds.
+        Err(error) if error.code == ErrorCode::NotFound => {}
+        Err(error) => _ = reloaded.unchecked.insert("this node".to_owned(), error.error),
+    }
+    for (node, why) in reloaded.unchecked {
+        let warning = format!("the local files of {node} were not checked: {why}");
+        writeln!(session.screen.err, "warning: {}", printable(&warning))?;
+    }
+    let describe = |(node, what)| {
         format!("on {node}, {what}; any former version stays in use, but only until a restart")
-    });
-    let unchecked = reloaded
-        .unchecked
-        .into_iter()
-        .map(|(node, why)| format!("the local files of {node} were not checked: {why}"));
-    unusable.chain(unchecked).collect()
+    };
+    Ok(reloaded.unusable.into_iter().map(describe).collect())
 }
 
 fn is_source(path: &Path, setup: &Setup) -> bool {

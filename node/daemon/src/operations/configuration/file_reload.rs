@@ -5,6 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use super::ConfigManager;
 use crate::features::certificates::reload::publish;
 use crate::shared::context::Traffic;
@@ -12,7 +14,7 @@ use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::configuration::{FilesReloaded, ReloadFiles};
 use crate::types::findings::named;
 
-/// How long the command waits for the disk of another node.
+/// How long the command waits for the disk of a node.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reloads the files of this node, and on request those of the others.
@@ -25,9 +27,13 @@ pub(crate) async fn run(manager: &ConfigManager, request: ReloadFiles) -> FilesR
             |done| if let PeerResponse::FilesReloaded(unusable) = done { Some(unusable) } else { None };
         manager.peers.broadcast(None, PeerRequest::ReloadFiles, TIMEOUT, body).await
     };
-    let (own, of_peers) = tokio::join!(here(manager), of_peers);
+    let (own, of_peers) = tokio::join!(timeout(TIMEOUT, here(manager)), of_peers);
     let mut reloaded = FilesReloaded::default();
-    reloaded.unusable.extend(own.map(|what| (manager.node.config.name.clone(), what)));
+    let name = manager.node.config.name.clone();
+    match own {
+        Ok(unusable) => reloaded.unusable.extend(unusable.map(|what| (name, what))),
+        Err(_) => _ = reloaded.unchecked.insert(name, format!("reading them took more than {TIMEOUT:?}")),
+    }
     for response in of_peers {
         match response {
             Ok(response) => reloaded.unusable.extend(response.body.map(|what| (response.node, what))),
