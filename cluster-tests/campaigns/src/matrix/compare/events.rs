@@ -182,8 +182,9 @@ pub(super) const EVENTS: &[Event] = &[
         applies_to: |service| service.kind.protocol == Protocol::Http,
         run: |stage| {
             stage.servers.deploy_broken_release();
-            // With the observation that follows, the verdict has 15 s.
-            stage.wait(5)
+            // The next test of a site can be 10 s away, and must then fail for 10 s. With the observation that follows,
+            // the verdict has those 20 s.
+            stage.wait(10)
         },
         ..NOTHING
     },
