@@ -288,7 +288,12 @@ fn a_member_names_a_new_port_that_is_in_use_before_and_after_the_change() {
         fs::write(node.path("cluster.toml"), text).unwrap();
         node.cygnet(&["config", "apply", "--dry-run"]).out
     };
-    assert!(!dry_run(&format!("{text}max = 7\n")).contains("cannot listen"), "its own port is no obstacle");
+    // Ports are only checked if one is new.
+    let free =
+        format!("[[service]]\nname = 'more'\nlisten = ['{}:9009']\nservers = ['127.0.0.1:1']", own_address());
+    let printed = dry_run(&format!("{text}{free}"));
+    assert!(printed.contains("+ service more"), "{printed}");
+    assert!(!printed.contains("cannot listen"), "its own port is no obstacle: {printed}");
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let printed = dry_run(&text.replace(&node.listen().to_string(), &address));
