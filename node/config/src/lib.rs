@@ -7,6 +7,7 @@
 mod change;
 mod document;
 mod edit;
+pub mod finding;
 mod keys;
 mod limits;
 mod lint;
