@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::net::nft;
-use cygnet_lab::pair::{BALANCERS, FRONT, Pair, VIP, WITNESS};
+use cygnet_lab::pair::{BALANCERS, FRONT, Pair, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings, config_file};
 use cygnet_lab::scenario::{CygnetPair, STEADY, has_its_role_since};
 use cygnet_lab::wait::until;
@@ -44,31 +44,6 @@ fn omitting_protocol_and_mode_changes_nothing() -> Result<()> {
             status_with(node, &["OK", "config=v2 in sync"])?;
         }
         BALANCERS.into_iter().try_for_each(|node| has_its_role_since(node, before))
-    })
-}
-
-#[test]
-fn omitting_protocol_and_mode_is_refused_only_while_a_member_may_be_older() -> Result<()> {
-    enter::lab(|| {
-        let _pair = Pair::build()?;
-        let start = |name| Cygnet::start(&NodeSettings::new(name, &["lb1", "lb2", WITNESS]));
-        let mut lb1 = start("lb1")?;
-        let _witness = start(WITNESS)?;
-        lb1.wait_status(LIMIT, "a quorum", |status| status.quorum.reached)?;
-        let refusal = String::from_utf8(lb1.try_apply(&without_defaults())?.stderr)?;
-        let expected =
-            ["lb2 may be too old for a [[vip]] without", "write both in each [[vip]]", "or upgrade"];
-        ensure!(expected.iter().all(|text| refusal.contains(text)), "{refusal}");
-
-        let mut lb2 = start("lb2")?;
-        crate::members::wait_for_profiles(&lb1)?;
-        lb2.kill()?;
-        lb1.stop()?;
-        let lb1 = start("lb1")?;
-        lb1.wait_status(LIMIT, "a quorum", |status| status.quorum.reached)?;
-        let output = lb1.try_apply(&without_defaults())?;
-        ensure!(!String::from_utf8_lossy(&output.stderr).contains("too old"), "{output:?}");
-        Ok(())
     })
 }
 

@@ -157,7 +157,7 @@ fn a_survivor_is_recovered_and_the_other_comes_back_into_the_new_epoch() -> Resu
 }
 
 /// Waits until `node` has stored the profiles of all members.
-pub(crate) fn wait_for_profiles(node: &Cygnet) -> Result<()> {
+fn wait_for_profiles(node: &Cygnet) -> Result<()> {
     wait::until(LIMIT, "the profiles", || {
         let listed = node.get("/v1/cluster/members")?;
         let members = listed["members"].as_array().context("no members")?;

@@ -15,14 +15,9 @@ use ipnet::IpNet;
 use crate::model::{ClusterConfig, NodeConfig, Vip};
 use crate::validate::placement::{placement, priority};
 
-/// The warnings for the operator. `older_node`: a node whose version restarts the election for any other list of addresses.
+/// The warnings for the operator.
 #[must_use]
-pub fn warnings(
-    node: &NodeConfig,
-    before: &ClusterConfig,
-    after: &ClusterConfig,
-    older_node: Option<&str>,
-) -> Vec<String> {
+pub fn warnings(node: &NodeConfig, before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     for old in before.vips.iter().filter(|old| !after.vips.contains(old)) {
         for new in &after.vips {
@@ -31,7 +26,7 @@ pub fn warnings(
                 continue;
             }
             let addresses = shown(&remaining);
-            let effects = match restart(node, old, new, older_node) {
+            let effects = match restart(node, old, new) {
                 Some(cause) => vec![describe_restart(old, &cause, &addresses)],
                 None => [
                     released(old, new, &addresses),
@@ -64,14 +59,13 @@ fn election(node: &NodeConfig, vip: &Vip) -> VipSettings {
 }
 
 /// Why the addresses that `old` and `new` have in common get a new election.
-fn restart(node: &NodeConfig, old: &Vip, new: &Vip, older_node: Option<&str>) -> Option<String> {
-    match election(node, old).restart_cause(&election(node, new)) {
-        Some(cause) if old.name == new.name => Some(format!("the change of {cause} restarts the election")),
-        Some(cause) => Some(format!("vip {} differs in {cause}, and so has another election", new.name)),
-        None if old.addresses == new.addresses => None,
-        None => older_node
-            .map(|name| format!("until {name} is upgraded, a change of the addresses restarts its election")),
-    }
+fn restart(node: &NodeConfig, old: &Vip, new: &Vip) -> Option<String> {
+    let cause = election(node, old).restart_cause(&election(node, new))?;
+    Some(if old.name == new.name {
+        format!("the change of {cause} restarts the election")
+    } else {
+        format!("vip {} differs in {cause}, and so has another election", new.name)
+    })
 }
 
 fn describe_restart(old: &Vip, cause: &str, addresses: &str) -> String {

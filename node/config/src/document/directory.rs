@@ -1,6 +1,6 @@
 //! Joins the files of a directory into one cluster file, and traces its lines back to them.
 //!
-//! A comment with its name and length precedes each file, so the log, the API and older nodes need no other format. A file name
+//! A comment with its name and length precedes each file, so the log and the API need no other format. A file name
 //! that ends in `/` marks such a text. Under any other name, as after `config show`, it is an ordinary file.
 
 use std::collections::HashSet;

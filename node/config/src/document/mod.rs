@@ -1,6 +1,6 @@
 //! Walks a parsed document by its keys: reads tables, locates problems, and suggests where an unknown key belongs.
 //!
-//! A directory of files is one text. Its files are joined with a comment before each, so the log and older nodes know
+//! A directory of files is one text. Its files are joined with a comment before each, so the log knows
 //! no other format. Errors are traced back through those comments.
 
 pub mod directory;

@@ -156,11 +156,6 @@ impl<'d> Section<'d> {
         self.table.contains_key(key)
     }
 
-    /// The value of the key, valid or not.
-    pub(crate) fn value(&self, key: &str) -> Option<&'d DeValue<'d>> {
-        self.table.get(key).map(Spanned::get_ref)
-    }
-
     /// Whether the key has the value `false`.
     pub(crate) fn is_false(&self, key: &str) -> bool {
         self.table.get(key).is_some_and(|value| value.get_ref().as_bool() == Some(false))

@@ -27,7 +27,6 @@ pub(crate) fn read_values<'k, M: 'k>(
 ) -> bool {
     let mut is_valid = true;
     for key in keys {
-        record_needs([key], section, report);
         let Some(read) = key.read else { continue };
         let given = |value: &DeValue<'_>| {
             read(model, value).map_err(|mut fault| {
@@ -43,19 +42,6 @@ pub(crate) fn read_values<'k, M: 'k>(
         };
     }
     is_valid
-}
-
-/// Records the needs of those keys that the table has. [`read`] and [`read_values`] include this.
-pub(crate) fn record_needs<'k, M: 'k>(
-    keys: impl IntoIterator<Item = &'k Key<M>>,
-    section: &Section<'_>,
-    report: &mut Report<'_>,
-) {
-    for key in keys {
-        if let Some(value) = section.value(key.name) {
-            key.record_needs(value, report);
-        }
-    }
 }
 
 /// Applies the values of `[defaults]` that a service of this kind supports to a new model.

@@ -3,7 +3,6 @@
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
-use cygnet_base::levels::{DEFAULTS_LEVEL, RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL};
 use toml::Value;
 use toml::de::DeValue;
 
@@ -18,8 +17,7 @@ use crate::model::{
     Check, CheckKind, DEFAULT_CHECK_TIMEOUT, DataPath, Endpoint, FastCgiCheck, HttpCheck, HttpMethod,
     HttpVersion, PatroniCheck, ProtocolCheck, Role, SendExpect, ServerProtocol, Statuses, Transport,
 };
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report, shortened, wrong_type};
+use crate::text::problem::{Fault, shortened, wrong_type};
 use crate::values::hex::written;
 use crate::values::{boolean, choice, duration, host, host_name, host_text, integer, target, text_of};
 
@@ -98,7 +96,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///
     ///     type = "postgresql"
     type, default: Some(r#"`"tcp"`; `"udp"` if `transport` is `"udp"`"#), in_diff: InDiff::Never,
-        shape: Some(Shape::Keyword(|| keywords(&KINDS))), newer_values: Some(record_newer_kind);
+        shape: Some(Shape::Keyword(|| keywords(&KINDS)));
 
     /// The time between two health checks of a server.
     /// Values: 100 ms to 1 h.
@@ -209,7 +207,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     http_version,
         read: Some(|check, v| put(&mut http(check)?.version, v, |v| choice(v, &VERSIONS))),
         show: |check| Some(http_check(check)?.version).filter(|it| *it != HttpVersion::Http11).map(|it| it.as_str().into()),
-        default: Some("`\"1.1\"`"), since: RELEASE_0_4_LEVEL, shape: Some(Shape::Keyword(|| keywords(&VERSIONS)));
+        default: Some("`\"1.1\"`"), shape: Some(Shape::Keyword(|| keywords(&VERSIONS)));
 
     /// Selects whether the health check request has `Host`, `User-Agent` and `Accept` by default.
     /// Values: `true` or `false`.
@@ -224,7 +222,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     default_headers,
         read: Some(|check, v| put(&mut http(check)?.default_headers, v, boolean)),
         show: |check| (!http_check(check)?.default_headers).then(|| false.into()),
-        default: Some("`true`"), since: RELEASE_0_4_LEVEL;
+        default: Some("`true`");
 
     /// Additional headers for the health check request.
     /// Values: a list of at most 16 headers, each as `"Name: value"`.
@@ -312,8 +310,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     master_name = "main"
     sentinels,
         read: Some(|check, v| put(&mut protocol_check_of(check, ServerProtocol::Redis)?.sentinels, v, sentinels)),
-        show: |check| protocol_settings(check)?.sentinels.show(), since: DEFAULTS_LEVEL,
-        shape: Some(Shape::List(&Shape::Text)), newer_values: Some(record_named_sentinels);
+        show: |check| protocol_settings(check)?.sentinels.show(),
+        shape: Some(Shape::List(&Shape::Text));
 
     /// The name under which the `sentinels` monitor the servers, as in `sentinel monitor`.
     /// Values: 1 to 255 bytes.
@@ -327,7 +325,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
         read: Some(|check, v| {
             put(&mut protocol_check_of(check, ServerProtocol::Redis)?.master_name, v, |v| text_of(v, MASTER_NAME_MAX, "\"main\""))
         }),
-        show: |check| protocol_settings(check)?.master_name.show(), since: DEFAULTS_LEVEL;
+        show: |check| protocol_settings(check)?.master_name.show();
 
     /// The user name with which the health check logs in to the `sentinels`, together with `sentinel_password`.
     /// Values: 1 to 255 bytes.
@@ -343,7 +341,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
         read: Some(|check, v| {
             put(&mut protocol_check_of(check, ServerProtocol::Redis)?.sentinel_user, v, |v| text_of(v, USER_MAX, "\"cygnet\""))
         }),
-        show: |check| protocol_settings(check)?.sentinel_user.show(), since: RELEASE_0_3_LEVEL,
+        show: |check| protocol_settings(check)?.sentinel_user.show(),
         default: Some("the default user of Redis");
 
     /// The file or cluster secret that holds the password of the `sentinels`, if it differs from that of the servers.
@@ -355,7 +353,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     sentinels = ["redis1.example.org:26379", "redis2.example.org:26379", "redis3.example.org:26379"]
     ///     master_name = "main"
     ///     sentinel_password = "/etc/cygnet/sentinel.password"
-    sentinel_password = password, since: RELEASE_0_3_LEVEL;
+    sentinel_password = password;
 
     /// The PostgreSQL database that the health check logs in to.
     /// Values: 1 to 255 bytes.
@@ -674,18 +672,5 @@ pub(crate) fn default_check(check: &Check, (transport, data_path): (Transport, D
         timeout: DEFAULT_CHECK_TIMEOUT.min(check.interval),
         closes: Check::closes_by_default(transport, data_path),
         ..Check::new(kind.unwrap_or_else(|| check.kind.clone()))
-    }
-}
-
-fn record_newer_kind(value: &DeValue<'_>, report: &mut Report<'_>) {
-    if choice(value, &KINDS).is_ok_and(|kind| matches!(kind(), CheckKind::FastCgi(_))) {
-        report.needs(Feature::FastCgiCheck);
-    }
-}
-
-fn record_named_sentinels(value: &DeValue<'_>, report: &mut Report<'_>) {
-    let mut sentinels = value.as_array().into_iter().flatten().filter_map(|one| one.get_ref().as_str());
-    if sentinels.any(|sentinel| host_name(sentinel).is_some()) {
-        report.needs(Feature::KeepaliveTimeOrNamedSentinel);
     }
 }

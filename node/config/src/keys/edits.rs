@@ -5,11 +5,10 @@ use toml::de::DeValue;
 
 use super::Shape;
 use crate::model::{Change, HeaderEdit};
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report, wrong_type};
+use crate::text::problem::{Fault, wrong_type};
 use crate::values::boolean;
 use crate::values::http_values::{by_header, groups, list, regex};
-use crate::values::template::{record_variables, replacement, template};
+use crate::values::template::{replacement, template};
 
 /// Maximum number of edits of one header in one table.
 const EDITS_MAX: usize = 16;
@@ -140,16 +139,4 @@ fn show_one(edit: &HeaderEdit) -> Value {
         table.insert("errors".to_owned(), false.into());
     }
     table.into()
-}
-
-/// Records the edits that do more than set or remove one header, and the newer variables in the others.
-pub(super) fn record_newer(value: &DeValue<'_>, report: &mut Report<'_>) {
-    for (name, edit) in value.as_table().into_iter().flatten() {
-        match edit.get_ref() {
-            edit if removes_upgrade(name.get_ref(), edit) => report.needs(Feature::UpgradeRemoval),
-            text @ DeValue::String(_) => record_variables(text, report),
-            DeValue::Boolean(false) if !name.get_ref().contains('*') => {}
-            _ => report.needs(Feature::HeaderEdits),
-        }
-    }
 }

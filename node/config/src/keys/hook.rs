@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cygnet_base::levels::RELEASE_0_4_LEVEL;
 use toml::Value;
 use toml::de::DeValue;
 
@@ -133,7 +132,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///     latest_only = true
     ///     verify = ["/etc/cygnet/cloud-address", "find"]
     verify, read: Some(|hook, v| put(&mut hook.verify, v, verify)), show: |hook| arguments(&hook.verify), in_diff: InDiff::IfPresent,
-        mask: Some(Mask::Arguments), shape: Some(Shape::List(&Shape::Text)), since: RELEASE_0_4_LEVEL;
+        mask: Some(Mask::Arguments), shape: Some(Shape::List(&Shape::Text));
 
     /// Makes each node run the hook only for its own events, in order, and never on behalf of another node.
     /// Values: `true` or `false`.

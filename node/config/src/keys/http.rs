@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use cygnet_base::levels::{
-    DEFAULTS_LEVEL, RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, RELEASE_0_5_LEVEL, SITES_LEVEL,
-};
 use toml::Value;
 use toml::de::DeValue;
 
@@ -91,7 +88,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     head_timeout = "30s"
     head_timeout,
         read: Some(|http, v| put(&mut http.head_timeout, v, |v| duration_or_never(v, MILLISECOND..=HOUR))),
-        show: |http| or_never(http.head_timeout), since: SITES_LEVEL, inheritable: true;
+        show: |http| or_never(http.head_timeout), inheritable: true;
 
     /// Selects whether a server is chosen for each client connection or for each request.
     /// Values: `"connection"` or `"request"`.
@@ -100,7 +97,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// `"least-connections"` then count requests. It cannot be combined with `lenient`, `redirect`, `dummy` or `idlers`.
     ///
     ///     balance = "request"
-    balance = word::<Balance>, default: Some(r#"`"connection"`; always `"request"` for a site"#), since: SITES_LEVEL,
+    balance = word::<Balance>, default: Some(r#"`"connection"`; always `"request"` for a site"#),
         shape: Some(Shape::of::<Balance>());
 
     /// Keeps a client at its server with a cookie of this name.
@@ -110,7 +107,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// The cookie is valid on all nodes, and takes precedence over `sticky`.
     ///
     ///     cookie = "lb"
-    cookie = http::token, since: SITES_LEVEL, inheritable: true;
+    cookie = http::token, inheritable: true;
 
     /// Makes `cookie` name the application's own cookie, such as `JSESSIONID`, for clients that return no other cookie.
     /// Values: `true` or `false`.
@@ -121,7 +118,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     cookie = "JSESSIONID"
     ///     cookie_prefix = true
-    cookie_prefix = boolean, since: RELEASE_0_5_LEVEL, inheritable: true;
+    cookie_prefix = boolean, inheritable: true;
 
     /// Selects the requests from other sites with which browsers send the sticky cookie.
     /// Values: `"lax"`, `"strict"`, `"none"`, or `"unset"` for a cookie without `SameSite`.
@@ -132,7 +129,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     cookie = "lb"
     ///     cookie_same_site = "none"
-    cookie_same_site = word::<SameSite>, since: RELEASE_0_4_LEVEL, shape: Some(Shape::of::<SameSite>()), inheritable: true;
+    cookie_same_site = word::<SameSite>, shape: Some(Shape::of::<SameSite>()), inheritable: true;
 
     /// Makes browsers send the sticky cookie to all hosts of this domain.
     /// Values: a domain name.
@@ -142,7 +139,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     cookie = "lb"
     ///     cookie_domain = "example.org"
-    cookie_domain = host_values::cookie_domain, default: Some("only the request's host"), since: RELEASE_0_4_LEVEL, inheritable: true;
+    cookie_domain = host_values::cookie_domain, default: Some("only the request's host"), inheritable: true;
 
     /// Selects whether browsers send the sticky cookie only over HTTPS.
     /// Values: `true` or `false`.
@@ -152,7 +149,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     cookie = "lb"
     ///     cookie_secure = false
-    cookie_secure = boolean, default: Some("whether the request uses HTTPS"), since: RELEASE_0_4_LEVEL, inheritable: true;
+    cookie_secure = boolean, default: Some("whether the request uses HTTPS"), inheritable: true;
 
     /// Keeps a client at the server of the same name in all sites and services with this scope.
     /// Values: a text of at most 255 bytes, such as the name of another site or service.
@@ -162,7 +159,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     cookie = "lb"
     ///     cookie_scope = "shop"
-    cookie_scope = |v| text_of(v, 255, "\"shop\""), default: Some("the name of the site or service"), since: RELEASE_0_4_LEVEL;
+    cookie_scope = |v| text_of(v, 255, "\"shop\""), default: Some("the name of the site or service");
 
     /// Selects which requests are sent to another server after theirs has failed without a response.
     /// Values: `"idempotent"` or `"unsent"`.
@@ -172,7 +169,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// DELETE, once. Write `"unsent"` for an application in which these methods are not safe to repeat.
     ///
     ///     retry = "unsent"
-    retry = word::<Retry>, since: SITES_LEVEL, shape: Some(Shape::of::<Retry>()), inheritable: true;
+    retry = word::<Retry>, shape: Some(Shape::of::<Retry>()), inheritable: true;
 
     /// Sends an idempotent request to another server after a response with one of these statuses.
     /// Values: a list of at most 64 statuses from 400 to 599; `[]` for none.
@@ -182,7 +179,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// sticky client stays with its server (docs/reference/http.md).
     ///
     ///     retry_statuses = [502, 503]
-    retry_statuses = statuses, since: RELEASE_0_4_LEVEL, shape: Some(Shape::OneOrList(&Shape::Integer)), inheritable: true;
+    retry_statuses = statuses, shape: Some(Shape::OneOrList(&Shape::Integer)), inheritable: true;
 
     /// The time from the end of a request to the head of its response.
     /// Values: 1 ms to 24 h, or `"never"`.
@@ -193,7 +190,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     response_timeout = "30s"
     response_timeout,
         read: Some(read_response_timeout), show: show_response_timeout,
-        default: Some(r#"`"5m"`; `"5s"` for the requests of `auth` to this service"#), since: SITES_LEVEL, inheritable: true;
+        default: Some(r#"`"5m"`; `"5s"` for the requests of `auth` to this service"#), inheritable: true;
 
     /// How long a client may send nothing of a request's body that the server is waiting for.
     /// Values: 1 ms to 24 h, or `"never"`.
@@ -205,7 +202,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     body_timeout = "5m"
     body_timeout, read: Some(|http, v| put(&mut http.body_timeout, v, body_timeout)),
         show: |http| or_never(Some(http.body_timeout?).filter(|timeout| *timeout != Duration::MAX)),
-        default: Some(r#"`"1m"`, or `idle_timeout` if that is shorter"#), since: DEFAULTS_LEVEL, inheritable: true;
+        default: Some(r#"`"1m"`, or `idle_timeout` if that is shorter"#), inheritable: true;
 
     /// How long a client's connection stays open without a request.
     /// Values: 1 ms to 24 h.
@@ -214,7 +211,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// On a port that sites share, the longest value of these sites applies.
     ///
     ///     keep_alive = "15s"
-    keep_alive = |v| duration(v, MILLISECOND..=24 * HOUR), since: SITES_LEVEL, inheritable: true;
+    keep_alive = |v| duration(v, MILLISECOND..=24 * HOUR), inheritable: true;
 
     /// The most requests that an HTTP/2 or HTTP/3 client may have in progress on one connection.
     /// Values: 1 to 1000.
@@ -224,7 +221,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// On a port that sites share, the largest value of these sites applies.
     ///
     ///     max_streams = 500
-    max_streams = |v| integer(v, 1..=1000_u32, "number of streams"), since: DEFAULTS_LEVEL, inheritable: true;
+    max_streams = |v| integer(v, 1..=1000_u32, "number of streams"), inheritable: true;
 
     /// Also serves HTTP/3, on the UDP ports of `listen`, and announces that with `Alt-Svc`.
     /// Values: `true` or `false`.
@@ -235,7 +232,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// announced, because browsers present no certificate over it. See docs/web/http3.md.
     ///
     ///     http3 = true
-    http3 = boolean, since: RELEASE_0_4_LEVEL, inheritable: true;
+    http3 = boolean, inheritable: true;
 
     /// How long an unused connection to a server stays open for further requests.
     /// Values: 0 s to 1 h; with `"0s"`, clients share no connections.
@@ -244,7 +241,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Keep it below the keep-alive timeout of the servers.
     ///
     ///     pool_timeout = "30s"
-    pool_timeout = |v| duration(v, Duration::ZERO..=HOUR), since: SITES_LEVEL, inheritable: true;
+    pool_timeout = |v| duration(v, Duration::ZERO..=HOUR), inheritable: true;
 
     /// Changes the headers of each request.
     /// Values: a table of at most 64 header names, each with a value, `false` (remove), `true` (keep), `{ add = "..." }`, `{ default = "..." }`, `{ regex = '...', to = "..." }`, or a list of such tables.
@@ -256,8 +253,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     request_headers = { "X-Real-IP" = "{client}", "Proxy" = false }
     request_headers, read: Some(|http, v| edits::of_request(v).map(|own| edits::merge(&mut http.request_headers, own))),
-        show: |http| edits::show(&http.request_headers), mask: Some(Mask::TableValues), since: SITES_LEVEL,
-        shape: Some(edits::SHAPE), inheritable: true, newer_values: Some(edits::record_newer);
+        show: |http| edits::show(&http.request_headers), mask: Some(Mask::TableValues),
+        shape: Some(edits::SHAPE), inheritable: true;
 
     /// Changes the headers of each response.
     /// Values: as for `request_headers`.
@@ -267,8 +264,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     response_headers = { "Server" = false }
     response_headers, read: Some(|http, v| edits::of_response(v).map(|own| edits::merge(&mut http.response_headers, own))),
-        show: |http| edits::show(&http.response_headers), since: SITES_LEVEL, shape: Some(edits::SHAPE),
-        inheritable: true, newer_values: Some(edits::record_newer);
+        show: |http| edits::show(&http.response_headers), shape: Some(edits::SHAPE),
+        inheritable: true;
 
     /// Adds the usual security headers to responses that lack them.
     /// Values: `true` or `false`.
@@ -278,14 +275,14 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// and, over TLS, `Strict-Transport-Security` for one year unless `hsts` is set.
     ///
     ///     protect = true
-    protect = boolean, since: SITES_LEVEL, inheritable: true;
+    protect = boolean, inheritable: true;
 
     /// Responds to the method TRACE with status 405, before any rule.
     /// Values: `true` or `false`.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     refuse_trace = true
-    refuse_trace = boolean, since: RELEASE_0_4_LEVEL, inheritable: true;
+    refuse_trace = boolean, inheritable: true;
 
     /// Merges the repeated slashes that make a path ambiguous, even if rules restrict paths.
     /// Values: `true` or `false`.
@@ -294,7 +291,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Rules and servers then get `//admin` as `/admin`. Otherwise such a site responds with status 400.
     ///
     ///     merge_slashes = true
-    merge_slashes = boolean, since: RELEASE_0_4_LEVEL, inheritable: true;
+    merge_slashes = boolean, inheritable: true;
 
     /// The bodies of the error responses that Cygnet itself sends.
     /// Values: a table of statuses from 400 to 599, each with `"shared:PATH"` or the absolute path of a file of at most 1 MiB.
@@ -303,7 +300,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// The file's extension selects the `Content-Type`. Responses of the servers pass unchanged.
     ///
     ///     pages = { 503 = "/etc/cygnet/sorry.html" }
-    pages = http::pages, default: Some("one line of text"), since: SITES_LEVEL, shape: Some(Shape::Map(&Shape::Text)),
+    pages = http::pages, default: Some("one line of text"), shape: Some(Shape::Map(&Shape::Text)),
         inheritable: true;
 
     /// Limits how many requests one client may send within a period.
@@ -313,14 +310,14 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Further requests get `rate_status`, and do not count. Clients are counted as for `client_rate`, on all nodes together.
     ///
     ///     request_rate = "100/10s"
-    request_rate = request_rate, since: SITES_LEVEL, inheritable: true;
+    request_rate = request_rate, inheritable: true;
 
     /// The status of a request that exceeds a `request_rate`, also that of a rule or a policy.
     /// Values: 400 to 599.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     rate_status = 503
-    rate_status = |v| integer(v, 400..=599_u16, "status"), since: RELEASE_0_4_LEVEL, inheritable: true;
+    rate_status = |v| integer(v, 400..=599_u16, "status"), inheritable: true;
 
     /// Limits the size of a request's body.
     /// Values: a number of bytes, or a size such as `"512KiB"`, `"10MiB"` or `"2GB"`.
@@ -329,14 +326,14 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// A larger request gets status 413. With 0, no request may have a body.
     ///
     ///     max_body = "10MiB"
-    max_body = http::size, since: SITES_LEVEL, shape: Some(Shape::TEXT_OR_INTEGER), inheritable: true;
+    max_body = http::size, shape: Some(Shape::TEXT_OR_INTEGER), inheritable: true;
 
     /// Requires a user and password from this file, by HTTP Basic authentication.
     /// Values: `"shared:PATH"` or the absolute path of a file with lines `USER:HASH`, as `cygnet access password` and `htpasswd -B` write them (docs/reference/rules.md).
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     basic_auth = "/etc/cygnet/staging.htpasswd"
-    basic_auth = http::file, since: SITES_LEVEL;
+    basic_auth = http::file;
 
     /// Lets another service decide whether each request may pass (docs/web/login.md).
     /// Values: a table with `service` and `path`, and optionally `headers` and `login`.
@@ -346,7 +343,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// are redirected to `login`. If the service fails, the client gets status 503.
     ///
     ///     auth = { service = "api", path = "/auth", headers = ["X-User"], login = "/login?next={url}" }
-    auth = forward_auth::of_service, since: RELEASE_0_3_LEVEL, shape: Some(forward_auth::SHAPE);
+    auth = forward_auth::of_service, shape: Some(forward_auth::SHAPE);
 
     /// The proxies in front, such as a CDN, whose `X-Forwarded-For` and `X-Forwarded-Proto` describe the client.
     /// Values: addresses, networks, names of access lists, `"shared:PATH"` or `"file:/PATH"`; `[]` for none.
@@ -355,7 +352,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// The client is the last address in the header that is not trusted itself (docs/services/client-addresses.md).
     ///
     ///     trusted_proxies = ["10.0.5.0/24", "file:/etc/cygnet/public/cdn.list"]
-    trusted_proxies = http::trusted_proxies, since: RELEASE_0_3_LEVEL, inheritable: true;
+    trusted_proxies = http::trusted_proxies, inheritable: true;
 
     /// The header in which `trusted_proxies` name the client.
     /// Values: the name of a header that has one address.
@@ -363,7 +360,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     trusted_proxies = "10.0.5.0/24"
     ///     client_header = "CF-Connecting-IP"
-    client_header = http::token, default: Some("`X-Forwarded-For`"), since: RELEASE_0_3_LEVEL, inheritable: true;
+    client_header = http::token, default: Some("`X-Forwarded-For`"), inheritable: true;
 
     /// The header in which `trusted_proxies` state whether the client uses HTTPS.
     /// Values: the name of a header whose value is `https`, `wss`, `on` or `1` for such a client.
@@ -373,7 +370,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     trusted_proxies = "10.0.5.0/24"
     ///     scheme_header = "CloudFront-Forwarded-Proto"
-    scheme_header = http::token, default: Some("`X-Forwarded-Proto`"), since: RELEASE_0_4_LEVEL, inheritable: true;
+    scheme_header = http::token, default: Some("`X-Forwarded-Proto`"), inheritable: true;
 
     /// Reads a request's whole body before a server is selected, and sends it with `Content-Length`.
     /// Values: `true` or `false`.
@@ -382,7 +379,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Use it for servers with few workers, and for those that cannot read chunks (docs/web/applications.md). Upgrades and gRPC are exempt.
     ///
     ///     buffer = true
-    buffer = boolean, since: RELEASE_0_3_LEVEL, inheritable: true;
+    buffer = boolean, inheritable: true;
 
     /// Stores the part of a response that a slow client has not taken yet, so that the server is free sooner.
     /// Values: `true` or `false`.
@@ -391,14 +388,14 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// No data is held back. Event streams, gRPC and upgrades are exempt (docs/web/applications.md).
     ///
     ///     buffer_responses = true
-    buffer_responses = boolean, since: RELEASE_0_4_LEVEL, inheritable: true;
+    buffer_responses = boolean, inheritable: true;
 
     /// Compresses responses with gzip (docs/web/applications.md).
     /// Values: `true` for text, JavaScript, JSON, XML, SVG and WebAssembly; a list of media types, in which `*` matches any text; or `false`.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     compress = true
-    compress = http::compress, since: RELEASE_0_3_LEVEL, shape: Some(Shape::TEXTS_OR_BOOLEAN), inheritable: true;
+    compress = http::compress, shape: Some(Shape::TEXTS_OR_BOOLEAN), inheritable: true;
 
     /// The page that a node requests to test the site (docs/reference/verdict.md).
     /// Values: a path; a host name followed by a path, as in `"shop.example.org/health"`; or `false` for no test.
@@ -410,7 +407,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     test,
         read: Some(|http, v| put(&mut http.test, v, |v| site_test(v).map(Some))),
         show: |http| http.test.as_ref().map(show_site_test),
-        default: Some(r#"`"/"`; `false` for a service without `listen`"#), since: RELEASE_0_5_LEVEL,
+        default: Some(r#"`"/"`; `false` for a service without `listen`"#),
         shape: Some(Shape::TEXT_OR_FALSE), mask: Some(Mask::Query), inheritable: true;
 
     /// The value that `algorithm = "header-hash"` hashes.
@@ -419,22 +416,21 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     hash_header = "X-User"
     hash_header, read: Some(|http, v| put(&mut http.hash_header, v, template::hashed)),
-        show: |http| show_hashed(http.hash_header.as_ref()?), since: SITES_LEVEL,
-        newer_values: Some(template::record_braces_or_query);
+        show: |http| show_hashed(http.hash_header.as_ref()?);
 
     /// The request headers that the access log records (docs/reference/access-log.md).
     /// Values: a list of at most 16 header names.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     log_request_headers = ["X-Request-Id"]
-    log_request_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token), since: SITES_LEVEL, inheritable: true;
+    log_request_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token), inheritable: true;
 
     /// The response headers that the access log records.
     /// Values: a list of at most 16 header names.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     log_response_headers = ["Content-Type"]
-    log_response_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token), since: SITES_LEVEL, inheritable: true;
+    log_response_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token), inheritable: true;
 };
 
 fn show_hashed(hashed: &Template) -> Option<Value> {

@@ -37,7 +37,6 @@ pub(crate) use dsr::{DSR, default_dsr};
 pub(crate) use hook::HOOK;
 pub(crate) use http::{CONNECTION_KEYS, HTTP, UPSTREAM_KEYS};
 
-use crate::text::problem::Report;
 #[cfg(test)]
 pub(crate) use mask::HIDDEN;
 pub(crate) use mask::{Edits, Mask};
@@ -91,10 +90,6 @@ pub(crate) struct Key<M> {
     pub(crate) inheritable: bool,
     /// Whether changing the key restarts the election of its virtual address.
     pub(crate) restarts: bool,
-    /// The feature level that every member needs before a cluster file may have the key; 0 if there is no such check.
-    pub(crate) since: u32,
-    /// Records the features of a value that came later than the key.
-    pub(crate) newer_values: Option<fn(&DeValue<'_>, &mut Report<'_>)>,
 }
 
 /// The kinds of service that support a key.
@@ -153,19 +148,7 @@ impl<M> Key<M> {
         mask: None,
         inheritable: false,
         restarts: false,
-        since: 0,
-        newer_values: None,
     };
-
-    /// Records what the key needs with this value.
-    pub(crate) fn record_needs(&self, value: &DeValue<'_>, report: &mut Report<'_>) {
-        if self.since > 0 {
-            report.needs_key(self.since, self.name);
-        }
-        if let Some(record) = self.newer_values {
-            record(value, report);
-        }
-    }
 }
 
 /// Builds a table of keys. `NAME = READER` declares a key whose model field has the same name; other fields of [`Key`] follow as

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use cygnet_base::levels::{RELEASE_0_4_LEVEL, RELEASE_0_5_LEVEL};
 use toml::de::DeValue;
 
 use super::check::statuses;
-use super::rule::{EXCEPTIONS, exceptions, record_exceptions};
+use super::rule::{EXCEPTIONS, exceptions};
 use super::{Mask, Shape, edits, forward_auth, keys, put};
 use crate::keys::{CONDITIONS, Key};
 use crate::model::Policy;
@@ -19,14 +18,13 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     /// Values: as for `service.rule.unless`.
     ///
     ///     unless = { path = "/health" }
-    unless = exceptions, mask: Some(Mask::Exceptions), shape: Some(EXCEPTIONS), since: RELEASE_0_4_LEVEL,
-        newer_values: Some(record_exceptions);
+    unless = exceptions, mask: Some(Mask::Exceptions), shape: Some(EXCEPTIONS);
 
     /// Exempts these clients from the policy.
     /// Values: as for `service.rule.clients`.
     ///
     ///     unless_clients = "10.0.0.0/8"
-    unless_clients = http::clients, shape: Some(Shape::TEXTS), since: RELEASE_0_4_LEVEL;
+    unless_clients = http::clients, shape: Some(Shape::TEXTS);
 
     /// Compares paths without regard to the case of ASCII letters.
     /// Values: `true` or `false`.
@@ -34,19 +32,19 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     /// A policy that can refuse a request always does so, except in `unless`.
     ///
     ///     ignore_case = true
-    ignore_case = boolean, since: RELEASE_0_4_LEVEL;
+    ignore_case = boolean;
 
     /// Refuses the request with status 403.
     /// Values: `true` or `false`.
     ///
     ///     deny = true
-    deny = deny, since: RELEASE_0_4_LEVEL;
+    deny = deny;
 
     /// Refuses all other clients with status 403.
     /// Values: addresses, networks, names of access lists, `"shared:PATH"` or `"file:/PATH"`.
     ///
     ///     allow_clients = ["10.0.0.0/8", "fd00::/8"]
-    allow_clients = http::clients, since: RELEASE_0_4_LEVEL;
+    allow_clients = http::clients;
 
     /// Requires a user and password from this file.
     /// Values: `"shared:PATH"` or an absolute path, as for `service.http.basic_auth`.
@@ -54,26 +52,25 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     /// A request has one password, which must be valid in every file that applies.
     ///
     ///     basic_auth = "/etc/cygnet/admins.htpasswd"
-    basic_auth = |v| http::file(not_false(v)?), since: RELEASE_0_4_LEVEL;
+    basic_auth = |v| http::file(not_false(v)?);
 
     /// Lets another service decide whether the request may pass.
     /// Values: a table with `service` and `path`, as for `service.http.auth`.
     ///
     ///     auth = { service = "api", path = "/auth" }
-    auth = |v| forward_auth::of_service(not_false(v)?), shape: Some(forward_auth::SHAPE),
-        since: RELEASE_0_4_LEVEL;
+    auth = |v| forward_auth::of_service(not_false(v)?), shape: Some(forward_auth::SHAPE);
 
     /// Limits the rate of each client's requests that match this policy.
     /// Values: as for `service.http.request_rate`.
     ///
     ///     request_rate = "5/1m"
-    request_rate = request_rate, since: RELEASE_0_4_LEVEL;
+    request_rate = request_rate;
 
     /// Limits the rate of the requests that match this policy, from all clients together.
     /// Values: as for `service.http.request_rate`.
     ///
     ///     total_rate = "200/1s"
-    total_rate = request_rate, since: RELEASE_0_5_LEVEL;
+    total_rate = request_rate;
 
     /// Counts the requests of all policies with this counter together, also across sites.
     /// Values: a name.
@@ -83,7 +80,7 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     ///
     ///     request_rate = "5/1m"
     ///     rate_counter = "logins"
-    rate_counter = name, default: Some("a counter of its own"), since: RELEASE_0_5_LEVEL;
+    rate_counter = name, default: Some("a counter of its own");
 
     /// Delays the requests beyond `request_rate` or `total_rate` by up to this time.
     /// Values: 100 ms to 1 min.
@@ -93,7 +90,7 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     ///     request_rate = "10/1s"
     ///     max_delay = "5s"
     max_delay = |v| duration(v, Duration::from_millis(100)..=Duration::from_secs(60)),
-        default: Some("`rate_status` at once"), since: RELEASE_0_4_LEVEL;
+        default: Some("`rate_status` at once");
 
     /// Limits the size of the request's body, instead of `http.max_body`.
     /// Values: as for `service.http.max_body`.
@@ -101,7 +98,7 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     /// A smaller limit of another policy, of the rule, or of the service that the rule names still applies.
     ///
     ///     max_body = "2GiB"
-    max_body = http::size, shape: Some(Shape::TEXT_OR_INTEGER), since: RELEASE_0_4_LEVEL;
+    max_body = http::size, shape: Some(Shape::TEXT_OR_INTEGER);
 
     /// Changes request headers, after the service, the rule and earlier policies.
     /// Values: as for `service.http.request_headers`, but not `Host`.
@@ -109,15 +106,14 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     ///     request_headers = { Cookie = false }
     request_headers, read: Some(|policy, v| put(&mut policy.request_headers, v, edits::of_request)),
         show: |policy| edits::show(&policy.request_headers), mask: Some(Mask::TableValues),
-        shape: Some(edits::SHAPE), since: RELEASE_0_4_LEVEL, newer_values: Some(edits::record_newer);
+        shape: Some(edits::SHAPE);
 
     /// Changes response headers, after the service, the rule and earlier policies.
     /// Values: as for `service.http.request_headers`.
     ///
     ///     response_headers = { "Cache-Control" = "no-store" }
     response_headers, read: Some(|policy, v| put(&mut policy.response_headers, v, edits::of_response)),
-        show: |policy| edits::show(&policy.response_headers), shape: Some(edits::SHAPE),
-        since: RELEASE_0_4_LEVEL, newer_values: Some(edits::record_newer);
+        show: |policy| edits::show(&policy.response_headers), shape: Some(edits::SHAPE);
 
     /// Limits `response_headers` to the responses with these statuses.
     /// Values: codes from 200 to 599, and ranges of them.
@@ -125,20 +121,20 @@ pub(crate) const POLICY: &[Key<Policy>] = keys! {
     ///     response_status = "200-299,304"
     response_status, read: Some(|policy, v| put(&mut policy.response_status, v, statuses)),
         show: |policy| policy.response_status.as_ref().map(|all| all.to_string().into()),
-        default: Some("all"), shape: Some(Shape::OneOrList(&Shape::TEXT_OR_INTEGER)), since: RELEASE_0_4_LEVEL;
+        default: Some("all"), shape: Some(Shape::OneOrList(&Shape::TEXT_OR_INTEGER));
 
     /// Limits `response_headers` to the responses with these media types.
     /// Values: media types without parameters, in which `*` matches any text.
     ///
     ///     response_type = ["text/css", "image/*"]
     response_type = |v| list(v, LIST_ENTRIES_MAX, |one| http::media_range(one, "write \"text/html\" or \"image/*\"")),
-        default: Some("all"), since: RELEASE_0_4_LEVEL;
+        default: Some("all");
 
     /// Limits `response_headers` to the responses with this static file, whichever path has led to it.
     /// Values: an absolute path that begins with the directory of a rule's `files`.
     ///
     ///     response_file = "/srv/www/index.html"
-    response_file = http::directory, default: Some("all"), since: RELEASE_0_4_LEVEL;
+    response_file = http::directory, default: Some("all");
 };
 
 /// In nginx, `deny` takes addresses.

@@ -4,8 +4,7 @@ use toml::Value;
 use toml::de::DeValue;
 
 use crate::model::{ProxyVersion, Server};
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report};
+use crate::text::problem::Fault;
 use crate::values::boolean;
 
 pub(super) fn version(server: &mut Server, value: &DeValue<'_>) -> Result<(), Fault> {
@@ -28,10 +27,4 @@ pub(super) fn show(server: &Server) -> Option<Value> {
         ProxyVersion::V2 => server.proxy_protocol.into(),
         ProxyVersion::V2Tls => "v2-tls".into(),
     })
-}
-
-pub(super) fn record_tls(value: &DeValue<'_>, report: &mut Report<'_>) {
-    if value.as_str() == Some("v2-tls") {
-        report.needs(Feature::ProxyTls);
-    }
 }

@@ -1,6 +1,5 @@
 //! The keys of `[[service.rule]]` and `[[site.rule]]`.
 
-use cygnet_base::levels::{RELEASE_0_3_LEVEL, RELEASE_0_4_LEVEL, RELEASE_0_5_LEVEL};
 use toml::Value;
 use toml::de::DeValue;
 
@@ -11,12 +10,10 @@ use crate::model::{
     SharedFile, TryFile, UsableBelow,
 };
 use crate::text::bounded::TEXT_BYTES_MAX;
-use crate::text::problem::{Fault, Report, shortened, wrong_type};
-use crate::values::host_values::record_patterns;
+use crate::text::problem::{Fault, shortened, wrong_type};
 use crate::values::http_values::{LIST_ENTRIES_MAX, list};
 use crate::values::{
-    boolean, elements, http_values as http, integer, name, name_text, request_rate, static_files, template,
-    text_of,
+    boolean, http_values as http, integer, name, name_text, request_rate, static_files, template, text_of,
 };
 
 /// Maximum number of tables in `unless`.
@@ -30,7 +27,7 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     /// Values: host names, patterns as in `site.names`, IP addresses, `"shared:PATH"` or `"file:/PATH"`.
     ///
     ///     host = "example.org"
-    host = http::hosts, shape: Some(Shape::TEXTS), newer_values: Some(record_patterns);
+    host = http::hosts, shape: Some(Shape::TEXTS);
 
     /// Matches a path and everything below it.
     /// Values: paths, `"shared:PATH"` or `"file:/PATH"`.
@@ -65,7 +62,7 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     /// To keep clients out by a parameter, use `query`.
     ///
     ///     uri_regex = '^/index\.php\?.*view=feed'
-    uri_regex = |v| list(v, LIST_ENTRIES_MAX, http::regex), shape: Some(Shape::TEXTS), since: RELEASE_0_5_LEVEL;
+    uri_regex = |v| list(v, LIST_ENTRIES_MAX, http::regex), shape: Some(Shape::TEXTS);
 
     /// Matches the request's method.
     /// Values: methods.
@@ -91,7 +88,7 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     ///     query = { debug = "1" }
     query, read: Some(|when, v| super::put(&mut when.query, v, http::query_conditions)),
         show: |when| by_header(when.query.iter().map(header_condition)), mask: Some(Mask::TableValues),
-        shape: Some(TESTS), since: RELEASE_0_3_LEVEL;
+        shape: Some(TESTS);
 
     /// Matches the client's address.
     /// Values: addresses, networks, names of access lists that must permit the client, `"shared:PATH"` or `"file:/PATH"`.
@@ -106,7 +103,7 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     /// With `accept_proxy`, it is the source in the PROXY header.
     ///
     ///     peer = ["198.51.100.0/24"]
-    peer = http::clients, since: RELEASE_0_4_LEVEL;
+    peer = http::clients;
 
     /// Matches while fewer than this many servers are usable from this node.
     /// Values: 1 to 1024, for the site's or service's own servers; or a table of other services, each with such a number.
@@ -117,7 +114,7 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     ///
     ///     usable_below = 2
     usable_below, read: Some(|when, v| super::put(&mut when.usable_below, v, usable_below)),
-        show: |when| show_usable_below(&when.usable_below), since: RELEASE_0_5_LEVEL,
+        show: |when| show_usable_below(&when.usable_below),
         shape: Some(Shape::AnyOf(&[Shape::Integer, Shape::Map(&Shape::Integer)]));
 };
 
@@ -126,7 +123,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Values: a table with the conditions above, all of which must hold; or a list of up to 16 such tables, of which one must.
     ///
     ///     unless = { method = ["GET", "HEAD"] }
-    unless = exceptions, mask: Some(Mask::Exceptions), shape: Some(EXCEPTIONS), newer_values: Some(record_exceptions);
+    unless = exceptions, mask: Some(Mask::Exceptions), shape: Some(EXCEPTIONS);
 
     /// Exempts these clients from the rule.
     /// Values: as for `clients`.
@@ -158,13 +155,13 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// after it and the rule's conditions, such as `www.example.org-api` (docs/reference/rules.md).
     ///
     ///     servers = ["10.1.0.31:9000", "10.1.0.32:9000"]
-    servers, since: RELEASE_0_3_LEVEL;
+    servers;
 
     /// Declares that the rule's `servers` are usually absent, as `on_demand` of a server does.
     /// Values: `true` or `false`.
     ///
     ///     on_demand = true
-    on_demand = boolean, since: RELEASE_0_4_LEVEL;
+    on_demand = boolean;
 
     /// Replaces the part of the path that `path` or `path_is` matched, or with `path_regex` the whole path.
     /// Values: a path, in which `{1}` to `{9}` are the groups of `path_regex`.
@@ -173,7 +170,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// comes before the client's.
     ///
     ///     rewrite = "/"
-    rewrite = template::rewrite, newer_values: Some(template::record_braces_or_query);
+    rewrite = template::rewrite;
 
     /// Serves the files in a directory (docs/web/files.md).
     /// Values: the absolute path of a directory that each node has.
@@ -181,7 +178,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// The part of the request's path that `path` matched is removed first.
     ///
     ///     files = "/srv/www"
-    files = http::directory, since: RELEASE_0_3_LEVEL;
+    files = http::directory;
 
     /// The names under which `files` looks for a file, in this order.
     /// Values: up to 8 names, each `{path}` with an optional extension or index, or a file such as `"/index.html"`.
@@ -190,7 +187,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///
     ///     files = "/srv/www"
     ///     try_files = ["{path}", "{path}.html", "{path}/index.html"]
-    try_files = static_files::try_files, default: Some("the path itself, then its `index.html`; with `scripts`, its `index.php` comes before that"), since: RELEASE_0_4_LEVEL;
+    try_files = static_files::try_files, default: Some("the path itself, then its `index.html`; with `scripts`, its `index.php` comes before that");
 
     /// Sets the `Content-Type` of static files.
     /// Values: a table of extensions, each with a media type.
@@ -200,14 +197,14 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///
     ///     files = "/srv/www"
     ///     media_types = { gmi = "text/gemini" }
-    media_types = static_files::media_types, shape: Some(Shape::Map(&Shape::Text)), since: RELEASE_0_4_LEVEL;
+    media_types = static_files::media_types, shape: Some(Shape::Map(&Shape::Text));
 
     /// Permits symbolic links from `files` into these directories.
     /// Values: up to 16 absolute paths of directories that each node has.
     ///
     ///     files = "/srv/app/current/public"
     ///     link_targets = ["/srv/app/shared/uploads"]
-    link_targets = static_files::link_targets, since: RELEASE_0_4_LEVEL;
+    link_targets = static_files::link_targets;
 
     /// The response if `files` has no such file.
     /// Values: a file below that directory, for paths without an extension and requests that accept `text/html`; or `"servers"`.
@@ -216,7 +213,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///
     ///     files = "/srv/www"
     ///     fallback = "/index.html"
-    fallback = http::fallback, default: Some("status 404"), since: RELEASE_0_3_LEVEL;
+    fallback = http::fallback, default: Some("status 404");
 
     /// Runs these scripts on the rule's servers, which get FastCGI instead of HTTP (docs/web/php.md).
     /// Values: paths below the directory, each with at most one wildcard: `*` within a name, or `**` across directories.
@@ -227,7 +224,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///
     ///     files = "/var/www/wordpress"
     ///     scripts = ["/*.php", "/wp-admin/**.php"]
-    scripts = fastcgi::scripts, since: RELEASE_0_5_LEVEL;
+    scripts = fastcgi::scripts;
 
     /// Changes the parameters that `scripts` get (docs/reference/fastcgi.md).
     /// Values: a table with `root`, the directory as the servers see it; and `params`, a table of names, each with a text or `false`.
@@ -237,13 +234,13 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///     scripts = ["/index.php"]
     ///     fastcgi = { root = "/var/www/html", params = { APP_ENV = "production" } }
     fastcgi = fastcgi::settings, default: Some("`root` is `files`, with its symbolic links resolved"),
-        shape: Some(fastcgi::SHAPE), mask: Some(Mask::Params), since: RELEASE_0_5_LEVEL;
+        shape: Some(fastcgi::SHAPE), mask: Some(Mask::Params);
 
     /// Redirects the client.
     /// Values: a URL or an absolute path, which may have variables (docs/reference/rules.md).
     ///
     ///     redirect = "https://www.example.org{uri}"
-    redirect = template::location, newer_values: Some(template::record_variables);
+    redirect = template::location;
 
     /// The status of the redirect.
     /// Values: 301, 302, 303, 307 or 308.
@@ -288,15 +285,14 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///     request_headers = { "X-Forwarded-Prefix" = "/api" }
     request_headers, read: Some(|rule, v| super::put(&mut rule.request_headers, v, edits::of_request)),
         show: |rule| edits::show(&rule.request_headers), mask: Some(Mask::TableValues),
-        shape: Some(edits::SHAPE), newer_values: Some(edits::record_newer);
+        shape: Some(edits::SHAPE);
 
     /// Changes response headers, after the changes of the service.
     /// Values: as for `service.http.request_headers`.
     ///
     ///     response_headers = { "Cache-Control" = "no-store" }
     response_headers, read: Some(|rule, v| super::put(&mut rule.response_headers, v, edits::of_response)),
-        show: |rule| edits::show(&rule.response_headers), shape: Some(edits::SHAPE),
-        newer_values: Some(edits::record_newer);
+        show: |rule| edits::show(&rule.response_headers), shape: Some(edits::SHAPE);
 
     /// Limits the rate of each client's requests that match this rule, in addition to the limit of the service.
     /// Values: as for `service.http.request_rate`.
@@ -320,26 +316,25 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Values: as for `service.http.auth`, or `false` for none.
     ///
     ///     auth = false
-    auth = forward_auth::of_rule, shape: Some(Shape::AnyOf(&[forward_auth::SHAPE, Shape::False])), since: RELEASE_0_3_LEVEL;
+    auth = forward_auth::of_rule, shape: Some(Shape::AnyOf(&[forward_auth::SHAPE, Shape::False]));
 
     /// Reads the whole body before a server is selected.
     /// Values: `true` or `false`.
     ///
     ///     buffer = false
-    buffer = boolean, default: Some("the service's `http.buffer`; `true` with `scripts`"), since: RELEASE_0_3_LEVEL;
+    buffer = boolean, default: Some("the service's `http.buffer`; `true` with `scripts`");
 
     /// Stores the part of a response that a slow client has not taken yet.
     /// Values: `true` or `false`.
     ///
     ///     buffer_responses = false
-    buffer_responses = boolean, default: Some("the service's `http.buffer_responses`; `true` with `scripts`"), since: RELEASE_0_4_LEVEL;
+    buffer_responses = boolean, default: Some("the service's `http.buffer_responses`; `true` with `scripts`");
 
     /// Compresses the response with gzip.
     /// Values: as for `service.http.compress`.
     ///
     ///     compress = false
-    compress = http::compress, default: Some("the service's `http.compress`"), shape: Some(Shape::TEXTS_OR_BOOLEAN),
-        since: RELEASE_0_3_LEVEL;
+    compress = http::compress, default: Some("the service's `http.compress`"), shape: Some(Shape::TEXTS_OR_BOOLEAN);
 };
 
 pub(super) fn exceptions(value: &DeValue<'_>) -> Result<Vec<Conditions>, Fault> {
@@ -465,16 +460,6 @@ impl Show for BasicAuth {
         match self {
             Self::Off => false.show(),
             Self::File(path) => path.show(),
-        }
-    }
-}
-
-pub(super) fn record_exceptions(value: &DeValue<'_>, report: &mut Report<'_>) {
-    for exception in elements(value).filter_map(DeValue::as_table) {
-        for key in CONDITIONS {
-            if let Some(value) = exception.get(key.name) {
-                key.record_needs(value.get_ref(), report);
-            }
         }
     }
 }

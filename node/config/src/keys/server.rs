@@ -2,15 +2,13 @@
 
 use std::path::PathBuf;
 
-use cygnet_base::levels::{RELEASE_0_4_LEVEL, RELEASE_0_5_LEVEL, SITES_LEVEL};
 use toml::de::DeValue;
 
 use super::show::words;
 use super::{InDiff, Key, Scope, Shape, Show, keys, put, table, word};
 use crate::limits::{CONNECTIONS_MAX, SERVERS_MAX, WEIGHT_MAX};
 use crate::model::{Endpoint, Resolve, Server};
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report};
+use crate::text::problem::Fault;
 use crate::values::{boolean, inline_acl, integer, name, server_url};
 
 words! {
@@ -38,8 +36,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     ///
     ///     address = "10.1.0.11:8080"
     address, read: Some(|server, v| put(&mut server.address, v, server_url::address)),
-        show: |server| server.shown_address().show(), required: Some("\"10.1.0.11:8080\""), in_diff: InDiff::Always,
-        newer_values: Some(server_url::record_urls);
+        show: |server| server.shown_address().show(), required: Some("\"10.1.0.11:8080\""), in_diff: InDiff::Always;
 
     /// Selects whether a host name with several addresses yields one server, or one server for each address.
     /// Values: `"first"` or `"all"`.
@@ -81,8 +78,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     backup,
         read: Some(|server, v| put(&mut server.tier, v, tier)),
         show: |server| if server.tier > 1 { server.tier.show() } else { (server.tier > 0).show() },
-        scope: Scope::NotDsr, shape: Some(Shape::AnyOf(&[Shape::Boolean, Shape::Integer])),
-        newer_values: Some(record_order);
+        scope: Scope::NotDsr, shape: Some(Shape::AnyOf(&[Shape::Boolean, Shape::Integer]));
 
     /// The maximum number of concurrent connections from each node to this server.
     /// Values: 1 to 1000000, or 0 for no limit.
@@ -123,7 +119,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// Every 2 s, each node connects and reads one line, such as `50%`, `drain` or `ready`. HAProxy's `agent-check` has the same protocol.
     ///
     ///     agent_port = 9999
-    agent_port = |v| integer(v, 1..=u16::MAX, "port"), scope: Scope::ProxiedTcp, inheritable: true, since: RELEASE_0_5_LEVEL;
+    agent_port = |v| integer(v, 1..=u16::MAX, "port"), scope: Scope::ProxiedTcp, inheritable: true;
 
     /// Declares that the server is usually absent, like `certbot --standalone`, which listens only while it renews.
     /// Values: `true` or `false`.
@@ -131,7 +127,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// Its absence then changes no verdict, raises no alert and moves no address. It gets no connect checks.
     ///
     ///     on_demand = true
-    on_demand = boolean, scope: Scope::ProxiedTcp, since: RELEASE_0_4_LEVEL;
+    on_demand = boolean, scope: Scope::ProxiedTcp;
 
     /// Sends the client's address to the server in a PROXY protocol header at the start of each connection.
     /// Values: `true` or `"v2"` (version 2), `"v2-tls"` (version 2 with the facts of TLS), `"v1"` (the text version, for older servers), or `false`.
@@ -152,8 +148,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     proxy_protocol,
         read: Some(super::proxy_protocol::version), show: super::proxy_protocol::show, default: Some("`false`"),
         scope: Scope::ProxiedTcp, inheritable: true,
-        shape: Some(Shape::AnyOf(&[Shape::Boolean, Shape::Keyword(|| vec!["v1", "v2", "v2-tls"])])),
-        newer_values: Some(super::proxy_protocol::record_tls);
+        shape: Some(Shape::AnyOf(&[Shape::Boolean, Shape::Keyword(|| vec!["v1", "v2", "v2-tls"])]));
 
     /// Sends requests to the server over HTTP/2, which gRPC needs.
     /// Values: `true` or `false`.
@@ -162,7 +157,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// With TLS, HTTP/2 is negotiated by ALPN. Without TLS, the server must accept it at once (prior knowledge).
     ///
     ///     http2 = true
-    http2 = boolean, scope: Scope::ProxiedTcp, since: SITES_LEVEL;
+    http2 = boolean, scope: Scope::ProxiedTcp;
 
     /// Encrypts the connections to the server with TLS.
     ///
@@ -191,12 +186,6 @@ fn tier(value: &DeValue<'_>) -> Result<u32, Fault> {
         return integer(value, 1..=SERVERS_MAX as u32, "place in the order");
     }
     boolean(value).map(u32::from)
-}
-
-fn record_order(value: &DeValue<'_>, report: &mut Report<'_>) {
-    if value.is_integer() {
-        report.needs(Feature::BackupOrder);
-    }
 }
 
 /// A server with the default values, and no name or address.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cygnet_base::levels::{DEFAULTS_LEVEL, RELEASE_0_4_LEVEL, RELEASE_0_5_LEVEL, SITES_LEVEL};
 use toml::Value;
 use toml::de::DeValue;
 
@@ -13,13 +12,10 @@ use crate::model::{
     Acl, Algorithm, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, FastClose, Forward, HashOf, LogFormat,
     Primaries, Route, Service, StickyBy, Transport, WhenNone,
 };
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report};
-use crate::values::host_values::record_patterns;
+use crate::text::problem::Fault;
 use crate::values::http_values::list;
 use crate::values::{
     address, boolean, client_rate, duration, duration_or_never, inline_acl, integer, log, name, ports,
-    server_url,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -69,7 +65,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     data_ports, read: Some(|service, v| put(&mut service.data_ports, v, |v| ports::data_ports(v).map(Some))),
         show: |service| service.data_ports.as_deref().map(ports::show_data_ports),
         default: Some("all ports, except a single port at the start of `listen`"),
-        scope: Scope::NotDsr, since: RELEASE_0_5_LEVEL, shape: Some(Shape::OneOrList(&Shape::TEXT_OR_INTEGER));
+        scope: Scope::NotDsr, shape: Some(Shape::OneOrList(&Shape::TEXT_OR_INTEGER));
 
     /// Selects whether Cygnet proxies the traffic itself, or has the Linux kernel forward the packets.
     /// Values: `"proxy"` or `"kernel"`.
@@ -104,7 +100,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     algorithm = "least-connections"
     algorithm = word::<Algorithm>, in_diff: InDiff::Always, inheritable: true,
         default: Some(r#"`"round-robin"`; `"source-port-hash"` with kernel forwarding; `"source-hash"` with `[service.dsr]`"#),
-        shape: Some(Shape::of::<Algorithm>()), newer_values: Some(record_request_hash);
+        shape: Some(Shape::of::<Algorithm>());
 
     /// Enables session persistence: a client that returns within this time after the end of its last connection gets the same server.
     /// Values: 1 s to 30 days, or `"forever"` (until the table of clients is full).
@@ -189,7 +185,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// To limit requests instead of connections, write `total_rate` in a policy.
     ///
     ///     total_rate = "100/1s"
-    total_rate = client_rate, scope: Scope::ProxiedTcp, since: RELEASE_0_5_LEVEL;
+    total_rate = client_rate, scope: Scope::ProxiedTcp;
 
     /// Counts the connections of all sites and services with this counter against one `total_rate`.
     /// Values: a name.
@@ -198,7 +194,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     total_rate = "100/1s"
     ///     rate_counter = "database"
-    rate_counter = name, default: Some("a counter of its own"), scope: Scope::ProxiedTcp, since: RELEASE_0_5_LEVEL;
+    rate_counter = name, default: Some("a counter of its own"), scope: Scope::ProxiedTcp;
 
     /// How long Cygnet waits for a server to accept a connection before it tries the next server.
     /// Values: 1 ms to 1 h.
@@ -231,7 +227,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// It leaves only while another server, or a backup, works. The last one never does (docs/services/health-checks.md).
     ///
     ///     max_fails = 3
-    max_fails = |v| integer(v, 0..=1000_u32, "number of failures"), scope: Scope::ProxiedTcp, inheritable: true, since: DEFAULTS_LEVEL;
+    max_fails = |v| integer(v, 0..=1000_u32, "number of failures"), scope: Scope::ProxiedTcp, inheritable: true;
 
     /// How long a server stays out of the rotation after `max_fails` failures.
     /// Values: 1 s to 1 h.
@@ -240,7 +236,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     max_fails = 3
     ///     fail_timeout = "30s"
-    fail_timeout = |v| duration(v, SECOND..=HOUR), scope: Scope::ProxiedTcp, inheritable: true, since: DEFAULTS_LEVEL;
+    fail_timeout = |v| duration(v, SECOND..=HOUR), scope: Scope::ProxiedTcp, inheritable: true;
 
     /// The HTTP statuses that count as failures for `max_fails`.
     /// Values: a list of at most 64 statuses from 400 to 599; with `[]`, every response is a success.
@@ -251,7 +247,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     fail_statuses = [502, 503]
     fail_statuses, read: Some(|service, v| put(&mut service.fail_statuses, v, statuses)),
         show: |service| service.fail_statuses.show().or_else(|| Some(Value::Array(Vec::new()))),
-        scope: Scope::ProxiedTcp, inheritable: true, since: DEFAULTS_LEVEL,
+        scope: Scope::ProxiedTcp, inheritable: true,
         shape: Some(Shape::OneOrList(&Shape::Integer));
 
     /// The maximum number of concurrent connections to the service on each node.
@@ -298,7 +294,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// backups are full too. A client that is bound to a backup, by `sticky` or a cookie, stays there.
     ///
     ///     overflow = true
-    overflow = boolean, scope: Scope::Proxied, since: RELEASE_0_5_LEVEL;
+    overflow = boolean, scope: Scope::Proxied;
 
     /// The time over which a returning server's share of new connections ramps up to its full weight.
     /// Values: 1 s to 1 h.
@@ -342,7 +338,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     keepalive = "1m"
     keepalive, read: Some(keepalive),
         show: |service| service.keepalive_time.show().or_else(|| service.keepalive.show()), scope: Scope::ProxiedTcp, inheritable: true,
-        shape: Some(Shape::AnyOf(&[Shape::Text, Shape::Boolean])), newer_values: Some(record_keepalive_time);
+        shape: Some(Shape::AnyOf(&[Shape::Text, Shape::Boolean]));
 
     /// Uses the client's own IP address as the source address of the connection to the server.
     /// Values: `true` or `false`.
@@ -527,8 +523,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     [[service.rule]]
     ///     path = "/old"
     ///     redirect = "/new{rest}"
-    rule, table: Some("[[service.rule]]"), show: |service| table(service.rules.first()), scope: Scope::ProxiedTcp,
-        since: SITES_LEVEL;
+    rule, table: Some("[[service.rule]]"), show: |service| table(service.rules.first()), scope: Scope::ProxiedTcp;
 
     /// Restricts the requests that meet its conditions, or changes their headers (docs/web/policies.md).
     /// Applies to: sites, and services with `balance = "request"`.
@@ -540,7 +535,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     path = "/admin"
     ///     allow_clients = "10.0.0.0/8"
     policy, table: Some("[[service.policy]]"), show: |service| table(service.policies.first()),
-        scope: Scope::ProxiedTcp, since: RELEASE_0_4_LEVEL;
+        scope: Scope::ProxiedTcp;
 
     /// The addresses of servers that need no settings of their own; short for `[[service.server]]`.
     /// Values: a list of addresses, as for `service.server.address`.
@@ -548,7 +543,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Each server is named after its address, such as `10.1.0.11-8080`. `[defaults.server]` applies.
     ///
     ///     servers = ["10.1.0.11:8080", "10.1.0.12:8080"]
-    servers, since: SITES_LEVEL, newer_values: Some(server_url::record_urls);
+    servers;
 
     /// Defines a backend server of the service.
     ///
@@ -587,8 +582,7 @@ pub(crate) const ROUTE: &[Key<Route>] = keys! {
     /// Values: a list of 1 to 256 host names, or patterns as in `site.names`.
     ///
     ///     names = ["mail.example.org", "*.mail.example.org"]
-    names, show: |route| route.names.show(), default: Some("none; required without `alpn`"),
-        newer_values: Some(record_patterns);
+    names, show: |route| route.names.show(), default: Some("none; required without `alpn`");
 
     /// The application protocols (ALPN) of which the client must offer at least one.
     /// Values: a list of at most 16 protocol names, which are case-sensitive.
@@ -596,7 +590,7 @@ pub(crate) const ROUTE: &[Key<Route>] = keys! {
     /// A route that also has `names` needs both to match.
     ///
     ///     alpn = ["xmpp-client"]
-    alpn, show: |route| route.alpn.show(), since: RELEASE_0_4_LEVEL;
+    alpn, show: |route| route.alpn.show();
 
     /// The service that receives the connections that match this route.
     /// Values: the name of another TCP service that has no routes of its own.
@@ -687,16 +681,4 @@ words! {
     FastClose: "off" = Self::Off, "up" = Self::Up, "down" = Self::Down, "both" = Self::Both;
     Primaries: "one" = Self::One, "one-of-many" = Self::OneOfMany, "many" = Self::Many;
     WhenNone: "try" = Self::Try, "refuse" = Self::Refuse;
-}
-
-fn record_request_hash(value: &DeValue<'_>, report: &mut Report<'_>) {
-    if matches!(word::<Algorithm>(value), Ok(Algorithm::RequestHash(_))) {
-        report.needs(Feature::SiteValues);
-    }
-}
-
-fn record_keepalive_time(value: &DeValue<'_>, report: &mut Report<'_>) {
-    if value.is_str() {
-        report.needs(Feature::KeepaliveTimeOrNamedSentinel);
-    }
 }

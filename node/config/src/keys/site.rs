@@ -5,9 +5,8 @@ use toml::de::DeValue;
 use super::{InDiff, Key, Shape, Show, keys};
 use crate::limits::SITE_NAMES_MAX;
 use crate::model::Site;
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report};
-use crate::values::host_values::{host, record_patterns};
+use crate::text::problem::Fault;
+use crate::values::host_values::host;
 use crate::values::http_values::list;
 use crate::values::text_of;
 
@@ -24,8 +23,7 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     /// that none of them has gets status 421.
     ///
     ///     names = ["www.example.org", "example.org"]
-    names = names, required: Some("[\"www.example.org\"]"), in_diff: InDiff::Always,
-        newer_values: Some(record_patterns);
+    names = names, required: Some("[\"www.example.org\"]"), in_diff: InDiff::Always;
 
     /// The name of the site in commands, events, logs and metrics.
     /// Values: a name that no service or other site has.
@@ -47,8 +45,7 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     /// `cygnet cluster grow` sets it for all sites, so that the machine's own address serves until DNS has changed.
     ///
     ///     all_addresses = true
-    all_addresses = crate::values::boolean, default: Some("`false`"), inheritable: true, in_diff: InDiff::Never,
-        since: cygnet_base::levels::RELEASE_0_3_LEVEL;
+    all_addresses = crate::values::boolean, default: Some("`false`"), inheritable: true, in_diff: InDiff::Never;
 
     /// The addresses on which requests without TLS are redirected to the site.
     /// Values: as for `site.listen`; `[]` for none.
@@ -69,8 +66,7 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     ///     tls = { certificate = "/etc/cygnet/shop.pem" }
     tls, default: Some("a certificate for `names` by ACME (docs/web/acme.md)"),
         show: |site| site.refuses_tls.then(|| REFUSE.into()),
-        shape: Some(Shape::AnyOf(&[Shape::Table("site.tls"), Shape::Boolean, Shape::Keyword(|| vec![REFUSE])])),
-        newer_values: Some(record_tls);
+        shape: Some(Shape::AnyOf(&[Shape::Table("site.tls"), Shape::Boolean, Shape::Keyword(|| vec![REFUSE])]));
 };
 
 fn names(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
@@ -83,11 +79,3 @@ fn names(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
 
 /// The value of `tls` with which a site refuses handshakes.
 pub(crate) const REFUSE: &str = "refuse";
-
-fn record_tls(value: &DeValue<'_>, report: &mut Report<'_>) {
-    match value {
-        DeValue::String(word) if word == REFUSE => report.needs(Feature::HostPatterns),
-        DeValue::Boolean(true) => report.needs(Feature::TlsTrue),
-        _ => {}
-    }
-}

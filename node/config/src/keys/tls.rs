@@ -2,15 +2,13 @@
 
 use std::path::PathBuf;
 
-use cygnet_base::levels::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use toml::de::DeValue;
 
 use super::show::{Show, words};
 use super::{Key, Shape, keys, word};
 use crate::limits::LIST_BYTES_MAX;
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report, did_you_mean, shortened, wrong_type};
+use crate::text::problem::{Fault, did_you_mean, shortened, wrong_type};
 use crate::values::{PATH_BYTES_MAX, boolean, host, local_or_shared, name_text, path};
 
 pub(crate) const TLS: &[Key<TlsListen>] = keys! {
@@ -22,7 +20,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// `names`, this is the default certificate for clients whose server name is not in that directory.
     ///
     ///     certificate = "cluster:shop"
-    certificate = certificate, required: Some("\"/etc/cygnet/web.crt\""), newer_values: Some(record_acme);
+    certificate = certificate, required: Some("\"/etc/cygnet/web.crt\"");
 
     /// The private key of the certificate.
     /// Values: the absolute path of a PEM file.
@@ -73,7 +71,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     ///
     ///     client_authorities = "/etc/cygnet/client-ca.crt"
     ///     client_revocations = "/etc/cygnet/client-ca.crl"
-    client_revocations = shareable_file, since: RELEASE_0_3_LEVEL;
+    client_revocations = shareable_file;
 
     /// Refuses clients that do not present a valid client certificate.
     /// Values: `true` or `false`.
@@ -110,7 +108,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// `TLS_AES_128_CCM_8_SHA256`. A build with AWS-LC lacks the last two, and does not follow the order (docs/reference/tls.md).
     ///
     ///     ciphersuites = "TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
-    ciphersuites = ciphersuites, default: Some("AES-128-GCM, ChaCha20-Poly1305 and AES-256-GCM"), since: SITES_LEVEL;
+    ciphersuites = ciphersuites, default: Some("AES-128-GCM, ChaCha20-Poly1305 and AES-256-GCM");
 
     /// The groups (curves) that are allowed for the key exchange, in order of preference.
     /// Values: names that the TLS library knows, separated by colons.
@@ -118,7 +116,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// A list without `X25519MLKEM768` turns the post-quantum key exchange of OpenSSL 3.5 and AWS-LC off.
     ///
     ///     groups = "X25519:P-256"
-    groups = groups, default: Some("those of the TLS library, without finite-field groups"), since: RELEASE_0_3_LEVEL;
+    groups = groups, default: Some("those of the TLS library, without finite-field groups");
 
     /// Selects the cipher suite by Cygnet's order of preference instead of the client's.
     /// Values: `true` or `false`.
@@ -152,7 +150,7 @@ pub(crate) const SERVER_TLS: &[Key<TlsConnect>] = keys! {
     /// handshake. `name` still applies to health checks, and to clients that name no host.
     ///
     ///     name_from_host = true
-    name_from_host = boolean, since: RELEASE_0_3_LEVEL;
+    name_from_host = boolean;
 
     /// The CA certificates against which the server's certificate is verified.
     /// Values: `"shared:PATH"` or the absolute path of a PEM file.
@@ -167,7 +165,7 @@ pub(crate) const SERVER_TLS: &[Key<TlsConnect>] = keys! {
     ///
     ///     authorities = "/etc/cygnet/internal-ca.crt"
     ///     revocations = "/etc/cygnet/internal-ca.crl"
-    revocations = shareable_file, since: RELEASE_0_3_LEVEL;
+    revocations = shareable_file;
 
     /// Turns off the verification of the server's certificate.
     /// Values: `true` or `false`.
@@ -282,10 +280,4 @@ pub(super) fn password(value: &DeValue<'_>) -> Result<SecretSource, Fault> {
         )
     };
     secret_source(value).map_err(wrong)
-}
-
-fn record_acme(value: &DeValue<'_>, report: &mut Report<'_>) {
-    if value.as_str().and_then(super::acme_certificate).is_some() {
-        report.needs(Feature::SiteValues);
-    }
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cygnet_base::levels::{DEFAULTS_LEVEL, RELEASE_0_4_LEVEL, SITES_LEVEL};
 use cygnet_base::vip::auth::AuthMode;
 use cygnet_base::vip::spread::SpreadHash;
 use cygnet_base::vip::{
@@ -21,8 +20,7 @@ use super::show::{Show, words};
 use super::{InDiff, Key, Mask, Shape, keys, put, table, word};
 use crate::limits::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
 use crate::model::{CheckKind, Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report};
+use crate::text::problem::Fault;
 use crate::values::{address, boolean, duration, integer, name, network, server};
 
 pub(crate) const VIP: &[Key<Vip>] = keys! {
@@ -42,7 +40,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     address,
         show: |vip| if let [one] = &vip.written(&vip.addresses)[..] { one.show() } else { None },
         required: Some("\"192.0.2.100\""), default: Some("none; required unless `addresses` is set"),
-        in_diff: InDiff::Never, newer_values: Some(record_prefix);
+        in_diff: InDiff::Never;
 
     /// Several virtual IP addresses that share one election and move together, as an alternative to `address`.
     /// Values: a list of 1 to 255 addresses of one family, each as in `address`; CARP allows both families.
@@ -65,7 +63,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     addresses = ["192.0.2.100", "192.0.2.101"]
     addresses,
         show: |vip| if vip.addresses.len() > 1 { vip.written(&vip.addresses).show() } else { None },
-        in_diff: InDiff::Never, newer_values: Some(record_prefixes);
+        in_diff: InDiff::Never;
 
     /// Further addresses that move with the others but are in no advertisement, like keepalived's `virtual_ipaddress_excluded`.
     /// Values: a list of at most 512 addresses of either family, each as in `address`.
@@ -74,7 +72,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// election do not list. You can change the list while the other addresses stay where they are.
     ///
     ///     unadvertised = ["192.0.2.101", "2001:db8::100/64"]
-    unadvertised, show: |vip| vip.written(&vip.unadvertised).show(), since: SITES_LEVEL;
+    unadvertised, show: |vip| vip.written(&vip.unadvertised).show();
 
     /// Lists at most 256 routes that move with the addresses, like keepalived's `virtual_routes`.
     /// Values: a list of tables.
@@ -84,7 +82,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// keeps the addresses, and `cygnet status` names the route and the reason (docs/reference/addresses.md).
     ///
     ///     routes = [{ to = "203.0.113.0/24", via = "192.0.2.254" }]
-    routes, show: |vip| vip.routes.show(), since: SITES_LEVEL, shape: Some(Shape::List(&Shape::Table("vip.routes")));
+    routes, show: |vip| vip.routes.show(), shape: Some(Shape::List(&Shape::Table("vip.routes")));
 
     /// The protocol that elects the active node of the address.
     /// Values: `"vrrp3"`, `"vrrp2"` or `"carp"`.
@@ -134,7 +132,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// A new active node also announces the addresses at once, after 100 ms, and a second later.
     ///
     ///     announce_interval = "10s"
-    announce_interval = |v| duration(v, Duration::from_secs(1)..=Duration::from_secs(3600)), since: SITES_LEVEL;
+    announce_interval = |v| duration(v, Duration::from_secs(1)..=Duration::from_secs(3600));
 
     /// Lets a node take the address from a working active node that has a lower priority.
     /// Values: `true` or `false`.
@@ -274,7 +272,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// with `forward = "kernel"` stay with the active node, and `transparent` ones are refused (docs/pair/spread.md).
     ///
     ///     spread = "source-hash"
-    spread = word::<SpreadHash>, since: SITES_LEVEL, shape: Some(Shape::of::<SpreadHash>());
+    spread = word::<SpreadHash>, shape: Some(Shape::of::<SpreadHash>());
 
     /// Leaves the announcement of the address to a routing daemon, such as BIRD or FRR, instead of ARP or neighbour discovery.
     /// Values: `true` or `false`.
@@ -285,7 +283,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// port 7301 (docs/pair/routed.md).
     ///
     ///     routed = true
-    routed = boolean, restarts: true, since: SITES_LEVEL;
+    routed = boolean, restarts: true;
 
     /// Lets the nodes test each other on the path of the clients, for each port on the address.
     /// Values: `true` or `false`.
@@ -296,7 +294,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// also ends the search for other machines that have the address (docs/reference/takeover.md).
     ///
     ///     probes = false
-    probes = boolean, since: DEFAULTS_LEVEL;
+    probes = boolean;
 
     /// Checks a program that runs on the nodes themselves, such as a name server, and moves the address to a node where it works.
     ///
@@ -397,7 +395,7 @@ pub(crate) const LOCAL_CHECK: &[Key<LocalCheck>] = keys! {
     ///     command = ["/usr/bin/pgrep", "-x", "named"]
     command, read: Some(|local, v| put(&mut local.check.kind, v, check_command)),
         show: |local| arguments(local.check.command()?), in_diff: InDiff::IfPresent, default: Some("none"),
-        mask: Some(Mask::Arguments), shape: Some(Shape::List(&Shape::Text)), since: RELEASE_0_4_LEVEL;
+        mask: Some(Mask::Arguments), shape: Some(Shape::List(&Shape::Text));
 
     /// The transport protocol over which the local program is checked.
     /// Values: `"tcp"` or `"udp"`.
@@ -547,15 +545,3 @@ pub(crate) fn default_route() -> VirtualRoute {
 
 /// The values of `anti_replay`, and whether each compares timestamps with the clock.
 pub(crate) const ANTI_REPLAY: [(&str, bool); 2] = [("time", true), ("monotonic", false)];
-
-fn record_prefix(value: &DeValue<'_>, report: &mut Report<'_>) {
-    if value.as_str().is_some_and(|text| text.contains('/')) {
-        report.needs(Feature::SiteValues);
-    }
-}
-
-fn record_prefixes(value: &DeValue<'_>, report: &mut Report<'_>) {
-    for address in value.as_array().into_iter().flatten() {
-        record_prefix(address.get_ref(), report);
-    }
-}

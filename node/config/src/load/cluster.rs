@@ -2,9 +2,6 @@
 
 use std::collections::HashMap;
 
-use cygnet_base::levels::SITES_LEVEL;
-use toml::de::DeTable;
-
 use super::rule_servers;
 use crate::document::locate::{FileKind, is_node_file};
 use crate::document::section::{Section, UniqueValues, document};
@@ -16,22 +13,13 @@ use crate::model::{ClusterConfig, DataPath, NodeConfig, Service, Vip};
 use crate::parse::defaults::Defaults;
 use crate::parse::listeners::Listeners;
 use crate::parse::references::References;
-use crate::parse::vip::{record_shared_ids, vip};
+use crate::parse::vip::vip;
 use crate::parse::{acl, acme, hook, hostname, http3, page, service, site};
-use crate::shared_files;
 use crate::text::bounded;
-use crate::text::features::{Feature, Needs, Requirement};
 use crate::text::problem::{Fault, Problem, Report};
 use crate::validate::combined::obstacles;
 use crate::validate::{self, dns, dsr, forward, rules, sites, spread, sync_group};
-use crate::values::{inline_acl, template};
-
-/// The size of a file in bytes, and its number of services and sites, up to which it does not need [`Feature::LargeFile`].
-const SMALL_FILE_BYTES_MAX: usize = 256 * 1024;
-const SMALL_FILE_SERVICES_MAX: usize = 256;
-
-/// The tables of the top level that came with sites.
-const NEWER_TABLES: [&str; 3] = ["site", "acme", "page"];
+use crate::values::inline_acl;
 
 /// Reads a cluster file. `file` is its name in messages.
 ///
@@ -48,24 +36,6 @@ pub fn parse_cluster(text: &str, file: &str) -> Result<ClusterConfig, Vec<Proble
     }
 }
 
-/// The part of a cluster file that needs the highest feature level; `None` if every version can run the file.
-#[must_use]
-pub fn newest_requirement(text: &str) -> Option<Requirement> {
-    needs(text).newest()
-}
-
-/// What a cluster file needs, as far as it can be read.
-pub(crate) fn needs(text: &str) -> Needs {
-    let mut report = Report::new(text, "");
-    if text.len() > SMALL_FILE_BYTES_MAX {
-        report.needs(Feature::LargeFile);
-    }
-    if bounded::too_large(text, "").is_none() {
-        read(text, &mut report);
-    }
-    report.into_needs()
-}
-
 /// Reads a cluster file, as far as it is valid.
 pub(crate) fn read(text: &str, report: &mut Report<'_>) -> Option<ClusterConfig> {
     let document = document(text, report)?;
@@ -74,21 +44,7 @@ pub(crate) fn read(text: &str, report: &mut Report<'_>) -> Option<ClusterConfig>
         report.add(&(0..0), "", fault);
         return None;
     }
-    record_needs(document.get_ref(), report);
     Some(cluster(&Section::root(&document, FileKind::Cluster), report))
-}
-
-/// Records the newer tables, and the forms of text that belong to no single key.
-fn record_needs(document: &DeTable<'_>, report: &mut Report<'_>) {
-    for table in NEWER_TABLES.into_iter().filter(|table| document.contains_key(*table)) {
-        report.needs_key(SITES_LEVEL, table);
-    }
-    if shared_files::is_used_in(document) {
-        report.needs(Feature::SharedFiles);
-    }
-    if document.values().any(|value| template::has_encoded(value.get_ref())) {
-        report.needs(Feature::EncodedVariables);
-    }
 }
 
 /// Reads all tables. If a fault was reported, the result is incomplete and the caller discards it.
@@ -102,7 +58,6 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     spread::refuse_unfit_vips(&vips, &read, report);
     let knows_vips = read.iter().all(Option::is_some);
     let vips: Vec<Vip> = read.into_iter().flatten().collect();
-    record_shared_ids(&vips, report);
     let mut taken = UniqueValues::default();
     let acls = root.tables(report, "acl", "name", ACLS_MAX);
     let acls = acls.iter().filter_map(|section| acl::acl(section, report, &mut taken)).collect();
@@ -114,9 +69,6 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
         .map(|section| service::service(section, report, &mut taken, &mut listeners, &defaults))
         .collect();
     let sites = root.tables(report, "site", "name", SERVICES_MAX - sections.len());
-    if sections.len() + sites.len() > SMALL_FILE_SERVICES_MAX {
-        report.needs(Feature::LargeFile);
-    }
     let context = (&defaults, knows_vips.then_some(vips.as_slice()));
     services
         .extend(sites.iter().map(|section| site::site(section, report, &mut taken, &mut listeners, context)));
@@ -173,7 +125,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     let services = services.into_iter().flatten().collect();
     let mut cluster = ClusterConfig { vips, services, acls, dns, hooks, acme, page: None };
     cluster.page = page::page(root, report, &cluster, (&named, &listeners));
-    inline_acl::add_lists(&mut cluster, report);
+    inline_acl::add_lists(&mut cluster);
     http3::enable(&mut cluster.services, &valid, &listeners, report);
     sites::refuse_closed_ports(&cluster.services, &valid, report);
     spread::refuse_unfit_services(&cluster, &valid, report);

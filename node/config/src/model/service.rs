@@ -244,7 +244,7 @@ impl Service {
         }
         match &self.data_ports {
             Some(declared) => declared.iter().any(|ports| ports.contains(&port)),
-            // Files for version 0.4.0 have no such key. They mean all ports but a single one at the start of `listen`.
+            // All ports but a single one at the start of `listen`.
             None => !matches!(self.listen.first(), Some(Endpoint::Inet(first)) if first.port() == port),
         }
     }

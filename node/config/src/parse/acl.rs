@@ -9,9 +9,8 @@ use crate::document::section::{Section, UniqueValues};
 use crate::keys::{ACL, names};
 use crate::limits::ACL_ENTRIES_MAX;
 use crate::model::{Acl, AclEntry, AclMatch};
-use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report, shortened};
-use crate::values::{self, inline_acl};
+use crate::values::{self};
 
 /// `[[acl]]`.
 pub(crate) fn acl(section: &Section<'_>, report: &mut Report<'_>, taken: &mut UniqueValues) -> Option<Acl> {
@@ -31,11 +30,7 @@ pub(crate) fn acl(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Un
         Some(line) => entry(line),
         None => Err(bad_entry("an entry is not a string")),
     });
-    let acl = Acl { name: name?, entries };
-    if acl.entries.iter().any(|entry| entry.who == AclMatch::All) && !inline_acl::is_inline(&acl) {
-        report.needs(Feature::AclAll);
-    }
-    Some(acl)
+    Some(Acl { name: name?, entries })
 }
 
 fn bad_entry(what: impl Into<String>) -> Fault {

@@ -8,7 +8,6 @@ use crate::document::tables;
 use crate::keys::ACME;
 use crate::model::local_names::is_local;
 use crate::model::{Authority, Certificate, ClusterConfig, LETS_ENCRYPT, TlsListen};
-use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report};
 
 /// Maximum number of authorities.
@@ -45,9 +44,6 @@ pub(crate) fn assign_issuers_of_services<'s, 'd: 's>(
         if let Some(Err(fault)) = service.tls.as_mut().map(|tls| assign_issuers(tls, &authorities)) {
             section.fault(report, if section.has("names") { "names" } else { "tls" }, fault);
         }
-    }
-    if cluster.tls_listeners().any(|(_, tls)| !tls.local_names.is_empty()) {
-        report.needs(Feature::LocalCertificates);
     }
 }
 

@@ -9,7 +9,6 @@ use crate::model::{
     Check, CheckKind, DataPath, HttpMethod, LocalCheck, ProtocolCheck, Role, SendExpect, ServerProtocol,
     Transport,
 };
-use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report};
 use crate::values;
 
@@ -110,9 +109,6 @@ fn settings(
     check.tls = tls::own_tls(section, report)?;
     if !section.has("timeout") {
         check.timeout = check.timeout.min(check.interval);
-    }
-    if check.timeout > check.interval {
-        report.needs(Feature::SiteValues);
     }
     if !section.has("fast_interval") {
         check.fast_interval = check.fast_interval.filter(|fast| *fast <= check.interval);

@@ -2,8 +2,6 @@
 
 use std::path::PathBuf;
 
-use cygnet_base::levels::RELEASE_0_3_LEVEL;
-
 use crate::document::section::Section;
 use crate::document::tables;
 use crate::keys::{self, CHECK, HTTP, Key, SERVER, SERVICE, SITE};
@@ -24,9 +22,6 @@ impl<'d> Defaults<'d> {
     pub(crate) fn new(root: &Section<'d>, report: &mut Report<'_>) -> Self {
         let Some(all) = root.table(report, "defaults") else { return Self::default() };
         all.refuse_unknown(report, &["service", "site", "http", "server", "check"]);
-        if all.has("http") {
-            report.needs_key(RELEASE_0_3_LEVEL, "defaults.http");
-        }
         let check = Check::new(CheckKind::Tcp(SendExpect::default()));
         let server = Server::new("", Endpoint::Unix(PathBuf::new()));
         Self {

@@ -1,30 +1,11 @@
 //! Parses and validates `[[hook]]`.
 
-use cygnet_base::events::ConditionKind;
-
 use super::tls;
 use crate::document::section::{Section, UniqueValues};
 use crate::document::tables;
 use crate::keys::HOOK;
 use crate::model::{Hook, Trigger, Vip};
-use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report};
-
-/// The conditions that older nodes do not announce.
-const NEWER_CONDITIONS: [ConditionKind; 12] = [
-    ConditionKind::AddressConflict,
-    ConditionKind::RequestsFail,
-    ConditionKind::ConnectionLimit,
-    ConditionKind::NodeFault,
-    ConditionKind::NodeImpaired,
-    ConditionKind::CannotHold,
-    ConditionKind::ClientsStalled,
-    ConditionKind::RouteLost,
-    ConditionKind::FirewallBlocks,
-    ConditionKind::ConnectionsUnsynced,
-    ConditionKind::DeposedPrimary,
-    ConditionKind::LogStopped,
-];
 
 /// Reads one hook. `vips` is `None` if some are invalid.
 pub(crate) fn hook(
@@ -36,14 +17,6 @@ pub(crate) fn hook(
     let mut hook = Hook::new("");
     let is_valid = tables::read(HOOK, section, report, &mut hook);
     taken.claim(section, report, "name", &hook.name);
-    let is_newer =
-        |event: &Trigger| matches!(event, Trigger::Condition(kind) if NEWER_CONDITIONS.contains(kind));
-    if hook.events.iter().any(is_newer) {
-        report.needs(Feature::NewerTriggers);
-    }
-    if hook.events.contains(&Trigger::Condition(ConditionKind::FilesDiffer)) {
-        report.needs(Feature::FilesDifferTrigger);
-    }
     let tls = tls::own_tls(section, report)?;
     let fault = match (section.has("command"), section.has("url")) {
         (false, false) => {

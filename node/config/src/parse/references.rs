@@ -75,7 +75,7 @@ impl References {
         Some(unknown("vip", name, self.vips.iter(), "add it as [[vip]], or write interface = \"eth0\""))
     }
 
-    pub(crate) fn declares_acl(&self, name: &str) -> bool {
+    fn declares_acl(&self, name: &str) -> bool {
         self.acls.iter().any(|known| known == name)
     }
 

@@ -4,7 +4,6 @@ use crate::document::section::Section;
 use crate::document::tables;
 use crate::keys::{self, CONDITIONS, RULE, policy_line};
 use crate::model::{Clients, Conditions, Fallback, Listed, Policy, Rule, UsableBelow};
-use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report};
 use crate::values::host_patterns;
 use crate::values::http_values::groups;
@@ -22,10 +21,6 @@ pub(crate) fn rules(service: &Section<'_>, report: &mut Report<'_>) -> Option<Ve
     let sections = sections(service, report);
     let rules: Vec<Option<Rule>> = sections.iter().map(|section| rule(section, report)).collect();
     for (at, (section, rule)) in sections.iter().zip(&rules).enumerate() {
-        let mut maintenance = rules[..at].iter().flatten().filter(|earlier| is_maintenance(earlier));
-        if rule.as_ref().is_some_and(|rule| maintenance.any(|earlier| hides((earlier, rule)))) {
-            report.needs(Feature::MaintenanceRule);
-        }
         let hides = |earlier: &Option<Rule>| {
             earlier.as_ref().filter(|it| !is_maintenance(it)).zip(rule.as_ref()).is_some_and(hides)
         };
@@ -47,9 +42,6 @@ fn rule(section: &Section<'_>, report: &mut Report<'_>) -> Option<Rule> {
     section.refuse_unknown(report, &[keys::names(CONDITIONS), keys::names(RULE)].concat());
     tables::read_values(CONDITIONS, section, report, &mut rule.when);
     tables::read_values(RULE, section, report, &mut rule);
-    if section.has("rewrite") && !section.has("path") && !section.has("path_is") {
-        report.needs(Feature::CapturesOrVariables);
-    }
     if report.count() == problems {
         refuse_contradictions(section, &rule, report);
     }

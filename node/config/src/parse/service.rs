@@ -8,12 +8,9 @@ use crate::document::section::{Section, UniqueValues};
 use crate::document::tables;
 use crate::keys::{self, ROUTE, SERVICE, Words};
 use crate::limits::{LISTENS_MAX, ROUTE_NAMES_MAX, ROUTES_MAX};
-use crate::model::{
-    Algorithm, DataPath, Endpoint, Forward, LogFormat, Primaries, Route, Service, TlsListen, Transport,
-};
-use crate::text::features::Feature;
+use crate::model::{Algorithm, DataPath, Endpoint, Forward, LogFormat, Route, Service, TlsListen, Transport};
 use crate::text::problem::{Fault, Report};
-use crate::values::{self, host_values, ports};
+use crate::values::{self, host_values};
 
 /// Reads one service. References to other tables are validated later.
 pub(crate) fn service(
@@ -37,9 +34,6 @@ pub(crate) fn service(
     let is_valid = tables::read(SERVICE, section, report, &mut service);
     taken.claim(section, report, "name", &service.name);
     service.listen = listens(section, report, ("listen", Sharing::None), &service, listeners);
-    if service.primaries == Primaries::OneOfMany {
-        report.needs(Feature::OneOfMany);
-    }
     let dsr = dsr::direct(section, report);
     service.dsr = dsr.clone().flatten();
     let tls = tls::tls(section, report);
@@ -69,10 +63,6 @@ pub(crate) fn complete(
     service.servers = servers(section, report, &mut names, (&service, defaults), servers_optional);
     let emergency = special_server(section, report, "emergency", &mut names, &service);
     let abuse = special_server(section, report, "abuse", &mut names, &service);
-    let special_servers = emergency.iter().chain(&abuse).flatten();
-    if service.servers.iter().chain(special_servers).any(|server| server.same_port) {
-        report.needs(Feature::PortRanges);
-    }
     let check = check::check(section, report, (transport(section), data_path(section)), defaults);
     if service.log_format == LogFormat::Combined && !section.has("http") && !is_site {
         if section.has("log_format") {
@@ -136,9 +126,6 @@ pub(crate) fn listens(
         let what = format!("{count} addresses, and {LISTENS_MAX} is the limit");
         section.fault(report, key, Fault::new(what, "split the service, or listen on a wildcard"));
     }
-    if section.list(key).iter().any(|address| ports::is_range(address.get_ref())) {
-        report.needs(Feature::PortRanges);
-    }
     section.each(report, key, LISTENS_MAX, |value| {
         let address = values::listen(value)?;
         if let Endpoint::Range(range) = address {
@@ -156,7 +143,6 @@ fn routes(section: &Section<'_>, report: &mut Report<'_>) -> Vec<Route> {
 
 fn route(section: &Section<'_>, report: &mut Report<'_>) -> Option<Route> {
     section.refuse_unknown(report, &keys::names(ROUTE));
-    tables::record_needs(ROUTE, section, report);
     let service = section.required(report, "service", "\"web\"", values::name);
     let count = section.list("names").len();
     let alpn = tls::alpn(section, report);

@@ -9,7 +9,6 @@ use crate::document::section::{Section, UniqueValues};
 use crate::document::tables;
 use crate::keys::{self, NOT_IN_SITES, REFUSE, SERVICE, SITE};
 use crate::model::{Certificate, DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
-use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report};
 use crate::values;
 use crate::values::host_patterns::HostPattern;
@@ -53,9 +52,6 @@ pub(crate) fn site(
         }
     }
     let tls = tls(section, report, &site);
-    if vips.is_some_and(<[_]>::is_empty) && !section.has("listen") {
-        report.needs(Feature::DefaultListen);
-    }
     let vips = if site.all_addresses { Some(&[][..]) } else { vips };
     service.site = Some(site);
     listen(section, report, &mut service, listeners, vips);

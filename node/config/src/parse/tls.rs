@@ -4,7 +4,6 @@ use crate::document::section::Section;
 use crate::document::tables;
 use crate::keys::{self, HOST_VARIABLE, SERVER_TLS, TLS};
 use crate::model::{Certificate, TlsConnect, TlsListen};
-use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report};
 use crate::values::sorted;
 
@@ -115,9 +114,6 @@ pub(crate) fn server_tls(server: &Section<'_>, report: &mut Report<'_>) -> Optio
     let mut tls = TlsConnect::default();
     let is_valid = tables::read(SERVER_TLS, &section, report, &mut tls);
     let follows_host = section.text("name") == Some(HOST_VARIABLE);
-    if follows_host {
-        report.needs(Feature::HostPatterns);
-    }
     if follows_host && !tls.name_from_host {
         section.fault(
             report,

@@ -1,6 +1,6 @@
 //! Parses and validates `[[vip]]`.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -16,7 +16,6 @@ use crate::document::section::{Section, UniqueValues};
 use crate::document::tables;
 use crate::keys::{self, VIP, Words, default_vip};
 use crate::model::Vip;
-use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report, wrong_type};
 use crate::values;
 
@@ -55,9 +54,6 @@ pub(crate) fn vip(
         known.extend(ACCEPTS.map(|(key, _)| key));
     }
     section.refuse_unknown(report, &known);
-    if !section.has("protocol") || !section.has("mode") {
-        report.needs(Feature::VipDefaults);
-    }
     let mut vip = default_vip();
     let is_valid = tables::read_values(VIP, section, report, &mut vip);
     taken.claim(section, report, "name", &vip.name);
@@ -97,16 +93,6 @@ pub(crate) fn vip(
         refuse_unfit(section, report, &vip);
     }
     is_valid.then_some(vip)
-}
-
-/// Records virtual routers with the same ID, which older nodes refuse even on different interfaces.
-pub(crate) fn record_shared_ids(vips: &[Vip], report: &mut Report<'_>) {
-    let mut taken = HashSet::new();
-    for vip in vips {
-        if !families(&vip.addresses).all(|family| taken.insert((vip.protocol, vip.id, family))) {
-            report.needs(Feature::SiteValues);
-        }
-    }
 }
 
 /// Reports keys that have no effect without another key.

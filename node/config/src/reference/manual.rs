@@ -116,9 +116,6 @@ pub(crate) struct Entry {
     pub(crate) facts: Vec<(&'static str, String)>,
     details: String,
     pub(crate) example: String,
-    /// See [`Key::since`].
-    #[cfg(test)]
-    pub(crate) since: u32,
 }
 
 impl Entry {
@@ -150,8 +147,6 @@ impl Entry {
             facts: facts.into_iter().filter_map(|(label, text)| Some((label, text?))).collect(),
             details: format!("{}{}", details.trim(), if key.restarts { RESTARTS } else { "" }),
             example: example.iter().map(|line| &line[4..]).collect::<Vec<_>>().join("\n"),
-            #[cfg(test)]
-            since: key.since,
         }
     }
 

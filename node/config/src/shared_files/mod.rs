@@ -12,7 +12,6 @@ mod tests;
 mod text;
 
 pub use model::{digests, local, revealed, used, with_copies, with_paths};
-pub(crate) use text::is_used_in;
 pub use text::{is_used, rewrite, share};
 
 /// Maximum total size of the shared files of one version, in bytes. The history stores them with each version.

@@ -22,8 +22,7 @@ pub fn is_used(text: &str) -> bool {
     text.contains(SharedFile::PREFIX) && bounded::parse(text).is_some_and(|document| is_used_in(&document))
 }
 
-/// Like [`is_used`], for a parsed document.
-pub(crate) fn is_used_in(document: &DeTable<'_>) -> bool {
+fn is_used_in(document: &DeTable<'_>) -> bool {
     let mut candidates = Vec::new();
     search_table("", document, &mut candidates);
     candidates.iter().any(|candidate| SharedFile::parse(candidate.value).is_some())

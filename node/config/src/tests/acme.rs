@@ -98,7 +98,6 @@ fn local_names_are_ordered_from_private_authorities_only() {
             [ordered, local],
             "{text}"
         );
-        assert_eq!(uses(&text, Feature::LocalCertificates), !local.is_empty(), "{text}");
         assert_eq!(parse_cluster(&to_toml(&cluster), "c").unwrap(), cluster);
     }
 }

@@ -54,7 +54,6 @@ fn the_same_id_is_accepted_on_another_interface_only() {
         printed(&check(NODE).unwrap_err())
             .starts_with("c:17:6: vip[inside].id: 51 is already used by the vip www on eth0")
     );
-    assert!(uses(&cluster.replace("vrrp2", "vrrp3"), Feature::SiteValues), "older nodes refuse it");
 }
 
 #[test]
@@ -70,7 +69,6 @@ fn a_check_may_have_a_timeout_above_its_interval() {
     let cluster = format!("{CLUSTER}[service.check]\ninterval = '2s'\ntimeout = '10s'\n");
     let check = parse_cluster(&cluster, "c").unwrap().services.remove(0).check.unwrap();
     assert_eq!((check.interval.as_secs(), check.timeout.as_secs()), (2, 10));
-    assert!(uses(&cluster, Feature::SiteValues), "older nodes refuse it");
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! Backups, agents, counted servers, shared rates and prefixed cookies.
 
-use cygnet_base::levels::RELEASE_0_5_LEVEL;
-
 use super::sites::{assert_refused, parsed};
 use super::*;
 
@@ -16,7 +14,7 @@ fn server(keys: &str) -> String {
 }
 
 #[test]
-fn each_key_is_printed_and_kept_from_older_nodes() {
+fn each_key_is_printed() {
     for keys in [
         server("backup = 2"),
         server("backup = true") + "\noverflow = true",
@@ -33,10 +31,7 @@ fn each_key_is_printed_and_kept_from_older_nodes() {
         let config = parsed(&text);
         assert_eq!(parsed(&to_toml(&config)), config, "{keys}");
         assert_eq!(ineffective_settings(&config), [], "{keys}");
-        assert_eq!(needs(&text).newest().unwrap().level, RELEASE_0_5_LEVEL, "{keys}");
     }
-    let old = site(&server("backup = true, proxy_protocol = 'v2'"));
-    assert!(needs(&old).newest().unwrap().level < RELEASE_0_5_LEVEL);
 }
 
 #[test]

@@ -109,11 +109,10 @@ fn a_url_means_the_same_as_an_address_with_tls() {
             let short = short.replace('@', &format!("'{url}'"));
             let long = long.replace('@', spelled);
             assert_eq!(parse_cluster(&short, "c").unwrap(), parse_cluster(&long, "c").unwrap());
-            assert!(uses(&short, Feature::UrlOrInlineAcl) && !uses(&long, Feature::UrlOrInlineAcl));
         }
     }
     let socket = with(CLUSTER, "10.1.0.11:8080", "unix:///run/a.sock");
-    assert!(parse_cluster(&socket, "c").is_ok() && !uses(&socket, Feature::UrlOrInlineAcl));
+    assert!(parse_cluster(&socket, "c").is_ok());
 }
 
 #[test]
@@ -133,7 +132,6 @@ fn networks_stand_for_a_list_that_permits_only_them() {
             assert_eq!(parse_cluster(&to_toml(&cluster), "c").unwrap(), cluster);
             assert_eq!(diff::diff(&parse_cluster(&site(""), "c").unwrap(), &cluster).len(), 1);
             assert_eq!(warnings(&text), "");
-            assert!(uses(&text, Feature::UrlOrInlineAcl) && !uses(&text, Feature::AclAll));
         }
     }
 }
@@ -143,5 +141,4 @@ fn a_list_that_is_named_like_an_address_keeps_its_meaning() {
     let text = site("clients = '10.0.0.7'\n[[acl]]\nname = '10.0.0.7'\nentries = ['deny 10.0.0.7']");
     let acls = parse_cluster(&text, "c").unwrap().acls;
     assert!(matches!(&acls[..], [only] if !only.entries[0].permit));
-    assert!(!uses(&text, Feature::UrlOrInlineAcl));
 }

@@ -186,7 +186,6 @@ fn a_vip_check_can_run_a_command_whose_arguments_are_secret() {
     assert_eq!(local.check.command().unwrap(), ["/usr/bin/mysqladmin", "-ps3cret"]);
     assert_eq!(parse_cluster(&to_toml(&cluster), "c").unwrap(), cluster);
     assert!(!without_secrets(&text).contains("s3cret"));
-    assert_eq!(newest_key(&text), Some((18, "command".to_owned())));
     for (lines, expected) in [
         ("command = ['pgrep']", ".check.command: "),
         ("command = '/usr/bin/pgrep named'", "write command = ["),

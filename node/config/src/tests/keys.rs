@@ -3,6 +3,7 @@ use toml::Value;
 use super::*;
 use crate::change::diff::diff;
 use crate::keys::{SERVICE, default_service};
+use crate::reference::manual::tables;
 
 #[test]
 fn each_service_option_is_parsed_printed_and_diffed() {
@@ -25,4 +26,13 @@ fn each_service_option_is_parsed_printed_and_diffed() {
         switches += 1;
     }
     assert!(switches >= 4, "{switches}");
+}
+
+/// A stored configuration is parsed as it is, so a released key cannot go. Other tests parse the example of each key.
+#[test]
+fn every_released_key_still_exists() {
+    let tables = tables();
+    let known: Vec<&str> = tables.iter().flat_map(|table| &table.entries).map(|it| &*it.path).collect();
+    let lost: Vec<&str> = include_str!("keys.txt").lines().filter(|key| !known.contains(key)).collect();
+    assert!(lost.is_empty(), "{lost:?}");
 }

@@ -24,16 +24,14 @@ fn redirect(url: &str) -> String {
 }
 
 #[test]
-fn an_unencoded_parameter_gets_a_warning_whose_remedy_needs_newer_nodes() {
+fn an_unencoded_parameter_gets_a_warning() {
     let plain = redirect("https://b.test{path}?next={uri}");
     let warnings = printed(&ineffective_settings(&parse_cluster(&plain, "c").unwrap()));
     assert!(warnings.contains("write {uri:encoded}"), "{warnings}");
-    assert!(!uses(&plain, Feature::EncodedVariables));
 
     let encoded = plain.replace("{uri}", "{uri:encoded}");
     let config = parse_cluster(&encoded, "c").unwrap();
     assert_eq!(ineffective_settings(&config), []);
-    assert!(uses(&to_toml(&config), Feature::EncodedVariables));
 }
 
 #[test]

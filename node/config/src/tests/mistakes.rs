@@ -7,16 +7,13 @@ fn cluster_problems(text: &str) -> String {
 }
 
 #[test]
-fn protocol_and_mode_may_be_omitted_but_not_for_older_nodes() {
+fn protocol_and_mode_may_be_omitted() {
     let spelled = parse_cluster(CLUSTER, "c").unwrap();
     let without_protocol = with(CLUSTER, "protocol = \"vrrp3\"\n", "");
     let without_mode = with(CLUSTER, "mode = \"hold\"\n", "");
     for text in [&without_protocol, &without_mode] {
         assert_eq!(parse_cluster(text, "c").unwrap(), spelled);
-        assert!(uses(text, Feature::VipDefaults));
     }
-    assert!(!uses(CLUSTER, Feature::VipDefaults) && !uses("", Feature::VipDefaults));
-    assert!(uses("vip = [{ protocol = 'carp', mode = 'watch' }, { mode = 'hold' }]", Feature::VipDefaults));
     let problems = cluster_problems(&with(&without_protocol, "id = 51", "id = 51\npassword = 'x'"));
     assert!(
         problems.ends_with("has no password; remove it, or write protocol = \"vrrp2\" or \"carp\""),

@@ -14,7 +14,6 @@ mod keys;
 mod logins;
 mod manual;
 mod mistakes;
-mod older_nodes;
 mod page;
 mod policies;
 mod port_ranges;
@@ -30,8 +29,6 @@ mod wrong_node;
 mod wrong_services;
 
 use super::*;
-use crate::load::cluster::needs;
-use crate::text::features::Feature;
 
 pub(super) const NODE: &str = r#"name = "lb1"
 interface = "eth0"
@@ -71,12 +68,4 @@ pub(super) fn with(sample: &str, line: &str, replacement: &str) -> String {
 /// The problems as printed, one a line.
 pub(super) fn printed(problems: &[Problem]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
-}
-
-fn uses(text: &str, feature: Feature) -> bool {
-    needs(text).features.contains(&feature)
-}
-
-fn newest_key(text: &str) -> Option<(u32, String)> {
-    needs(text).newest_key.map(|(level, key)| (level, key.to_owned()))
 }

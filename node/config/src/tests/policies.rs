@@ -1,7 +1,5 @@
 //! Policies, and the errors of rules that lead to them.
 
-use cygnet_base::levels::RELEASE_0_4_LEVEL;
-
 use super::sites::{assert_refused, parsed};
 use super::*;
 use crate::change::diff::diff;
@@ -13,7 +11,7 @@ fn site(more: &str) -> String {
 }
 
 #[test]
-fn policies_are_printed_compared_masked_and_kept_from_older_nodes() {
+fn policies_are_printed_compared_and_masked() {
     let text = site(&format!(
         "policy = [
             {{ path = '/a', allow_clients = 'office', request_rate = '5/1s', max_delay = '2s', max_body = 10 }},
@@ -27,7 +25,6 @@ fn policies_are_printed_compared_masked_and_kept_from_older_nodes() {
     assert_eq!(ineffective_settings(&config), []);
     assert!(!without_secrets(&text).contains("sesame"));
     assert!(config.services.iter().flat_map(|it| &it.policies).all(|it| !policy_line(it).contains("sesame")));
-    assert_eq!(newest_key(&text).unwrap().0, RELEASE_0_4_LEVEL);
     let changes = diff(&config, &parsed(&text.replace("'2s'", "'3s'")));
     assert_eq!(changes[0].to_string(), "~ site www.test, policy 1: max_delay 2s -> 3s");
 }
@@ -90,14 +87,9 @@ fn the_error_for_a_rule_that_only_restricts_prints_its_policy() {
 
 #[test]
 fn a_rule_for_maintenance_may_hide_the_others() {
-    for (first, hides) in [
-        ("respond = 503", true),
-        ("path = '/a', respond = 503", true),
-        ("redirect = 'https://status.test/', status = 302", true),
-        ("respond = 503, unless_clients = '::1'", false),
-    ] {
-        let text = site(&format!("rule = [{{ {first} }}, {{ path = '/a/b', rewrite = '/' }}]"));
-        parsed(&text);
-        assert_eq!(uses(&text, Feature::MaintenanceRule), hides, "{first}");
+    for first in
+        ["respond = 503", "path = '/a', respond = 503", "redirect = 'https://status.test/', status = 302"]
+    {
+        parsed(&site(&format!("rule = [{{ {first} }}, {{ path = '/a/b', rewrite = '/' }}]")));
     }
 }

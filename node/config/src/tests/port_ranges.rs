@@ -1,6 +1,6 @@
 //! Ranges in `listen`, and servers with the port `*`.
 
-use super::{Feature, printed, uses};
+use super::printed;
 use crate::losses::losses;
 use crate::model::ClusterConfig;
 use crate::{diff, ineffective_settings, parse_cluster, to_toml};
@@ -189,16 +189,4 @@ fn a_connection_to_a_data_port_belongs_to_the_server_with_the_first_port() {
     assert_eq!(server(30005, "10.1.0.11:30005"), "10.1.0.11:21");
     assert_eq!(server(30005, "10.1.0.12:30005"), "10.1.0.12:30005");
     assert_eq!(server(30005, "10.1.0.13:2121"), "10.1.0.13:2121");
-}
-
-#[test]
-fn the_new_forms_need_newer_nodes() {
-    let fixed = "servers = ['ftp-1.test:21']";
-    assert!(!uses(&ftp("'10.0.0.100:21', 'unix:/run/ftp-1'", fixed), Feature::PortRanges));
-    assert!(uses(&ftp("'10.0.0.100:21-21'", fixed), Feature::PortRanges));
-    assert!(uses(&ftp("'10.0.0.100:21'", ""), Feature::PortRanges));
-    assert!(uses(
-        &ftp("'10.0.0.100:21'", "server = [{ name = 'a', address = 'a.test:*' }]"),
-        Feature::PortRanges
-    ));
 }

@@ -1,7 +1,5 @@
 //! Rules that run scripts over FastCGI.
 
-use cygnet_base::levels::RELEASE_0_5_LEVEL;
-
 use super::*;
 use crate::model::ScriptPattern;
 
@@ -39,13 +37,6 @@ fn the_settings_are_printed_as_they_were_read_and_the_parameters_are_secrets() {
     assert_eq!(printed(&ineffective_settings(&config)), "");
     let masked = without_secrets(&text);
     assert!(masked.contains("/app") && !masked.contains("top-secret"), "{masked}");
-}
-
-#[test]
-fn older_nodes_get_none_of_it() {
-    for lines in [&format!("rule = [{{ {PHP} }}]"), "check.type = 'fastcgi'"] {
-        assert_eq!(newest_requirement(&site(lines)).unwrap().level, RELEASE_0_5_LEVEL, "{lines}");
-    }
 }
 
 #[test]

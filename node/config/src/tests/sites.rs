@@ -58,7 +58,6 @@ fn services_of_one_cookie_scope_get_a_warning_if_they_differ() {
 fn tls_true_is_the_default_of_a_site_and_gets_a_remedy_elsewhere() {
     let text = site("tls = true");
     assert_eq!(parsed(&text), parsed(&text.replace("tls = true", "")));
-    assert!(uses(&text, Feature::TlsTrue) && !uses(&site("tls = false"), Feature::TlsTrue));
     assert_refused(&format!("{VIP}{API}tls = true"), "write tls = { certificate");
     let server = format!("{VIP}{API}server = [{{ name = 'a', address = 'a.test:443', tls = true }}]");
     assert_refused(&server, "write tls = {}");
@@ -73,13 +72,6 @@ fn without_a_virtual_address_a_site_listens_on_all_addresses() {
     };
     assert_eq!(listeners(""), ["0.0.0.0:443", "[::]:443", "0.0.0.0:80", "[::]:80"]);
     assert_eq!(listeners("tls = false"), ["0.0.0.0:80", "[::]:80"]);
-    let is_new = |text: String| uses(&text, Feature::DefaultListen);
-    assert!(is_new(site("").replace(VIP, "")));
-    assert!(
-        !is_new(site(""))
-            && !is_new(site("listen = ['10.0.0.1:443']").replace(VIP, ""))
-            && !is_new(API.into())
-    );
 }
 
 #[test]

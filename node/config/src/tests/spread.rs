@@ -79,9 +79,3 @@ fn the_connections_of_draining_nodes_count_against_a_limit_but_never_lift_it() {
     };
     assert_eq!([0, 6, 500].map(limits), [(15, 5, 0, 90), (12, 2, 0, 90), (1, 1, 0, 90)]);
 }
-
-#[test]
-fn the_keys_are_detected_for_older_nodes() {
-    let needs = |vip| newest_key(&format!("[[vip]]\n{vip}")).is_some();
-    assert!(needs(SPREAD) && needs("routed = false") && !needs("mode = 'hold'"));
-}

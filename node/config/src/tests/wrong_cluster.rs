@@ -508,7 +508,6 @@ fn the_limits_of_all_sites_together_are_reported() {
             .map(|n| format!("[[site]]\nnames = ['s{n}.example.org']\nservers = {servers:?}\n"))
             .collect()
     };
-    assert!(!uses(&sites(256, 1), Feature::LargeFile) && uses(&sites(257, 1), Feature::LargeFile));
     for (text, message) in [
         (sites(20_001, 1), "20001 entries, and 20000 is the limit"),
         (sites(1001, 100), "the file has 100100 servers, and 100000 is the limit"),

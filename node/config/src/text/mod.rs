@@ -2,7 +2,6 @@
 
 pub(crate) mod bounded;
 pub(crate) mod encoding;
-pub(crate) mod features;
 pub(crate) mod origin;
 pub(crate) mod problem;
 pub(crate) mod programs;

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use toml::de::DeValue;
 
-use super::features::{Feature, Needs};
 use super::origin::origin;
 
 /// Maximum number of problems reported for one file. A file with more is probably not a configuration at all, and the rest would
@@ -90,19 +89,18 @@ impl Fault {
     }
 }
 
-/// Collects the problems of one file and the features that it needs, and converts byte offsets to lines and columns.
+/// Collects the problems of one file, and converts byte offsets to lines and columns.
 pub(crate) struct Report<'t> {
     file: &'t str,
     text: &'t str,
     problems: Vec<Problem>,
-    needs: Needs,
     /// Set if only relative paths are of interest: each after the byte offset of its fault.
     relative_paths: Option<Vec<(usize, String)>>,
 }
 
 impl<'t> Report<'t> {
     pub(crate) fn new(text: &'t str, file: &'t str) -> Self {
-        Self { file, text, problems: Vec::new(), needs: Needs::default(), relative_paths: None }
+        Self { file, text, problems: Vec::new(), relative_paths: None }
     }
 
     /// The relative paths that `read` reports, without a limit on their number.
@@ -122,20 +120,6 @@ impl<'t> Report<'t> {
             let Fault { what, remedy, .. } = fault;
             self.problems.push(Problem { line, column, ..Problem::new(self.file, key, what, remedy) });
         }
-    }
-
-    /// Records that the file uses something that older nodes lack.
-    pub(crate) fn needs(&mut self, feature: Feature) {
-        self.needs.features.insert(feature);
-    }
-
-    /// Records that the file has a key which came with this feature level.
-    pub(crate) fn needs_key(&mut self, level: u32, key: &'static str) {
-        self.needs.newest_key = self.needs.newest_key.max(Some((level, key)));
-    }
-
-    pub(crate) fn into_needs(self) -> Needs {
-        self.needs
     }
 
     /// The file of a directory that has the byte `other`, unless it also has the byte `own`.

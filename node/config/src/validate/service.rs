@@ -10,19 +10,13 @@ use crate::parse::defaults::Defaults;
 use crate::parse::hostname::expands_to_many;
 use crate::parse::listeners::Listeners;
 use crate::parse::references::{References, word};
-use crate::text::features::Feature;
 use crate::text::problem::{Fault, Report};
-use crate::values::{inline_acl, server_url};
+use crate::values::server_url;
 
 /// Checks the access lists that `[defaults]` names.
 pub(crate) fn check_default_acls(defaults: &Defaults<'_>, report: &mut Report<'_>, named: &References) {
     for (section, key) in [(&defaults.service, "clients"), (&defaults.server, "acl")] {
         let Some(section) = section else { continue };
-        // The model lacks a default that nothing inherits, but older nodes would still refuse it.
-        let list = section.value(key).and_then(|value| inline_acl::reference(value).ok());
-        if list.is_some_and(|list| !named.declares_acl(&list)) {
-            report.needs(Feature::UrlOrInlineAcl);
-        }
         if let Some(fault) = word(section, key).and_then(|list| named.acl(&list)) {
             section.fault(report, key, fault);
         }

@@ -4,11 +4,9 @@ use std::net::IpAddr;
 
 use toml::de::{DeTable, DeValue};
 
-use crate::model::LIST_FILE;
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report};
+use crate::text::problem::Fault;
 use crate::values::host_patterns::HostPattern;
-use crate::values::{HOST_BYTES_MAX, elements, host_text, quoted, text_of};
+use crate::values::{HOST_BYTES_MAX, host_text, quoted, text_of};
 
 /// Parses an IP address, a host name or a pattern into the form that clients send.
 pub(crate) fn host(given: &str) -> Result<String, Fault> {
@@ -74,12 +72,4 @@ pub(crate) fn default_name_in(table: &DeTable<'_>) -> Option<String> {
     let names = table.get("names")?.get_ref();
     let first = names.as_array().and_then(|all| all.first()).map_or(names, |first| first.get_ref());
     host(first.as_str()?).ok().map(|host| default_name(&host))
-}
-
-/// Records the patterns other than `*.` in a list of names.
-pub(crate) fn record_patterns(value: &DeValue<'_>, report: &mut Report<'_>) {
-    let is_newer = |name: &str| !name.starts_with(LIST_FILE) && !HostPattern::of(name).fits_certificate();
-    if elements(value).filter_map(DeValue::as_str).any(is_newer) {
-        report.needs(Feature::HostPatterns);
-    }
 }

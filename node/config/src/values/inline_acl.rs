@@ -9,8 +9,7 @@ use toml::Value;
 use toml::de::DeValue;
 
 use crate::model::{Acl, AclEntry, AclMatch, ClusterConfig, LIST_FILE, SharedFile};
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report};
+use crate::text::problem::Fault;
 use crate::values::http_values::{self, LIST_ENTRIES_MAX, network};
 use crate::values::{self, PATH_BYTES_MAX};
 
@@ -74,14 +73,11 @@ pub(crate) fn references(cluster: &ClusterConfig) -> BTreeSet<&String> {
 }
 
 /// Adds the lists that the keys of a file spell out.
-pub(crate) fn add_lists(cluster: &mut ClusterConfig, report: &mut Report<'_>) {
+pub(crate) fn add_lists(cluster: &mut ClusterConfig) {
     let mut names = references(cluster);
     for acl in &cluster.acls {
         names.remove(&acl.name);
     }
     let lists: Vec<Acl> = names.into_iter().filter_map(|name| from_name(name)).collect();
-    if !lists.is_empty() {
-        report.needs(Feature::UrlOrInlineAcl);
-    }
     cluster.acls.extend(lists);
 }

@@ -571,9 +571,3 @@ pub fn user_name_problem(name: &str) -> Option<String> {
     let rule = format!("1 to {USER_BYTES_MAX} bytes without a colon or control character");
     (!is_valid).then(|| format!("the name \"{}\" is not {rule}", shortened(name)))
 }
-
-/// The elements of a list, or else the value itself.
-pub(crate) fn elements<'v, 'd>(value: &'v DeValue<'d>) -> impl Iterator<Item = &'v DeValue<'d>> {
-    let single = (!value.is_array()).then_some(value);
-    value.as_array().into_iter().flatten().map(toml::Spanned::get_ref).chain(single)
-}

@@ -26,12 +26,6 @@ pub(super) fn range(value: &DeValue<'_>) -> Option<Checked<Endpoint>> {
     first.bytes().all(|byte| byte.is_ascii_digit()).then(|| read_range(given, host, first, last))
 }
 
-/// Whether a listening address is written as a range, even of one port.
-pub(crate) fn is_range(value: &DeValue<'_>) -> bool {
-    let ports = value.as_str().and_then(|given| given.rsplit_once(':'));
-    ports.is_some_and(|(_, ports)| ports.contains('-') && !ports.contains('/'))
-}
-
 fn read_range(given: &str, host: &str, first: &str, last: &str) -> Checked<Endpoint> {
     let (Some(first), Some(last)) = (port(first), port(last)) else {
         let what = format!("{} has no range of ports from 1 to 65535", quoted(given));

@@ -3,9 +3,8 @@
 use toml::de::DeValue;
 
 use crate::model::Endpoint;
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report};
-use crate::values::{elements, ports, quoted};
+use crate::text::problem::Fault;
+use crate::values::{ports, quoted};
 
 /// The scheme in lower case, and the rest.
 pub(crate) fn split<'v>(value: &'v DeValue<'_>) -> Option<(String, &'v str)> {
@@ -44,11 +43,4 @@ pub(crate) fn address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
     let address =
         if has_port || is_srv_name { authority.to_owned() } else { format!("{authority}:{default_port}") };
     ports::server_or_same_port(&DeValue::String(address.into()))
-}
-
-/// Records the servers that are written as URLs.
-pub(crate) fn record_urls(value: &DeValue<'_>, report: &mut Report<'_>) {
-    if elements(value).any(|address| split(address).is_some()) {
-        report.needs(Feature::UrlOrInlineAcl);
-    }
 }

@@ -5,8 +5,7 @@ use toml::de::DeValue;
 use super::foreign_variables::{in_template, our_variable};
 use super::http_values::{VALUE_BYTES_MAX, has_dot_segment, token, token_text};
 use crate::model::{Lookup, Piece, Template, Variable};
-use crate::text::features::Feature;
-use crate::text::problem::{Fault, Report, did_you_mean, wrong_type};
+use crate::text::problem::{Fault, did_you_mean, wrong_type};
 use crate::values::{quoted, text_of};
 
 type Checked<T> = Result<T, Fault>;
@@ -154,36 +153,4 @@ pub(crate) fn hashed(value: &DeValue<'_>) -> Checked<Template> {
         return template(value);
     }
     Ok(Template(vec![Piece::Named(Lookup::Header, token(value)?)]))
-}
-
-/// Records the captures, and the variables that came with them.
-pub(crate) fn record_variables(value: &DeValue<'_>, report: &mut Report<'_>) {
-    let is_newer = |piece: &Piece| {
-        matches!(
-            piece,
-            Piece::Capture(_) | Piece::Named(..) | Piece::Variable(Variable::Url | Variable::RequestId)
-        )
-    };
-    if template(value).is_ok_and(|template| template.0.iter().any(is_newer)) {
-        report.needs(Feature::CapturesOrVariables);
-    }
-}
-
-/// For a key that older nodes read as a plain path or name.
-pub(crate) fn record_braces_or_query(value: &DeValue<'_>, report: &mut Report<'_>) {
-    if value.as_str().is_some_and(|text| text.contains(['{', '?'])) {
-        report.needs(Feature::CapturesOrVariables);
-    }
-}
-
-/// Whether any text in or below this value has a variable with `:encoded`.
-pub(crate) fn has_encoded(value: &DeValue<'_>) -> bool {
-    match value {
-        DeValue::String(text) if text.contains(Piece::ENCODED) => {
-            template(value).is_ok_and(|template| template.0.iter().any(|it| matches!(it, Piece::Encoded(_))))
-        }
-        DeValue::Array(all) => all.iter().any(|one| has_encoded(one.get_ref())),
-        DeValue::Table(all) => all.values().any(|one| has_encoded(one.get_ref())),
-        _ => false,
-    }
 }

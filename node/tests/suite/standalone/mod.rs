@@ -508,17 +508,6 @@ fn a_start_that_cannot_work_names_cause_and_remedy() {
 }
 
 #[test]
-fn a_site_without_any_address_is_refused_while_a_member_may_be_older() {
-    let lines = "source = \"127.0.0.1\"";
-    // lb2 never starts, so its version is unknown.
-    let [mut lb1, _lb2, mut witness] = Node::cluster([("lb1", lines), ("lb2", lines), ("witness", "")]);
-    [&mut lb1, &mut witness].into_iter().for_each(Node::spawn);
-    [&lb1, &witness].into_iter().for_each(Node::decides);
-    let site = format!("[[site]]\nnames = ['localhost']\ntls = false\nservers = ['{}']\n", server("one"));
-    assert_fails(&lb1.try_apply(&site), 6, &["lb2 may be too old for a [[site]] without `listen`"]);
-}
-
-#[test]
 fn a_low_port_without_the_privilege_names_the_remedy() {
     let user = User::current();
     user.write("site.toml", "[[site]]\nnames = ['localhost']\ntls = false\nservers = ['127.0.0.1:3000']\n");

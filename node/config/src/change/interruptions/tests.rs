@@ -86,7 +86,7 @@ fn each_key_of_a_vip_keeps_its_connections_or_warns() {
             assert_ne!((key.show)(&before.vips[0]), (key.show)(&after.vips[0]), "{row:?}");
             let continues = settings(&before).can_change_to(&settings(&after));
             assert_eq!(continues, *expected != Some(RESTARTS), "{row:?}");
-            let text = warnings(&node(), &before, &after, None).concat();
+            let text = warnings(&node(), &before, &after).concat();
             assert!(expected.map_or(text.is_empty(), |part| text.contains(part)), "{row:?}: {text}");
         }
     }
@@ -97,12 +97,6 @@ fn an_address_that_goes_to_another_vip_gets_a_warning() {
     let before = cluster("unadvertised = ['192.0.2.101']");
     let mut after = cluster("");
     after.vips[1].unadvertised.clone_from(&before.vips[0].unadvertised);
-    let text = warnings(&node(), &before, &after, None).concat();
+    let text = warnings(&node(), &before, &after).concat();
     assert!(text.contains("192.0.2.101 can be unreachable") && !text.contains("192.0.2.100"), "{text}");
-}
-
-#[test]
-fn an_added_address_gets_a_warning_while_a_node_is_older() {
-    let after = cluster("addresses = ['192.0.2.100', '192.0.2.101']");
-    assert!(warnings(&node(), &cluster(""), &after, Some("lb2")).concat().contains("until lb2 is upgraded"));
 }

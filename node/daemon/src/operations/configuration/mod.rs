@@ -18,7 +18,6 @@ pub mod guard;
 mod lockouts;
 mod network_needs;
 pub(crate) mod network_review;
-mod older_nodes;
 pub(crate) mod ports;
 pub mod preflight;
 pub mod routes;
@@ -57,7 +56,6 @@ use crate::features::forward::ForwardState;
 use crate::features::verdict::Verdicts;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::peer::Peers;
-use crate::shared::peer::message::LASTING_MOVES_LEVEL;
 use crate::shared::running::FILE;
 use crate::shared::tasks::Tasks;
 use crate::shared::{drained_machines, parsed};
@@ -98,9 +96,7 @@ impl ConfigApi for ConfigManager {
 
     fn warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
         let replicated = Arc::clone(&self.node.replicated.borrow());
-        let older = self.node.view().balancer_below(LASTING_MOVES_LEVEL);
-        let mut warnings =
-            cygnet_config::interruptions::warnings(&self.node.config, old, new, older.as_deref());
+        let mut warnings = cygnet_config::interruptions::warnings(&self.node.config, old, new);
         let of_ports = cygnet_config::data_port_warnings(new);
         warnings.extend(of_ports.iter().map(|it| format!("{}: {}; {}", it.key, it.what, it.remedy)));
         warnings.extend(drains::returning(old, new, &replicated.servers));
@@ -197,8 +193,6 @@ impl ConfigApi for ConfigManager {
     }
 
     async fn preflight(&self, text: &str, sent: &Attachments) -> ApiResult<Vec<PeerCheck>> {
-        // Checked first, because an older node would reject sites and host names with a misleading message.
-        older_nodes::check(&self.node, text).await?;
         let names = dns::objection(&self.names, text).await?;
         let model = parsed::cluster(text, FILE).map_err(ApiError::invalid)?;
         let files = self.file_contents(&model, sent)?;
