@@ -5,6 +5,7 @@
 //! forward; [`spread`] the addresses that several nodes serve at once. The cores are pure: inputs and the time go in, actions come out; the drivers beside them own the
 //! sockets and the clock.
 
+mod compat;
 pub mod connections;
 pub mod consensus;
 pub mod spread;

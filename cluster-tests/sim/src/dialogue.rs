@@ -1,7 +1,7 @@
 //! The two production machines of an upgrade, connected to each other. They decide whether it goes on, and when it is over.
 
 use cygnet_base::time::Time;
-use cygnet_daemon::shared::upgrade_protocol::message::{Go, LEVEL, Message, Program};
+use cygnet_daemon::shared::upgrade_protocol::message::{Go, Message, Program};
 use cygnet_daemon::shared::upgrade_protocol::predecessor_machine::{PredecessorMachine, Step as OldStep};
 use cygnet_daemon::shared::upgrade_protocol::successor_machine::{Step as NewStep, SuccessorMachine};
 
@@ -20,7 +20,7 @@ impl Dialogue {
 
     /// The new program has started, and checked its files. Returns whether the old process hands over.
     pub(crate) fn prepare(&mut self, now: Time, refuses: bool) -> bool {
-        let here = Message::Here { level: LEVEL, program: Program::default() };
+        let here = Message::here(Program::default());
         if self.old.timeout(now) != OldStep::Wait || self.old.received(now, &here) != OldStep::Introduce {
             return false;
         }

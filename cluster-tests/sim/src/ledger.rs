@@ -131,7 +131,7 @@ impl Ledgers {
 fn is_final(error: &ProposeError) -> bool {
     match error {
         ProposeError::NoQuorum { undecided, .. } | ProposeError::Timeout { undecided, .. } => !undecided,
-        ProposeError::Busy | ProposeError::TooOld { .. } | ProposeError::Invalid(_) => true,
+        ProposeError::Busy | ProposeError::Invalid(_) => true,
         _ => false,
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cygnet_base::levels::FEATURE_LEVEL;
+use cygnet_base::release::RELEASE;
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_ha::consensus::frame::{self, Frame, HEADER};
 use cygnet_ha::consensus::limits::{CONNECTIONS_WAITING, INBOX_INPUTS, PEER_STALE, PENDING_MAX, TICK};
@@ -75,18 +75,16 @@ impl World {
         let mut peers = BTreeMap::new();
         for (&id, &at) in &process.heard {
             let takes_part = self.is_reachable(node, id, at) && self.core(id).is_some();
-            // The level from the peer's hello.
-            let level = if at.is_some() { FEATURE_LEVEL } else { 0 };
             let listens_on = at.map(|_| self.node(id).address).into_iter().collect();
-            peers.insert(id, Peer { name: name(id), takes_part, level, listens_on });
+            peers.insert(id, Peer { name: name(id), takes_part, listens_on });
         }
         let listens_on = vec![self.node(node).address];
         // Profiles add entries to the log, which would change the runs of the seeds that tests pin.
-        let own = self.plan.has_turnover().then(|| (node, vec![self.node(node).address.ip()]));
+        let own = self.plan.has_turnover().then(|| vec![self.node(node).address.ip()]);
         NodeContext {
-            host_addresses: own.into_iter().collect(),
+            host_addresses: own,
             unix_ms: unix_ms(local),
-            level: FEATURE_LEVEL,
+            release: RELEASE,
             listens_on,
             wants_tickets: !self.healed,
             peers,

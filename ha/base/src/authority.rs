@@ -196,7 +196,7 @@ impl Authority {
 
     /// Names the authority's key, as RFC 5280 and strict clients require, and signs.
     fn finish(&self, mut builder: X509Builder) -> Result<X509, ErrorStack> {
-        // The authorities of released versions have no key identifier.
+        // An authority that was stored by 0.1.0 has no key identifier.
         if self.certificate.subject_key_id().is_some() {
             let context = builder.x509v3_context(Some(&self.certificate), None);
             let identifier = AuthorityKeyIdentifier::new().keyid(true).build(&context)?;

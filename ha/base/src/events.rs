@@ -138,7 +138,7 @@ impl EventLog {
     /// The first of many things that each deserve an event. One warning counts the others, which would only evict all
     /// earlier events: `what` follows "9000 more".
     pub fn first_of<T>(&self, all: impl IntoIterator<Item = T>, what: &str) -> Vec<T> {
-        /// As many as released versions can have services.
+        /// One for each service of an ordinary configuration.
         const ALIKE_MAX: usize = 256;
         let mut all = all.into_iter();
         let first = all.by_ref().take(ALIKE_MAX).collect();

@@ -77,7 +77,7 @@ pub struct NodeFigures {
     pub node: u64,
     /// The peer is reachable.
     pub connected: bool,
-    /// The peer has responded. An older version never does, and is sent no connections.
+    /// The peer has responded. Until then it is sent no connections.
     pub answers: bool,
     /// How many of this node's connections the peer has.
     pub knows: u64,

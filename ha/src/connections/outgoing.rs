@@ -53,7 +53,7 @@ pub(super) struct View<'n> {
 #[derive(Debug)]
 pub(super) struct Outgoing {
     session: u32,
-    /// The peer has responded in this session, so it supports the protocol.
+    /// The peer has responded in this session.
     pub(super) answers: bool,
     sequence: u32,
     acknowledged: u32,

@@ -28,7 +28,6 @@ const ACK: u8 = 4;
 const WRONG: u8 = 8;
 const EVERYWHERE: u8 = 16;
 const LEVEL: u8 = 32;
-/// Older versions neither set nor read this flag.
 const LACKING: u8 = 64;
 
 const HELD: u8 = 1;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::handle::{Committed, Handle, ProposeError};
-use crate::state::{AcmeRecords, PutAcme};
+use crate::state::{AcmeRecords, Kind, PutAcme};
 
 impl Handle {
     /// The committed records, and a notification when they change.
@@ -19,8 +19,7 @@ impl Handle {
     /// # Errors
     /// The record has another revision, or the change was not committed in time.
     pub async fn put_acme(&self, put: PutAcme) -> Result<Committed, ProposeError> {
-        let command = self.acme_records().borrow().command(put);
-        self.propose(command).await
+        self.propose(Kind::PutAcme(put)).await
     }
 
     /// Encrypts a private key for the record `name`. Needs no quorum.

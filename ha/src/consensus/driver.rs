@@ -306,7 +306,6 @@ fn publish(shared: &Shared, state: &State) {
         chronicle: Arc::clone(state.chronicle()),
         certificates: Arc::clone(state.certificates()),
         newest_ticket_key: state.tickets().newest(),
-        level: state.level(),
     };
     shared.published.store(Arc::new(published));
     shared

@@ -12,14 +12,11 @@ use raft::eraftpb::{Message, Snapshot};
 
 use super::store::Epoch;
 use crate::state::WireMember;
-use crate::state::acme::LARGE_ACME_BYTES_MAX;
+use crate::state::acme::ACME_BYTES_MAX;
 use crate::state::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
 use crate::state::chronicle::{HISTORY_EVENTS_MAX, TEXT_MAX};
 use crate::state::command::CONFIG_TEXT_MAX;
 use crate::state::configuration::LARGE_HISTORY_BYTES;
-
-/// Raised when old and new nodes can no longer talk to each other at all.
-pub const PROTOCOL: u32 = 1;
 
 /// Length of a frame's header: kind and body length.
 pub const HEADER: usize = 5;
@@ -36,7 +33,7 @@ const SNAPSHOT_MAX: usize = CLIENTS_MAX * CLIENT_BYTES
     + LARGE_HISTORY_BYTES
     + CONFIG_TEXT_MAX
     + CERTIFICATES_MAX * ENCRYPTED_CERTIFICATE_MAX
-    + LARGE_ACME_BYTES_MAX
+    + ACME_BYTES_MAX
     + HISTORY_EVENTS_MAX * 4 * TEXT_MAX
     + 4 * 1024 * 1024;
 /// A snapshot message without its data.
@@ -51,15 +48,15 @@ const JOIN_MAX: usize = 4 * 1024;
 const JOIN_RESPONSE_MAX: usize = 64 * 1024;
 /// Maximum size of an election message: some 60 bytes for each of 256 virtual addresses, doubled.
 pub const ELECTION_MESSAGE_MAX: usize = 32 * 1024;
-/// Maximum size of a frame of the connection sync: the largest that an older version can skip.
-pub const CONNECTIONS_MAX: usize = UNKNOWN_MAX;
+/// Maximum size of a frame of the connection sync.
+pub const CONNECTIONS_MAX: usize = 64 * 1024;
 /// Maximum size of a frame of an unknown kind.
 const UNKNOWN_MAX: usize = 64 * 1024;
 
 /// The first frame on a connection, from the node that opened it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Hello {
-    /// [`PROTOCOL`].
+    /// See `compat.rs`.
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
     /// Name of the cluster.
@@ -71,9 +68,9 @@ pub struct Hello {
     /// The node ID of the intended receiver.
     #[prost(uint64, tag = "4")]
     pub to: u64,
-    /// [`cygnet_base::levels::FEATURE_LEVEL`] of the sender.
+    /// The release of the sender.
     #[prost(uint32, tag = "5")]
-    pub level: u32,
+    pub release: u32,
     /// The last entry on the sender's disk.
     #[prost(uint64, tag = "6")]
     pub last: u64,
@@ -83,16 +80,14 @@ pub struct Hello {
     /// The sender's name.
     #[prost(string, tag = "8")]
     pub name: String,
-    /// The sender's listening address as text, for nodes that do not know it yet.
-    #[prost(string, tag = "9")]
-    pub address: String,
-    /// All of the sender's listening addresses, `address` first; empty from older versions.
+    // Tag 9 is reserved.
+    /// The sender's listening addresses as text, for nodes that do not know them yet.
     #[prost(string, repeated, tag = "10")]
     pub addresses: Vec<String>,
-    /// The cluster has removed the receiver. Older versions ignore it.
+    /// The cluster has removed the receiver.
     #[prost(bool, tag = "14")]
     pub is_removal_notice: bool,
-    /// The receiver claims a virtual address from a machine that its node has left. Older versions ignore it.
+    /// The receiver claims a virtual address from a machine that its node has left.
     #[prost(bool, tag = "15")]
     pub is_move_notice: bool,
 }
@@ -100,12 +95,12 @@ pub struct Hello {
 /// The first frame of a node that has a token and wants to become a member.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct JoinRequest {
-    /// [`PROTOCOL`].
+    /// See `compat.rs`.
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
-    /// [`cygnet_base::levels::FEATURE_LEVEL`] of the node.
+    /// The release of the node.
     #[prost(uint32, tag = "2")]
-    pub level: u32,
+    pub release: u32,
     /// Number of the token.
     #[prost(fixed64, tag = "3")]
     pub token: u64,
@@ -147,7 +142,7 @@ pub struct JoinResponse {
     /// All members, the new one included.
     #[prost(message, repeated, tag = "5")]
     pub members: Vec<WireMember>,
-    /// The current configuration, for the new member to check; not for a witness or an older version.
+    /// The current configuration, for the new member to check; not for a witness.
     #[prost(string, optional, tag = "13")]
     pub configuration: Option<String>,
 }
@@ -510,16 +505,16 @@ mod tests {
             (any::<u32>(), ".{0,9}", any::<u64>(), any::<u64>()).prop_map(
                 |(protocol, cluster, node, last)| {
                     let epoch = (node % 2 == 0).then_some(Epoch { number: last, ..Epoch::default() });
-                    let address = "10.0.0.1:7300".to_owned();
+                    let addresses = vec!["10.0.0.1:7300".to_owned()];
                     Frame::Hello(Box::new(Hello {
                         protocol,
                         cluster,
                         node,
                         to: 1,
-                        level: 1,
+                        release: 1,
                         last,
                         epoch,
-                        address,
+                        addresses,
                         ..Hello::default()
                     }))
                 }
@@ -626,7 +621,7 @@ mod tests {
         let largest = CLIENTS_MAX * (client.encoded_len() + 2)
             + LARGE_HISTORY_BYTES
             + CERTIFICATES_MAX * ENCRYPTED_CERTIFICATE_MAX
-            + LARGE_ACME_BYTES_MAX
+            + ACME_BYTES_MAX
             + HISTORY_EVENTS_MAX * event.encoded_len();
         let length = u32::try_from(largest).unwrap().to_be_bytes();
         let header = [SNAPSHOT, length[0], length[1], length[2], length[3]];

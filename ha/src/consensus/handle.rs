@@ -91,8 +91,7 @@ pub struct RecoveryOutlook {
     pub known_lost: u64,
     /// Others may have decided more without this node: there are more than two voters.
     pub may_lose_more: bool,
-    /// This node still fetches its log, so a recovery is refused here. Released versions do not report it.
-    #[serde(default)]
+    /// This node still fetches its log, so a recovery is refused here.
     pub fetching: bool,
 }
 
@@ -478,17 +477,6 @@ impl Handle {
         let peers = self.shared.peers();
         let carries = |(_, peer): &(&u64, &Arc<Peer>)| !peer.member.witness && self.shared.is_reachable(peer);
         peers.iter().filter(carries).map(|(id, _)| *id).collect()
-    }
-
-    /// The feature level that this node announces.
-    #[must_use]
-    pub fn level(&self) -> u32 {
-        self.shared.own_level()
-    }
-
-    /// Announces the program's full feature level, after a start with a lower [`Settings::level`].
-    pub fn raise_level(&self) {
-        self.shared.raise_level();
     }
 
     /// Requests that node `to` becomes the leader. The status shows the result.

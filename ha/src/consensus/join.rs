@@ -15,7 +15,7 @@ use std::time::Duration;
 use cygnet_base::authority::{Authority, CERTIFICATE_DAYS, Who, fingerprint, key_hash, verify_peer};
 use cygnet_base::clock::unix_ms;
 use cygnet_base::events::Severity;
-use cygnet_base::levels::FEATURE_LEVEL;
+use cygnet_base::release::{self, RELEASE};
 use openssl::pkey::PKey;
 use openssl::x509::X509;
 use tokio::io::AsyncWriteExt;
@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use super::core::{Begin, Core, CoreSettings};
 use super::credentials::{Credentials, CredentialsError, IdentityFile, give_to_owner};
-use super::frame::{Frame, JoinRequest, JoinResponse, PROTOCOL, decode_header};
+use super::frame::{Frame, JoinRequest, JoinResponse, decode_header};
 use super::handle::ProposeError;
 use super::limits::HANDSHAKE_TIMEOUT;
 use super::link::connect_pinned;
@@ -37,12 +37,6 @@ use super::transport::read_frame;
 use crate::state::{AddMember, CreateToken, Kind, MemberRecord, Refusal, Standing, State, Token, WireMember};
 
 const SUBJECT: &str = "cluster";
-
-/// The feature level that introduced members in the log.
-const LEVEL_NEEDED: u32 = 2;
-
-/// The feature level that has room for the configuration in a join response.
-const CONFIGURATION_LEVEL: u32 = 18;
 
 /// Timeout of a whole join: two commits, and time for an election.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -216,8 +210,8 @@ pub async fn join(
     let key = Credentials::key_for_joining(directory)?;
     let public = key.public_key_to_der().map_err(internal)?;
     let ask = JoinRequest {
-        protocol: PROTOCOL,
-        level: FEATURE_LEVEL,
+        protocol: crate::compat::PROTOCOL,
+        release: RELEASE,
         token: token.id,
         secret: token.secret.to_vec(),
         name: new.name.clone(),
@@ -299,15 +293,10 @@ pub(super) async fn admit(shared: &Arc<Shared>, from: SocketAddr, ask: &JoinRequ
 }
 
 async fn process_join(shared: &Arc<Shared>, ask: &JoinRequest) -> Result<JoinResponse, String> {
-    if ask.protocol != PROTOCOL {
+    if let Err(too_far) = release::check(ask.release) {
         return Err(format!(
-            "protocol {PROTOCOL} is spoken here, not {}; update the older node",
-            ask.protocol
+            "the new node is {too_far} than the cluster; install the cluster's release on it"
         ));
-    }
-    let needed = shared.published.load().level.max(LEVEL_NEEDED);
-    if ask.level < needed {
-        return Err(format!("the node has feature level {}, {needed} is needed; update it", ask.level));
     }
     if ask.cluster != shared.settings.cluster {
         let (ours, theirs) = (&shared.settings.cluster, &ask.cluster);
@@ -324,7 +313,7 @@ async fn process_join(shared: &Arc<Shared>, ask: &JoinRequest) -> Result<JoinRes
     let who = Who { cluster: ask.cluster.clone(), id, name: ask.name.clone() };
     let certificate = signer.sign(&public, &who, CERTIFICATE_DAYS).and_then(|signed| signed.to_pem());
     let authority_key = if ask.witness { Ok(Vec::new()) } else { signer.key_pem() };
-    let configuration = if ask.witness || ask.level < CONFIGURATION_LEVEL {
+    let configuration = if ask.witness {
         None
     } else {
         shared.published.load().configuration.current().map(|version| version.text.to_string())

@@ -16,7 +16,7 @@ use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::frame::{Frame, Hello, PROTOCOL, decode_header};
+use super::frame::{Frame, Hello, decode_header};
 use super::limits::{
     HANDSHAKE_TIMEOUT, PING_EVERY, READ_IDLE_TIMEOUT, RECONNECT_FIRST, RECONNECT_MAX, REPORT_EVERY,
 };
@@ -114,7 +114,7 @@ fn describe_path(peer: &Peer, via: SocketAddr) -> String {
 
 /// Connects to whichever address responds first. Each attempt gets a head start over the next.
 async fn connect_any(shared: &Arc<Shared>, peer: &Arc<Peer>) -> io::Result<PathLink> {
-    if let Some(reason) = shared.outdated_reason(peer) {
+    if let Some(reason) = peer.release_conflict() {
         return Err(io::Error::other(reason));
     }
     let mut failed = io::Error::other("it has no address");
@@ -186,15 +186,14 @@ async fn dial(shared: &Shared, peer: &Peer, target: SocketAddr) -> io::Result<Li
 pub(super) fn hello(shared: &Shared, to: u64) -> Hello {
     let addresses: Vec<String> = shared.listens_on().iter().map(ToString::to_string).collect();
     Hello {
-        protocol: PROTOCOL,
+        protocol: crate::compat::PROTOCOL,
         cluster: shared.settings.cluster.clone(),
         node: shared.settings.id,
         to,
-        level: shared.own_level(),
+        release: shared.own_release(),
         last: shared.last.load(Ordering::Relaxed),
         epoch: Some(shared.epoch()),
         name: shared.own().map(|own| own.name).unwrap_or_default(),
-        address: addresses.first().cloned().unwrap_or_default(),
         addresses,
         is_removal_notice: false,
         is_move_notice: false,
@@ -315,7 +314,7 @@ async fn send_queued(
         if shared.epoch_number() != epoch {
             return Err(io::Error::other("this node lives in another epoch now"));
         }
-        if let Some(reason) = shared.outdated_reason(peer) {
+        if let Some(reason) = peer.release_conflict() {
             return Err(io::Error::other(reason));
         }
         let written = write(shared, &mut writer, &frame).await;

@@ -117,9 +117,9 @@ impl Paths {
 
 /// The addresses in a hello; none if one of them is invalid.
 pub(super) fn addresses_of(hello: &Hello) -> Vec<SocketAddr> {
-    let one = std::slice::from_ref(&hello.address);
-    let all = if hello.addresses.is_empty() { one } else { &hello.addresses };
-    all.iter()
+    hello
+        .addresses
+        .iter()
         .take(MEMBER_ADDRESSES_MAX)
         .map(|address| address.parse().ok())
         .collect::<Option<_>>()
@@ -233,7 +233,6 @@ mod tests {
         let paths = Paths::new(&agreed, Some(&member("10.0.0.2:7300", &["10.9.0.2:7300"])));
         assert_eq!(paths.all(), [at("10.0.0.2:7300"), at("192.0.2.2:7300"), at("10.9.0.2:7300")]);
         let hello = |addresses: &[&str]| Hello {
-            address: addresses[0].to_owned(),
             addresses: addresses.iter().map(|address| (*address).to_owned()).collect(),
             ..Hello::default()
         };

@@ -1,11 +1,10 @@
 //! Operators' changes. Each is one entry of the log, and the caller waits until it is applied here.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::handle::{Committed, Handle, ProposeError};
-use crate::state::{ConfirmConfig, Kind, PutConfig, ReturnConfig, SetBans, SetNames};
+use crate::state::{ConfirmConfig, Kind, PutConfig, ReturnConfig, SetBans, SetDrain, SetNames};
 
 impl Handle {
     /// Makes `put` the configuration of the cluster. Returns when it is committed and applied here.
@@ -32,25 +31,6 @@ impl Handle {
         self.propose(Kind::ReturnConfig(back)).await
     }
 
-    /// The members that are not known to support feature `level`. One that has never connected to the cluster counts
-    /// too, unless the log already needs that level.
-    #[must_use]
-    pub fn older_than(&self, level: u32) -> Vec<String> {
-        let published = self.shared.published.load();
-        if published.level >= level {
-            return Vec::new();
-        }
-        let peers = self.shared.node_context().peers;
-        let older = peers.into_iter().filter(|(id, peer)| published.profiles.level(*id, peer.level) < level);
-        older.map(|(_, peer)| peer.name).collect()
-    }
-
-    /// The feature level in a member's stored profile.
-    #[must_use]
-    pub fn stored_level(&self, id: u64) -> Option<u32> {
-        self.shared.published.load().profiles.get(id).map(|profile| profile.level)
-    }
-
     /// The real addresses of a member's machine in its stored profile.
     #[must_use]
     pub fn stored_host_addresses(&self, id: u64) -> Vec<IpAddr> {
@@ -59,9 +39,17 @@ impl Handle {
         addresses.filter_map(|address| address.parse().ok()).collect()
     }
 
-    /// Sets the real addresses of the members' machines by node ID, for their profiles.
-    pub fn set_host_addresses(&self, addresses: BTreeMap<u64, Vec<IpAddr>>) {
-        self.shared.host_addresses.store(Arc::new(addresses));
+    /// Sets the real addresses of this machine, for its profile.
+    pub fn set_host_addresses(&self, addresses: Vec<IpAddr>) {
+        self.shared.host_addresses.store(Some(Arc::new(addresses)));
+    }
+
+    /// Commits a drain or its end.
+    ///
+    /// # Errors
+    /// The cause and its remedy, within a bounded time.
+    pub async fn set_drain(&self, set: SetDrain) -> Result<Committed, ProposeError> {
+        self.propose(Kind::SetDrain(set)).await
     }
 
     /// Commits bans, or their removal.

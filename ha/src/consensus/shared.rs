@@ -8,11 +8,11 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use cygnet_base::clock::unix_ms;
 use cygnet_base::events::EventLog;
-use cygnet_base::levels::FEATURE_LEVEL;
 use cygnet_base::limits::LogLimits;
+use cygnet_base::release::{self, RELEASE};
 use cygnet_base::time::{Time, milliseconds};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
@@ -81,8 +81,8 @@ pub struct Settings {
     pub begin: Begin,
     /// Certificates for the links between the nodes; `None`: the links are plain.
     pub security: Option<Arc<Security>>,
-    /// The newest kind of command that this node may use; [`FEATURE_LEVEL`] but in tests.
-    pub level: u32,
+    /// The release to announce: [`RELEASE`], or that of the old process while an upgrade can still fail.
+    pub release: u32,
     /// Where the log is kept.
     pub state_dir: PathBuf,
     /// The limits for compaction.
@@ -127,8 +127,8 @@ pub(super) struct Peer {
     heard: AtomicU64,
     /// The peer reports that it takes no part in consensus.
     pub(super) mute: AtomicBool,
-    /// The peer's feature level; 0 before its first hello.
-    pub(super) level: AtomicU64,
+    /// The peer's release; 0 before its first hello.
+    pub(super) release: AtomicU32,
     /// The last entry on its disk, by its hello or by the leader's knowledge.
     pub(super) last: AtomicU64,
     pub(super) report: Mutex<Option<Report>>,
@@ -149,6 +149,17 @@ pub(super) enum Dialed {
 }
 
 impl Peer {
+    /// The release in the peer's last hello.
+    pub(super) fn announced_release(&self) -> Option<u32> {
+        Some(self.release.load(Ordering::Relaxed)).filter(|release| *release != 0)
+    }
+
+    /// The reason to have no link with a peer whose release is too far from this one.
+    pub(super) fn release_conflict(&self) -> Option<String> {
+        let too_far = release::check(self.announced_release()?).err()?;
+        Some(format!("{} is {too_far} than its peer; {}", self.member.name, release::REMEDY))
+    }
+
     pub(super) fn refusal(&self) -> Option<String> {
         self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -181,8 +192,6 @@ pub(super) struct Published {
     pub(super) certificates: Arc<Certificates>,
     /// The number of the ticket key that was made last.
     pub(super) newest_ticket_key: u64,
-    /// Every member has to know this feature level.
-    pub(super) level: u32,
 }
 
 pub(super) struct Shared {
@@ -191,7 +200,7 @@ pub(super) struct Shared {
     /// All members, this node included.
     members: ArcSwap<Vec<Member>>,
     /// See [`NodeContext::host_addresses`].
-    pub(super) host_addresses: ArcSwap<BTreeMap<u64, Vec<IpAddr>>>,
+    pub(super) host_addresses: ArcSwapOption<Vec<IpAddr>>,
     /// The last nodes that were removed while they were connected. They reconnect, but have not been away.
     pub(super) removed_while_connected: Mutex<BTreeSet<u64>>,
     /// Signals a change of the members or the epoch.
@@ -199,8 +208,8 @@ pub(super) struct Shared {
     epoch: Mutex<Epoch>,
     epoch_number: AtomicU64,
     pub(super) clock: Clock,
-    /// The feature level that this node announces.
-    level: AtomicU32,
+    /// The release that this node announces.
+    release: AtomicU32,
     /// Each order with its size.
     pub(super) inbox: SyncSender<(usize, Order)>,
     inbox_bytes: AtomicUsize,
@@ -244,11 +253,11 @@ impl Shared {
     ) -> Self {
         let members = settings.members.clone();
         let shared = Self {
-            level: AtomicU32::new(settings.level.min(FEATURE_LEVEL)),
+            release: AtomicU32::new(settings.release.min(RELEASE)),
             settings,
             peers: ArcSwap::default(),
             members: ArcSwap::default(),
-            host_addresses: ArcSwap::default(),
+            host_addresses: ArcSwapOption::default(),
             removed_while_connected: Mutex::default(),
             changed: Notify::new(),
             epoch: Mutex::new(Epoch::default()),
@@ -519,42 +528,29 @@ impl Shared {
     pub(super) fn node_context(&self) -> NodeContext {
         let peers = self.peers();
         let seen = |(id, peer): (&u64, &Arc<Peer>)| {
-            let level = u32::try_from(peer.level.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
             let (name, listens_on) = (peer.member.name.clone(), peer.paths.advertised());
-            (*id, node::Peer { name, takes_part: self.takes_part(peer), level, listens_on })
+            (*id, node::Peer { name, takes_part: self.takes_part(peer), listens_on })
         };
         NodeContext {
             unix_ms: unix_ms(),
-            level: self.own_level(),
+            release: self.own_release(),
             listens_on: self.listens_on(),
-            host_addresses: BTreeMap::clone(&self.host_addresses.load()),
+            host_addresses: self.host_addresses.load().as_deref().cloned(),
             wants_tickets: self.wants_tickets(),
             peers: peers.iter().map(seen).collect(),
         }
     }
 
-    /// The feature level that this node announces.
-    pub(super) fn own_level(&self) -> u32 {
-        self.level.load(Ordering::Relaxed)
+    /// The release that this node announces.
+    pub(super) fn own_release(&self) -> u32 {
+        self.release.load(Ordering::Relaxed)
     }
 
-    /// Raises this node's feature level, and announces it with new hellos.
-    pub(super) fn raise_level(&self) {
-        if self.level.swap(FEATURE_LEVEL, Ordering::Relaxed) != FEATURE_LEVEL {
+    /// Announces this program's own release, with new hellos.
+    pub(super) fn announce_own_release(&self) {
+        if self.release.swap(RELEASE, Ordering::Relaxed) != RELEASE {
             self.peers().values().for_each(|peer| peer.paths.greet_anew.notify_one());
         }
-    }
-
-    /// The reason to refuse a peer whose version is too old to apply the log.
-    pub(super) fn outdated_reason(&self, peer: &Peer) -> Option<String> {
-        let (knows, needed) = (peer.level.load(Ordering::Relaxed), self.published.load().level);
-        let name = &peer.member.name;
-        let reason = || {
-            format!(
-                "{name} is older than the log (feature level {knows}, the log has {needed}); update {name}"
-            )
-        };
-        (knows != 0 && knows < u64::from(needed)).then(reason)
     }
 }
 
@@ -566,7 +562,7 @@ impl Peer {
             outbox: Outbox::default(),
             heard: AtomicU64::new(0),
             mute: AtomicBool::new(false),
-            level: AtomicU64::new(0),
+            release: AtomicU32::new(0),
             last: AtomicU64::new(0),
             report: Mutex::new(None),
             report_sent: watch::Sender::new(None),

@@ -48,8 +48,6 @@ pub enum OwnKeys {
     Locked,
     /// No service of this node terminates TLS.
     Unwanted,
-    /// A member's version does not support shared keys.
-    OlderMember,
     /// No key was committed yet.
     NotYet,
 }
@@ -60,7 +58,6 @@ impl fmt::Display for OwnKeys {
             Self::PlainLinks => "the links between the nodes are not encrypted",
             Self::Locked => "this node lacks the key of the cluster's authority",
             Self::Unwanted => "no service here ends TLS",
-            Self::OlderMember => "a member runs an older version, or has not reported yet",
             Self::NotYet => "the nodes have not agreed on a shared key yet",
         })
     }
@@ -94,16 +91,10 @@ impl Shared {
         match used {
             true => None,
             false if !self.wants_tickets() => Some(OwnKeys::Unwanted),
-            false if self.node_context().common_level(&self.published.load().profiles) < TICKETS_LEVEL => {
-                Some(OwnKeys::OlderMember)
-            }
             false => Some(OwnKeys::NotYet),
         }
     }
 }
-
-/// The feature level that introduced shared ticket keys.
-const TICKETS_LEVEL: u32 = 4;
 
 impl Handle {
     /// Sets whether a service of this node terminates TLS. Keys are generated only then.

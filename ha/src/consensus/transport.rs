@@ -2,7 +2,7 @@
 //! connections that the others opened.
 //!
 //! ```text
-//!   we ── Hello ──> peer      protocol, cluster, node: wrong ones are refused with the reason
+//!   we ── Hello ──> peer      release, cluster, node: wrong ones are refused with the reason
 //!   we <─ Welcome ─ peer
 //!   we ── frames ─> peer      a ping when there is nothing to say
 //! ```
@@ -25,7 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::frame::{
-    Frame, FrameError, HEADER, Hello, PROTOCOL, REPORT_MAX, decode, decode_first_header, decode_header,
+    Frame, FrameError, HEADER, Hello, REPORT_MAX, decode, decode_first_header, decode_header,
 };
 use super::join::admit;
 use super::keeper;
@@ -39,7 +39,7 @@ use super::shared::{Input, Member, Peer, Report, Shared};
 use super::store::Epoch;
 use crate::state::members::MEMBERS_MAX;
 
-/// The reason of the one refusal that ends by itself. Released versions send the same text.
+/// The reason of the one refusal that ends by itself. Other nodes compare this text.
 pub(super) const FOLLOWS_RECOVERY: &str = "the cluster was recovered without this node, which follows now";
 
 const SUBJECT: &str = "cluster";
@@ -100,7 +100,7 @@ async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io:
         _ => return Err(io::Error::other("it did not begin with a hello")),
     };
     let epoch = shared.epoch();
-    // Before the response, so that nodes connected both ways know each other's feature level.
+    // Before the response, so that nodes connected both ways know each other's release.
     let peer = match accept_hello(shared, &hello, link.who.take(), epoch) {
         Ok(peer) => peer,
         Err(refusal) => {
@@ -109,9 +109,7 @@ async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io:
         }
     };
     shared.refusals.lock().unwrap_or_else(PoisonError::into_inner).retain(|(source, _)| *source != from.ip());
-    if !hello.addresses.is_empty() {
-        peer.paths.set_advertised(addresses_of(&hello));
-    }
+    peer.paths.set_advertised(addresses_of(&hello));
     reply(&mut link, &Frame::Welcome).await?;
     peer.paths.called.notify_one();
     peer.last.fetch_max(hello.last, Ordering::Relaxed);
@@ -125,9 +123,6 @@ async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io:
         }
         if shared.peer(peer.member.id).is_none_or(|now| !Arc::ptr_eq(&now, &peer)) {
             return Err(io::Error::other("it was removed"));
-        }
-        if let Some(reason) = shared.outdated_reason(&peer) {
-            return Err(io::Error::other(reason));
         }
         shared.mark_seen(&peer);
         if let Some(frame) = frame {
@@ -179,12 +174,6 @@ fn accept_hello(
 ) -> Result<Arc<Peer>, Frame> {
     let settings = &shared.settings;
     let refuse = |reason: String| Err(Frame::Refused(reason));
-    if hello.protocol != PROTOCOL {
-        return refuse(format!(
-            "protocol {PROTOCOL} is spoken here, not {}; update the older node",
-            hello.protocol
-        ));
-    }
     if hello.cluster != settings.cluster {
         return refuse(format!("this is the cluster {:?}, not {:?}", settings.cluster, hello.cluster));
     }
@@ -229,9 +218,9 @@ fn accept_hello(
         ));
     }
     let peer = find_or_add_peer(shared, hello, proved.is_some())?;
-    peer.level.store(u64::from(hello.level), Ordering::Relaxed);
+    peer.release.store(hello.release, Ordering::Relaxed);
     // Before the epoch: it could not follow either.
-    if let Some(reason) = shared.outdated_reason(&peer) {
+    if let Some(reason) = peer.release_conflict() {
         return refuse(reason);
     }
     check_epoch(shared, hello, epoch)?;

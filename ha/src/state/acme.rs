@@ -9,28 +9,23 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::Refusal;
-use super::command::{CommandError, Kind, NAME_MAX, within};
+use super::command::{CommandError, NAME_MAX, within};
 
 /// Maximum number of records: those of the configuration, and those that are kept for a rollback.
-pub const ACME_RECORDS_MAX: usize = 4096;
+pub const ACME_RECORDS_MAX: usize = 40_000;
 /// Maximum size of a record, bytes. Two certificates with their keys and an order for 25 names have some 25 KiB.
 pub const ACME_RECORD_BYTES_MAX: usize = 128 * 1024;
 /// Maximum size of all records with their names, bytes. A usual record has 4 KiB.
-pub const ACME_BYTES_MAX: usize = 8 * 1024 * 1024;
-
-/// [`ACME_RECORDS_MAX`] for a write of level 16.
-pub const LARGE_ACME_RECORDS_MAX: usize = 40_000;
-
-/// [`ACME_BYTES_MAX`] for a write of level 16.
-pub const LARGE_ACME_BYTES_MAX: usize = 128 * 1024 * 1024;
+pub const ACME_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// The maximum number of records, and of their bytes.
 #[derive(Clone, Copy)]
 pub(super) struct Capacity(usize, usize);
 
 impl Capacity {
-    pub(super) const SMALL: Self = Self(ACME_RECORDS_MAX, ACME_BYTES_MAX);
-    pub(super) const LARGE: Self = Self(LARGE_ACME_RECORDS_MAX, LARGE_ACME_BYTES_MAX);
+    /// The limits of [`super::Kind::PutSmallAcme`], as stored by 0.5.0 and earlier.
+    pub(super) const SMALL: Self = Self(4096, 8 * 1024 * 1024);
+    pub(super) const LARGE: Self = Self(ACME_RECORDS_MAX, ACME_BYTES_MAX);
 
     /// Whether records of these sizes are within the limits.
     fn fits(self, sizes: impl Iterator<Item = usize>) -> bool {
@@ -97,17 +92,6 @@ impl AcmeRecords {
         self.records.iter().map(|(name, record)| (name.as_str(), record))
     }
 
-    /// The command for a write: of level 16 only if the records need its limits, so that older nodes stay members.
-    #[must_use]
-    pub fn command(&self, put: PutAcme) -> Kind {
-        if self.has_room(&put, Capacity::SMALL) { Kind::PutAcme(put) } else { Kind::PutLargeAcme(put) }
-    }
-
-    /// Whether the records need the limits of level 16.
-    pub(super) fn is_large(&self) -> bool {
-        !Capacity::SMALL.fits(self.iter().map(|(name, record)| name.len() + record.content.len()))
-    }
-
     fn has_room(&self, put: &PutAcme, capacity: Capacity) -> bool {
         let others = self.iter().filter(|(name, _)| *name != put.name);
         let sizes = others.map(|(name, record)| name.len() + record.content.len());
@@ -158,8 +142,6 @@ impl AcmeRecords {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_base::levels::{ACME_LEVEL, LARGE_LEVEL};
-
     use super::*;
     use crate::state::{Command, EntryEffect, Kind, State};
 
@@ -184,37 +166,31 @@ mod tests {
     }
 
     #[test]
-    fn only_a_cluster_that_has_used_acme_needs_the_new_level_and_format() {
-        let state = &mut State::default();
-        assert_eq!((state.level(), state.snapshot()[4]), (1, 1));
-        write(state, "a", 0, b"first").unwrap();
-        assert_eq!(&State::restore(&state.snapshot()).unwrap(), state);
-        write(state, "a", 1, b"").unwrap();
-        assert_eq!((state.level(), state.snapshot()[4]), (ACME_LEVEL, 9));
-        assert_eq!(&State::restore(&state.snapshot()).unwrap(), state);
-    }
-
-    #[test]
     fn a_full_state_refuses_new_records_and_still_replaces_old_ones() {
         let (state, content) = (&mut State::default(), vec![1; ACME_RECORD_BYTES_MAX]);
-        let refusal = (0..100).find_map(|at| write(state, &at.to_string(), 0, &content).err());
+        let refusal = (0..2000).find_map(|at| write(state, &at.to_string(), 0, &content).err());
         assert_eq!(refusal, Some(Refusal::AcmeFull));
         assert_eq!(write(state, "0", 1, &content), Ok(()));
     }
 
     #[test]
-    fn only_the_records_beyond_the_old_limit_need_the_new_level_and_format() {
-        let (mut state, mut levels) = (State::default(), Vec::new());
-        for index in 1..=70 {
+    fn a_snapshot_keeps_the_revision_of_deleted_records() {
+        let state = &mut State::default();
+        write(state, "a", 0, b"first").unwrap();
+        assert_eq!(&State::restore(&state.snapshot()).unwrap(), state);
+        write(state, "a", 1, b"").unwrap();
+        assert_eq!(&State::restore(&state.snapshot()).unwrap(), state);
+    }
+
+    #[test]
+    fn a_stored_small_write_is_refused_at_the_limit_that_it_had() {
+        let mut state = State::default();
+        let refused = (1..=70).find(|index| {
             let put =
                 PutAcme { name: index.to_string(), revision: 0, content: vec![1; ACME_RECORD_BYTES_MAX] };
-            let command = Command::new(state.acme().command(put));
-            assert!(matches!(state.apply(index, &command).unwrap(), EntryEffect::Acme { .. }));
-            assert_eq!(command.level, state.level());
-            levels.push(state.level());
-        }
-        assert_eq!(levels[62..64], [ACME_LEVEL, LARGE_LEVEL]);
-        assert_eq!(state.snapshot()[4], 10);
-        assert!(State::restore(&state.snapshot()).unwrap() == state);
+            let effect = state.apply(*index, &Command::new(Kind::PutSmallAcme(put))).unwrap();
+            matches!(effect, EntryEffect::Refused(Refusal::AcmeFull))
+        });
+        assert_eq!(refused, Some(64));
     }
 }

@@ -212,8 +212,6 @@ mod tests {
     use std::net::Ipv4Addr;
     use std::ops::Range;
 
-    use cygnet_base::levels::BANS_LEVEL;
-
     use super::*;
     use crate::state::{Command, EntryEffect, Kind, State};
 
@@ -287,13 +285,5 @@ mod tests {
             EntryEffect::Bans { version: 0 }
         );
         assert_eq!(state.bans().entries.len(), 2);
-    }
-
-    #[test]
-    fn only_a_ban_raises_the_level_and_the_format() {
-        let mut state = State::default();
-        assert_eq!((state.level(), state.snapshot()[4]), (1, 1));
-        apply(&mut state, direct(0..1, 10, LATER));
-        assert_eq!((state.level(), state.snapshot()[4]), (BANS_LEVEL, 11));
     }
 }

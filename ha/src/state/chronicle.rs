@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use cygnet_base::events::{Census, Event, Severity};
-use cygnet_base::levels::HISTORY_LEVEL;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +13,9 @@ use super::command::EventBatch;
 /// How many events the nodes remember together. At some 250 bytes each: 512 KiB of each snapshot; with the longest texts
 /// ([`TEXT_MAX`]) 4 MiB.
 pub const HISTORY_EVENTS_MAX: usize = 2048;
+
+/// An entry below this release evicts the oldest event, whatever its kind. Such entries were stored by 0.5.0 and earlier.
+const FAIR_EVICTION: u32 = 12;
 
 /// The longest text of an event that goes into the log, bytes: two of them and the names stay below 2 KiB.
 pub const TEXT_MAX: usize = 768;
@@ -130,18 +132,8 @@ impl Chronicle {
         self.heard.get(&node).filter(|(heard, _)| *heard == life).map_or(0, |(_, sequence)| *sequence)
     }
 
-    /// Whether `count` more events would evict others.
-    pub(crate) fn overflows_with(&self, count: usize) -> bool {
-        self.events.len() + count > HISTORY_EVENTS_MAX
-    }
-
-    /// Whether an event was evicted before an older one, which takes [`HISTORY_LEVEL`].
-    pub(super) fn has_gaps(&self) -> bool {
-        self.events.front().is_some_and(|oldest| self.newest - oldest.number >= self.events.len() as u64)
-    }
-
-    /// Adds the new events of `node` from an entry of this feature level. Returns their number.
-    pub(super) fn put(&mut self, node: u64, batch: &EventBatch, level: u32) -> usize {
+    /// Adds the new events of `node` from an entry of this release. Returns their number.
+    pub(super) fn put(&mut self, node: u64, batch: &EventBatch, release: u32) -> usize {
         let before = self.newest;
         for wire in &batch.events {
             if self.known(node, batch.life) >= wire.sequence {
@@ -151,7 +143,7 @@ impl Chronicle {
             self.newest += 1;
             let event = wire.to_event();
             let remembered = Remembered { number: self.newest, node, life: batch.life, event };
-            self.evict(level);
+            self.evict(release);
             self.push(Arc::new(remembered));
         }
         usize::try_from(self.newest - before).unwrap_or(usize::MAX)
@@ -162,12 +154,12 @@ impl Chronicle {
         self.heard.remove(&node);
     }
 
-    fn evict(&mut self, level: u32) {
-        if !self.overflows_with(1) {
+    fn evict(&mut self, release: u32) {
+        if self.events.len() < HISTORY_EVENTS_MAX {
             return;
         }
         let kinds = self.events.iter().map(|remembered| remembered.event.kind.as_str());
-        let oldest = if level >= HISTORY_LEVEL { self.census.eviction(kinds) } else { 0 };
+        let oldest = if release >= FAIR_EVICTION { self.census.eviction(kinds) } else { 0 };
         if let Some(evicted) = self.events.remove(oldest) {
             self.census.remove(&evicted.event.kind);
         }

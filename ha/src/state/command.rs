@@ -1,18 +1,15 @@
-//! The commands in log entries. Protobuf by hand-written structs, so that old and new versions read each other.
+//! The commands in log entries. Protobuf by hand-written structs, so that all releases read each other.
 //!
-//! Tags are for ever: a removed field's tag is never used again. A new kind of command gets a new tag and raises
-//! [`FEATURE_LEVEL`]; the leader proposes it only when every member has announced that level. A node that meets
-//! an entry which it does not understand stops applying with an error: skipping it would let the states drift apart.
+//! Tags are for ever: a removed field's tag is never used again. A new kind of command gets a new tag, and is proposed
+//! only once no member is older (`Handle::older_members`). A node that meets an entry which it does not understand stops
+//! applying with an error: skipping it would let the states drift apart.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use cygnet_base::levels::{
-    ACME_LEVEL, ADDRESSES_LEVEL, BANS_LEVEL, DRAIN_ORDER_LEVEL, FEATURE_LEVEL, FILES_LEVEL, LARGE_LEVEL,
-    MACHINES_LEVEL, NAMES_LEVEL,
-};
 use cygnet_base::limits::MEMBER_ADDRESSES_MAX;
+use cygnet_base::release::{PREVIOUS, RELEASE};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
@@ -31,9 +28,6 @@ use super::names::{self, SetNames};
 use super::profiles::Profile;
 use super::servers::Admin;
 
-/// The longest cluster configuration below [`LARGE_LEVEL`], bytes.
-pub const SMALL_CONFIG_TEXT_MAX: usize = 1024 * 1024;
-
 /// The longest cluster configuration with its files, bytes. An entry has to travel within one raft message.
 pub const CONFIG_TEXT_MAX: usize = 8 * 1024 * 1024;
 
@@ -47,9 +41,9 @@ pub const BATCH_RECORDS_MAX: usize = 3072;
 /// One log entry.
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
-    /// A node below this feature level must not apply the entry.
+    /// A node below this release must not apply the entry.
     #[prost(uint32, tag = "1")]
-    pub level: u32,
+    pub release: u32,
     /// The proposer. An entry that arrives twice with the same origin is applied once.
     #[prost(message, optional, tag = "2")]
     pub origin: Option<Origin>,
@@ -75,73 +69,73 @@ pub struct Origin {
 /// The kinds of command.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Kind {
-    /// A new cluster configuration (level 1; level 3 if it is to be confirmed).
+    /// A new cluster configuration.
     #[prost(message, tag = "10")]
     PutConfig(PutConfig),
-    /// A server is drained or made ready (level 1).
+    /// A server is drained or made ready, without a stamp. Stored by 0.5.0 and earlier.
     #[prost(message, tag = "11")]
     SetServer(SetServer),
-    /// Sticky clients, many at once (level 1).
+    /// Sticky clients, many at once.
     #[prost(message, tag = "12")]
     Clients(ClientBatch),
-    /// The list of members moves from the nodes' files into the log (level 2).
+    /// The list of members moves from the nodes' files into the log.
     #[prost(message, tag = "13")]
     AdoptMembers(AdoptMembers),
-    /// A token that lets one node in (level 2).
+    /// A token that lets one node in.
     #[prost(message, tag = "14")]
     CreateToken(CreateToken),
-    /// A node is let in, as a learner (level 2).
+    /// A node is let in, as a learner.
     #[prost(message, tag = "15")]
     AddMember(AddMember),
-    /// A node leaves for good (level 2).
+    /// A node leaves for good.
     #[prost(message, tag = "16")]
     RemoveMember(MemberId),
-    /// A learner becomes a voter (level 2).
+    /// A learner becomes a voter.
     #[prost(message, tag = "17")]
     PromoteMember(MemberId),
-    /// A configuration on trial is confirmed (level 3).
+    /// A configuration on trial is confirmed.
     #[prost(message, tag = "18")]
     ConfirmConfig(ConfirmConfig),
-    /// A configuration on trial is rolled back (level 3).
+    /// A configuration on trial is rolled back.
     #[prost(message, tag = "19")]
     ReturnConfig(ReturnConfig),
-    /// A new key for session tickets, which decrypts from now on (level 4).
+    /// A new key for session tickets, which decrypts from now on.
     #[prost(message, tag = "20")]
     AnnounceTicketKey(AnnounceTicketKey),
-    /// The announced key encrypts from now on (level 4).
+    /// The announced key encrypts from now on.
     #[prost(message, tag = "21")]
     UseTicketKey(UseTicketKey),
-    /// A batch of the proposer's events (level 5).
+    /// A batch of the proposer's events.
     #[prost(message, tag = "22")]
     Events(EventBatch),
-    /// A certificate with its key is stored, or replaced (level 7).
+    /// A certificate with its key is stored, or replaced.
     #[prost(message, tag = "23")]
     PutCertificate(PutCertificate),
-    /// A stored certificate is removed (level 7).
+    /// A stored certificate is removed.
     #[prost(message, tag = "24")]
     RemoveCertificate(RemoveCertificate),
-    /// The limit of sticky clients is raised (level 8).
+    /// The limit of sticky clients is raised.
     #[prost(message, tag = "25")]
     MoreClients(ClientLimit),
-    /// A member listens on other addresses than before, or has another profile (level 9).
+    /// A member listens on other addresses than before, or has another profile.
     #[prost(message, tag = "26")]
     SetAddresses(MemberAddresses),
-    /// Host names of servers have these addresses (level 10).
+    /// Host names of servers have these addresses.
     #[prost(message, tag = "27")]
     SetNames(SetNames),
-    /// A machine is drained in all services, or made ready (level 11).
+    /// A machine is drained in all services, or made ready, without a stamp. Stored by 0.5.0 and earlier.
     #[prost(message, tag = "28")]
     SetMachine(SetMachine),
     /// Drains a server or a machine, or makes it ready, unless a newer write has come first.
     #[prost(message, tag = "38")]
     SetDrain(SetDrain),
-    /// A record of ACME is written or deleted (level 13).
+    /// [`Kind::PutAcme`] within smaller limits. Stored by 0.5.0 and earlier.
     #[prost(message, tag = "29")]
-    PutAcme(PutAcme),
-    /// The same within the limits of level 16.
+    PutSmallAcme(PutAcme),
+    /// A record of ACME is written or deleted.
     #[prost(message, tag = "30")]
-    PutLargeAcme(PutAcme),
-    /// Networks are banned, or their bans removed (level 18).
+    PutAcme(PutAcme),
+    /// Networks are banned, or their bans removed.
     #[prost(message, tag = "39")]
     SetBans(SetBans),
 }
@@ -155,7 +149,7 @@ pub struct MemberAddresses {
     /// Addresses with their ports as text, the first one first.
     #[prost(string, repeated, tag = "2")]
     pub addresses: Vec<String>,
-    /// `None` keeps the stored profile. It needs no feature level: see [`super::profiles`].
+    /// `None` keeps the stored profile.
     #[prost(message, optional, tag = "3")]
     pub profile: Option<Profile>,
 }
@@ -238,16 +232,16 @@ pub struct PutConfig {
     /// Refuse unless this is the current version.
     #[prost(uint64, optional, tag = "5")]
     pub if_version: Option<u64>,
-    /// The previous version is restored unless this one is confirmed within this many milliseconds. Level 3.
+    /// The previous version is restored unless this one is confirmed within this many milliseconds.
     #[prost(uint64, optional, tag = "6")]
     pub confirm_within_ms: Option<u64>,
-    /// The cluster's certificates that the text uses. Refused if one of them is not stored. Level 7.
+    /// The cluster's certificates that the text uses. Refused if one of them is not stored.
     #[prost(string, repeated, tag = "7")]
     pub certificates: Vec<String>,
-    /// The host names of servers that the text has. Level 10.
+    /// The host names of servers that the text has.
     #[prost(string, repeated, tag = "8")]
     pub names: Vec<String>,
-    /// The files that travel with the text. Level 18.
+    /// The files that travel with the text.
     #[prost(message, repeated, tag = "9")]
     #[serde(default)]
     pub files: Vec<StoredFile>,
@@ -364,8 +358,7 @@ pub struct ClientBatch {
     /// The records, in the order in which they are applied.
     #[prost(message, repeated, tag = "2")]
     pub records: Vec<WireClientRecord>,
-    /// Instead of records: the clients to remove. It needs no feature level: a version that skips it only keeps clients
-    /// that no lookup uses.
+    /// Instead of records: the clients to remove.
     #[prost(message, optional, tag = "3")]
     pub expiry: Option<ClientExpiry>,
 }
@@ -396,12 +389,9 @@ pub enum CommandError {
     /// Not protobuf, or not this message.
     #[error("the entry cannot be decoded: {0}")]
     Garbled(String),
-    /// A newer version wrote it.
-    #[error("the entry needs feature level {needed}, this version has {FEATURE_LEVEL}; update this node")]
-    TooNew {
-        /// The level that the entry names.
-        needed: u32,
-    },
+    /// A newer release wrote it.
+    #[error("the entry was written by a newer release of Cygnet; upgrade this node")]
+    TooNew,
     /// A kind that this version does not know.
     #[error("the entry holds a command that this version does not know; update this node")]
     Unknown,
@@ -418,10 +408,10 @@ pub enum CommandError {
 }
 
 impl Command {
-    /// A command of this version, without an origin.
+    /// A command without an origin.
     #[must_use]
     pub fn new(kind: Kind) -> Self {
-        Self { level: kind.level(), origin: None, kind: Some(kind) }
+        Self { release: PREVIOUS, origin: None, kind: Some(kind) }
     }
 
     /// The bytes of the log entry.
@@ -433,12 +423,12 @@ impl Command {
     /// Reads a log entry.
     ///
     /// # Errors
-    /// Garbled bytes, a newer feature level, or an unknown kind. Never panics.
+    /// Garbled bytes, a newer release, or an unknown kind. Never panics.
     pub fn decode(bytes: &[u8]) -> Result<Self, CommandError> {
         let command =
             <Self as Message>::decode(bytes).map_err(|error| CommandError::Garbled(error.to_string()))?;
-        if command.level > FEATURE_LEVEL {
-            return Err(CommandError::TooNew { needed: command.level });
+        if command.release > RELEASE {
+            return Err(CommandError::TooNew);
         }
         if command.kind.is_none() {
             return Err(CommandError::Unknown);
@@ -512,7 +502,7 @@ impl Command {
             Some(Kind::SetDrain(set)) => set.change.as_ref().map_or(Ok(()), DrainChange::check),
             Some(Kind::SetBans(set)) => set.check(),
             Some(Kind::SetMachine(set)) => set.check(),
-            Some(Kind::PutAcme(put) | Kind::PutLargeAcme(put)) => put.check(),
+            Some(Kind::PutAcme(put) | Kind::PutSmallAcme(put)) => put.check(),
             Some(
                 Kind::RemoveMember(_) | Kind::PromoteMember(_) | Kind::UseTicketKey(_) | Kind::MoreClients(_),
             ) => Ok(()),
@@ -532,39 +522,6 @@ impl From<DrainChange> for Kind {
         match change {
             DrainChange::Server(set) => Self::SetServer(set),
             DrainChange::Machine(set) => Self::SetMachine(set),
-        }
-    }
-}
-
-impl Kind {
-    /// The feature level that a node needs to understand it.
-    #[must_use]
-    pub fn level(&self) -> u32 {
-        match self {
-            Self::PutConfig(put) if !put.files.is_empty() => FILES_LEVEL,
-            Self::PutLargeAcme(_) => LARGE_LEVEL,
-            Self::PutConfig(put) if put.text.len() > SMALL_CONFIG_TEXT_MAX => LARGE_LEVEL,
-            Self::PutAcme(_) => ACME_LEVEL,
-            Self::SetDrain(_) => DRAIN_ORDER_LEVEL,
-            Self::SetBans(_) => BANS_LEVEL,
-            Self::SetMachine(_) => MACHINES_LEVEL,
-            Self::SetNames(set) => set.level(),
-            Self::PutConfig(put) if !put.names.is_empty() => NAMES_LEVEL,
-            Self::SetAddresses(_) => ADDRESSES_LEVEL,
-            Self::MoreClients(_) => 8,
-            Self::PutConfig(put) if !put.certificates.is_empty() => 7,
-            Self::PutCertificate(_) | Self::RemoveCertificate(_) => 7,
-            Self::PutConfig(PutConfig { confirm_within_ms: Some(_), .. })
-            | Self::ConfirmConfig(_)
-            | Self::ReturnConfig(_) => 3,
-            Self::AnnounceTicketKey(_) | Self::UseTicketKey(_) => 4,
-            Self::Events(_) => 5,
-            Self::PutConfig(_) | Self::SetServer(_) | Self::Clients(_) => 1,
-            Self::AdoptMembers(_)
-            | Self::CreateToken(_)
-            | Self::AddMember(_)
-            | Self::RemoveMember(_)
-            | Self::PromoteMember(_) => 2,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Refusal;
-use super::command::{ConfirmConfig, PutConfig, ReturnConfig, SMALL_CONFIG_TEXT_MAX};
+use super::command::{ConfirmConfig, PutConfig, ReturnConfig};
 use super::files::{self, StoredFile};
 
 /// How many versions are kept, the current one included.
@@ -17,6 +17,9 @@ pub const HISTORY_BYTES: usize = 8 * 1024 * 1024;
 
 /// The same while a version has files, or is longer than [`SMALL_CONFIG_TEXT_MAX`]: four of the longest.
 pub const LARGE_HISTORY_BYTES: usize = 32 * 1024 * 1024;
+
+/// A longer text raises the limit of the history to [`LARGE_HISTORY_BYTES`].
+pub const SMALL_CONFIG_TEXT_MAX: usize = 1024 * 1024;
 
 /// The longest time that a configuration may await confirmation, ms: a day.
 pub const CONFIRM_WITHIN_MAX_MS: u64 = 24 * 3600 * 1000;
@@ -118,18 +121,6 @@ impl Configuration {
         self.current().into_iter().chain(back).any(|version| version.names.iter().any(|known| known == name))
     }
 
-    /// Whether any version that is kept has host names.
-    pub(super) fn has_names(&self) -> bool {
-        let back = self.unconfirmed.as_ref().map(|waiting| &waiting.back_to);
-        self.versions.iter().chain(back).any(|version| !version.names.is_empty())
-    }
-
-    /// Whether any version that is kept has files.
-    pub(super) fn has_files(&self) -> bool {
-        let back = self.unconfirmed.as_ref().map(|waiting| &waiting.back_to);
-        self.versions.iter().chain(back).any(|version| !version.files.is_empty())
-    }
-
     pub(super) fn put(&mut self, put: &PutConfig) -> Result<u64, Refusal> {
         let current = self.version();
         if let Some(expected) = put.if_version
@@ -203,12 +194,6 @@ impl Configuration {
             self.unconfirmed = Some(unconfirmed);
         }
         fits
-    }
-
-    /// Whether a version that is kept needs the limits of level 16.
-    pub(super) fn is_large(&self) -> bool {
-        let back = self.unconfirmed.as_ref().map(|waiting| &waiting.back_to);
-        self.versions.iter().chain(back).any(Version::is_large)
     }
 
     /// Adds a version and forgets the oldest beyond the limits.

@@ -103,8 +103,6 @@ impl DrainStamps {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_base::levels::DRAIN_ORDER_LEVEL;
-
     use super::*;
     use crate::state::{Admin, Command, DrainedMachine, Kind, State};
 
@@ -129,7 +127,6 @@ mod tests {
                 .unwrap();
             state = State::restore(&state.snapshot()).unwrap();
         }
-        assert_eq!(state.level(), DRAIN_ORDER_LEVEL);
         state.servers().iter().next().is_some() || !state.machines().is_empty()
     }
 

@@ -48,8 +48,6 @@ pub(super) fn size(files: &[StoredFile]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_base::levels::FILES_LEVEL;
-
     use super::*;
     use crate::state::command::CONFIG_TEXT_MAX;
     use crate::state::{Command, Kind, PutConfig, ReturnConfig, State};
@@ -65,9 +63,6 @@ mod tests {
         let mut state = State::default();
         state.apply(1, &put(vec![1], None)).unwrap();
         state.apply(2, &put(vec![2], Some(1000))).unwrap();
-        assert_eq!(put(vec![1], None).level, FILES_LEVEL);
-        assert_eq!(state.level(), FILES_LEVEL);
-        assert!(state.snapshot()[4] > 10, "a version that reads format 10 would skip the files");
 
         let mut restored = State::restore(&state.snapshot()).unwrap();
         assert_eq!(restored, state);

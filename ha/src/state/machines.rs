@@ -134,8 +134,6 @@ impl Machines {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_base::levels::MACHINES_LEVEL;
-
     use super::*;
     use crate::state::{Command, EntryEffect, Kind, Refusal, State};
 
@@ -155,7 +153,6 @@ mod tests {
         for address in [v4, v6] {
             apply(&mut state, SetMachine::drain(address, wish("new disk")));
         }
-        assert_eq!((state.level(), state.snapshot()[4]), (MACHINES_LEVEL, 8));
         let restored = State::restore(&state.snapshot()).unwrap();
         assert_eq!(restored, state);
         assert_eq!(restored.machines().get(v6), Some(&wish("new disk")));
@@ -164,7 +161,6 @@ mod tests {
             apply(&mut state, SetMachine::ready(address));
         }
         assert!(state.machines().is_empty());
-        assert!(state.level() < MACHINES_LEVEL && state.snapshot()[4] == 1, "older nodes can follow again");
     }
 
     #[test]

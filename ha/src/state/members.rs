@@ -78,7 +78,7 @@ pub struct WireMember {
     /// SHA-256 of its public key.
     #[prost(bytes = "vec", tag = "6")]
     pub key: Vec<u8>,
-    /// Further addresses, in the same form. Level 9.
+    /// Further addresses, in the same form.
     #[prost(string, repeated, tag = "7")]
     pub more: Vec<String>,
 }
@@ -370,8 +370,6 @@ impl Members {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use cygnet_base::levels::ADDRESSES_LEVEL;
-
     use super::*;
     use crate::state::{Command, Kind, State};
 
@@ -412,18 +410,15 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn further_addresses_raise_the_feature_level_and_the_snapshot_format() {
+    fn further_addresses_are_stored_in_a_fixed_form() {
         let mut state = State::begin([record(1), record(2)], &[]).unwrap();
-        let older = state.snapshot();
-        assert!(state.level() < ADDRESSES_LEVEL && older[4] < 6);
         let command = Command::new(Kind::SetAddresses(set(2, &["10.0.0.2:7300", "192.0.2.2:7300"])));
-        assert_eq!(command.level, ADDRESSES_LEVEL);
+        let command = Command { release: 9, ..command };
         // These bytes are fixed: a later version must read them as this one does.
         let stored = b"\x08\x09\xd2\x01\x21\x08\x02\x12\x0d10.0.0.2:7300\x12\x0e192.0.2.2:7300";
         assert_eq!(command.encode(), stored);
         state.apply_bytes(1, &command.encode()).unwrap();
         let bytes = state.snapshot();
-        assert_eq!((state.level(), bytes[4]), (ADDRESSES_LEVEL, 6));
         assert_eq!(State::restore(&bytes).unwrap(), state);
         assert_eq!(crate::state::snapshot::is_too_new(&bytes), None);
         let newer = [&bytes[..4], &[99, 0, 0, 0], &bytes[8..]].concat();

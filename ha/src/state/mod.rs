@@ -25,11 +25,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use cygnet_base::levels::{
-    ACME_LEVEL, ADDRESSES_LEVEL, BANS_LEVEL, DRAIN_ORDER_LEVEL, FEATURE_LEVEL, FILES_LEVEL, HISTORY_LEVEL,
-    LARGE_LEVEL, LARGE_POOLS_LEVEL, MACHINES_LEVEL, NAMES_LEVEL,
-};
-use cygnet_base::limits::CLIENTS_MAX;
+use cygnet_base::release::RELEASE;
 use serde::{Deserialize, Serialize};
 
 pub use acme::{AcmeRecord, AcmeRecords, PutAcme};
@@ -226,7 +222,7 @@ pub enum Refusal {
     #[error("the members are known already")]
     MembersKnown,
     /// A member or a token is malformed.
-    #[error("a member or token that makes no sense; update the older node")]
+    #[error("a member or token that makes no sense")]
     BadMember,
     /// Too many tokens at a time.
     #[error("there are {} tokens that were not used yet; wait until some have ended", members::TOKENS_MAX)]
@@ -346,8 +342,8 @@ pub enum Refusal {
     /// The ACME records have reached their limit.
     #[error(
         "the ACME certificates have reached the limit of {} records or {} MiB; those of removed sites are deleted when they expire",
-        acme::LARGE_ACME_RECORDS_MAX,
-        acme::LARGE_ACME_BYTES_MAX >> 20
+        acme::ACME_RECORDS_MAX,
+        acme::ACME_BYTES_MAX >> 20
     )]
     AcmeFull,
     /// The member is a voter already.
@@ -393,30 +389,6 @@ impl State {
     #[must_use]
     pub fn version(&self) -> u64 {
         self.configuration.version()
-    }
-
-    /// The feature level that this state needs. Every member supports it, whether or not it is reachable now.
-    #[must_use]
-    pub fn level(&self) -> u32 {
-        match (self.configuration.unconfirmed(), self.members.is_empty()) {
-            _ if !self.drain_stamps.is_empty() => DRAIN_ORDER_LEVEL,
-            _ if !self.bans.is_unused() => BANS_LEVEL,
-            _ if self.configuration.has_files() => FILES_LEVEL,
-            _ if self.configuration.is_large() || self.acme.is_large() => LARGE_LEVEL,
-            _ if self.acme.revision() > 0 => ACME_LEVEL,
-            _ if self.chronicle.has_gaps() => HISTORY_LEVEL,
-            _ if self.names.level() == LARGE_POOLS_LEVEL => LARGE_POOLS_LEVEL,
-            _ if !self.machines.is_empty() => MACHINES_LEVEL,
-            _ if self.has_names() => NAMES_LEVEL,
-            _ if self.members.iter().any(|member| !member.more.is_empty()) => ADDRESSES_LEVEL,
-            _ if self.clients.limit() == CLIENTS_MAX => 8,
-            _ if !self.certificates.is_empty() => 7,
-            _ if !self.chronicle.is_empty() => 5,
-            _ if !self.tickets.is_empty() => 4,
-            (Some(_), _) => 3,
-            (None, false) => 2,
-            (None, true) => 1,
-        }
     }
 
     /// Configuration and history.
@@ -485,11 +457,6 @@ impl State {
         &self.acme
     }
 
-    /// Whether it has host names, which versions before [`NAMES_LEVEL`] do not know.
-    fn has_names(&self) -> bool {
-        !self.names.is_empty() || self.configuration.has_names()
-    }
-
     /// The addresses of servers' host names.
     #[must_use]
     pub fn names(&self) -> &Arc<Names> {
@@ -547,9 +514,8 @@ impl State {
         if index <= self.index {
             return Err(ApplyError::OutOfOrder { index, applied: self.index });
         }
-        if command.level > FEATURE_LEVEL {
-            let error = CommandError::TooNew { needed: command.level };
-            return Err(ApplyError::Command { index, error });
+        if command.release > RELEASE {
+            return Err(ApplyError::Command { index, error: CommandError::TooNew });
         }
         let Some(kind) = &command.kind else {
             return Err(ApplyError::Command { index, error: CommandError::Unknown });
@@ -567,7 +533,7 @@ impl State {
         if let Kind::Events(batch) = kind {
             let node = command.origin.filter(|_| command.check().is_ok()).map(|origin| origin.node);
             let new =
-                node.map_or(0, |node| Arc::make_mut(&mut self.chronicle).put(node, batch, command.level));
+                node.map_or(0, |node| Arc::make_mut(&mut self.chronicle).put(node, batch, command.release));
             return Ok(EntryEffect::Events { new });
         }
         if let Some(earlier) = self.result_of(command.origin) {
@@ -639,10 +605,10 @@ impl State {
                 let used = self.configuration.names_certificate(&remove.name);
                 Arc::make_mut(&mut self.certificates).remove(remove, used).map(certificates)
             }
-            Kind::PutAcme(put) => Arc::make_mut(&mut self.acme)
+            Kind::PutSmallAcme(put) => Arc::make_mut(&mut self.acme)
                 .put(put, acme::Capacity::SMALL)
                 .map(|()| EntryEffect::Acme { version }),
-            Kind::PutLargeAcme(put) => Arc::make_mut(&mut self.acme)
+            Kind::PutAcme(put) => Arc::make_mut(&mut self.acme)
                 .put(put, acme::Capacity::LARGE)
                 .map(|()| EntryEffect::Acme { version }),
             Kind::SetNames(set) => {
@@ -665,7 +631,7 @@ impl State {
         if let Some((before, after)) = before.zip(self.members.get(set.id)) {
             self.profiles.follow_move(before, after);
         }
-        // An oversized profile is skipped and not refused, because older versions accept the entry.
+        // An oversized profile is skipped and not refused, because the addresses of the entry count without it.
         if let Some(profile) = set.profile.as_ref().filter(|profile| profile.check().is_ok()) {
             self.profiles.set(set.id, profile.clone());
         }

@@ -2,13 +2,12 @@
 //! others take them from here, so that each has the same servers.
 //!
 //! `former` and `target` of [`WireResolvedAddress`] are hints for the next renewal and for display. No entry is applied differently because of
-//! them, so a version that drops them has the same servers, and they need no feature level.
+//! them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use cygnet_base::levels::{LARGE_POOLS_LEVEL, NAMES_LEVEL};
 use cygnet_base::limits::HOST_MAX;
 use cygnet_base::resolved::{ResolvedAddress, ResolvedAddresses, Slot};
 use prost::Message;
@@ -18,11 +17,8 @@ use super::command::{CommandError, within};
 /// How many host names one configuration may have.
 pub const NAMES_MAX: usize = 1024;
 
-/// The most addresses of one name at [`NAMES_LEVEL`].
-pub const ADDRESSES_PER_NAME_MAX: usize = 128;
-
-/// The most addresses of one name from [`LARGE_POOLS_LEVEL`] on.
-pub const LARGE_POOL_MAX: usize = 1024;
+/// The most addresses of one name.
+pub const ADDRESSES_PER_NAME_MAX: usize = 1024;
 
 /// How many names one entry may have.
 pub const BATCH_NAMES_MAX: usize = 32;
@@ -30,11 +26,6 @@ pub const BATCH_NAMES_MAX: usize = 32;
 /// Beyond this many names, those are evicted that neither the current configuration nor a rollback needs. Until then
 /// an older configuration finds its addresses, even without a resolver.
 pub const NAMES_KEPT: usize = 2 * NAMES_MAX;
-
-/// The feature level that a name with this many numbers needs.
-fn level(numbers: usize) -> u32 {
-    if numbers > ADDRESSES_PER_NAME_MAX { LARGE_POOLS_LEVEL } else { NAMES_LEVEL }
-}
 
 /// The result of resolving a name.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -94,8 +85,7 @@ impl WireResolvedAddress {
         }
     }
 
-    /// Decodes the slot; `None` if it is malformed. A malformed hint is only dropped, because an older version does
-    /// not see it.
+    /// Decodes the slot; `None` if it is malformed. A malformed hint is only dropped.
     fn slot(&self) -> Option<Slot> {
         if self.address.is_empty() {
             return Some(self.place(&self.former).map_or(Slot::Empty, Slot::Absent));
@@ -142,15 +132,11 @@ impl SetNames {
         }
     }
 
-    pub(super) fn level(&self) -> u32 {
-        level(self.answers.iter().map(|answer| answer.places.len()).max().unwrap_or(0))
-    }
-
     pub(super) fn check(&self) -> Result<(), CommandError> {
         within("the batch of names", self.answers.len(), BATCH_NAMES_MAX)?;
         for answer in &self.answers {
             within("a host name", answer.name.len(), HOST_MAX)?;
-            within("the list of a name's addresses", answer.places.len(), LARGE_POOL_MAX)?;
+            within("the list of a name's addresses", answer.places.len(), ADDRESSES_PER_NAME_MAX)?;
         }
         Ok(())
     }
@@ -185,11 +171,6 @@ impl Names {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
-    }
-
-    /// The feature level that its largest name needs.
-    pub(super) fn level(&self) -> u32 {
-        self.known.values().map(|addresses| level(addresses.numbered.len())).max().unwrap_or(NAMES_LEVEL)
     }
 
     /// The names that have addresses.

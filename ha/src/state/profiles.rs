@@ -1,8 +1,6 @@
 //! The profiles of present and former members: the facts that the cluster needs while a node is away.
 //!
-//! Profiles need no feature level, so they also work in a cluster of two versions, and prevent no downgrade. That is safe
-//! because the outcome of no entry depends on them. A version before [`cygnet_base::levels::PROFILES_LEVEL`] skips them, so its snapshots
-//! lack them, and the nodes then propose theirs again.
+//! The outcome of no entry depends on them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,9 +19,9 @@ pub const FORMER_MAX: usize = MEMBERS_MAX;
 /// The facts that a member has last announced about itself.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Profile {
-    /// The feature level of its program.
+    /// The release of its program.
     #[prost(uint32, tag = "1")]
-    pub level: u32,
+    pub release: u32,
     /// The real addresses of its machine as text. Its advertisements come from one of them.
     #[prost(string, repeated, tag = "2")]
     pub host_addresses: Vec<String>,
@@ -75,15 +73,6 @@ impl Profiles {
     #[must_use]
     pub fn get(&self, id: u64) -> Option<&Profile> {
         self.by_id.get(&id)
-    }
-
-    /// The feature level of a member: `announced` to this process, or the stored one if that is 0. 0 is unknown.
-    #[must_use]
-    pub fn level(&self, id: u64, announced: u32) -> u32 {
-        match announced {
-            0 => self.get(id).map_or(0, |profile| profile.level),
-            announced => announced,
-        }
     }
 
     /// The former or moved member whose machine had `address`, unless one of `members` has it now.
@@ -149,14 +138,12 @@ impl Profiles {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_base::levels::ADDRESSES_LEVEL;
-
     use super::*;
     use crate::state::members::tests::record;
     use crate::state::{Command, Kind, MemberAddresses, MemberId, State};
 
     fn describe(id: u64, host: &str) -> Kind {
-        let profile = Some(Profile { level: 17, host_addresses: vec![host.to_owned()] });
+        let profile = Some(Profile { release: 17, host_addresses: vec![host.to_owned()] });
         Kind::SetAddresses(MemberAddresses { id, addresses: vec![record(id).address.to_string()], profile })
     }
 
@@ -194,18 +181,6 @@ mod tests {
         let state = State::restore(&state.snapshot()).unwrap();
         let found = ["fe80::1", "10.0.0.1", "10.9.0.1"].map(|address| former_at(&state, address));
         assert_eq!(found, [Some(1), Some(1), None]);
-    }
-
-    #[test]
-    fn a_profile_locks_no_released_version_out_and_yields_to_a_hello() {
-        let mut state = State::begin([1, 2].map(record), &[]).unwrap();
-        let before = (state.level(), state.snapshot()[4]);
-        assert_eq!(describe(2, "192.0.2.2").level(), ADDRESSES_LEVEL);
-        apply(&mut state, describe(2, "192.0.2.2"));
-        assert_eq!((state.level(), state.snapshot()[4]), before);
-        assert_eq!(state.profiles().level(2, 0), 17);
-        assert_eq!(state.profiles().level(2, 14), 14);
-        assert_eq!(state.profiles().level(1, 0), 0);
     }
 
     #[test]

@@ -8,7 +8,6 @@
 
 use std::sync::Arc;
 
-use cygnet_base::levels::{DRAIN_ORDER_LEVEL, LARGE_LEVEL};
 use prost::Message;
 
 use super::acme::{AcmeRecords, WireAcme};
@@ -26,28 +25,7 @@ use super::profiles::{Profiles, WireProfiles};
 use super::{Admin, Clients, RESULTS_KEPT, Refusal, State, Unconfirmed, Version};
 
 const MAGIC: &[u8; 4] = b"CYGS";
-/// The format that every version reads.
-const FORMAT_FIRST: u32 = 1;
-/// Adds a configuration on trial. A version that only knows [`FORMAT_FIRST`] would skip it, and apply the log to a
-/// different state.
-const FORMAT_TRIAL: u32 = 2;
-/// Adds the keys of session tickets.
-const FORMAT_TICKETS: u32 = 3;
-/// Adds the event history.
-const FORMAT_EVENTS: u32 = 4;
-/// Adds certificates.
-const FORMAT_CERTIFICATES: u32 = 5;
-/// Adds members with several addresses.
-const FORMAT_ADDRESSES: u32 = 6;
-/// Adds host names of servers.
-const FORMAT_NAMES: u32 = 7;
-/// Adds drained machines.
-const FORMAT_MACHINES: u32 = 8;
-/// Adds the records of ACME.
-const FORMAT_ACME: u32 = 9;
-/// Has longer configurations or more ACME records than earlier versions keep.
-const FORMAT_LARGE: u32 = 10;
-/// Adds the state of feature level 18.
+/// The format that is written. Those below it were stored by 0.5.0 and earlier, and only lack fields.
 const FORMAT: u32 = 11;
 const HEADER: usize = 24;
 
@@ -98,33 +76,24 @@ struct Content {
     last_member: u64,
     #[prost(message, repeated, tag = "10")]
     tokens: Vec<Token>,
-    /// In any format: older versions may skip it.
     #[prost(message, optional, tag = "21")]
     profiles: Option<WireProfiles>,
-    /// Since snapshot format 2.
     #[prost(message, optional, tag = "11")]
     unconfirmed: Option<WireUnconfirmed>,
-    /// Since snapshot format 3.
     #[prost(message, optional, tag = "12")]
     tickets: Option<WireTickets>,
-    /// Since snapshot format 4.
     #[prost(message, optional, tag = "13")]
     chronicle: Option<WireHistory>,
-    /// Since snapshot format 5.
     #[prost(message, optional, tag = "14")]
     certificates: Option<WireCertificates>,
-    /// Since snapshot format 7.
     #[prost(message, repeated, tag = "15")]
     host_names: Vec<NameResolution>,
-    /// Since snapshot format 8.
     #[prost(message, repeated, tag = "16")]
     machines: Vec<SetMachine>,
     #[prost(message, optional, tag = "25")]
     drain_stamps: Option<DrainStamps>,
-    /// Since snapshot format 9.
     #[prost(message, optional, tag = "17")]
     acme: Option<WireAcme>,
-    /// Since snapshot format 11.
     #[prost(message, optional, tag = "26")]
     bans: Option<WireBans>,
 }
@@ -177,13 +146,10 @@ struct WireVersion {
     unix_ms: u64,
     #[prost(string, tag = "5")]
     comment: String,
-    /// Since snapshot format 5.
     #[prost(string, repeated, tag = "6")]
     certificates: Vec<String>,
-    /// Since snapshot format 7.
     #[prost(string, repeated, tag = "7")]
     names: Vec<String>,
-    /// Since snapshot format 11.
     #[prost(message, repeated, tag = "8")]
     files: Vec<StoredFile>,
 }
@@ -221,20 +187,7 @@ impl State {
         let length = (bytes.len() - HEADER) as u64;
         let sum = checksum(&bytes[HEADER..]);
         bytes[0..4].copy_from_slice(MAGIC);
-        let format = match (&content.tickets, &content.unconfirmed) {
-            _ if self.level() >= DRAIN_ORDER_LEVEL => FORMAT,
-            _ if self.level() >= LARGE_LEVEL => FORMAT_LARGE,
-            _ if content.acme.is_some() => FORMAT_ACME,
-            _ if !content.machines.is_empty() => FORMAT_MACHINES,
-            _ if self.has_names() => FORMAT_NAMES,
-            _ if content.members.iter().any(|member| !member.more.is_empty()) => FORMAT_ADDRESSES,
-            _ if content.certificates.is_some() => FORMAT_CERTIFICATES,
-            _ if content.chronicle.is_some() => FORMAT_EVENTS,
-            (Some(_), _) => FORMAT_TICKETS,
-            (None, Some(_)) => FORMAT_TRIAL,
-            (None, None) => FORMAT_FIRST,
-        };
-        bytes[4..8].copy_from_slice(&format.to_le_bytes());
+        bytes[4..8].copy_from_slice(&FORMAT.to_le_bytes());
         bytes[8..16].copy_from_slice(&length.to_le_bytes());
         bytes[16..24].copy_from_slice(&sum.to_le_bytes());
         bytes
@@ -364,7 +317,7 @@ fn is_known(header: &[u8]) -> Result<(), SnapshotError> {
     let format = header.get(4..8).and_then(|format| format.try_into().ok()).map(u32::from_le_bytes);
     match format {
         None => Err(SnapshotError::NotASnapshot),
-        Some(format) if (FORMAT_FIRST..=FORMAT).contains(&format) => Ok(()),
+        Some(format) if (1..=FORMAT).contains(&format) => Ok(()),
         Some(format) => Err(SnapshotError::TooNew(format)),
     }
 }

@@ -9,8 +9,8 @@ use proptest::option;
 use proptest::prelude::*;
 
 use super::clients::Clients;
-use super::command::{BATCH_RECORDS_MAX, CONFIG_TEXT_MAX, SMALL_CONFIG_TEXT_MAX};
-use super::configuration::{HISTORY_BYTES, HISTORY_VERSIONS};
+use super::command::{BATCH_RECORDS_MAX, CONFIG_TEXT_MAX};
+use super::configuration::{HISTORY_BYTES, HISTORY_VERSIONS, SMALL_CONFIG_TEXT_MAX};
 use super::*;
 
 fn put(text: &str) -> Command {
@@ -261,16 +261,8 @@ fn rollback_version_survives_history_eviction_and_a_snapshot() {
 }
 
 #[test]
-fn snapshot_uses_the_oldest_format_that_holds_its_content() {
-    let format = |state: &State| state.snapshot()[4];
-    let mut state = State::default();
-    state.apply(1, &put("a")).unwrap();
-    assert_eq!((format(&state), state.level()), (1, 1));
-    state.apply(2, &trial("b")).unwrap();
-    assert_eq!((format(&state), state.level()), (2, 3));
-    state.apply(3, &confirm(2)).unwrap();
-    assert_eq!((format(&state), state.level()), (1, 1));
-    let mut newer = state.snapshot();
+fn a_snapshot_of_a_newer_format_is_refused() {
+    let mut newer = State::default().snapshot();
     newer[4] = 99;
     assert_eq!(State::restore(&newer), Err(SnapshotError::TooNew(99)));
 }
@@ -287,19 +279,17 @@ fn a_snapshot_of_the_first_format_is_still_read() {
 }
 
 #[test]
-fn a_snapshot_of_the_second_format_is_still_read_and_written() {
+fn a_snapshot_of_the_second_format_is_still_read() {
     // Byte by byte: "a" as v1, and "b" on trial for a minute as v2, by anna.
     let old = include_bytes!("fixtures/format-2.snapshot");
     let state = State::restore(old).unwrap();
-    assert_eq!((old[4], state.version(), state.level()), (2, 2, 3));
+    assert_eq!((old[4], state.version()), (2, 2));
     assert_eq!(state.configuration().unconfirmed().map(|waiting| waiting.back_to.version), Some(1));
     assert!(state.tickets().is_empty());
-    assert_eq!(state.snapshot(), old);
 }
 
 #[test]
-fn only_a_configuration_on_trial_needs_the_third_level_and_its_time_has_a_limit() {
-    assert_eq!((put("a").level, trial("a").level, confirm(1).level, return_from(1).level), (1, 3, 3, 3));
+fn the_time_of_a_trial_has_a_limit() {
     let long = PutConfig { confirm_within_ms: Some(86_400_001), ..PutConfig::default() };
     assert!(Command::new(Kind::PutConfig(long)).check().is_err());
     assert!(trial("a").check().is_ok());
@@ -325,19 +315,15 @@ fn the_history_is_bounded_in_versions_and_in_bytes() {
 }
 
 #[test]
-fn long_configurations_need_the_new_level_and_format_until_they_leave_the_history() {
+fn long_configurations_raise_the_limit_of_the_history() {
     let mut state = State::default();
     let texts = [SMALL_CONFIG_TEXT_MAX; 9].into_iter().chain([CONFIG_TEXT_MAX; 3]).map(|n| "x".repeat(n));
     for (index, text) in (1..).zip(texts) {
         state.apply(index, &put(&text)).unwrap();
     }
     let snapshot = state.snapshot();
-    assert_eq!((state.configuration().history().count(), state.level(), snapshot[4]), (11, LARGE_LEVEL, 10));
+    assert_eq!(state.configuration().history().count(), 11);
     assert!(State::restore(&snapshot).unwrap() == state);
-    for index in 13..13 + HISTORY_VERSIONS as u64 {
-        state.apply(index, &put("small")).unwrap();
-    }
-    assert_eq!((state.level(), state.snapshot()[4]), (1, 1));
 }
 
 #[test]
@@ -369,9 +355,9 @@ fn an_unknown_command_stops_the_apply_and_changes_nothing() {
     let unknown = [0x08, 0x01, 0x9a, 0x06, 0x00];
     let error = state.apply_bytes(2, &unknown).unwrap_err();
     assert_eq!(error, ApplyError::Command { index: 2, error: CommandError::Unknown });
-    let newer = Command { level: FEATURE_LEVEL + 1, ..put("b") };
+    let newer = Command { release: RELEASE + 1, ..put("b") };
     let error = state.apply_bytes(2, &newer.encode()).unwrap_err();
-    assert!(error.to_string().contains("update this node"), "{error}");
+    assert!(error.to_string().contains("upgrade this node"), "{error}");
     assert_eq!(state, before);
 }
 
@@ -413,7 +399,7 @@ fn client_limit_is_raised_once_when_the_table_is_half_full() {
     state.apply(4, &room(1)).unwrap();
     assert!(!state.clients().is_crowded());
     let restored = State::restore(&state.snapshot()).unwrap();
-    assert_eq!((restored.clients().limit(), restored.level()), (CLIENTS_MAX, 8));
+    assert_eq!(restored.clients().limit(), CLIENTS_MAX);
 }
 
 #[test]

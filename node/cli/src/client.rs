@@ -6,7 +6,10 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
+use cygnet_base::release::RELEASE;
+use cygnet_daemon::base::api::RELEASE_HEADER;
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
@@ -18,6 +21,7 @@ use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
 
 use super::remote::RemoteNode;
+use crate::compat;
 use cygnet_config::DEFAULT_API;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode, Reply, SCHEMA};
 use cygnet_daemon::base::api::{REQUEST_TIME_MAX, ShortPath, is_listening};
@@ -187,12 +191,21 @@ impl Client {
         body: Bytes,
         time: Duration,
     ) -> Result<T, ApiError> {
+        let changes_nothing = method == Method::GET;
         let work = with_timeout(time, exchange(&self.node, method, path, body));
-        let (status, bytes) = work.await.ok_or_else(|| self.late(time))??;
-        if status.is_success() {
-            return decode::<Reply<T>>(&bytes).map(|reply| reply.body);
+        let response = work.await.ok_or_else(|| self.late(time))??;
+        let is_done = response.status().is_success();
+        // A change that was made must be reported as made.
+        if !response.headers().contains_key(RELEASE_HEADER) && (changes_nothing || !is_done) {
+            let work = exchange(&self.node, Method::GET, compat::VERSION_PATH, Bytes::new());
+            if let Some(Ok(status)) = with_timeout(time, work).await {
+                compat::check_release(status.body())?;
+            }
         }
-        Err(decode::<Reply<ApiError>>(&bytes).map_or_else(|undecodable| undecodable, |reply| reply.body))
+        if is_done {
+            return decode::<Reply<T>>(response.body()).map(|reply| reply.body);
+        }
+        Err(decode::<Reply<ApiError>>(response.body())?.body)
     }
 }
 
@@ -212,7 +225,7 @@ async fn exchange(
     method: Method,
     path: &str,
     body: Bytes,
-) -> Result<(hyper::StatusCode, Bytes), ApiError> {
+) -> Result<Response<Bytes>, ApiError> {
     let stream = node.connect().await?;
     let broken = |error: hyper::Error| node.connection_error(&error);
     let (mut sender, connection) =
@@ -221,6 +234,7 @@ async fn exchange(
         .method(method)
         .uri(path)
         .header(HOST, "cygnet")
+        .header(RELEASE_HEADER, RELEASE)
         .header(CONTENT_TYPE, "application/json")
         .body(Full::new(body))
         .map_err(|error| {
@@ -228,16 +242,15 @@ async fn exchange(
         })?;
     // An error of the connection also ends the request, which reports it.
     tokio::spawn(connection);
-    let response = sender.send_request(request).await.map_err(broken)?;
-    let status = response.status();
-    let bytes = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(|error| {
+    let (head, body) = sender.send_request(request).await.map_err(broken)?.into_parts();
+    let bytes = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| {
         ApiError::new(
             ErrorCode::Error,
             format!("the node's response ended early: {error}"),
             "see the node's log",
         )
     })?;
-    Ok((status, bytes.to_bytes()))
+    Ok(Response::from_parts(head, bytes.to_bytes()))
 }
 
 /// Appends a query to a path. Values that are `None` are left out.

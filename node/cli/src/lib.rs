@@ -9,6 +9,7 @@ mod certificate;
 mod client;
 mod clients;
 mod cluster;
+mod compat;
 mod completions;
 mod config;
 mod connections;

@@ -255,17 +255,15 @@ fn server_table(servers: &[&ServerView]) -> Table {
 pub(super) fn state_cell(server: &ServerView, ready: Option<Colour>) -> Cell {
     match (server.admin, describe_problem(server)) {
         (Admin::Drain, _) => Cell::coloured("drain", Colour::Warning),
-        (Admin::Ready, _) if server.health() == Health::Drained => {
+        (Admin::Ready, _) if server.health == Health::Drained => {
             Cell::coloured("drain by agent", Colour::Warning)
         }
-        (Admin::Ready, None) if server.health() == Health::OtherRole => Cell::from("other role"),
+        (Admin::Ready, None) if server.health == Health::OtherRole => Cell::from("other role"),
         (Admin::Ready, None) if server.backup => Cell::from("backup"),
-        (Admin::Ready, None) if server.health() == Health::Unchecked => Cell::from("unchecked"),
-        (Admin::Ready, _) if server.health() == Health::Full => Cell::coloured("full", Colour::Warning),
-        (Admin::Ready, _) if server.health() == Health::Starting => {
-            Cell::coloured("starting", Colour::Warning)
-        }
-        (Admin::Ready, _) if server.health() == Health::SecondPrimary => {
+        (Admin::Ready, None) if server.health == Health::Unchecked => Cell::from("unchecked"),
+        (Admin::Ready, _) if server.health == Health::Full => Cell::coloured("full", Colour::Warning),
+        (Admin::Ready, _) if server.health == Health::Starting => Cell::coloured("starting", Colour::Warning),
+        (Admin::Ready, _) if server.health == Health::SecondPrimary => {
             Cell::coloured(if server.deposed { "deposed" } else { "second primary" }, Colour::Bad)
         }
         (Admin::Ready, None) => match server.starting {
@@ -305,7 +303,7 @@ pub(super) fn describe_problem(server: &ServerView) -> Option<(String, String)> 
     if let Some(why) = &server.ejected {
         return described(format!("out of the rotation: {why}"));
     }
-    match server.health() {
+    match server.health {
         Health::OtherRole => return None,
         Health::Full => return described(format!("full: {reason}")),
         Health::Starting => return described(format!("starting: {reason}")),
@@ -432,7 +430,7 @@ fn set(
 /// Whether `server ready` would give the writers to a deposed primary.
 pub(super) fn would_get_writers(server: &ServerView, all: &[ServerView]) -> bool {
     let is_vacant = !all.iter().any(|other| other.service == server.service && other.is_usable());
-    server.deposed && is_vacant && server.health() == Health::SecondPrimary
+    server.deposed && is_vacant && server.health == Health::SecondPrimary
 }
 
 /// `server ready` for a deposed primary. `dry_run`: whether it would get the writers.

@@ -64,7 +64,7 @@ fn obstacles(listed: &[ServerView], wanted: &[(&str, &str)]) -> Vec<String> {
 }
 
 fn why_not_up(server: &ServerView) -> Option<String> {
-    match (server.health(), &server.check) {
+    match (server.health, &server.check) {
         // A replica is well, although a service for writers sends it no clients.
         (Health::OtherRole, _) => None,
         // A server that was just restarted may count as up until enough checks have failed.

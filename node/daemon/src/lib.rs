@@ -14,6 +14,7 @@
 )]
 
 pub mod base;
+pub mod compat;
 pub mod features;
 pub mod operations;
 pub mod reporting;

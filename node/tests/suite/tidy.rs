@@ -327,6 +327,44 @@ fn only_boundaries_search_messages() {
     report("code decides by typed values, and makes text last", &broken);
 }
 
+/// Whether the line has a version such as 0.4.0. An address has four parts.
+fn names_a_release(line: &str) -> bool {
+    let mut words = line.split(|letter: char| !letter.is_ascii_digit() && letter != '.');
+    words.any(|word| matches!(word.trim_end_matches('.').split('.').collect::<Vec<_>>()[..], ["0", _, "0"]))
+}
+
+#[test]
+fn only_compat_and_the_readers_of_stored_data_mention_older_programs() {
+    let phrases = [
+        "older version",
+        "older node",
+        "older peer",
+        "older program",
+        "earlier versions",
+        "released version",
+        "feature level",
+    ];
+    let mut broken = Vec::new();
+    for (path, text) in files(".rs") {
+        let is_product = ["netlink/", "ha/", "node/"].iter().any(|folder| path.starts_with(folder));
+        if !is_product || is_test_file(&path) || path.ends_with("/src/compat.rs") {
+            continue;
+        }
+        for (at, line) in text.lines().take_while(|line| !line.ends_with("mod tests {")).enumerate() {
+            let line = line.to_lowercase();
+            let is_about_stored_data = line.contains("stored by 0.") || line.contains("written by 0.");
+            let is_mention = names_a_release(&line) || phrases.iter().any(|phrase| line.contains(phrase));
+            if is_mention && !is_about_stored_data {
+                broken.push(format!("{path}:{}: {}", at + 1, line.trim()));
+            }
+        }
+    }
+    report(
+        "the previous release belongs in compat.rs; a reader of stored data says \"stored by 0.x\"",
+        &broken,
+    );
+}
+
 #[test]
 fn the_code_has_no_todo_markers() {
     let banned = ["todo", "unimplemented", "dbg"].map(|word| format!("{word}!("));

@@ -3,13 +3,16 @@
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use cygnet_daemon::shared::upgrade_protocol::message::{Decoder, Go, LEVEL, Message, State};
+use cygnet_base::release::RELEASE;
+use cygnet_daemon::compat::ProcessFields;
+use cygnet_daemon::shared::upgrade_protocol::channel::send_now;
+use cygnet_daemon::shared::upgrade_protocol::message::{Decoder, Go, Message, Name, Program, State};
 
 use crate::node::{Node, signal, until};
 
@@ -76,6 +79,14 @@ struct Before {
 impl Before {
     /// Starts the program as a successor, and sends all messages up to `go`.
     fn hands_over(node: &mut Node, go: Go, change: impl FnOnce(&mut Command)) -> Self {
+        let mut before = Self::introduces(node, RELEASE, change);
+        assert_eq!(before.hear(), Some(Message::Prepared), "{}", node.log());
+        before.say(&Message::Go(go));
+        before
+    }
+
+    /// Starts the program as a successor, and sends the state of a process of this release.
+    fn introduces(node: &mut Node, release: u32, change: impl FnOnce(&mut Command)) -> Self {
         let (socket, theirs) = UnixStream::pair().unwrap();
         socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         node.spawn_with(|command| {
@@ -86,13 +97,11 @@ impl Before {
         assert!(matches!(before.hear(), Some(Message::Here { .. })), "{}", node.log());
         let state_dir = node.path("state");
         before.say(&Message::State(Box::new(State {
-            level: LEVEL,
+            program: program(release),
             node: "lb1".into(),
             state_dir,
             ..State::default()
         })));
-        assert_eq!(before.hear(), Some(Message::Prepared), "{}", node.log());
-        before.say(&Message::Go(go));
         before
     }
 
@@ -114,6 +123,47 @@ impl Before {
             }
         }
     }
+}
+
+fn program(release: u32) -> Program {
+    Program { version: "9.9".into(), pid: 7, release: Some(release) }
+}
+
+#[test]
+fn a_process_two_releases_behind_is_not_taken_over() {
+    let mut node = Node::new("");
+    let mut before = Before::introduces(&mut node, RELEASE - 2, |_| {});
+    let why = "the running 9.9 (pid 7) is more than one release older; upgrade one release at a time, or stop all nodes \
+               and start them with the new program";
+    assert_eq!(before.hear(), Some(Message::Refused { why: why.into() }));
+}
+
+#[test]
+fn an_old_process_two_releases_behind_holds_the_upgrade_up() {
+    let mut node = Node::new("");
+    let mut before = Before::introduces(&mut node, RELEASE - 1, |_| {});
+    assert_eq!(before.hear(), Some(Message::Prepared), "{}", node.log());
+    let program = program(RELEASE - 2);
+    let old = Name::Earlier { program, connections: 1, age_ms: 0, compat: ProcessFields::default() };
+    let (socket, _other_end) = UnixStream::pair().unwrap();
+    send_now(&before.socket, &Message::Sockets(vec![old]), &[socket.as_fd()]).unwrap();
+    before.say(&Message::Go(Go::default()));
+    let Some(Message::Refused { why }) = before.hear() else { panic!("{}", node.log()) };
+    assert!(why.contains("more than one release older") && why.contains("`kill 7`"), "{why}");
+}
+
+#[test]
+fn a_command_two_releases_away_is_refused() {
+    let mut node = Node::new("");
+    node.start();
+    let response = |release: u32| {
+        let mut socket = UnixStream::connect(node.api()).unwrap();
+        write!(socket, "GET /v1/status HTTP/1.0\r\nCygnet-Release: {release}\r\n\r\n").unwrap();
+        std::io::read_to_string(socket).unwrap()
+    };
+    assert!(response(RELEASE + 1).starts_with("HTTP/1.0 200"));
+    assert!(response(RELEASE + 2).contains("this command is more than one release newer than the node"));
+    assert!(response(RELEASE - 2).contains("this command is more than one release older than the node"));
 }
 
 #[test]

@@ -4,20 +4,26 @@
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod body;
 
-use cygnet_daemon::shared::upgrade_protocol::message::{Go, LEVEL, Message, Name, State};
+use cygnet_daemon::compat::ProcessFields;
+use cygnet_daemon::shared::upgrade_protocol::message::{Go, Message, Name, State};
 use cygnet_daemon::types::upgrade::Program;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
 fn words() -> [Message; 6] {
-    let program = Program { version: "0.1.0".into(), pid: 7 };
+    let program = Program { version: "0.6.0".into(), pid: 7, release: Some(20) };
     let names = vec![
         Name::Tcp(([192, 0, 2, 1], 80).into()),
-        Name::Earlier { program: program.clone(), connections: 5, queries: true, age_ms: Some(7) },
+        Name::Earlier {
+            program: program.clone(),
+            connections: 5,
+            age_ms: 7,
+            compat: ProcessFields::default(),
+        },
     ];
     [
-        Message::Here { level: LEVEL, program },
+        Message::here(program),
         Message::State(Box::default()),
         Message::State(Box::new(State { text: "[[vip]]\n\u{1}\"".into(), ..State::default() })),
         Message::Sockets(names),

@@ -248,7 +248,7 @@ impl Dns {
             configured: &self.configured,
             // No report has this version. Their health results belong to another feature, and call unknown servers up.
             version: u64::MAX,
-            agreed: Agreed { names, servers, machines, older_member: None },
+            agreed: Agreed { names, servers, machines },
             health: &|_, _| if is_down { Health::Down } else { Health::Up },
             has_just_failed: &|_, _| false,
             events: host.events,

@@ -1,4 +1,4 @@
-//! The probes of the clients' path, behind firewalls that change, with senders that are deaf, lossy or older.
+//! The probes of the clients' path, behind firewalls that change, with senders that are deaf, lossy or idle.
 //!
 //! The invariants are about the result that the elections get. What they do with it is checked in `servers.rs`.
 //!
@@ -62,8 +62,8 @@ impl Firewall {
 pub struct Probes {
     random: Random,
     mutation: Option<&'static str>,
-    /// A node with a released version.
-    older: Option<u64>,
+    /// A node that takes no part in the probes.
+    idle: Option<u64>,
     firewalls: BTreeMap<u64, Firewall>,
     /// The nodes whose probes reach no other, and the share of the other probes that is lost.
     deaf: BTreeSet<u64>,
@@ -97,7 +97,7 @@ impl Feature for Probes {
         let is_scripted = plan.classes.is_empty();
         let runs = is_scripted || random.per_mille(if plan.is_quiet { 500 } else { 100 });
         (runs || mutation.is_some()).then(|| Self {
-            older: (!is_scripted && random.per_mille(150)).then(|| random.between(1, plan.nodes)),
+            idle: (!is_scripted && random.per_mille(150)).then(|| random.between(1, plan.nodes)),
             random,
             mutation,
             firewalls: BTreeMap::new(),
@@ -117,7 +117,7 @@ impl Feature for Probes {
 
     fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::UpgradeData>) -> Option<Prober> {
         let (saved, drops_since) = handed.unwrap_or_default();
-        let takes_part = !host.is_witness() && self.older != Some(host.id.node);
+        let takes_part = !host.is_witness() && self.idle != Some(host.id.node);
         let firewall = self.firewall(host.id.node);
         takes_part.then(|| Prober { core: Core::new(saved), next_turn: Time::ZERO, firewall, drops_since })
     }

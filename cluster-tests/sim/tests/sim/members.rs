@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_base::levels::FEATURE_LEVEL;
+use cygnet_base::release::RELEASE;
 use cygnet_sim::plan::{Class, Plan};
 use cygnet_sim::world::World;
 use cygnet_sim::{Options, run};
@@ -53,7 +53,7 @@ fn a_restore_at_a_new_address_gives_a_pair() {
     let state = world.core(3).unwrap().state();
     assert_eq!(state.members().voters(), [2, 3]);
     assert_eq!(state.members().get(2).unwrap().address, world.node(2).address);
-    assert_eq!(state.profiles().level(2, 0), FEATURE_LEVEL);
+    assert_eq!(state.profiles().get(2).map(|profile| profile.release), Some(RELEASE));
     assert_eq!(world.holders(), [2]);
     world.finish().unwrap();
 }

@@ -137,7 +137,7 @@ fn a_holder_that_reboots_before_the_standby_takes_over_loses_no_connection() {
     }
 }
 
-/// The peer never responds: an older version, or one that is stuck.
+/// The peer never responds, because it is stuck.
 #[test]
 fn unresponsive_peer_is_sent_no_connections() {
     let mut world = World::new(12, 1);

@@ -363,7 +363,7 @@ pub(super) fn last_covered_index(kind: MessageType, message: &Message) -> Option
     }
 }
 
-/// Whether a message reports a contradiction. Older versions drop such messages.
+/// Whether a message reports a contradiction.
 pub(in crate::consensus) fn is_conflict_report(message: &Message) -> bool {
     report(message).is_some()
 }

@@ -239,9 +239,9 @@ fn an_entry_of_a_newer_version_stops_the_core_with_the_reason() {
     let put = Command::new(Kind::PutConfig(PutConfig { text: "a".into(), ..PutConfig::default() }));
     core.propose(put.encode(), false).unwrap();
     assert_eq!(core.advance().unwrap().applied.len(), 1);
-    core.propose(Command { level: 99, ..put }.encode(), false).unwrap();
+    core.propose(Command { release: 99, ..put }.encode(), false).unwrap();
     let error = core.advance().unwrap_err();
-    assert!(error.to_string().contains("needs feature level 99"), "{error}");
+    assert!(error.to_string().contains("written by a newer release"), "{error}");
     assert_eq!(core.state().version(), 1, "and the state is what it was");
 }
 

@@ -6,10 +6,9 @@ mod chronicle;
 mod connections;
 mod direct;
 mod disk;
-mod machines;
 mod members;
-mod names;
 mod reads;
+mod releases;
 mod restored;
 mod silent;
 mod strangers;
@@ -24,8 +23,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use cygnet_base::events::EventLog;
-use cygnet_base::levels::FEATURE_LEVEL;
 use cygnet_base::limits::LogLimits;
+use cygnet_base::release::RELEASE;
 use cygnet_base::secrets::{CertificateSet, TicketSet};
 use tempfile::TempDir;
 
@@ -211,7 +210,7 @@ fn settings(cluster: &str, id: u64, members: &[Member], state_dir: &Path) -> Set
         learners: Vec::new(),
         begin: Begin::Voters,
         security: None,
-        level: FEATURE_LEVEL,
+        release: RELEASE,
         state_dir: state_dir.to_owned(),
         limits: LogLimits::default(),
         events: EventLog::default(),

@@ -50,14 +50,6 @@ pub enum ProposeError {
     /// Too many changes wait.
     #[error("too many changes wait on this node; try again")]
     Busy,
-    /// A member runs a version that does not know the command.
-    #[error("a member has feature level {common}, this needs {needed}; update all nodes first")]
-    TooOld {
-        /// The feature level that all members support.
-        common: u32,
-        /// The feature level that the command needs.
-        needed: u32,
-    },
     /// Tokens need an authority.
     #[error(
         "the links of this cluster are not encrypted, so no node can join by a token; add the node to the list \

@@ -62,11 +62,9 @@ impl RequestDeadline {
 impl<S: LogStore, R> Node<S, R> {
     pub(super) fn propose(&mut self, kind: Kind, reply: R, now: Time) {
         let (sequence, command) = self.command(kind);
-        let common = self.level();
         let refused = match (self.refusal_reason(), command.check()) {
             (Some(reason), _) => Some(ProposeError::Stopped(reason)),
             (None, Err(error)) => Some(ProposeError::Invalid(error)),
-            _ if command.level > common => Some(ProposeError::TooOld { common, needed: command.level }),
             _ if self.changes.len() >= PENDING_MAX => Some(ProposeError::Busy),
             _ => None,
         };

@@ -1,7 +1,6 @@
 //! Proposes this node's events for the shared history.
 
 use cygnet_base::events::Event;
-use cygnet_base::levels::HISTORY_LEVEL;
 use cygnet_base::time::Time;
 
 use super::{LogStore, Node};
@@ -88,13 +87,8 @@ impl<S: LogStore, R> Node<S, R> {
         let Some(last) = events.last().map(|event| event.sequence) else { return };
         let batch =
             EventBatch { life: self.settings.life, events: events.iter().map(WireEvent::of).collect() };
-        let (sequence, mut command) = self.command(Kind::Events(batch));
-        // Older versions cannot read the log after such an entry, so the level is used only when it matters.
-        let overflows = self.state().is_some_and(|state| state.chronicle().overflows_with(events.len()));
-        if overflows && self.level() >= HISTORY_LEVEL {
-            command.level = HISTORY_LEVEL;
-        }
-        if command.level <= self.level() && self.submit(sequence, command.encode(), true) {
+        let (sequence, command) = self.command(Kind::Events(batch));
+        if self.submit(sequence, command.encode(), true) {
             self.reporter.sent(now, Flight { sequence, last, sent: now }, events.len());
         }
     }

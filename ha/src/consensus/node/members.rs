@@ -28,17 +28,17 @@ impl<S: LogStore, R> Node<S, R> {
             if let Some(leader) = core.leader().filter(|_| self.active && core.last() == core.commit()) {
                 self.send_best_effort(leader, Frame::Lead);
             }
-            return self.propose_profiles();
+            return self.propose_profile();
         }
         let due = self.countdown.due(now.ms(), self.context.unix_ms).or_else(|| self.change_of_members(core));
         let crowded = core.state().clients().is_crowded();
         let due = due.or(crowded.then_some(Kind::MoreClients(ClientLimit { limit: CLIENTS_MAX as u64 })));
-        if let Some(kind) = due.filter(|kind| kind.level() <= self.level()) {
+        if let Some(kind) = due {
             // Refused while another change is on its way; it is due again soon.
             let (sequence, command) = self.command(kind);
             self.submit(sequence, command.encode(), false);
         }
-        self.propose_profiles();
+        self.propose_profile();
     }
 
     fn change_of_members(&self, core: &Core<S>) -> Option<Kind> {

@@ -100,13 +100,6 @@ impl<S: LogStore, R> Node<S, R> {
         self.emit_event_about(subject, severity, what, why);
     }
 
-    /// The highest feature level that may be proposed: the one that every member has announced, or the one that the
-    /// log already needs.
-    pub(super) fn level(&self) -> u32 {
-        let Some(state) = self.state() else { return 0 };
-        self.context.common_level(state.profiles()).max(state.level().min(self.context.level))
-    }
-
     /// The replicated state, also after an error.
     pub fn state(&self) -> Option<&State> {
         self.core.as_ref().map(Core::state).or(self.last_state.as_ref())

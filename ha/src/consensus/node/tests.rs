@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cygnet_base::events::Event;
-use cygnet_base::levels::FEATURE_LEVEL;
+use cygnet_base::release::RELEASE;
 use raft::eraftpb::{ConfState, Message, MessageType, Snapshot};
 
 use super::*;
@@ -45,9 +45,9 @@ impl Bench {
 
     /// The other node can be reached, or not.
     fn see(&mut self, takes_part: bool) {
-        let peer = Peer { name: "lb2".to_owned(), takes_part, level: FEATURE_LEVEL, listens_on: Vec::new() };
+        let peer = Peer { name: "lb2".to_owned(), takes_part, listens_on: Vec::new() };
         let peers = [(2, peer)].into();
-        self.node.update(NodeContext { level: FEATURE_LEVEL, peers, ..NodeContext::default() });
+        self.node.update(NodeContext { release: RELEASE, peers, ..NodeContext::default() });
     }
 
     fn take(&mut self, input: Input<&'static str>) {
@@ -242,7 +242,7 @@ fn only_a_sole_member_without_work_skips_ticks() {
     let core = Core::open(CoreSettings::new(1, vec![1], Vec::new()), MemoryStore::default()).unwrap();
     let mut sole =
         Bench { node: Node::new(NodeSettings::new(1, Vec::new(), 0, LIFE), core, START), now: START };
-    sole.node.update(NodeContext { level: FEATURE_LEVEL, ..NodeContext::default() });
+    sole.node.update(NodeContext { release: RELEASE, ..NodeContext::default() });
     sole.node.begin(START);
     assert!(turns_in_a_minute(&mut sole) < 150);
     sole.take(Input::NewEvents);

@@ -61,12 +61,10 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     fn propose_key(&mut self, kind: Kind, now: Time) {
-        if kind.level() <= self.level() {
-            let (sequence, command) = self.command(kind);
-            self.submit(sequence, command.encode(), false);
-            // A lost or refused proposal is due again after the pause.
-            self.tickets.not_before = now + self.tickets.settled;
-        }
+        let (sequence, command) = self.command(kind);
+        self.submit(sequence, command.encode(), false);
+        // A lost or refused proposal is due again after the pause.
+        self.tickets.not_before = now + self.tickets.settled;
     }
 
     fn report_late(&mut self, now: Time) {

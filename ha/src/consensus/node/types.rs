@@ -16,7 +16,7 @@ use crate::consensus::rotation::{FOLLOWER_DELAY, Times};
 use crate::consensus::soft::SOFT_MAX;
 use crate::consensus::store::Epoch;
 use crate::state::command::BATCH_RECORDS_MAX;
-use crate::state::{ClientExpiry, ClientRecord, Kind, MemberRecord, Members, Profiles};
+use crate::state::{ClientExpiry, ClientRecord, Kind, MemberRecord, Members};
 
 /// The settings of a node.
 #[derive(Clone, Debug)]
@@ -67,12 +67,12 @@ impl NodeSettings {
 pub struct NodeContext {
     /// The wall clock, ms since 1970.
     pub unix_ms: u64,
-    /// The feature level that this node announces.
-    pub level: u32,
+    /// The release that this node announces.
+    pub release: u32,
     /// This node's listening addresses.
     pub listens_on: Vec<SocketAddr>,
-    /// The real addresses of the machines by node ID, this one included. A member without an entry gets no new profile.
-    pub host_addresses: BTreeMap<u64, Vec<IpAddr>>,
+    /// The real addresses of this machine. Until they are set, the node proposes no profile.
+    pub host_addresses: Option<Vec<IpAddr>>,
     /// A service on this node terminates TLS.
     pub wants_tickets: bool,
     /// The other nodes.
@@ -95,12 +95,6 @@ impl NodeContext {
         let silent: Vec<u64> = contradicting.collect();
         (voters.iter().filter(speaks).filter(|id| !silent.contains(id)).count(), voters.len() / 2 + 1)
     }
-
-    /// The lowest feature level that any member has announced. A member that was never connected to the cluster counts as
-    /// the oldest version.
-    pub fn common_level(&self, profiles: &Profiles) -> u32 {
-        self.peers.iter().map(|(id, peer)| profiles.level(*id, peer.level).max(1)).fold(self.level, u32::min)
-    }
 }
 
 /// Another node, as the connections know it.
@@ -109,8 +103,6 @@ pub struct Peer {
     pub name: String,
     /// The peer is reachable and takes part in consensus.
     pub takes_part: bool,
-    /// The peer's feature level; 0 before its first hello.
-    pub level: u32,
     /// The listening addresses that the peer has announced, if any.
     pub listens_on: Vec<SocketAddr>,
 }

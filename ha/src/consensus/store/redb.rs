@@ -72,7 +72,7 @@ impl RedbStore {
         let io = |error: std::io::Error| StoreError::from_io(file.clone(), &error);
         fs::create_dir_all(state_dir).map_err(io)?;
         if file.try_exists().map_err(io)? {
-            // Earlier versions left it to the umask. One of another owner stays as it is, and the node goes on.
+            // A file from a backup may have a wider mode. One of another owner stays as it is, and the node goes on.
             let _ = fs::set_permissions(&file, Permissions::from_mode(MODE));
             let opened = Self::open_with(file.clone(), identity, |builder| builder.create(&file));
             return match opened {

@@ -70,20 +70,6 @@ fn certificate_used_by_the_configuration_or_its_rollback_cannot_be_removed() {
 }
 
 #[test]
-fn certificates_permanently_need_level_7_and_format_5() {
-    assert_eq!((put("a", false).level, remove("a").level), (7, 7));
-    assert_eq!(
-        (config(&["a"], Some(1)).level, config(&[], Some(1)).level, config(&[], None).level),
-        (7, 3, 1)
-    );
-    let mut state = State::default();
-    apply(&mut state, &put("a", false)).unwrap();
-    assert_eq!((state.level(), state.snapshot()[4]), (7, 5));
-    apply(&mut state, &remove("a")).unwrap();
-    assert_eq!((state.level(), state.snapshot()[4]), (7, 5));
-}
-
-#[test]
 fn number_and_size_are_bounded() {
     let mut state = State::default();
     for number in 0..CERTIFICATES_MAX {

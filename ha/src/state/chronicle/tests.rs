@@ -45,29 +45,28 @@ fn events_without_an_origin_are_ignored() {
 }
 
 #[test]
-fn a_flood_evicts_its_own_kind_unless_the_entries_are_for_older_nodes() {
-    let flooded = |level: u32| {
+fn a_flood_evicts_its_own_kind_unless_its_stored_entries_are_from_before_that_rule() {
+    let flooded = |release: u32| {
         let mut state = State::default();
         state.apply(1, &entry(1, batch(1, 1..=3))).unwrap();
         for first in (4..2 * HISTORY_EVENTS_MAX as u64).step_by(64) {
             let mut flood = batch(1, first..first + 64);
             flood.events.iter_mut().for_each(|event| event.kind = "hook-ran".to_owned());
-            state.apply(first, &Command { level, ..entry(1, flood) }).unwrap();
+            state.apply(first, &Command { release, ..entry(1, flood) }).unwrap();
         }
         assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(&state));
         assert_eq!(state.chronicle().after(0).count(), HISTORY_EVENTS_MAX);
-        let moves = state.chronicle().after(0).filter(|kept| kept.event.kind == "active").count();
-        (moves, state.level())
+        state.chronicle().after(0).filter(|kept| kept.event.kind == "active").count()
     };
-    assert_eq!(flooded(HISTORY_LEVEL), (3, HISTORY_LEVEL));
-    assert_eq!(flooded(5), (0, 5));
+    assert_eq!(flooded(FAIR_EVICTION), 3);
+    assert_eq!(flooded(5), 0);
 }
 
 #[test]
 fn oldest_event_is_evicted_and_numbering_continues() {
     let mut chronicle = Chronicle::default();
     for first in (0..HISTORY_EVENTS_MAX as u64 + 64).step_by(64) {
-        chronicle.put(1, &batch(1, first + 1..=first + 64), HISTORY_LEVEL);
+        chronicle.put(1, &batch(1, first + 1..=first + 64), FAIR_EVICTION);
     }
     assert_eq!(chronicle.after(0).count(), HISTORY_EVENTS_MAX);
     assert_eq!(chronicle.after(0).next().unwrap().number, 65);
@@ -92,15 +91,6 @@ fn long_text_is_truncated_at_a_character_within_the_entry_limit() {
         Ok(EntryEffect::Events { new: 0 }),
         "a bad batch counts for nothing"
     );
-}
-
-#[test]
-fn only_a_state_with_events_needs_a_version_that_knows_them() {
-    let mut state = State::default();
-    assert_eq!((state.level(), state.snapshot()[4]), (1, 1));
-    state.apply(1, &entry(1, batch(1, 1..=1))).unwrap();
-    assert_eq!((state.level(), state.snapshot()[4]), (5, 4));
-    assert_eq!(Command::new(Kind::Events(batch(1, 1..=1))).level, 5);
 }
 
 #[test]

@@ -78,10 +78,8 @@ fn early_rotation_uses_the_key_that_is_already_announced() {
 }
 
 #[test]
-fn keys_need_level_4_and_format_3_and_survive_a_snapshot() {
-    assert_eq!((announce(0, false).level, switch(1).level), (4, 4));
+fn keys_survive_a_snapshot() {
     let state = after(&[announce(0, false), switch(1), announce(1, true)]);
-    assert_eq!((state.level(), state.snapshot()[4]), (4, 3));
     assert_eq!(State::restore(&state.snapshot()), Ok(state.clone()));
     let long =
         AnnounceTicketKey { encrypted: vec![0; ENCRYPTED_KEY_MAX + 1], ..AnnounceTicketKey::default() };

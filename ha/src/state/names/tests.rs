@@ -91,7 +91,6 @@ fn hints_need_no_newer_node_and_do_not_change_the_servers() {
         ResolvedAddresses::default().renewed(&[srv(1, 80, 1, 1, "a"), srv(2, 80, 1, 1, "b")], |_| false);
     let places = places.renewed(&[srv(2, 80, 1, 1, "b")], |_| false);
     let mut set = SetNames::new([("_a._tcp.example", &places)]);
-    assert_eq!(set.level(), NAMES_LEVEL);
     for wire in &mut set.answers[0].places {
         (wire.former, wire.target) = Default::default();
     }
@@ -102,18 +101,6 @@ fn hints_need_no_newer_node_and_do_not_change_the_servers() {
     );
 }
 
-#[test]
-fn large_pool_needs_its_feature_level() {
-    let mut state = State::default();
-    for (count, level) in [(128, NAMES_LEVEL), (129, LARGE_POOLS_LEVEL)] {
-        let pool = after(&[&(1..=count).collect::<Vec<u8>>()]);
-        let kind = Kind::SetNames(SetNames::new([("a.example", &pool)]));
-        assert_eq!(kind.level(), level);
-        apply(&mut state, kind);
-        assert_eq!((state.level(), state.names().get("a.example")), (level, Some(&pool)));
-    }
-}
-
 fn named(text: &str, names: &[&str]) -> Kind {
     let names = names.iter().map(|name| (*name).to_owned()).collect();
     Kind::PutConfig(PutConfig { text: text.to_owned(), names, ..PutConfig::default() })
@@ -121,17 +108,6 @@ fn named(text: &str, names: &[&str]) -> Kind {
 
 fn apply(state: &mut State, kind: Kind) {
     state.apply(state.index() + 1, &Command::new(kind)).unwrap();
-}
-
-#[test]
-fn configuration_with_names_needs_its_feature_level() {
-    assert_eq!(Command::new(named("a", &["db1.example.org"])).level, NAMES_LEVEL);
-    assert!(Command::new(named("a", &[])).level < NAMES_LEVEL);
-    let mut state = State::default();
-    apply(&mut state, named("a", &[]));
-    assert!(state.level() < NAMES_LEVEL && state.snapshot()[4] < 7);
-    apply(&mut state, named("b", &["db1.example.org"]));
-    assert_eq!((state.level(), state.snapshot()[4]), (NAMES_LEVEL, 7));
 }
 
 #[test]

@@ -323,7 +323,7 @@ impl VipCore {
 
     /// Notifies every holder whether this node can serve, and whom it may preempt.
     fn set_readiness(&mut self, now: Time, readiness: Readiness) {
-        // A predecessor process of a released version that stays a standby would remove the address as stale.
+        // A predecessor process that stays a standby would remove the address as stale.
         let defers_preemption =
             !readiness.allows_preemption() || self.ranker.lost().defers_preemption || self.has_predecessor();
         for router in self.routers.iter_mut() {

@@ -7,7 +7,7 @@ use cygnet_base::names::FirstNames;
 use cygnet_base::time::Time;
 use cygnet_base::vip::Mode;
 
-use crate::vip::peers::message::{LOST_MAX, PeerStatus, RouterStatus};
+use crate::vip::peers::message::{PeerStatus, RouterStatus};
 use crate::vip::ranking::{
     Cause, Comparison, Faults, LostServices, MOVE_EVENT, RankedPeer, Ranking, RankingView, Standing, rank,
 };
@@ -28,9 +28,6 @@ struct Unit<'u> {
     members: Vec<&'u VirtualRouter>,
     lost: &'u BTreeSet<String>,
     blocker: Option<(&'u str, Blocker)>,
-    /// The faults are those of the whole node. A released version compares only those, and the nodes would otherwise hand an
-    /// address back and forth.
-    is_whole_node: bool,
 }
 
 impl Ranker {
@@ -49,20 +46,14 @@ impl Ranker {
     /// Ranks all routers anew, and returns the planned moves that are due.
     pub(super) fn update(&self, now: Time, routers: &mut Routers, node: &mut Node) -> Vec<MoveRequest> {
         let contact = node.peers.contact(now, routers.lowest_priority(), self.is_cut_off);
-        let is_whole_node = node.peers.ready(now).any(|(_, it)| it.vips.iter().any(|vip| vip.lost.is_none()));
-        let node_blocker = worst_blocker(routers.staying());
         let mut due: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         let mut results = Vec::new();
         for positions in units(routers) {
             let members: Vec<&VirtualRouter> = positions.iter().map(|position| &routers[*position]).collect();
             let leader = members[0];
             let holds = members.iter().any(|member| member.vip().is_active());
-            let unit = if is_whole_node {
-                Unit { lost: &self.lost.all, blocker: node_blocker.clone(), members, is_whole_node }
-            } else {
-                let blocker = worst_blocker(members.iter().copied());
-                Unit { lost: self.lost.of(leader.name()), blocker, members, is_whole_node }
-            };
+            let blocker = worst_blocker(members.iter().copied());
+            let unit = Unit { lost: self.lost.of(leader.name()), blocker, members };
             let ranking = unit.rank(node, node.peers.ready(now).filter(|_| !self.is_cut_off));
             let mut damper = leader.rank().damper;
             damper.is_confirmed = ranking.better().next().is_some_and(|(id, _)| {
@@ -114,7 +105,7 @@ impl Unit<'_> {
     fn rank<'p>(&self, node: &Node, peers: impl Iterator<Item = (u64, &'p PeerStatus)>) -> Ranking {
         let leader = self.members[0];
         let faults = Faults {
-            lost: if self.is_whole_node { self.lost.len().min(LOST_MAX) } else { self.lost.len() },
+            lost: self.lost.len(),
             backlog: node.readiness.backlogs.own,
             shortfall: self.blocker.as_ref().map_or(Shortfall::Nothing, |(_, blocker)| blocker.shortfall()),
         };
@@ -123,12 +114,12 @@ impl Unit<'_> {
             Some(Cause::Isolation) => leader.vip().configured_priority,
             _ => leader.rank().damper.priority(leader.vip().configured_priority),
         };
-        let peers = peers.filter_map(|(id, status)| Some((id, self.standing_of(id, status, &faults, node)?)));
+        let peers = peers.filter_map(|(id, status)| Some((id, self.standing_of(id, status, node)?)));
         rank(Standing { faults, priority }, peers.collect())
     }
 
     /// `None` if the peer could not hold all members.
-    fn standing_of(&self, id: u64, status: &PeerStatus, own: &Faults, node: &Node) -> Option<Standing> {
+    fn standing_of(&self, id: u64, status: &PeerStatus, node: &Node) -> Option<Standing> {
         let leader = self.members[0];
         let takes_part = |it: &RouterStatus| {
             (it.standby || it.active) && (!it.watches || leader.settings().mode == Mode::Watch)
@@ -138,20 +129,8 @@ impl Unit<'_> {
         }
         let router = status.router(leader.name())?;
         let backlog = node.readiness.backlogs.peers.get(&id).copied().unwrap_or_default();
-        let faults = match router.lost {
-            Some(lost) => {
-                Faults { lost: lost as usize, backlog, shortfall: Shortfall::from_number(router.shortfall) }
-            }
-            None => {
-                // The oldest versions rehearse nothing. They hold either all addresses or none, and may lack the same routes.
-                let assumed = own.shortfall.min(Shortfall::Routes);
-                Faults {
-                    lost: status.lost.len(),
-                    backlog,
-                    shortfall: status.shortfall.map_or(assumed, Shortfall::from_number),
-                }
-            }
-        };
+        let shortfall = Shortfall::from_number(router.shortfall);
+        let faults = Faults { lost: router.lost as usize, backlog, shortfall };
         Some(Standing { faults, priority: u8::try_from(router.priority).unwrap_or(u8::MAX) })
     }
 

@@ -3,6 +3,7 @@
 use cygnet_base::time::Time;
 
 use super::spread::Spreads;
+use crate::compat;
 use crate::spread::REPORT_INTERVAL;
 use crate::vip::peers::message::{Keeps, LOST_MAX, MACS_MAX, PeerMessage, PeerStatus};
 use crate::vip::peers::{STATUS_INTERVAL, STATUS_RETRY};
@@ -70,14 +71,14 @@ impl StatusSender {
             reason: node.why_unready().unwrap_or(&node.readiness.reason).to_owned(),
             vips: routers.staying().map(|router| router.status(node)).collect(),
             lost: lost.all.iter().take(LOST_MAX).cloned().collect(),
-            keeps: Some(Keeps { why_not: node.why_not_kept.clone(), udp_flows: true }),
+            keeps: Some(Keeps { why_not: node.why_not_kept.clone(), udp_flows: compat::KEEPS_UDP_FLOWS }),
             moves: routers.iter().flat_map(|router| router.connections().move_ids()).collect(),
             is_upgrading: node.upgrade.is_under_way(),
             // The driver fills in these two when it sends the message.
             utc_ms: 0,
             heartbeat_key: Vec::new(),
             spread: spreads.reports(),
-            shortfall: Some(node_shortfall(routers, node) as u32),
+            shortfall: node_shortfall(routers, node) as u32,
             macs: node.own_macs.iter().take(MACS_MAX).flat_map(|mac| mac.0).collect(),
         };
         if status != self.last || self.due <= now {
@@ -90,7 +91,7 @@ impl StatusSender {
     }
 }
 
-/// Released versions compare this value by itself. It is the worst one if they must not yield to this node.
+/// The worst shortfall of all routers. A peer leaves no connections on a node that lacks addresses.
 fn node_shortfall(routers: &Routers, node: &Node) -> Shortfall {
     let is_down = |router: &VirtualRouter| !router.vip().only_watches() && router.vip().role() == Role::Down;
     if node.readiness.backlogs.is_last_resort || routers.staying().any(is_down) {

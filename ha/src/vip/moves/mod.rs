@@ -87,7 +87,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// announced again after a second ([`super::holder::ANNOUNCE_AGAIN`]).
 pub const STALE_NEIGHBOUR_TIME: Duration = Duration::from_secs(3);
 
-/// Maximum unconfirmed messages with flows: a quarter of the receiver's queue in versions up to 0.4.0.
+/// Maximum unconfirmed messages with flows, which must fit into the receiver's queue.
 pub const MESSAGES_IN_FLIGHT: usize = 16;
 
 /// The delay before a change of the rules that the kernel has refused is tried again.

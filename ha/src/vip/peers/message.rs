@@ -58,7 +58,7 @@ pub struct PeerStatus {
     /// The sender's virtual routers.
     #[prost(message, repeated, tag = "4")]
     pub vips: Vec<RouterStatus>,
-    /// The first services that the sender cannot serve. Released versions compare their number.
+    /// The first services that the sender cannot serve.
     #[prost(string, repeated, tag = "5")]
     pub lost: Vec<String>,
     /// Whether the sender can take an address over without breaking connections. `None` means that it cannot.
@@ -73,9 +73,9 @@ pub struct PeerStatus {
     /// The sender's spread and routed addresses.
     #[prost(message, repeated, tag = "9")]
     pub spread: Vec<Report>,
-    /// The worst [`crate::vip::takeover::Shortfall`] of all routers, for versions that rank whole nodes. The oldest do not send it.
-    #[prost(uint32, optional, tag = "14")]
-    pub shortfall: Option<u32>,
+    /// The worst [`crate::vip::takeover::Shortfall`] of all routers.
+    #[prost(uint32, required, tag = "14")]
+    pub shortfall: u32,
     /// The first MACs of the sender's links, one after the other.
     #[prost(bytes = "vec", tag = "15")]
     pub macs: Vec<u8>,
@@ -93,7 +93,7 @@ pub struct Keeps {
     /// Why the node cannot; empty if it can.
     #[prost(string, tag = "1")]
     pub why_not: String,
-    /// The node can forward UDP flows. Versions up to 0.4.0 cannot.
+    /// See `compat.rs`.
     #[prost(bool, tag = "2")]
     pub udp_flows: bool,
 }
@@ -137,9 +137,9 @@ pub struct RouterStatus {
     /// How often the sender's process has taken the address. It reveals a term whose statuses were lost.
     #[prost(uint32, tag = "12")]
     pub takeovers: u32,
-    /// The number of lost services behind the address or its sync group. Released versions do not send it.
-    #[prost(uint32, optional, tag = "13")]
-    pub lost: Option<u32>,
+    /// The number of lost services behind the address or its sync group.
+    #[prost(uint32, required, tag = "13")]
+    pub lost: u32,
     /// The sender's [`crate::vip::takeover::Shortfall`] as their holder.
     #[prost(uint32, tag = "14")]
     pub shortfall: u32,
@@ -294,7 +294,7 @@ mod tests {
             held_back: false,
             watches: true,
             takeovers: 3,
-            lost: Some(0),
+            lost: 0,
             shortfall: 1,
             is_filtered: true,
         };
@@ -307,7 +307,7 @@ mod tests {
             keeps: Some(Keeps { why_not: "no nf_tables".into(), udp_flows: true }),
             moves: vec![7, u64::MAX],
             utc_ms: 1_764_331_200_000,
-            shortfall: Some(0),
+            shortfall: 0,
             macs: vec![2, 0, 0, 0, 0, 1],
             heartbeat_key: vec![9; 32],
             is_upgrading: true,

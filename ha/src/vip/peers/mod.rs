@@ -291,7 +291,7 @@ impl Peers {
     /// See [`PeerStatus::shortfall`].
     #[must_use]
     pub fn shortfall(&self, id: u64) -> Option<u32> {
-        self.known.get(&id)?.heard.as_ref()?.1.shortfall
+        Some(self.status(id)?.shortfall)
     }
 
     /// The name of the peer that has this MAC, according to its last status.
@@ -302,13 +302,6 @@ impl Peers {
             .values()
             .find(|known| known.heard.as_ref().is_some_and(has_it))
             .map(|known| known.name.clone())
-    }
-
-    /// Whether a peer of a released version has fallen silent. It may hold any address, with an unknown MAC.
-    #[must_use]
-    pub fn has_silent_peer_without_macs(&self, now: Time) -> bool {
-        let mut statuses = self.known.values().filter_map(|known| known.heard.as_ref());
-        statuses.any(|(heard, status)| status.shortfall.is_none() && now.since(*heard) > STATUS_MAX_AGE)
     }
 
     /// Whether a node's status is recent.
@@ -337,7 +330,7 @@ impl Peers {
         let Some(known) = self.known.get(&id) else { return Err("it is not known".to_owned()) };
         let keeps = known.heard.as_ref().and_then(|(_, status)| status.keeps.as_ref());
         match keeps {
-            None => Err(format!("{} is of an older version", known.name)),
+            None => Err(format!("{} has sent no status yet", known.name)),
             Some(keeps) if !keeps.why_not.is_empty() => Err(format!("{}: {}", known.name, keeps.why_not)),
             Some(_) => Ok(()),
         }

@@ -68,7 +68,7 @@ pub struct WireMove {
     /// The new holder refuses, for this reason.
     #[prost(string, optional, tag = "9")]
     pub refuse: Option<String>,
-    /// Like `prepare`, but another program has already moved the address. Older versions treat it as `prepare`.
+    /// Like `prepare`, but another program has already moved the address.
     #[prost(bool, tag = "10")]
     pub lost: bool,
     /// The sender on the links of the addresses that do not share the link of the adverts. Only with `prepare` and
@@ -111,7 +111,7 @@ pub struct WireHop {
 /// A change to the forwarded flows.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Flows {
-    /// Counts from 1; 0: these flows have ended after the move. Older versions ignore that from the new holder.
+    /// Counts from 1; 0: these flows have ended after the move.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// The last one of a list.
@@ -127,7 +127,7 @@ pub struct Flows {
     /// Connections that have ended.
     #[prost(bytes = "vec", tag = "5")]
     pub remove: Vec<u8>,
-    /// UDP flows to be forwarded. Sent only to a node that reports [`super::message::Keeps::udp_flows`].
+    /// UDP flows to be forwarded.
     #[prost(bytes = "vec", tag = "6")]
     pub add_udp: Vec<u8>,
     /// UDP flows that have ended.

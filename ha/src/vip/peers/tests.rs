@@ -157,11 +157,10 @@ fn new_holder_of_an_external_move_is_the_only_peer_or_the_advertising_one() {
     peers.receive(ms(1), 3, knows(3));
     assert_eq!(peers.new_holder(ms(1), "www", None), Ok(3), "a guess: the best standby");
     assert_eq!(peers.new_holder(ms(1), "www", Some(source(3))), Ok(3));
-    // An older version, and a kernel without nf_tables.
-    peers.receive(ms(1), 3, status(3, true, 100));
-    assert!(
-        peers.new_holder(ms(1), "www", Some(source(3))).expect_err("it cannot").contains("older version")
-    );
+    // Kernels without nf_tables.
+    let keeps = Some(message::Keeps { why_not: "no nf_tables".to_owned(), udp_flows: true });
+    peers.receive(ms(1), 3, PeerStatus { keeps, ..knows(3) });
+    assert_eq!(peers.new_holder(ms(1), "www", Some(source(3))), Err("lb3: no nf_tables".to_owned()));
     let why_not = "no nf_tables".to_owned();
     peers.receive(
         ms(1),

@@ -125,7 +125,7 @@ pub struct Backlog {
     pub is_stopped: bool,
 }
 
-/// The backlogs of all nodes. They come from the nodes' reports, which released versions send too.
+/// The backlogs of all nodes. They come from the nodes' reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Backlogs {
     /// That of this node.

@@ -100,8 +100,7 @@ impl Conflicts {
             && vip.holds()
             && now.since(vip.holder.since()) >= FIRST_PROBE_DELAY
             && !has_rival
-            && peers.other_holder(now, vip.name()).is_none()
-            && !peers.has_silent_peer_without_macs(now);
+            && peers.other_holder(now, vip.name()).is_none();
         if !is_probing {
             return self.0.clear();
         }

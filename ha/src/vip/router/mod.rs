@@ -516,8 +516,7 @@ impl VirtualRouter {
         } else if serves_more && damper.yields(now, true) {
             Some(format!("{} can serve more services", node.peers.name(to)))
         } else {
-            let keeps = node.peers.status(to)?.keeps.as_ref()?;
-            (!keeps.udp_flows).then(|| format!("{} is of an older version", node.peers.name(to)))
+            None
         }
     }
 
@@ -769,7 +768,7 @@ impl VirtualRouter {
             held_back: vip.is_held_back(),
             watches: vip.only_watches(),
             takeovers: self.reporter.takeovers(),
-            lost: Some(u32::try_from(faults.lost).unwrap_or(u32::MAX)),
+            lost: u32::try_from(faults.lost).unwrap_or(u32::MAX),
             shortfall: faults.shortfall as u32,
             is_filtered: node.readiness.filtered.contains(vip.name()),
         }

@@ -22,8 +22,8 @@ pub(crate) fn preemption_grace(node: &Node) -> Duration {
 /// earlier by its own timer.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The least time that a preferred node stands by before an address moves to it. A released version reports
-/// the services that it cannot serve a moment after it has joined the election.
+/// The least time that a preferred node stands by before an address moves to it. It may report
+/// the services that it cannot serve only a moment after it has joined the election.
 const STANDBY_MIN: Duration = Duration::from_millis(300);
 
 /// The peer that would preempt this node.

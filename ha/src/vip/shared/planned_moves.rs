@@ -65,7 +65,7 @@ pub struct Moved {
     /// The connections that break are reset at the move already.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reset: bool,
-    /// Proxied UDP flows of the address at that moment; `None` from versions up to 0.4.0, which let them start again.
+    /// Proxied UDP flows of the address at that moment; `None` if they were not counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flows: Option<usize>,
     /// Why those flows start again, from another source; `None`: they continue until they end.

@@ -517,7 +517,7 @@ pub(super) fn counters(name: &str) -> (String, String) {
     (format!("{BEGUN}{name}"), format!("refused_{name}"))
 }
 
-/// The name of the empty chain that records that forwarding from this interface was off before, for older versions.
+/// The name of the empty chain that records that forwarding from this interface was off before.
 pub(super) fn marker_chain(interface: &str) -> String {
     format!("{GUARD}_{}", plain(interface))
 }

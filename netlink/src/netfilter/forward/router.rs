@@ -38,7 +38,7 @@ pub(super) struct Router {
 }
 
 impl Router {
-    /// Reads what earlier processes have changed. Older versions have no journal, and record it in their chains.
+    /// Reads what earlier processes have changed. A full disk leaves no journal, so the chains count too.
     pub(super) fn open(kernel: &Kernel, journal: Option<&Path>) -> io::Result<Self> {
         let mut journal = Journal::open(journal);
         for family in kernel.marked()? {

@@ -14,59 +14,31 @@ use crate::netfilter::nft::{Batch, Family, MessageType};
 pub(super) struct Chain {
     pub(super) part: Part,
     pub(super) family: Family,
-    pub(super) id: ChainId,
+    /// The end of its name. Its addresses are in a set of the same name.
+    pub(super) id: u32,
     /// `None` in a chain of the previous process. No address joins such a chain, and it cannot be restored.
     pub(super) rules: Option<(Effect, Translation)>,
     pub(super) addresses: BTreeSet<IpAddr>,
 }
 
-/// The end of a chain's name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ChainId {
-    /// The addresses are in a set with the chain's name.
-    Number(u32),
-    /// Up to 0.4.0, each address had chains and sets of flows of its own.
-    Address(IpAddr),
-}
-
-impl ChainId {
-    /// Reads the name of a chain.
-    pub(super) fn parse(name: &str) -> Option<(Part, Self)> {
-        let (prefix, suffix) = name.split_once('_')?;
-        let part = Part::ALL.into_iter().find(|part| part.prefix() == prefix)?;
-        let address = || suffix.replace('_', ":").parse().map(Self::Address);
-        Some((part, suffix.parse().map(Self::Number).or_else(|_| address()).ok()?))
-    }
-
-    fn suffix(self) -> String {
-        match self {
-            Self::Number(number) => number.to_string(),
-            // A colon would end the word in nft's syntax.
-            Self::Address(address) => address.to_string().replace(':', "_"),
-        }
-    }
+/// Reads the part and the number in the name of a chain.
+pub(super) fn parse_name(name: &str) -> Option<(Part, u32)> {
+    let (prefix, number) = name.split_once('_')?;
+    let part = Part::ALL.into_iter().find(|part| part.prefix() == prefix)?;
+    Some((part, number.parse().ok()?))
 }
 
 impl Chain {
     pub(super) fn name(&self) -> String {
-        format!("{}_{}", self.part.prefix(), self.id.suffix())
+        format!("{}_{}", self.part.prefix(), self.id)
     }
 
     /// Its names in the kernel: two parts need two hooks.
     pub(super) fn names(&self) -> Vec<String> {
-        match (self.id, self.part) {
-            (_, Part::Arp) => vec![arp_request_chain(&self.id.suffix()), self.name()],
-            (ChainId::Number(_), Part::Keep) => vec![self.name(), sent_chain(&self.id.suffix())],
+        match self.part {
+            Part::Arp => vec![arp_request_chain(&self.id.to_string()), self.name()],
+            Part::Keep => vec![self.name(), sent_chain(&self.id.to_string())],
             _ => vec![self.name()],
-        }
-    }
-
-    /// The sets that only this chain uses.
-    fn sets(&self) -> Vec<String> {
-        match (self.id, self.part) {
-            (ChainId::Number(_), _) | (ChainId::Address(_), Part::Hand) => vec![self.name()],
-            (ChainId::Address(_), Part::Keep) => vec![self.name(), format!("anew_{}", self.id.suffix())],
-            (ChainId::Address(_), _) => Vec::new(),
         }
     }
 
@@ -76,12 +48,12 @@ impl Chain {
         };
         new_named(batch, self.family, &self.name(), Type::Address);
         self.write_addresses(batch, MessageType::NewElements, self.addresses.iter());
-        effect.write(batch, self.family, &self.id.suffix(), *translation);
+        effect.write(batch, self.family, &self.id.to_string(), *translation);
     }
 
     fn write_deletion(&self, batch: &mut Batch) {
         self.names().iter().for_each(|name| delete_chain(batch, self.family, name));
-        self.sets().iter().for_each(|name| delete_named(batch, self.family, name));
+        delete_named(batch, self.family, &self.name());
     }
 
     fn write_addresses<'a>(
@@ -115,8 +87,8 @@ pub(super) fn assign(
             continue;
         }
         // A chain that ends in this change keeps its number until then.
-        let is_free = |id: &ChainId| chains.iter().all(|chain| (chain.family, chain.id) != (family, *id));
-        let id = (1..u32::MAX).map(ChainId::Number).find(is_free).unwrap_or(ChainId::Number(0));
+        let is_free = |id: &u32| chains.iter().all(|chain| (chain.family, chain.id) != (family, *id));
+        let id = (1..u32::MAX).find(is_free).unwrap_or(0);
         chains.push(Chain { part, family, id, rules, addresses: BTreeSet::from([address]) });
     }
     chains.retain(|chain| !chain.addresses.is_empty());
@@ -125,7 +97,7 @@ pub(super) fn assign(
 
 /// Writes the messages that turn the chains of one part from `before` into `after`.
 pub(super) fn write_difference(batch: &mut Batch, before: &[Chain], after: &[Chain]) {
-    let mut ended: BTreeMap<(Family, ChainId), &Chain> =
+    let mut ended: BTreeMap<(Family, u32), &Chain> =
         before.iter().map(|chain| ((chain.family, chain.id), chain)).collect();
     for chain in after {
         let Some(earlier) = ended.remove(&(chain.family, chain.id)) else {

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::OURS;
-use super::chain::{Chain, ChainId};
+use super::chain::{Chain, parse_name};
 use super::effect::Part;
 use super::sets::{self, FlowSet, list_addresses, list_flows};
 use crate::netfilter::nft::{Batch, Family, Kernel};
-use crate::sockets::flows::{Flow, FlowKind};
+use crate::sockets::flows::Flow;
 
 /// The contents of our tables.
 #[derive(Default)]
@@ -16,8 +16,6 @@ pub(super) struct Inherited {
     pub(super) chains: BTreeMap<Part, Vec<Chain>>,
     /// The flows in the shared sets.
     pub(super) flows: BTreeMap<FlowSet, BTreeSet<Flow>>,
-    /// The flows in the sets of 0.4.0, each list with the shared set that must get it.
-    pub(super) to_copy: Vec<(FlowSet, Vec<Flow>)>,
 }
 
 /// Reads our tables of these families, and creates the shared sets where they are missing.
@@ -35,19 +33,8 @@ pub(super) fn read(kernel: &Kernel, families: impl Iterator<Item = Family>) -> i
 impl Inherited {
     fn read_chains(&mut self, kernel: &Kernel, family: Family) -> io::Result<()> {
         for name in kernel.chains(family)? {
-            let Some((part, id)) = ChainId::parse(&name) else { continue };
-            let addresses = match id {
-                ChainId::Number(_) => list_addresses(kernel, family, &name)?.into_iter().collect(),
-                ChainId::Address(address) => BTreeSet::from([address]),
-            };
-            let shared_set = match (id, part) {
-                (ChainId::Address(_), Part::Keep) => Some(FlowSet::KeptTcp),
-                (ChainId::Address(_), Part::Hand) => Some(FlowSet::Handed),
-                _ => None,
-            };
-            if let Some(set) = shared_set {
-                self.to_copy.push((set, list_flows(kernel, family, &name, FlowKind::Connection)?));
-            }
+            let Some((part, id)) = parse_name(&name) else { continue };
+            let addresses = list_addresses(kernel, family, &name)?.into_iter().collect();
             self.chains.entry(part).or_default().push(Chain { part, family, id, rules: None, addresses });
         }
         Ok(())

@@ -54,9 +54,6 @@ impl Tables {
         let inherited = inherit::read(&tables.kernel, tables.handles.keys().copied())?;
         tables.chains = inherited.chains;
         tables.flows = inherited.flows;
-        for (set, flows) in inherited.to_copy {
-            tables.add_flows(set, &flows)?;
-        }
         let needed = tables.families();
         tables.kernel.delete(tables.handles.keys().copied().filter(|family| !needed.contains(family)))?;
         Ok(tables)

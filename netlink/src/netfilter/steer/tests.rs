@@ -523,49 +523,24 @@ fn the_flows_of_an_address_end_with_its_part_while_other_addresses_keep_the_tabl
     });
 }
 
-/// The tables as 0.4.0 writes them, with fewer rules.
-const RELEASED_TABLES: &str = r#"
-table ip cygnet {
-    comment "made by Cygnet for a planned move"
-    set keep_192.0.2.100 {
-        type ipv4_addr . inet_service . ipv4_addr . inet_service; size 262144; flags dynamic
-        elements = { 198.51.100.7 . 1024 . 192.0.2.100 . 80 }
-    }
-    set anew_192.0.2.100 { type ipv4_addr . inet_service . ipv4_addr . inet_service; size 16384; flags dynamic,timeout; }
-    chain keep_192.0.2.100 {
-        type filter hook prerouting priority -360
-        ip saddr . tcp sport . ip daddr . tcp dport @keep_192.0.2.100 drop
-    }
-    chain reset_192.0.2.101 { type filter hook output priority -340; }
-}
-table ip6 cygnet {
-    comment "made by Cygnet for a planned move"
-    chain still_2001_db8__100 { type filter hook output priority -340; }
-}
-table arp cygnet {
-    comment "made by Cygnet for a planned move"
-    chain ask_192.0.2.100 { type filter hook input priority 0; }
-    chain say_192.0.2.100 { type filter hook output priority 0; }
-}"#;
-
 #[test]
-fn the_rules_of_a_released_version_and_of_this_one_are_inherited_with_their_flows() {
+fn the_rules_of_an_old_process_are_inherited_with_their_flows() {
     in_namespace(|| {
-        assert!(std::process::Command::new("nft").arg(RELEASED_TABLES).status().expect("nft").success());
         let effects = [Effect::Forward(neighbour()), Effect::SuppressArp { own: address("192.0.2.2") }];
-        for earlier in ["keep_192.0.2.100", "keep_1"] {
-            let mut steer = Steer::inherit(&BTreeSet::from([address(VIP)]), None).expect("inherited");
-            let shown = listed();
-            assert!(shown.contains(&format!("chain {earlier} ")), "there is no gap: {shown}");
-            assert!(!shown.contains("reset_") && !shown.contains("ip6"), "{shown}");
-            steer.set(effects.clone().map(|effect| (address(VIP), effect))).expect("written again");
-            let shown = listed();
-            assert!(!shown.contains(earlier) && !shown.contains("_192"), "{shown}");
-            assert_eq!(shown.matches("198.51.100.7 . 1024").count(), 1, "{shown}");
-            run("nft", "flush ruleset");
-            assert!(steer.restore().expect("restored"));
-            assert_eq!(listed(), shown);
-        }
+        let mut old = Steer::open().expect("nf_tables");
+        old.set(effects.clone().map(|effect| (address(VIP), effect))).expect("written");
+        old.add_flows(&flows(1, false)).expect("added");
+        std::mem::forget(old);
+
+        let mut steer = Steer::inherit(&BTreeSet::from([address(VIP)]), None).expect("inherited");
+        assert!(listed().contains("chain keep_1 "), "there is no gap: {}", listed());
+        steer.set(effects.map(|effect| (address(VIP), effect))).expect("written again");
+        let shown = listed();
+        assert!(!shown.contains("keep_1"), "{shown}");
+        assert_eq!(shown.matches("198.51.100.7 . 1024").count(), 1, "{shown}");
+        run("nft", "flush ruleset");
+        assert!(steer.restore().expect("restored"));
+        assert_eq!(listed(), shown);
     });
 }
 

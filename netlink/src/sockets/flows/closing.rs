@@ -86,7 +86,7 @@ fn close_each(
 
 /// Whether this kernel can close orphaned connections properly. Linux before 6.11 drops the data that was
 /// still to be sent, and then never gives up: the connection stays until the host restarts, where it would
-/// have ended by itself within two minutes. As distributions have also fixed older versions, the only way to
+/// have ended by itself within two minutes. As distributions have also fixed older kernels, the only way to
 /// know is to try it once, on a connection of our own.
 pub(super) fn closes_orphans() -> bool {
     static CLOSES: OnceLock<bool> = OnceLock::new();

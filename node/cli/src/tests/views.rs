@@ -77,7 +77,7 @@ fn a_healthy_replica_is_no_failure_and_a_full_server_and_a_second_primary_are() 
     let one = served.node.world().servers[0].clone();
     let server = |(name, health, state): (&str, Health, CheckState)| ServerView {
         name: name.into(),
-        health: Some(health),
+        health,
         check: Some(CheckView { state, reason: Some("its reason".into()), ..CheckView::default() }),
         ..one.clone()
     };

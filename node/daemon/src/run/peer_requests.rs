@@ -77,15 +77,6 @@ impl PeerRequests {
             PeerRequest::EndConnections(request) => connections::routes::end_here(&**connections, &request)
                 .await
                 .map(PeerResponse::ConnectionsEnded),
-            PeerRequest::TestServices(services) => {
-                Ok(PeerResponse::Unreachable(connect_test::unreachable(&servers.health, services).await))
-            }
-            PeerRequest::SendControls(_) => Ok(PeerResponse::ControlResults([])),
-            PeerRequest::AdoptBaselines(_) => Ok(PeerResponse::BaselinesAdopted),
-            PeerRequest::ControlTests => Ok(PeerResponse::ControlTests([])),
-            PeerRequest::CheckPrograms(vips) => {
-                Ok(PeerResponse::TestsPassed(self.run_tests(TestKind::Program, vips).await))
-            }
             PeerRequest::RunTests { kind, names } => {
                 Ok(PeerResponse::TestsPassed(self.run_tests(kind, names).await))
             }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use cygnet_base::events::EventLog;
-use cygnet_base::levels::FEATURE_LEVEL;
+use cygnet_base::release::{self, RELEASE};
 use cygnet_config::model::{Member, NodeConfig, Source};
 use cygnet_config::virtual_source;
 use cygnet_ha::consensus;
@@ -72,14 +72,15 @@ pub(super) async fn open(
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
     let overlay = replica.overlay();
     let bans = replica.committed_bans();
-    let Inheritance { sockets, peers, state: inherited, sticky, level, udp_flows } = inheritance;
+    let Inheritance { sockets, peers, state: inherited, sticky, release: old_release, udp_flows } =
+        inheritance;
     kept.inherited.store(Arc::new(inherited.of::<CertificatesInUse>().unwrap_or_default()));
     let security = identity::security(config)?;
     let quic =
         http3::settings::of(config, own, security.as_deref()).context("cannot derive the secret of QUIC")?;
     let moved = Connections::default();
     let parts = (replica, peer_handler(config, running.clone(), &kept), security.clone());
-    let log = open_log(config, own, &events, parts, (peers, level))?;
+    let log = open_log(config, own, &events, parts, (peers, old_release))?;
     // After a timeout or a failure of the log's thread, no state has been delivered yet; the reconciler checks again.
     let _ = timeout(RESTORE_TIMEOUT, replicated.changed()).await;
     if let Some((clients, file)) = clients.as_ref().zip(sticky)
@@ -88,7 +89,10 @@ pub(super) async fn open(
     {
         tracing::warn!(%error, "cannot take the sticky clients over");
     }
-    let checked = refuse_a_virtual_source(config, &replicated.borrow());
+    let mut checked = refuse_a_virtual_source(config, &replicated.borrow());
+    if inherited.is_upgrade() {
+        checked = checked.and_then(|()| refuse_distant_members(&log));
+    }
     let parts = checked.and_then(|()| {
         clients
             .zip(tickets)
@@ -141,12 +145,24 @@ pub(super) async fn open(
     Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health, overlay, bans, sockets, moved })
 }
 
+/// Refuses an upgrade after which this node would have no link with a member.
+fn refuse_distant_members(log: &consensus::Handle) -> anyhow::Result<()> {
+    for (name, theirs) in log.member_releases() {
+        if let Err(too_far) = release::check(theirs) {
+            anyhow::bail!(
+                "{name} is {too_far}; bring it to the release that this node runs now, and then try again"
+            );
+        }
+    }
+    Ok(())
+}
+
 fn open_log(
     config: &Arc<NodeConfig>,
     own: &Member,
     events: &EventLog,
     (replica, preflight, security): (Replica, consensus::Preflight, Option<Arc<consensus::Security>>),
-    (listening, level): (Vec<TcpListener>, Option<u32>),
+    (listening, old_release): (Vec<TcpListener>, Option<u32>),
 ) -> anyhow::Result<consensus::Handle> {
     let settings = consensus::Settings {
         cluster: config.cluster.clone(),
@@ -155,9 +171,8 @@ fn open_log(
         learners: config.members.iter().filter(|member| !member.voter).map(|member| member.id).collect(),
         begin: identity::start_mode(config)?,
         security,
-        // While an older process may have to continue with this log, it must not get entries that the older
-        // one does not understand.
-        level: level.unwrap_or(FEATURE_LEVEL),
+        // The old process of an upgrade may still have to continue with this log.
+        release: old_release.unwrap_or(RELEASE),
         state_dir: config.state_dir.clone(),
         limits: config.storage,
         events: events.clone(),

@@ -19,7 +19,7 @@ use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::Registry;
 use cygnet_traffic::proxy::Workers;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::base::api::ApiResult;
 use crate::base::task;
@@ -34,7 +34,6 @@ use crate::types::report::{NodeReport, Phase};
 
 /// How long a command waits until this node runs its change. That normally takes milliseconds.
 pub(crate) const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
-const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The node's settings, its event log, the replicated log, and the elections.
 pub(crate) struct NodeContext {
@@ -188,17 +187,6 @@ impl NodeContext {
         }
         self.wait_until(|running| Arc::ptr_eq(&running.made_from, &self.replicated.borrow())).await;
         Ok(())
-    }
-
-    /// The members that are not known to support feature `level`. Just after the start, waits for them to connect.
-    pub(crate) async fn older_than(&self, level: u32) -> Vec<String> {
-        loop {
-            let older = self.log.older_than(level);
-            if older.is_empty() || self.view().peers.iter().all(|peer| peer.presence != Presence::Awaited) {
-                return older;
-            }
-            sleep(CONNECT_POLL_INTERVAL).await;
-        }
     }
 }
 

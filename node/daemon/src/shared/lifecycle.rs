@@ -22,7 +22,7 @@ pub(crate) const FINISH_TIMEOUT: Duration = Duration::from_secs(11);
 /// The time limit of [`Lifecycle::close`].
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The feature whose fields lie directly in the message `go`, where released versions expect them.
+/// The feature whose fields lie directly in the message `go`. That place is fixed on the wire.
 const UNNESTED: &str = "health";
 
 /// How a process ends in order.
@@ -41,7 +41,7 @@ pub(crate) trait Lifecycle: Send + Sync + 'static {
     /// The key of the hand-over. Other versions rely on it.
     const NAME: &'static str;
 
-    /// The state for the new process of an upgrade. The default stands in if the old program does not send it.
+    /// The state for the new process of an upgrade. The default stands in if it is missing or cannot be read.
     type UpgradeData: Serialize + DeserializeOwned + Default;
 
     /// Whether an upgrade has to wait. Must not last.

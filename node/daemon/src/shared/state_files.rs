@@ -19,7 +19,7 @@ use super::lifecycle::{End, Lifecycle};
 use super::saved_file::RETRY_DELAY;
 use crate::base::task;
 
-/// Maximum total size of the files that an upgrade passes on. Escaped, they fit into a message of any released version.
+/// Maximum total size of the files that an upgrade passes on. Escaped, they fit into a message.
 const UPGRADE_BYTES_MAX: usize = 384 * 1024;
 
 /// The block size of the usual file systems.

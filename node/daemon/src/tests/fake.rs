@@ -556,7 +556,7 @@ impl FakeNode {
 
     fn upgrade(&self, request: Upgrade) -> ApiResult<Upgraded> {
         self.world().refuse()?;
-        let program = |pid| Program { version: "0.1.0".into(), pid };
+        let program = |pid| Program { version: "0.1.0".into(), pid, release: None };
         Ok(Upgraded {
             flows: Some(Default::default()),
             node: "lb1".into(),

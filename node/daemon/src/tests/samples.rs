@@ -14,6 +14,7 @@ use cygnet_daemon::types::servers::ServerView;
 use cygnet_daemon::types::verdict::Evidence;
 use cygnet_ha::spread::{NodeShare, SpreadRole, SpreadView};
 use cygnet_ha::vip::{MovedView, Role, VipView, WireView};
+use cygnet_traffic::health::Health;
 use cygnet_traffic::plan::Distribution;
 use cygnet_traffic::proxy::{OpenConnection, ServiceTimings};
 
@@ -288,7 +289,7 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
         check: None,
         silence: None,
         connect_check_age_ms: None,
-        health: None,
+        health: Health::Up,
         backup: false,
         deposed: false,
         ejected: None,

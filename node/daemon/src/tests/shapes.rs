@@ -3,6 +3,7 @@
 
 use cygnet_config::diff::{Change, ChangeKind, ChangeSize, FieldChange};
 use cygnet_ha::vip::Role;
+use cygnet_traffic::health::Health;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -185,7 +186,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
         check: None,
         silence: None,
         connect_check_age_ms: None,
-        health: None,
+        health: Health::Drained,
         backup: false,
         deposed: false,
         ejected: None,
@@ -196,7 +197,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
         json!({"schema": 1, "servers": [{
             "service": "web", "name": "s1", "address": "[2001:db8::1]:80", "weight": 1, "max": 0, "admin": "drain",
             "waiting": 3, "blacklisted_ms": null, "source": null, "source_problem": "no route", "connections": 1, "total": 2,
-            "failed": 3, "to_server": 4, "to_client": 5}]})
+            "failed": 3, "to_server": 4, "to_client": 5, "health": "drained"}]})
     );
     let change = json!({"service": "web", "server": "s1", "admin": "ready", "author": "a"});
     let parsed: SetServer = serde_json::from_value(change.clone()).unwrap();

@@ -73,7 +73,7 @@ pub struct AcmeReport {
     pub revision: u64,
     /// Whether it has writes that the log lacks.
     pub has_unshared: bool,
-    /// Whether it knows the orders that leave out refused names. Released versions close them as unused.
+    /// See `compat.rs`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_refusals: bool,
 }

@@ -104,7 +104,6 @@ impl SilentNode {
         match self.gap {
             Gap::Node | Gap::Disconnected => format!("through {node}"),
             Gap::OldProcess(pid) => format!("in old process {pid} of {node}"),
-            Gap::OldProcesses => format!("in old processes of {node}"),
         }
     }
 
@@ -125,8 +124,6 @@ pub enum Gap {
     Disconnected,
     /// The old process with this id.
     OldProcess(u32),
-    /// All old processes of the node, if it has any.
-    OldProcesses,
 }
 
 /// The connections of a node that a command refers to.

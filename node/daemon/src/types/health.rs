@@ -69,7 +69,7 @@ pub struct HealthReport {
     #[serde(default)]
     pub cut: bool,
     /// Servers whose last check contradicts their state: service and name. `None`: there are more than
-    /// [`WAVERING_REPORTED`], or the node is of a version that does not report them.
+    /// [`WAVERING_REPORTED`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wavering: Option<Vec<(String, String)>>,
     /// The last result for all servers, also those without a health check. `None`: not reported.

@@ -14,13 +14,12 @@ pub struct HooksReport {
     pub epoch: u64,
     /// The progress, by the name of the hook.
     pub hooks: BTreeMap<String, Progress>,
-    /// The node's runs of hooks that follow an address; `None`: its version does not count them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claims: Option<Claims>,
+    /// The node's runs of hooks that follow an address.
+    pub claims: Claims,
     /// The node is being stopped, and takes no address any more.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopping: bool,
-    /// The followed addresses with anything to report, by name; `None`: the node does not report them.
+    /// The followed addresses with anything to report, by name; `None`: they did not fit into the report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignments: Option<BTreeMap<String, AssignmentReport>>,
     /// The hooks that follow a missing address, each with an address that it may have been renamed to.
@@ -30,7 +29,7 @@ pub struct HooksReport {
 
 impl HooksReport {
     pub(crate) fn claim(&self, vip: &str) -> Claim {
-        self.claims.as_ref().and_then(|claims| claims.vips.get(vip)).copied().unwrap_or_default()
+        self.claims.vips.get(vip).copied().unwrap_or_default()
     }
 
     pub(crate) fn assignment(&self, vip: &str) -> Option<&AssignmentReport> {
@@ -151,7 +150,7 @@ pub struct Progress {
     /// Successful runs on that node since its start.
     #[serde(default)]
     pub passed: u64,
-    /// `None`: the hook is local, or the node's version takes no turns.
+    /// `None`: the hook is local.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<Turn>,
 }

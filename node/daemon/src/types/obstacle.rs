@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The API and the reports of all versions have this text.
+/// The API and the reports have this text.
 const NO_SERVER: &str = "no usable server";
 
 /// In JSON, it is the text that follows the service's name and a colon.

@@ -180,7 +180,7 @@ pub(crate) struct ProbePacket {
     pub(crate) deliver_as: IpAddr,
     /// The length to which the packet is padded.
     pub(crate) length: u16,
-    /// The hop is a segment of an established connection. Released versions send a SYN instead.
+    /// The hop is a segment of an established connection.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_established: bool,
 }

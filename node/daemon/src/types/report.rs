@@ -32,9 +32,6 @@ const TAKEOVERS_REPORTED: usize = 4;
 /// Maximum number of events in a report. At some 400 bytes each, they take half of its maximum length.
 pub const MOVES_REPORTED: usize = 16;
 
-/// The start of `ready_reason` on a drained node. Older versions rely on it.
-pub(crate) const DRAINED: &str = "drained";
-
 /// The regular report of a node to the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeReport {
@@ -122,10 +119,10 @@ pub struct NodeReport {
     /// The connections, flows and requests that its bans have refused since its process started.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub ban_hits: u64,
-    /// The level of peer requests that the node supports.
+    /// See `compat.rs`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub request_level: u64,
-    /// The phase of the node's process. Released versions do not report it.
+    /// The phase of the node's process.
     #[serde(default, skip_serializing_if = "Phase::is_running")]
     pub phase: Phase,
     /// Why the node is not fit, by its own judgement.
@@ -159,7 +156,7 @@ impl Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "cause", rename_all = "snake_case")]
 pub enum Unfit {
-    /// The node takes no part in the log, most likely because it cannot write it. Released versions give no reason.
+    /// The node takes no part in the log, most likely because it cannot write it.
     LogStopped {
         reason: String,
         /// The log only hangs, and goes on without a restart.
@@ -221,8 +218,8 @@ impl NodeReport {
         let (roles, certificates) = (BTreeMap::new(), BTreeMap::new());
         let mut short = Self { ready_reason, roles, certificates, health: None, traffic, ..short };
         short.local_files = LocalFilesReport::default();
-        if let Some(claims) = short.hooks.as_mut().and_then(|hooks| hooks.claims.as_mut()) {
-            claims.vips.clear();
+        if let Some(hooks) = &mut short.hooks {
+            hooks.claims.vips.clear();
         }
         serde_json::to_vec(&short).unwrap_or_default()
     }
@@ -233,10 +230,7 @@ impl NodeReport {
         if bytes.len() > REPORT_BYTES_MAX {
             return None;
         }
-        let mut report: Self = serde_json::from_slice(bytes).ok()?;
-        // Older versions lack the field, and only send the text.
-        report.drained |= report.ready_reason.starts_with(DRAINED);
-        Some(report)
+        serde_json::from_slice(bytes).ok()
     }
 
     /// The value of [`NodeReport::takeover`] for a node with these views.
@@ -251,7 +245,7 @@ impl NodeReport {
         self.ready && self.roles.get(vip) == Some(&Role::Standby)
     }
 
-    /// Whether the node reports this fault. In the reports of all versions, a fault without a kind of its own is only text.
+    /// Whether the node reports this fault. In a report, a fault without a kind of its own is only text.
     pub(crate) fn has_fault(&self, fault: &Fault) -> bool {
         let mut conditions = self.conditions.iter().flat_map(|all| &all.local);
         conditions.any(|condition| condition.reason.what.contains(fault.what()))
@@ -295,9 +289,8 @@ impl Unable {
 pub struct ConditionsReport {
     /// The conditions that the node sees or has announced, in the encoding of its tracker.
     pub marks: String,
-    /// The counter of each mark. Released versions have none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub counters: Option<Vec<u64>>,
+    /// The counter of each mark.
+    pub counters: Vec<u64>,
     /// The first of the conditions that only this node can observe.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub local: Vec<Condition>,

@@ -73,9 +73,8 @@ pub struct ServerView {
     /// The server's health check results; `None` if it has no check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckView>,
-    /// The server's overall state on this node. `None`: the node's version does not report it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub health: Option<Health>,
+    /// The server's overall state on this node.
+    pub health: Health,
     /// The server is a backup that is not needed now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub backup: bool,
@@ -139,23 +138,10 @@ impl ServerView {
         }
     }
 
-    /// Whether the server has a host name without a known address. The JSON of all versions has only the text for that.
+    /// Whether the server has a host name without a known address. The JSON has only the text for that.
     #[must_use]
     pub fn is_unresolved(&self) -> bool {
         self.source_problem.as_ref().is_some_and(|problem| problem.ends_with(NO_ADDRESS))
-    }
-
-    /// The server's state. For an older node it is derived from the other fields.
-    #[must_use]
-    pub fn health(&self) -> Health {
-        let is_down = self.silence.is_some()
-            || self.source_problem.is_some()
-            || self.check.as_ref().is_some_and(CheckView::is_down);
-        self.health.unwrap_or(match self.admin {
-            Admin::Drain => Health::Drained,
-            Admin::Ready if is_down => Health::Down,
-            Admin::Ready => Health::Up,
-        })
     }
 
     /// Whether `name` is the target of the server's SRV record, in any spelling.
@@ -167,7 +153,7 @@ impl ServerView {
     /// Whether the server can get new clients.
     #[must_use]
     pub fn is_usable(&self) -> bool {
-        self.health().is_usable() && self.blacklisted_ms.is_none()
+        self.health.is_usable() && self.blacklisted_ms.is_none()
     }
 }
 
@@ -207,7 +193,7 @@ pub struct SetServer {
 
 /// An operator's setting. It is stored and sent in this form while it cannot be committed.
 ///
-/// Its stamp orders it among the others (`cygnet_ha::state::drain_order`). Older versions have none, which reads as 0.
+/// Its stamp orders it among the others (`cygnet_ha::state::drain_order`). One that was stored by 0.3.0 or earlier has none, which reads as 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum DrainSetting {

@@ -333,7 +333,7 @@ pub struct Point {
     pub error_rate: f32,
     pub in_rate: f32,
     pub out_rate: f32,
-    /// HTTP responses per second from 1xx to 5xx; `None` if version 0.1.0 has recorded the interval.
+    /// HTTP responses per second from 1xx to 5xx; `None` if the interval was stored by 0.1.0.
     #[serde(default)]
     pub response_rates: Option<[f32; 5]>,
     /// The most open connections at the end of any of its steps.

@@ -36,7 +36,7 @@ pub struct TrafficReport {
     /// connections.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clients: BTreeMap<String, BTreeMap<IpAddr, u16>>,
-    /// The random id of the process that reports. Released versions have none.
+    /// The random id of the process that reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<String>,
     /// By process: the largest counts of this one that `clients` lacks, and the counts of those that no longer report.

@@ -12,6 +12,17 @@ pub struct Program {
     pub version: String,
     /// The process id.
     pub pid: u32,
+    /// Read it with [`Program::release`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<u32>,
+}
+
+impl Program {
+    /// The number of the program's release.
+    #[must_use]
+    pub fn release(&self) -> u32 {
+        self.release.unwrap_or_else(|| crate::compat::release_of(&self.version))
+    }
 }
 
 impl fmt::Display for Program {
@@ -54,7 +65,7 @@ pub struct Upgraded {
     pub to: Program,
     /// Number of connections in the old process. They continue there until they end.
     pub connections: u64,
-    /// The proxied UDP flows; `None` if they were not counted. Versions up to 0.4.0 do not, and let them start again.
+    /// The proxied UDP flows; `None` if they were not counted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flows: Option<UdpFlows>,
     /// Number of listening sockets that were handed over.
@@ -99,9 +110,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_upgrade_request_is_compatible_with_0_1_and_later_versions() {
+    fn the_upgrade_request_ignores_unknown_fields() {
         let request = Upgrade { dry_run: true, author: "anna".into(), ..Upgrade::default() };
-        // An older node refuses any other field.
         let reported = r#"{"binary":null,"deadline_ms":null,"dry_run":true,"author":"anna"}"#;
         assert_eq!(serde_json::to_string(&request).unwrap(), reported);
         assert_eq!(serde_json::from_str::<Upgrade>(reported).unwrap(), request);
@@ -110,11 +120,11 @@ mod tests {
     }
 
     #[test]
-    fn the_upgrade_response_is_compatible_with_0_1_and_later_versions() {
+    fn the_upgrade_response_ignores_unknown_fields() {
         let reported = r#"{"node":"lb1","binary":"/usr/bin/cygnet","from":{"version":"0.1.0","pid":7},"to":{"version":"0.2.0","pid":8},"connections":3,"sockets":2,"held":["www"],"took_ms":140,"log_away_ms":20,"dry_run":false}"#;
         let done: Upgraded = serde_json::from_str(reported).unwrap();
         assert_eq!((done.to.pid, done.connections, done.held.len()), (8, 3, 1));
-        assert_eq!(serde_json::to_string(&done).unwrap(), reported, "and 0.1 understands ours");
+        assert_eq!(serde_json::to_string(&done).unwrap(), reported);
         let later = reported.replace("\"dry_run\"", "\"pipes\":1,\"dry_run\"");
         assert_eq!(serde_json::from_str::<Upgraded>(&later).unwrap(), done);
         let less = reported.replace("\"log_away_ms\":20,", "");

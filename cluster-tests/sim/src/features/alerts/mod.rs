@@ -199,7 +199,7 @@ impl Feature for Alerts {
             Some(KEEP_TURN) => {
                 hooks.hooks.values_mut().filter_map(|it| it.turn.as_mut()).for_each(|it| it.ticket = 0);
             }
-            Some(HIDE_CLAIMS) => hooks.claims.iter_mut().for_each(|claims| claims.vips.clear()),
+            Some(HIDE_CLAIMS) => hooks.claims.vips.clear(),
             Some(HIDE_PROGRESS) => hooks.hooks.clear(),
             _ => {}
         }
@@ -305,8 +305,7 @@ impl Alerts {
     fn restore(&self, host: &Host<'_>, is_upgrade: bool) -> Cores {
         let file = |name, mutation| if self.is(mutation) { "none" } else { name };
         let conditions: alerts::Stored = host.directory.read_json(file(files::CONDITIONS, FORGET_CONDITIONS));
-        let alerts =
-            alerts::Core::restore(host.id.node, conditions.clone(), host.state.chronicle(), host.now);
+        let alerts = alerts::Core::restore(conditions.clone(), host.state.chronicle(), host.now);
         let mut queues: hooks::Stored = host.directory.read_json(file(files::HOOKS, FORGET_QUEUES));
         if self.is(FORGET_ROLES) {
             let mut saved: serde_json::Value = host.directory.read_json(files::HOOKS);

@@ -3,8 +3,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cygnet_base::levels::MACHINES_LEVEL;
-
 use super::*;
 use crate::consensus::credentials::{Credentials, IdentityFile};
 use crate::consensus::encryption::SecretCipher;
@@ -96,36 +94,31 @@ fn opened_with_machines(release: &str, machine: &str) -> State {
 
 #[test]
 fn a_pair_of_the_second_release_has_its_names_machines_and_passwords_too() {
-    let state = opened_with_machines("c129c41", "db2");
-    assert_eq!(state.level(), MACHINES_LEVEL, "a node of that release can still follow");
+    opened_with_machines("c129c41", "db2");
 }
 
 #[test]
 fn a_pair_of_the_third_release_has_its_acme_records_too() {
     let state = opened_with_machines("9434252", "10.77.0.51");
     assert!(state.acme().iter().count() >= 2, "an account and a certificate");
-    assert!(state.level() <= 14, "a node of that release can still follow");
 }
 
 #[test]
 fn a_pair_of_the_fourth_release_is_opened_whole_and_goes_on() {
     let state = opened_with_machines("754d506", "10.77.0.51");
     assert!(state.acme().iter().count() >= 2, "an account and a certificate");
-    assert!(state.level() <= 16, "a node of that release can still follow");
 }
 
 #[test]
 fn a_pair_of_the_fifth_release_is_opened_whole_and_goes_on() {
     let state = opened_with_machines("816c27a", "10.77.0.51");
     assert!(state.acme().iter().count() >= 2, "an account and a certificate");
-    assert!(state.level() <= 17, "a node of that release can still follow");
 }
 
 #[test]
 fn a_pair_of_the_sixth_release_is_opened_whole_and_goes_on() {
     let state = opened_with_machines("251f8fd", "10.77.0.51");
     assert!(state.acme().iter().count() >= 2, "an account and a certificate");
-    assert!(state.level() <= 18, "a node of that release can still follow");
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use cygnet_base::levels::ADDRESSES_LEVEL;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -77,48 +76,6 @@ async fn new_member_address_is_replicated_and_stored() {
     // The node restarts from its disk.
     one.start();
     wait("the pair", || one.handle().status().quorum && known(&one) == addresses).await;
-    one.stop().await;
-    two.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_too_old_for_the_log_is_refused_with_the_reason() {
-    let (mut one, mut two) = members::pair().await;
-    two.stop().await;
-    two.start_on(&[own_address(), own_address()]);
-    wait("what needs the newest level", || one.handle().status().members[1].more.len() == 1).await;
-    two.stop().await;
-    two.level = ADDRESSES_LEVEL - 1;
-    two.start();
-    wait("a word on the newer node", || one.said("update lb2")).await;
-    wait("a word on the older node", || two.said("lb1 refuses this node") && two.said("update lb2")).await;
-    wait("no quorum with it", || {
-        let status = one.handle().status();
-        !status.members[1].connected && !status.quorum
-    })
-    .await;
-    two.stop().await;
-    two.level = FEATURE_LEVEL;
-    two.start();
-    wait("the updated node", || one.handle().status().quorum && two.handle().status().quorum).await;
-    one.stop().await;
-    two.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_features_stay_unused_until_the_level_is_raised() {
-    let (mut one, mut two) = members::pair().await;
-    two.stop().await;
-    two.level = ADDRESSES_LEVEL - 1;
-    two.start_on(&[own_address(), own_address()]);
-    wait("the pair", || one.handle().status().quorum && two.handle().status().quorum).await;
-    tokio::time::sleep(3 * crate::consensus::limits::MAINTENANCE_INTERVAL).await;
-    assert!(
-        one.handle().status().members[1].more.is_empty(),
-        "an entry that the program before does not know"
-    );
-    two.handle().raise_level();
-    wait("the second address", || one.handle().status().members[1].more.len() == 1).await;
     one.stop().await;
     two.stop().await;
 }

@@ -58,20 +58,6 @@ async fn certificate_survives_change_restart_and_recovery_and_witness_cannot_dec
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificate_is_refused_while_a_member_is_too_old() {
-    let (mut one, mut two) = pair().await;
-    two.stop().await;
-    two.level = 6;
-    two.start();
-    wait("the older node", || one.handle().shared.node_context().peers[&2].level == 6).await;
-    let put = async || one.handle().put_certificate("shop", &pem(SECRET), false, "anna").await;
-    let refused = put().await.unwrap_err();
-    assert_eq!(refused, ProposeError::TooOld { common: 6, needed: 7 });
-    one.stop().await;
-    two.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificate_is_refused_with_plain_links_or_beyond_the_limit() {
     let dir = tempfile::tempdir().unwrap();
     let handle = start(alone(dir.path()), Seen::default());

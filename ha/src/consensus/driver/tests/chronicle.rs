@@ -1,10 +1,8 @@
 //! Tests of the replicated event history.
 
-use std::sync::Arc;
+use cygnet_base::events::Severity;
 
-use cygnet_base::events::{EventLog, Severity};
-
-use super::{Cluster, Handle, Seen, Settings, settings, wait};
+use super::{Cluster, Handle, wait};
 use crate::consensus::limits::EVENTS_BURST;
 use crate::state::chronicle::BATCH_EVENTS_MAX;
 
@@ -87,27 +85,4 @@ async fn event_flood_is_rate_limited_and_stays_in_order() {
     assert!(begin.elapsed() >= std::time::Duration::from_secs(2), "64 times 50 ms: {:?}", begin.elapsed());
     assert!(remembered(cluster.handle(leader)).is_sorted());
     cluster.stop_all().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_are_not_replicated_while_a_member_is_too_old() {
-    let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let members = super::silent::members(2);
-    let start = |id: usize, level: u32| {
-        let events = EventLog::default();
-        events.record(Severity::Info, SUBJECT, format!("lb{id} starts"), "");
-        let settings =
-            Settings { level, events, ..settings("demo", id as u64, &members, dirs[id - 1].path()) };
-        Handle::start(settings, Box::new(Seen::default()), Arc::new(|_, _| Ok(()))).ok().unwrap()
-    };
-    let (new, old) = (start(1, 5), start(2, 4));
-    wait("a pair", || [&new, &old].iter().all(|node| node.status().quorum && node.status().reachable == 2))
-        .await;
-    tokio::time::sleep(5 * crate::consensus::limits::EVENTS_EVERY).await;
-    assert!(new.chronicle().is_empty() && old.chronicle().is_empty());
-    old.stop().await;
-    let updated = start(2, 5);
-    wait("the events of both", || remembered(&updated).len() >= 2 && remembered(&new).len() >= 2).await;
-    new.stop().await;
-    updated.stop().await;
 }

@@ -20,10 +20,7 @@ async fn frames_about_connections_reach_nodes_with_traffic_in_order() {
         assert!(cluster.handle(1).send_connections(2, vec![byte; 60_000]));
         assert_eq!(told.recv().await, Some((1, vec![byte; 60_000])));
     }
-    assert!(
-        !cluster.handle(1).send_connections(2, vec![0; 70_000]),
-        "an older node would close the connection"
-    );
+    assert!(!cluster.handle(1).send_connections(2, vec![0; 70_000]), "the peer would close the connection");
     cluster.stop_all().await;
 }
 

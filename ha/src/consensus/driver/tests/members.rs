@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cygnet_base::authority::{Authority, Who};
 use cygnet_base::events::EventLog;
-use cygnet_base::levels::FEATURE_LEVEL;
+use cygnet_base::release::RELEASE;
 use openssl::pkey::PKey;
 use tempfile::TempDir;
 
@@ -28,8 +28,8 @@ pub(super) struct Node {
     events: EventLog,
     handle: Option<Handle>,
     pub(super) seen: Seen,
-    /// The node's feature level.
-    pub(super) level: u32,
+    /// The node's release.
+    pub(super) release: u32,
 }
 
 /// The settings that a node derives from the files of `init` or `join`.
@@ -51,14 +51,7 @@ impl Node {
         let new =
             Newcomer { cluster: "demo".into(), name: name.into(), address: own_address(), witness: false };
         let dir = tempfile::tempdir().unwrap();
-        Self {
-            dir,
-            new,
-            events: EventLog::default(),
-            handle: None,
-            seen: Seen::default(),
-            level: FEATURE_LEVEL,
-        }
+        Self { dir, new, events: EventLog::default(), handle: None, seen: Seen::default(), release: RELEASE }
     }
 
     pub(super) fn start(&mut self) {
@@ -74,7 +67,7 @@ impl Node {
     }
 
     fn start_with(&mut self, settings: Settings) {
-        let settings = Settings { level: self.level, ..settings };
+        let settings = Settings { release: self.release, ..settings };
         let handle = Handle::start(settings, Box::new(self.seen.clone()), Arc::new(|_, _| Ok(())));
         self.handle = Some(handle.unwrap_or_else(|error| panic!("{error}")));
     }
@@ -106,11 +99,7 @@ impl Node {
 
 /// A cluster of one that leads, and the token for the second.
 async fn first() -> (Node, String) {
-    first_at(FEATURE_LEVEL).await
-}
-
-async fn first_at(level: u32) -> (Node, String) {
-    let mut one = Node { level, ..Node::new("lb1") };
+    let mut one = Node::new("lb1");
     let token = init(one.dir.path(), &one.new, HOUR, "anna").unwrap().to_string();
     one.start();
     wait("a leader", || one.handle().status().quorum).await;
@@ -118,13 +107,8 @@ async fn first_at(level: u32) -> (Node, String) {
 }
 
 pub(super) async fn pair() -> (Node, Node) {
-    pair_at(FEATURE_LEVEL).await
-}
-
-/// A pair whose log has nothing that needs more than this level.
-pub(super) async fn pair_at(level: u32) -> (Node, Node) {
-    let (one, token) = first_at(level).await;
-    let mut two = Node { level, ..Node::new("lb2") };
+    let (one, token) = first().await;
+    let mut two = Node::new("lb2");
     two.join(&one, &token).await.unwrap();
     two.start();
     wait("two voters", || one.voters() == 2 && two.voters() == 2).await;
@@ -292,8 +276,8 @@ async fn removed_member_is_notified_and_the_cluster_continues() {
 async fn survivor_at_a_new_address_remembers_its_peer_and_notifies_it_of_its_removal() {
     let (mut one, mut two) = pair().await;
     let host = [192, 0, 2, 2].into();
-    two.handle().set_host_addresses([(2, vec![host])].into());
-    wait("the profile", || one.handle().stored_level(2).is_some()).await;
+    two.handle().set_host_addresses(vec![host]);
+    wait("the profile", || one.handle().stored_release(2).is_some()).await;
     two.stop().await;
     one.stop().await;
 
@@ -301,7 +285,7 @@ async fn survivor_at_a_new_address_remembers_its_peer_and_notifies_it_of_its_rem
     one.start_on(&[address]);
     wait("the log", || one.voters() == 2).await;
     assert_eq!(one.handle().status().members[0].address, address);
-    assert!(one.handle().older_than(FEATURE_LEVEL).is_empty());
+    assert!(one.handle().older_members().is_empty());
     one.handle().recover().await.unwrap();
     let stored = || one.handle().shared.published.load().members.get(1).unwrap().address;
     wait("the new address in the log", || stored() == address).await;
@@ -340,17 +324,6 @@ async fn original_of_a_restored_node_leaves_once_its_copy_has_been_recovered() {
     assert!(!copy.handle().status().removed, "it knows the recovery");
     original.stop().await;
     copy.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn profile_of_an_older_leader_is_proposed_by_its_peer() {
-    let older = cygnet_base::levels::PROFILES_LEVEL - 1;
-    let (mut one, mut two) = pair_at(older).await;
-    two.handle().raise_level();
-    two.handle().set_host_addresses([(1, Vec::new())].into());
-    wait("the profile", || two.handle().stored_level(1) == Some(older)).await;
-    one.stop().await;
-    two.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -429,40 +402,4 @@ async fn leadership_goes_to_the_node_that_holds_the_address() {
     }
     one.stop().await;
     two.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mixed_pair_works_and_refuses_commands_above_the_common_level() {
-    let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let member = |id: u64| Member {
-        id,
-        name: format!("lb{id}"),
-        address: own_address(),
-        more: Vec::new(),
-        witness: false,
-    };
-    let members = [member(1), member(2)];
-    let start = |id: usize, level: u32| {
-        let settings = Settings { level, ..settings("demo", id as u64, &members, dirs[id - 1].path()) };
-        Handle::start(settings, Box::new(Seen::default()), Arc::new(|_, _| Ok(()))).ok().unwrap()
-    };
-    let (new, old) = (start(1, 2), start(2, 1));
-    wait("a pair", || new.status().reachable == 2 && old.status().reachable == 2).await;
-    old.put_config(config("by the old one")).await.unwrap();
-    new.put_config(config("by the new one")).await.unwrap();
-    let refused = new.remove_member(2, true).await.unwrap_err();
-    assert_eq!(refused, ProposeError::TooOld { common: 1, needed: 2 });
-    tokio::time::sleep(3 * crate::consensus::limits::MAINTENANCE_INTERVAL).await;
-    assert!(new.status().members.iter().all(|member| member.standing.is_none()), "nothing was adopted");
-    // The old one is updated: what was listed in the files moves into the log.
-    old.stop().await;
-    let updated = start(2, 2);
-    wait("the members in the log", || {
-        [&new, &updated]
-            .iter()
-            .all(|node| node.status().members.iter().all(|member| member.standing.is_some()))
-    })
-    .await;
-    new.stop().await;
-    updated.stop().await;
 }

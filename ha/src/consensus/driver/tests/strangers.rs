@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use cygnet_base::release::RELEASE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::silent::{members, start};
 use super::{Cluster, Seen, config, settings, wait};
-use crate::consensus::frame::{Frame, HEADER, Hello, PROTOCOL, decode, decode_header};
+use crate::consensus::frame::{Frame, HEADER, Hello, decode, decode_header};
 use crate::consensus::limits::{HANDSHAKE_TIMEOUT, PEER_STALE, READ_BODY_TIMEOUT, UNKNOWN_CONNECTIONS_MAX};
 use crate::state::command::CONFIG_TEXT_MAX;
 
@@ -28,17 +29,9 @@ async fn unknown_nodes_are_refused_with_the_reason_and_garbage_is_harmless() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     let address = cluster.members[0].address;
-    let good = Hello {
-        protocol: PROTOCOL,
-        cluster: "demo".into(),
-        node: 2,
-        to: 1,
-        level: 1,
-        last: 0,
-        ..Hello::default()
-    };
+    let good =
+        Hello { cluster: "demo".into(), node: 2, to: 1, release: RELEASE, last: 0, ..Hello::default() };
     let wrong = [
-        (Hello { protocol: 99, ..good.clone() }, "update the older node"),
         (Hello { cluster: "other".into(), ..good.clone() }, "this is the cluster \"demo\""),
         (Hello { node: 7, ..good.clone() }, "is no member here"),
         (Hello { node: 1, ..good.clone() }, "two nodes have the id 1"),
@@ -106,15 +99,8 @@ async fn first_frame_is_limited_to_the_size_of_a_hello() {
 async fn incomplete_frame_times_out_the_connection() {
     let mut cluster = Cluster::new(2, None);
     let mut stream = TcpStream::connect(cluster.members[0].address).await.unwrap();
-    let hello = Hello {
-        protocol: PROTOCOL,
-        cluster: "demo".into(),
-        node: 2,
-        to: 1,
-        level: 1,
-        last: 0,
-        ..Hello::default()
-    };
+    let hello =
+        Hello { cluster: "demo".into(), node: 2, to: 1, release: RELEASE, last: 0, ..Hello::default() };
     stream.write_all(&Frame::Hello(Box::new(hello)).encode()).await.unwrap();
     let mut welcome = [0; HEADER];
     stream.read_exact(&mut welcome).await.unwrap();

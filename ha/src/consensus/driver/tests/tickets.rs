@@ -1,12 +1,10 @@
 //! Keys of session tickets that the nodes of a cluster share.
 
-use cygnet_base::levels::FEATURE_LEVEL;
 use cygnet_base::secrets::TicketSet;
 
-use super::members::{Node, pair, pair_at};
+use super::members::{Node, pair};
 use super::silent::{alone, start};
 use super::{Seen, wait};
-use crate::consensus::ProposeError;
 use crate::consensus::store::redb::FILE_NAME;
 use crate::consensus::tickets::OwnKeys;
 
@@ -67,22 +65,6 @@ async fn nodes_share_the_ticket_key_after_rotation_restart_and_recovery() {
             assert!(!file.windows(secret.len()).any(|part| part == secret), "no key lies open on the disk");
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_use_own_ticket_keys_while_a_member_is_too_old() {
-    let (mut one, mut two) = pair_at(3).await;
-    one.level = FEATURE_LEVEL;
-    restart(&mut one).await;
-    wait("the level", || one.handle().status().tickets.own == Some(OwnKeys::OlderMember)).await;
-    let error = one.handle().rotate_tickets("anna").await.unwrap_err();
-    assert!(matches!(error, ProposeError::OwnTicketKeys(OwnKeys::OlderMember)), "{error}");
-    assert_eq!(one.seen.tickets(), TicketSet::default());
-    two.level = 4;
-    restart(&mut two).await;
-    both_use(&one, &two, 1).await;
-    one.stop().await;
-    two.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,12 +1,11 @@
 //! A configuration that returns unless it is confirmed, over leader changes and restarts.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::events::Severity;
 
-use super::{Cluster, Seen, config, settings, wait};
-use crate::consensus::{Confirmation, Handle, ProposeError, Settings};
+use super::{Cluster, config, wait};
+use crate::consensus::{Handle, ProposeError};
 use crate::state::{PutConfig, Refusal, ReturnConfig};
 
 /// Long enough for a node to be stopped meanwhile.
@@ -59,7 +58,6 @@ async fn trial_rolls_back_after_a_restart_even_if_one_node_stays_down() {
     wait("all have it", || (1..=3).all(|id| cluster.handle(id).status().version >= 2)).await;
     cluster.stop_all().await;
     tokio::time::sleep(Duration::from_millis(SHORT)).await;
-    // These processes have never been connected to node 1, so its feature level is unknown.
     cluster.start(2);
     cluster.start(3);
     wait("the rollback", || texts(cluster.handle(2)).len() == 3).await;
@@ -103,34 +101,4 @@ async fn only_one_of_two_changes_to_the_same_version_succeeds() {
         assert_eq!(refused, [ProposeError::Refused(mismatch)], "{one:?} {two:?}");
     }
     cluster.stop_all().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mixed_pair_refuses_a_trial_with_the_reason() {
-    let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let members = super::silent::members(2);
-    let start = |id: usize, level: u32| {
-        let settings = Settings { level, ..settings("demo", id as u64, &members, dirs[id - 1].path()) };
-        Handle::start(settings, Box::new(Seen::default()), Arc::new(|_, _| Ok(()))).ok().unwrap()
-    };
-    let (new, old) = (start(1, 3), start(2, 2));
-    wait("a pair", || new.status().reachable == 2 && old.status().reachable == 2).await;
-    new.put_config(config("plain")).await.unwrap();
-    let refused = new.put_config(trial("no", 60_000)).await.unwrap_err();
-    assert_eq!(refused, ProposeError::TooOld { common: 2, needed: 3 });
-    assert!(refused.to_string().contains("update all nodes first"), "{refused}");
-    old.stop().await;
-    let updated = start(2, 3);
-    wait("a pair again", || new.status().reachable == 2 && updated.status().reachable == 2).await;
-    new.put_config(trial("yes", 60_000)).await.unwrap();
-    let Some(Confirmation { version: 2, back_to: 1, left_ms }) = on_trial(&updated).await else { panic!() };
-    assert!(left_ms <= 60_000);
-    new.stop().await;
-    updated.stop().await;
-}
-
-/// The other node's pending confirmation, once it has one.
-async fn on_trial(handle: &Handle) -> Option<Confirmation> {
-    wait("the trial on the other node", || handle.status().confirmation.is_some()).await;
-    handle.status().confirmation
 }

@@ -20,12 +20,14 @@ impl Bench {
         self.input(Input::Rehearsed(vec![(self.id(), vec![blocker])]));
     }
 
-    /// Feeds the status of a peer that stands by. `shortfall`: `None` for a released version.
-    fn hear_standby(&mut self, shortfall: Option<Shortfall>) {
+    /// Feeds the status of a peer that stands by.
+    fn hear_standby(&mut self, shortfall: Shortfall) {
         let (name, source) = ("www".to_owned(), "192.0.2.2".to_owned());
-        let router = RouterStatus { name, source, standby: true, priority: 90, ..RouterStatus::default() };
-        let (shortfall, macs) = (shortfall.map(|it| it as u32), PEER_MAC.0.to_vec());
-        let status = PeerStatus { ready: true, vips: vec![router], shortfall, macs, ..PeerStatus::default() };
+        let shortfall = shortfall as u32;
+        let router =
+            RouterStatus { name, source, standby: true, priority: 90, shortfall, ..RouterStatus::default() };
+        let macs = PEER_MAC.0.to_vec();
+        let status = PeerStatus { ready: true, vips: vec![router], macs, ..PeerStatus::default() };
         self.input(Input::Cluster(vec![PeerNode { id: 2, name: "lb2".to_owned() }]));
         self.input(Input::PeerMessage { from: 2, message: Box::new(PeerMessage::status(status)) });
     }
@@ -128,13 +130,11 @@ fn a_node_claims_nothing_without_an_address_or_after_a_surprise_in_a_planned_mov
 #[test]
 fn a_node_yields_only_to_a_peer_that_lacks_less() {
     for (address, theirs, yields) in [
-        (Some(VIPS[1]), Some(Shortfall::Nothing), true),
-        (Some(VIPS[1]), Some(Shortfall::Routes), true),
-        (Some(VIPS[1]), Some(Shortfall::Addresses), false),
-        (Some(VIPS[1]), None, true),
-        (None, Some(Shortfall::Nothing), true),
-        (None, Some(Shortfall::Routes), false),
-        (None, None, false),
+        (Some(VIPS[1]), Shortfall::Nothing, true),
+        (Some(VIPS[1]), Shortfall::Routes, true),
+        (Some(VIPS[1]), Shortfall::Addresses, false),
+        (None, Shortfall::Nothing, true),
+        (None, Shortfall::Routes, false),
     ] {
         let mut bench = Bench::new();
         bench.fail_rehearsal(address);
@@ -177,15 +177,12 @@ fn own_and_shared_macs_proxies_and_single_claims_are_no_conflict() {
 }
 
 #[test]
-fn a_peer_that_responds_is_named_and_a_silent_one_of_a_released_version_is_no_stranger() {
-    for (shortfall, expected) in
-        [(Some(Shortfall::Nothing), vec![Some("lb2".to_owned())]), (None, Vec::new())]
-    {
-        let mut bench = probing_holder();
-        bench.hear_standby(shortfall);
-        bench.run_beside(Some(PEER_MAC), false, 10);
-        assert_eq!(bench.takeover().conflicts.into_iter().map(|it| it.node).collect::<Vec<_>>(), expected);
-    }
+fn a_peer_that_responds_is_named() {
+    let mut bench = probing_holder();
+    bench.hear_standby(Shortfall::Nothing);
+    bench.run_beside(Some(PEER_MAC), false, 10);
+    let nodes: Vec<_> = bench.takeover().conflicts.into_iter().map(|it| it.node).collect();
+    assert_eq!(nodes, [Some("lb2".to_owned())]);
 }
 
 #[test]

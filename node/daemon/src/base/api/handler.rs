@@ -34,6 +34,7 @@ pub fn router(features: impl IntoIterator<Item = Router>) -> Router {
         .method_not_allowed_fallback(async || error_response(usage("this method is not allowed here")))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(from_fn_with_state(Permits::new(), costly::isolate))
+        .layer(axum::middleware::from_fn(super::release::compare))
 }
 
 pub(crate) fn usage(error: impl Into<String>) -> ApiError {

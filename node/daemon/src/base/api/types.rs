@@ -122,7 +122,6 @@ impl From<ProposeError> for ApiError {
         let code = match &error {
             ProposeError::NoQuorum { .. } => ErrorCode::NoQuorum,
             ProposeError::Refused(_)
-            | ProposeError::TooOld { .. }
             | ProposeError::Insecure
             | ProposeError::OwnTicketKeys(_)
             | ProposeError::NoSecret

@@ -118,7 +118,7 @@ impl Renewer {
         if !Arc::ptr_eq(inputs.cluster, &self.cluster) {
             (self.demand, self.cluster) = (Arc::new(Demand::of(inputs.cluster)), Arc::clone(inputs.cluster));
         }
-        Arc::make_mut(&mut self.demand).follow(&self.ledger, inputs.may_use_refusals(), inputs.unix);
+        Arc::make_mut(&mut self.demand).follow(&self.ledger, inputs.unix);
         if inputs.view.phase == Phase::Starting {
             return Vec::new();
         }
@@ -455,7 +455,7 @@ impl Renewer {
     #[must_use]
     pub fn report(&self) -> AcmeReport {
         let (revision, has_unshared) = (self.ledger.revision(), !self.ledger.unshared().is_empty());
-        AcmeReport { revision, has_unshared, knows_refusals: revision > 0 }
+        AcmeReport { revision, has_unshared, knows_refusals: crate::compat::knows_refusals(revision) }
     }
 
     /// The time until the next poll; `None` if only a new input needs one.

@@ -37,12 +37,6 @@ impl Inputs<'_> {
         self.view.leader.is_some()
     }
 
-    /// Whether the designated node, which closes unused orders, knows those that leave out refused names.
-    pub(super) fn may_use_refusals(&self) -> bool {
-        let report = self.view.designated().and_then(|id| self.view.peer(id)).and_then(Peer::report);
-        report.is_none_or(|report| report.acme.knows_refusals)
-    }
-
     pub(super) fn holds(&self, vip: &str) -> bool {
         self.vips.iter().any(|view| view.name == vip && view.role == Role::Active)
     }

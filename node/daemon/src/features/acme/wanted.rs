@@ -81,7 +81,7 @@ impl Demand {
     }
 
     /// Derives what follows from the failures of all certificates. `uses_refusals`: whether the other nodes do so too.
-    pub(super) fn follow(&mut self, ledger: &Ledger, uses_refusals: bool, now: i64) {
+    pub(super) fn follow(&mut self, ledger: &Ledger, now: i64) {
         self.blocked.clear();
         for (directory, until) in ledger.renewals().flat_map(|(_, it)| &it.failures.blocked_for_all) {
             if (now + 1..=now + RETRY_AFTER_MAX).contains(until) {
@@ -98,7 +98,7 @@ impl Demand {
             let Some(renewal) = ledger.renewal(&parent.id).filter(|it| it.failures.attempts > 0) else {
                 continue;
             };
-            let parts = match self.refused_names(renewal).filter(|_| uses_refusals) {
+            let parts = match self.refused_names(renewal) {
                 Some(refused) => without(&parent.names, &refused),
                 None if parent.is_fallback || expiry(renewal).is_some_and(|at| at > now) => continue,
                 None => former_parts(&parent.names, newest.get_or_insert_with(|| newest_by_name(ledger))),

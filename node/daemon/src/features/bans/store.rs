@@ -5,7 +5,6 @@ use std::sync::{Arc, PoisonError};
 
 use cygnet_base::clock::unix_ms;
 use cygnet_base::events::{Fault, Severity};
-use cygnet_base::levels::BANS_LEVEL;
 use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::state::bans::BAN_WRITES_MAX;
 use cygnet_ha::state::{BANS_MAX, Ban, BanWrite, Bans, SetBans};
@@ -89,7 +88,6 @@ impl Change<'_> {
     /// Stamps and writes `ban`. Returns the write if it has to wait for a quorum.
     pub(super) async fn write(self, ban: Ban, networks: &[IpNet]) -> ApiResult<Option<BanWrite>> {
         let Self { store, mut bans, _lock } = self;
-        store.check_level().await?;
         let write = BanWrite {
             ban: Ban { stamp: deferred::next_stamp(bans.newest_stamp()), ..ban },
             networks: networks.iter().map(IpNet::to_string).collect(),
@@ -174,7 +172,7 @@ impl BanStore {
             let count = writes.len();
             match self.node.log.set_bans(SetBans { writes, unix_ms: unix_ms(), is_deferred: true }).await {
                 Ok(_) => committed.extend(left.drain(..count)),
-                Err(error @ (ProposeError::Refused(_) | ProposeError::TooOld { .. })) => {
+                Err(error @ ProposeError::Refused(_)) => {
                     refusal.get_or_insert_with(|| error.to_string());
                     // A later removal may make room for these.
                     refused.extend(left.drain(..count));
@@ -223,17 +221,6 @@ impl BanStore {
     fn set_pending(&self, pending: Pending) {
         deferred::store(&self.node, FILE, "bans", &pending);
         self.pending.send_replace(Arc::new(pending));
-    }
-
-    async fn check_level(&self) -> ApiResult<()> {
-        let older = self.node.older_than(BANS_LEVEL).await;
-        if older.is_empty() {
-            return Ok(());
-        }
-        let what = format!("{} may run a version before 0.4.0, which has no bans", older.join(", "));
-        let remedy =
-            "update all nodes first, and have each connected once; until then, deny the client in `clients`";
-        Err(ApiError::new(ErrorCode::Refused, what, remedy))
     }
 }
 

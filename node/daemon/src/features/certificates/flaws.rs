@@ -139,7 +139,7 @@ mod tests {
         };
         assert_eq!(lost(7, Some(Unable::default())), 1);
         assert_eq!(lost(7, monitor.report(7)), 0, "the same flaw");
-        assert_eq!(lost(7, None), 0, "a released version");
+        assert_eq!(lost(7, None), 0, "it has not checked them yet");
         assert_eq!(lost(6, Some(Unable::default())), 0, "another configuration");
         assert_eq!(monitor.report(8), None);
     }

@@ -13,7 +13,7 @@ pub(crate) fn restore(node: &NodeContext, issuer: &LocalIssuer) {
     let Some(authority) = node.log.authority() else { return };
     issuer.set_authority(authority);
     issuer.restore(node.files.read_json(FILE), unix_s());
-    // Versions up to 0.3.0 wrote it with mode 0600.
+    // A file that was written by 0.3.0 or earlier has mode 0600.
     make_authority_readable(&node.config.state_dir);
 }
 

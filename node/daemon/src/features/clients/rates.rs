@@ -1,7 +1,6 @@
 //! Applies `client_rate` and `request_rate` across all nodes, using the counts that they report every half second.
 //!
-//! The report also has the servers that the holder has blacklisted. Released versions act on that list. This one only
-//! shows it, because each node finds a dead server by its own health checks or connect tests.
+//! The report also has the servers that the holder has blacklisted. That list is only shown, because each node finds a dead server by its own health checks or connect tests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -64,7 +63,7 @@ pub(crate) fn report(traffic: &Traffic, rates: &SharedRates, holds: bool) -> Tra
         }
         if let Some(rate) = service.settings.client_rate {
             for (client, usage) in service.state.rates().busiest(rate, now, clients) {
-                // Released versions read only `clients`, and expect no smaller counts there.
+                // A full report loses `rates` first, and must keep the clients that are near their limit.
                 if usage.count >= rate.connections.div_ceil(2) {
                     report.clients.entry(service.name.to_string()).or_default().insert(client, usage.count);
                     clients -= 1;
@@ -92,7 +91,7 @@ pub(crate) fn report(traffic: &Traffic, rates: &SharedRates, holds: bool) -> Tra
 /// The id of a report's process, and its counts.
 fn counts_in(peer: &PeerReport, plan: &Plan, now: Time) -> (String, Vec<(CountKey, Usage)>) {
     let report = &peer.report.traffic;
-    // Released versions name no process.
+    // An empty report names no process.
     let reporter = report.process.as_ref().unwrap_or(&peer.node);
     let mut counts = Vec::new();
     for (service, clients) in &report.clients {

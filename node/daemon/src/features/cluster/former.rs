@@ -22,7 +22,7 @@ pub(crate) async fn run(node: Arc<NodeContext>) {
     }
     let mut running = node.running.clone();
     loop {
-        node.log.set_host_addresses(host_addresses(&node));
+        node.log.set_host_addresses(own_addresses(&node));
         let mut removed = BTreeMap::new();
         for vip in node.vip_views().iter() {
             removed.extend(claimant(&node, vip).map(|(_, former)| (former.id, former)));
@@ -37,18 +37,19 @@ pub(crate) async fn run(node: Arc<NodeContext>) {
     }
 }
 
-/// The real addresses of this machine and of the connected ones, by node ID.
-fn host_addresses(node: &NodeContext) -> BTreeMap<u64, Vec<IpAddr>> {
-    let view = node.view();
+/// The real addresses of this machine.
+fn own_addresses(node: &NodeContext) -> Vec<IpAddr> {
     let check = Arc::clone(&node.running.borrow().address_check);
     // The sources come first, because a profile has only so many addresses.
     let others = check.own.iter().flatten().filter(|address| !check.advert_sources.contains(*address));
-    let own: Vec<IpAddr> = check.advert_sources.iter().chain(others).copied().collect();
-    let peers = view
-        .peers
-        .iter()
-        .filter_map(|peer| Some((peer.id, peer.report()?.addresses.clone().unwrap_or_default())));
-    peers.chain([(view.id, own)]).collect()
+    check.advert_sources.iter().chain(others).copied().collect()
+}
+
+/// Whether this machine or a connected one has the address.
+fn is_in_use(node: &NodeContext, address: IpAddr) -> bool {
+    let view = node.view();
+    let mut of_peers = view.peers.iter().filter_map(|peer| peer.report()?.addresses.as_ref());
+    own_addresses(node).contains(&address) || of_peers.any(|addresses| addresses.contains(&address))
 }
 
 /// The former member that advertises an address, with its source. A watched address is another program's, which may
@@ -61,8 +62,7 @@ pub(crate) fn claimant(node: &NodeContext, vip: &VipView) -> Option<(IpAddr, Mem
     sources.find_map(|source| {
         let former = node.log.former_member_at(source)?;
         // A replacement may have the address before its profile is committed.
-        let is_reused = host_addresses(node).values().any(|addresses| addresses.contains(&source));
-        (!is_reused).then_some((source, former))
+        (!is_in_use(node, source)).then_some((source, former))
     })
 }
 

@@ -35,7 +35,7 @@ pub(crate) fn members(log: &Handle) -> Members {
         here: member.id == status.id,
         connected: member.connected,
         behind: member.matched.map(|matched| status.commit.saturating_sub(matched)),
-        feature_level: log.stored_level(member.id),
+        feature_level: log.stored_release(member.id),
     };
     Members {
         members: status.members.iter().map(member).collect(),

@@ -16,8 +16,8 @@ use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::features::forward::ForwardState;
 use crate::features::old_processes::{Missing, OldProcesses};
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
-use crate::shared::peer::{Peers, Response};
 use crate::types::connections::{
     Connections, ConnectionsEnded, ConnectionsQuery, EXAMINED_MAX, EndConnections, Gap, Selection, SilentNode,
 };
@@ -211,12 +211,7 @@ impl ConnectionsApi for OpenConnections {
             |done| if let PeerResponse::Connections(connections) = done { Some(connections) } else { None };
         let responses =
             self.peers.broadcast(None, request, TIMEOUT + Duration::from_millis(query.over_ms), body).await;
-        let with_gap = |Response { node, is_older, mut body }: Response<Connections>| {
-            let why = "it runs an older version".to_owned();
-            body.silent.extend(is_older.then_some(SilentNode { node, gap: Gap::OldProcesses, why }));
-            body
-        };
-        responses.into_iter().map(|response| response.map(with_gap)).collect()
+        responses.into_iter().map(|response| response.map(|response| response.body)).collect()
     }
 
     async fn end_connections_elsewhere(

@@ -9,7 +9,7 @@ use cygnet_base::names::FirstNames;
 use cygnet_base::resolved::ResolvedAddresses;
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::{ClusterConfig, Dns};
-use cygnet_ha::state::names::{BATCH_NAMES_MAX, LARGE_POOL_MAX};
+use cygnet_ha::state::names::{ADDRESSES_PER_NAME_MAX, BATCH_NAMES_MAX};
 use cygnet_ha::state::{Machines, Names, Servers, SetNames};
 use cygnet_traffic::health::Health;
 
@@ -53,8 +53,6 @@ pub struct Agreed<'a> {
     pub names: &'a Names,
     pub servers: &'a Servers,
     pub machines: &'a Machines,
-    /// A member that may be too old for names with many addresses.
-    pub older_member: Option<&'a str>,
 }
 
 #[derive(Debug)]
@@ -384,7 +382,7 @@ fn has_failed(inputs: Inputs<'_>, (service, server): (&str, &str)) -> bool {
 /// Divides the addresses of names into log entries of a bounded size.
 pub(super) fn batches<'a>(names: &'a [(&'a str, &'a ResolvedAddresses)]) -> impl Iterator<Item = SetNames> {
     let largest = names.iter().map(|(_, resolved)| resolved.numbered.len()).max().unwrap_or(0);
-    let size = (LARGE_POOL_MAX / largest.max(1)).clamp(1, BATCH_NAMES_MAX);
+    let size = (ADDRESSES_PER_NAME_MAX / largest.max(1)).clamp(1, BATCH_NAMES_MAX);
     names.chunks(size).map(|some| SetNames::new(some.iter().copied()))
 }
 

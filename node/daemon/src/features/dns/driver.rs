@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_base::levels::LARGE_POOLS_LEVEL;
 use cygnet_base::resolved::ResolvedAddresses;
 use cygnet_config::model::{ClusterConfig, Endpoint, Service};
 use cygnet_netlink::network::kernel::{Kernel, Snapshot};
@@ -151,9 +150,8 @@ pub(super) fn restore(node: &NodeContext, tracker: &mut Tracker) {
 }
 
 pub(super) fn with_agreed<T>(node: &NodeContext, call: impl FnOnce(Agreed<'_>) -> T) -> T {
-    let (state, older) = (Arc::clone(&node.replicated.borrow()), node.log.older_than(LARGE_POOLS_LEVEL));
-    let older_member = older.first().map(String::as_str);
-    call(Agreed { names: &state.names, servers: &state.servers, machines: &state.machines, older_member })
+    let state = Arc::clone(&node.replicated.borrow());
+    call(Agreed { names: &state.names, servers: &state.servers, machines: &state.machines })
 }
 
 async fn read_network() -> NetworkView {

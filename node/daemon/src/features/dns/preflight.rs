@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_base::levels::NAMES_LEVEL;
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::{CLUSTER_FILE, Problem, host_names, locate_all, mistyped_addresses};
 use futures_util::future::join_all;
@@ -14,7 +13,7 @@ use futures_util::future::join_all;
 use super::core::batches;
 use super::driver::{build_resolver, own_addresses, with_agreed};
 use super::{HostNames, lock, uses};
-use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::api::types::ApiError;
 use crate::shared::running::{FILE, problem_lines};
 
 /// How long the operator waits for the last name server.
@@ -26,26 +25,17 @@ const FAILOVER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Resolves the new host names of a configuration. A name that does not exist is an objection, except at a start. A name
 /// server that does not respond is not: the server stays down until it does.
-///
-/// # Errors
-/// Another node does not support host names.
-pub(crate) async fn objection(hosts: &HostNames, text: &str) -> Result<Option<String>, ApiError> {
+pub(crate) async fn objection(hosts: &HostNames, text: &str) -> Option<String> {
     // Another check reports syntax errors.
-    let Ok(config) = crate::shared::parsed::cluster(text, FILE) else { return Ok(None) };
+    let config = crate::shared::parsed::cluster(text, FILE).ok()?;
     if host_names(&config).is_empty() {
-        return Ok(None);
-    }
-    let older = hosts.node.older_than(NAMES_LEVEL).await;
-    if !older.is_empty() {
-        let what = format!("{} may be too old for host names of servers", older.join(", "));
-        let remedy = "update all nodes first, and have each connected once; or write the servers' addresses";
-        return Err(ApiError::new(ErrorCode::Refused, what, remedy));
+        return None;
     }
     let mut problems = mistyped_addresses(&config, text, FILE);
     if problems.is_empty() {
         problems = look_up(hosts, &config, text).await;
     }
-    Ok((!problems.is_empty()).then(|| problem_lines(&problems)))
+    (!problems.is_empty()).then(|| problem_lines(&problems))
 }
 
 /// Returns the names that do not resolve, and keeps the addresses of the others for [`commit_resolved`].

@@ -7,7 +7,7 @@ use cygnet_base::resolved::{ResolvedAddress, ResolvedAddresses, Slot};
 use cygnet_config::model::{ClusterConfig, DataPath, Server, Service};
 use cygnet_config::{KERNEL_SERVERS_MAX, all_servers, expands_to_many, numbered_name};
 use cygnet_ha::state::Admin;
-use cygnet_ha::state::names::{ADDRESSES_PER_NAME_MAX, LARGE_POOL_MAX};
+use cygnet_ha::state::names::ADDRESSES_PER_NAME_MAX;
 
 use super::Found;
 use super::core::Agreed;
@@ -57,15 +57,12 @@ impl Uses<'_> {
         validate(&found.resolved, found.is_own, &self.ports(), known)?;
         let resolved = self.renew(before, &found.resolved, agreed);
         let count = resolved.numbered.len();
-        match agreed.older_member {
-            _ if count > LARGE_POOL_MAX => Err(format!(
-                "it has {count} addresses with the drained ones, and {LARGE_POOL_MAX} is the limit"
-            )),
-            Some(older) if count > ADDRESSES_PER_NAME_MAX => Err(format!(
-                "it has {count} addresses, and {older} may be too old for more than {ADDRESSES_PER_NAME_MAX}"
-            )),
-            _ => Ok(resolved),
+        if count > ADDRESSES_PER_NAME_MAX {
+            return Err(format!(
+                "it has {count} addresses with the drained ones, and {ADDRESSES_PER_NAME_MAX} is the limit"
+            ));
         }
+        Ok(resolved)
     }
 
     /// The ports of the entries; SRV records have their own.
@@ -78,7 +75,7 @@ impl Uses<'_> {
         if self.pool_entries().any(|(service, _)| service.data_path() == DataPath::Kernel) {
             KERNEL_SERVERS_MAX
         } else {
-            LARGE_POOL_MAX
+            ADDRESSES_PER_NAME_MAX
         }
     }
 

@@ -107,7 +107,7 @@ impl Core {
         let mut inherited_tests = BTreeMap::new();
         let mut inherited_failures = Vec::new();
         if let Some(upgrade_data) = upgrade_data {
-            checks = checks.inheriting(Inherited::new(upgrade_data.not_up(), upgrade_data.checked));
+            checks = checks.inheriting(Inherited::new(upgrade_data.states, upgrade_data.checked));
             let UpgradeData { claims, primaries, former_primaries, failed_tests, failed, .. } = upgrade_data;
             inherited_failures = failed;
             inherited_tests = failed_tests;
@@ -151,7 +151,6 @@ impl Core {
         let states = Vec::from_iter(
             not_up.map(|(service, server, state)| (service.to_string(), server.to_string(), state)),
         );
-        let down = states.iter().filter(|(.., state)| !state.serves() && *state != State::Unknown);
         let failed = self
             .services
             .iter()
@@ -159,8 +158,7 @@ impl Core {
         UpgradeData {
             failed: failed.take(HANDED_FAILURES_MAX).collect(),
             claims: Some(self.claims()),
-            down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
-            states: Some(states),
+            states,
             checked: Some(self.checks.fingerprints()),
             failed_tests: self.failed_tests(),
             primaries: self.services.iter().filter_map(Service::writer).filter_map(entry).collect(),

@@ -44,21 +44,19 @@ pub struct Saved {
     pub upgrade_data: Option<UpgradeData>,
 }
 
-/// The state for a process that takes over at once. Released versions read these fields, or write some of them.
+/// The state for a process that takes over at once. The default stands in for one that cannot be read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpgradeData {
     /// These replace the file, whose last write may be pending, or may have failed.
     pub claims: Option<Claims>,
-    /// Servers that are down by the checks of this node: service and name.
-    pub(super) down: Vec<(String, String)>,
-    /// The servers that are not up, with their states. Older versions know `down` alone.
-    pub(super) states: Option<Vec<(String, String, State)>>,
-    /// The fingerprints of all checked servers: the states hold for these alone. Released versions do not send them.
+    /// The servers that are not up, with their states.
+    pub(super) states: Vec<(String, String, State)>,
+    /// The fingerprints of all checked servers: the states hold for these alone.
     pub checked: Option<Vec<u32>>,
-    /// The targets that are down by their connect tests, each with the reason. Released versions do not send them.
+    /// The targets that are down by their connect tests, each with the reason.
     pub(super) failed_tests: BTreeMap<String, String>,
-    /// The servers that have failed clients. Versions before 0.4.0 do not send them.
+    /// The servers that have failed clients.
     pub failed: Vec<FailedServer>,
     /// Primaries that have left the configuration, and may still have sessions: service, name and address.
     pub(super) former_primaries: Vec<(String, String, SocketAddr)>,
@@ -74,17 +72,7 @@ pub struct UpgradeData {
 }
 
 impl UpgradeData {
-    /// The servers that are not up: service, name and state. `None`: down, or in another role.
-    pub(super) fn not_up(&self) -> Vec<(String, String, Option<State>)> {
-        match self.states.clone() {
-            Some(states) => {
-                states.into_iter().map(|(service, server, state)| (service, server, Some(state))).collect()
-            }
-            None => self.down.iter().cloned().map(|(service, server)| (service, server, None)).collect(),
-        }
-    }
-
-    /// A released version does not say whether a split has just ended.
+    /// If the time is unknown, a split may just have ended.
     pub(super) fn wait(&self) -> Duration {
         self.writers_wait_ms.map_or(RETURN_TIME, Duration::from_millis).min(RETURN_TIME)
     }
@@ -95,13 +83,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_and_the_message_of_a_released_version_are_read() {
+    fn a_stored_claim_without_an_address_is_read() {
         let stored: Claims = serde_json::from_str(r#"{"db":{"server":"pg2","since_ms":7}}"#).unwrap();
         assert_eq!(stored["db"], Claim { server: "pg2".into(), since_ms: 7, ..Claim::default() });
-        let upgrade_data: UpgradeData =
-            serde_json::from_str(r#"{"down":[["db","pg1"]],"doubts_primary":true}"#).unwrap();
-        assert_eq!(upgrade_data.not_up(), [("db".to_owned(), "pg1".to_owned(), None)]);
-        assert_eq!((upgrade_data.wait(), upgrade_data.claims), (RETURN_TIME, None));
     }
 
     #[test]

@@ -321,22 +321,15 @@ impl Core {
         let new = inputs.chronicle.after(self.number).map(Arc::as_ref);
         let new: Vec<(&Remembered, bool)> =
             new.map(|it| (it, duplicates::is_duplicate(inputs.chronicle, it))).collect();
-        for (name, queue) in self.queues.iter_mut().filter(|(_, queue)| !queue.hook().local) {
+        for queue in self.queues.values_mut().filter(|queue| !queue.hook().local) {
             let turns = Turns::new(inputs, self.own, queue, now);
             for &(remembered, is_duplicate) in &new {
                 let age = Duration::from_millis(inputs.unix_ms.saturating_sub(remembered.event.unix_ms));
-                let is_own = (remembered.node, remembered.life) == self.own;
-                let covers = |(_, it)| queue::covers(it, remembered.number, &remembered.event, is_own);
-                let is_done = is_duplicate || turns.progress().any(covers);
+                let is_done = is_duplicate || turns.progress().any(|(_, it)| it.covers(remembered.number));
                 self.changes += u64::from(queue.agreed(self.own, (remembered, age), is_done, now));
-                if counts_no_runs(inputs.view, remembered.node)
-                    && remembered.event.subject == subject_of_hook(name)
-                {
-                    self.followers.ran_elsewhere(name, now);
-                }
             }
             for (node, progress) in turns.progress() {
-                self.changes += u64::from(queue.drop_done(self.own, node, progress));
+                self.changes += u64::from(queue.drop_done(node, progress));
             }
         }
         self.number = self.number.max(inputs.chronicle.newest());
@@ -441,7 +434,7 @@ impl Core {
             life: self.own.1,
             epoch: self.epoch,
             hooks: self.queues.iter().map(progress).collect(),
-            claims: Some(self.followers.claims()),
+            claims: self.followers.claims(),
             stopping: self.stopping_since.is_some(),
             assignments: Some(self.assignment_reports()),
             orphans: self.followers.orphans.clone(),
@@ -500,12 +493,6 @@ pub(super) fn short_reason(why: &str) -> &str {
 #[must_use]
 pub fn subject_of_hook(hook: &str) -> String {
     format!("{HOOK} {hook}")
-}
-
-/// Whether a node has a released version that does not report its runs of hooks which follow an address.
-fn counts_no_runs(view: &ClusterView, node: u64) -> bool {
-    let report = view.peer(node).and_then(|peer| peer.last_report.as_ref()?.hooks.as_ref());
-    report.is_some_and(|report| report.claims.is_none())
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::shared::state_files::{StateFiles, Unwritten};
-use crate::types::report::DRAINED;
 
 /// The file's name in the state directory.
 const FILE: &str = "drained";
@@ -30,7 +29,7 @@ impl Drained {
     /// The reason that `status` shows.
     pub(crate) fn reason(&self) -> String {
         let Self { author, comment, watches } = self;
-        let state = if *watches { "set to coexist" } else { DRAINED };
+        let state = if *watches { "set to coexist" } else { "drained" };
         let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
         format!("{state} by {author}{comment}")
     }
@@ -149,7 +148,7 @@ mod tests {
         fs::write(folder.path().join(FILE), "{").expect("written");
         let state = open(folder.path()).subscribe();
         let reason = state.borrow().as_ref().map(Drained::reason).expect("a wish");
-        assert!(reason.starts_with(DRAINED) && reason.contains(FILE), "{reason}");
+        assert!(reason.starts_with("drained") && reason.contains(FILE), "{reason}");
     }
 
     #[test]

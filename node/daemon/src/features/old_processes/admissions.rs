@@ -18,9 +18,8 @@ pub(crate) struct Admissions {
     service: String,
     /// By the address of the server, because its name may have changed. Closed servers are left out.
     servers: BTreeMap<String, Admitted>,
-    /// The addresses of the closed servers; a server in neither list was removed. Released versions omit this.
-    #[serde(default)]
-    closed: Option<BTreeSet<String>>,
+    /// The addresses of the closed servers; a server in neither list was removed.
+    closed: BTreeSet<String>,
     /// The closed servers that are healthy, and only drained.
     #[serde(default)]
     drained: BTreeSet<String>,
@@ -84,7 +83,7 @@ impl Admissions {
                 }
             }
         }
-        Self { service: service.name.to_string(), servers, closed: Some(closed), drained }
+        Self { service: service.name.to_string(), servers, closed, drained }
     }
 
     /// Whether the running process balances requests to a server that the old one's `service` cannot select.
@@ -107,9 +106,7 @@ impl Admissions {
             Some(Admitted::Open) => Admission::Open,
             Some(Admitted::LastResort) => Admission::LastResort,
             Some(Admitted::Pending) => Admission::Pending,
-            None if self.closed.as_ref().is_some_and(|closed| !closed.contains(&address)) => {
-                after_removal(service, server)
-            }
+            None if !self.closed.contains(&address) => after_removal(service, server),
             None => Admission::Closed,
         }
     }

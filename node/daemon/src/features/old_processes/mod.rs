@@ -29,6 +29,7 @@ use admissions::Sent;
 use names::{Sessions, by_current_names, former_filters, rename};
 use query::{Count, Filter, Link, Request, Response};
 
+use crate::compat::ProcessFields;
 use crate::shared::context::Traffic;
 use crate::shared::upgrade_protocol::channel::{Channel, send_now};
 use crate::shared::upgrade_protocol::message::{Message, Name, Program};
@@ -53,8 +54,6 @@ pub(crate) type Missing = (u32, String);
 pub(crate) struct HandedProcess {
     pub(crate) program: Program,
     pub(crate) connections: u64,
-    /// Whether the process serves queries.
-    pub(crate) queries: bool,
     /// The time since the process handed over, as far as it is known.
     pub(crate) age_ms: u64,
 }
@@ -70,8 +69,7 @@ struct Process {
     /// The socket of the hand-over.
     socket: OwnedFd,
     connections: AtomicU64,
-    /// `None` if the process's version serves no queries.
-    calls: Option<mpsc::Sender<Call>>,
+    calls: mpsc::Sender<Call>,
     counts: watch::Sender<Option<Counts>>,
     /// The data path of the running process.
     traffic: Option<Arc<Traffic>>,
@@ -96,11 +94,6 @@ pub(crate) struct OldProcesses {
     growth: Mutex<Tally>,
 }
 
-/// Why the connections of an old process are out of reach, with the remedy.
-pub(crate) fn too_old_reason(pid: u32) -> String {
-    format!("its version is too old for commands and on_down to reach them (`kill {pid}` ends them all)")
-}
-
 fn no_response() -> String {
     format!("it does not respond within {} s", TIMEOUT.as_secs())
 }
@@ -121,7 +114,7 @@ pub(crate) fn watch(
         earlier_ms: handed.age_ms,
         socket,
         connections: AtomicU64::new(handed.connections),
-        calls: handed.queries.then_some(calls),
+        calls,
         counts: watch::Sender::default(),
         traffic,
     });
@@ -145,9 +138,7 @@ pub(crate) fn watch(
             }
         };
         let query = async {
-            if handed.queries
-                && let Err(error) = process.query(&all, &mut queue).await
-            {
+            if let Err(error) = process.query(&all, &mut queue).await {
                 tracing::debug!(%error, program = %process.program, "no more queries to an old process");
             }
         };
@@ -225,30 +216,18 @@ impl Process {
         self.counts.send_replace(Some(Counts { arrived: Instant::now(), generation, sessions }));
     }
 
-    /// `None`: the process has ended, or has no connections to miss.
+    /// `None`: the process has ended.
     async fn call(&self, request: Request) -> Result<Option<Response>, String> {
-        let Some(calls) = &self.calls else { return self.check_queryable().map(|()| None) };
         let (caller, response) = oneshot::channel();
         let call = async {
-            calls.send((request, caller)).await.ok()?;
+            self.calls.send((request, caller)).await.ok()?;
             response.await.ok()
         };
         timeout(TIMEOUT, call).await.map_err(|_| no_response())
     }
 
-    /// Fails if this process has connections but cannot be queried about them.
-    fn check_queryable(&self) -> Result<(), String> {
-        match self.connections.load(Ordering::Relaxed) {
-            0 => Ok(()),
-            some => Err(format!("it has {some} in all, and {}", too_old_reason(self.program.pid))),
-        }
-    }
-
     /// Waits for counts with the names of the latest plan; an error if there are no recent ones.
     async fn wait_for_counts(&self) -> Result<(), String> {
-        if self.calls.is_none() {
-            return self.check_queryable();
-        }
         let generation = self.traffic.as_ref().map_or(0, |traffic| traffic.registry.generation());
         let is_current =
             |counts: &Option<Counts>| counts.as_ref().is_some_and(|it| it.generation >= generation);
@@ -440,11 +419,10 @@ impl OldProcesses {
 
     /// The QUIC connections to these addresses; `None` if some are missing.
     pub(crate) async fn quic_flows(&self, addresses: Vec<IpAddr>) -> Option<Vec<Flow>> {
-        let processes = self.all().await.into_iter().filter(|process| process.calls.is_some());
+        let processes = self.all().await.into_iter();
         let calls = processes.map(|process| (process, Request::QuicFlows(addresses.clone()))).collect();
         let mut flows = Vec::new();
         for (_, response) in call_all(calls).await {
-            // A version that lacks the request has no such connections.
             if let Response::Flows(listed) = response.ok()? {
                 flows.extend(query::to_flows(&listed?));
             }
@@ -487,8 +465,8 @@ impl OldProcesses {
             let name = Name::Earlier {
                 program: process.program.clone(),
                 connections: process.connections.load(Ordering::Relaxed),
-                queries: process.calls.is_some(),
-                age_ms: Some(process.age_ms()),
+                age_ms: process.age_ms(),
+                compat: ProcessFields::default(),
             };
             Ok((name, process.socket.try_clone()?))
         };

@@ -12,7 +12,6 @@ use cygnet_ha::vip::Role;
 
 use super::core::sends_probes;
 use super::target::{Probe, ProbeFate, Round, Target, Test, neutral, segment};
-use crate::shared::peer::message::RANKING_LEVEL;
 use crate::shared::view::ClusterView;
 use crate::types::probes::Port;
 
@@ -34,8 +33,6 @@ struct MovePath {
     /// The neutral address has not passed, so a client's is next.
     needs_client: bool,
     tests_source: bool,
-    /// A released version may send nothing, and knows no probes from the virtual address.
-    is_sender_older: bool,
     is_filtered: bool,
     blocks_source: bool,
 }
@@ -78,14 +75,12 @@ impl MovePaths {
             let mut due = Vec::new();
             for (&port, target) in &self.targets {
                 let path = self.paths.entry((peer.id, port)).or_default();
-                let Some(report) =
-                    report.filter(|it| it.roles.get(&target.vip).is_some_and(|role| *role != Role::Down))
-                else {
+                let role = report.and_then(|it| it.roles.get(&target.vip));
+                if role.is_none_or(|role| *role == Role::Down) {
                     // The result stands for a node that returns, and may preempt at once.
                     path.due = now;
                     continue;
-                };
-                path.is_sender_older = report.request_level < RANKING_LEVEL;
+                }
                 let source = match path
                     .needs_client
                     .then(|| client_of(port))
@@ -97,7 +92,7 @@ impl MovePaths {
                     None => continue,
                 };
                 let mut tests = vec![Test::Hop(None), Test::Hop(Some(source)), segment(port, source)];
-                if path.tests_source && target.tests_source && !path.is_sender_older {
+                if path.tests_source && target.tests_source {
                     tests.extend([false, true].map(|is_virtual| Test::Source { is_virtual }));
                 }
                 due.push(tests.repeat(COPIES).into_iter().map(move |test| Probe {
@@ -135,7 +130,7 @@ impl MovePaths {
             path.needs_client = is_neutral && !carries_clients;
             if carries_clients {
                 path.is_filtered = false;
-            } else if passed(Test::Hop(None)) == COPIES || !(is_neutral || path.is_sender_older) {
+            } else if passed(Test::Hop(None)) == COPIES || !is_neutral {
                 path.is_filtered = true;
             }
             if std::mem::take(&mut path.tests_source) {
@@ -177,13 +172,12 @@ mod tests {
     const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 10));
 
     /// Whether the path is filtered, and whether the virtual address is blocked, behind a switch that passes these probes.
-    fn findings(request_level: u64, passes: fn(Test) -> bool) -> (bool, bool) {
+    fn findings(passes: fn(Test) -> bool) -> (bool, bool) {
         let (roles, probes) = (
             [("www".to_owned(), Role::Standby)].into(),
             ProbeReport { sends: true, ..ProbeReport::default() },
         );
-        let report =
-            Arc::new(NodeReport { roles, probes: Some(probes), request_level, ..NodeReport::default() });
+        let report = Arc::new(NodeReport { roles, probes: Some(probes), ..NodeReport::default() });
         let peers = vec![PeerObservation {
             id: 2,
             has_link: true,
@@ -211,16 +205,11 @@ mod tests {
 
     #[test]
     fn a_path_is_filtered_only_if_clients_do_not_pass() {
-        assert_eq!(
-            findings(RANKING_LEVEL, |test| test != Test::Hop(Some(CLIENT))),
-            (false, false),
-            "it is not sent"
-        );
-        assert_eq!(findings(RANKING_LEVEL, |test| !matches!(test, Test::Hop(Some(_)))), (true, false));
-        assert_eq!(findings(RANKING_LEVEL, |test| test != Test::Hop(Some(NEUTRAL.0.into()))), (false, false));
-        assert_eq!(findings(RANKING_LEVEL, |test| test != Test::Source { is_virtual: true }), (false, true));
-        assert_eq!(findings(RANKING_LEVEL, |test| !matches!(test, Test::Segment(_))), (true, false));
-        assert_eq!(findings(RANKING_LEVEL, |_| false), (true, false));
-        assert_eq!(findings(RANKING_LEVEL - 1, |_| false), (false, false));
+        assert_eq!(findings(|test| test != Test::Hop(Some(CLIENT))), (false, false), "it is not sent");
+        assert_eq!(findings(|test| !matches!(test, Test::Hop(Some(_)))), (true, false));
+        assert_eq!(findings(|test| test != Test::Hop(Some(NEUTRAL.0.into()))), (false, false));
+        assert_eq!(findings(|test| test != Test::Source { is_virtual: true }), (false, true));
+        assert_eq!(findings(|test| !matches!(test, Test::Segment(_))), (true, false));
+        assert_eq!(findings(|_| false), (true, false));
     }
 }

@@ -58,7 +58,7 @@ fn report_of(member: &MemberFacts) -> Option<&ProbeReport> {
 fn proof<'f>(facts: &Facts, member: &'f MemberFacts) -> Option<Result<u64, &'f str>> {
     let Some(report) = &member.current_report().filter(|_| !member.witness)?.probes else {
         let has_probes = facts.members.iter().any(|member| member.here && report_of(member).is_some());
-        return has_probes.then_some(Err("it reports no probes; it is starting, or runs an older version"));
+        return has_probes.then_some(Err("it reports no probes; it is starting"));
     };
     let verified_ms = report.verified_ms.map(|ms| ms.saturating_add(member.report_age_ms.unwrap_or(0)));
     Some(verified_ms.ok_or(report.unverified.as_deref().unwrap_or_default()))

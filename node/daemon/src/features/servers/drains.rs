@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use cygnet_base::events::{Fault, Severity};
-use cygnet_base::levels::MACHINES_LEVEL;
 use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::state::SetDrain;
 use tokio::sync::Mutex;
@@ -108,9 +107,6 @@ impl Drains {
     }
 
     async fn commit(&self, overlay: &Overlay, setting: &DrainSetting) -> ApiResult<()> {
-        if let DrainSetting::Machine { drain: Some(_), .. } = setting {
-            self.check_machines_level().await?;
-        }
         let is_deferred = self.node.replicated.borrow().pending.contains(setting);
         self.node
             .log
@@ -141,16 +137,5 @@ impl Drains {
                 (state.has(setting) || state.overrides(setting)) && state.pending == pending
             })
             .await;
-    }
-
-    async fn check_machines_level(&self) -> ApiResult<()> {
-        let older = self.node.older_than(MACHINES_LEVEL).await;
-        if older.is_empty() {
-            return Ok(());
-        }
-        let what = format!("{} may be too old to drain a whole machine", older.join(", "));
-        let remedy = "drain it in each service (`cygnet server drain SERVICE SERVER`); or update all nodes first, and have each \
-                      connected once";
-        Err(ApiError::new(ErrorCode::Refused, what, remedy))
     }
 }

@@ -129,7 +129,7 @@ impl Servers {
                         .health
                         .connect_test_age(&service.name, &server.name)
                         .map(milliseconds),
-                    health: Some(decision.health),
+                    health: decision.health,
                     backup: decision.cause == Cause::Backup,
                     deposed: decision.cause == Cause::Deposed,
                     ejected: self.health.ejection(&service.name, &server.name),

@@ -42,7 +42,7 @@ pub(super) async fn run(verdicts: &Verdicts, peers: &Arc<Peers>) {
     }
 }
 
-/// `None` if the node does not respond, or runs an older version.
+/// `None` if the node does not respond.
 async fn fetch(peers: &Arc<Peers>, node: &str, query: VotesQuery) -> Option<Vec<ServiceVotes>> {
     let body = |response| if let PeerResponse::Votes(votes) = response { Some(votes) } else { None };
     let response = peers.broadcast(Some(node), PeerRequest::Votes(query), TIMEOUT, body).await.pop()?;

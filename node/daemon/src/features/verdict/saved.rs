@@ -30,7 +30,7 @@ pub(super) struct SavedService {
     pub(super) passed_test: Option<u64>,
 }
 
-/// Version 0.4.0 has stored a list of these. Their other fields have URLs and addresses of clients.
+/// A list of these was stored by 0.4.0. Their other fields have URLs and addresses of clients.
 #[derive(Deserialize)]
 struct ReleasedEntry {
     service: String,
@@ -44,7 +44,7 @@ struct ReleasedBaseline {
     keys: Vec<u64>,
 }
 
-/// Reads the file. One of version 0.4.0 is rewritten at once, so that its URLs leave the disk.
+/// Reads the file. One that was written by 0.4.0 is rewritten at once, so that its URLs leave the disk.
 pub(super) async fn load(files: Arc<StateFiles>) -> Saved {
     task::spawn_blocking(move || read(&files)).await.unwrap_or_default()
 }

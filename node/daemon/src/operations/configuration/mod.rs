@@ -193,7 +193,7 @@ impl ConfigApi for ConfigManager {
     }
 
     async fn preflight(&self, text: &str, sent: &Attachments) -> ApiResult<Vec<PeerCheck>> {
-        let names = dns::objection(&self.names, text).await?;
+        let names = dns::objection(&self.names, text).await;
         let model = parsed::cluster(text, FILE).map_err(ApiError::invalid)?;
         let files = self.file_contents(&model, sent)?;
         let sealed = self.node.log.seal_files(&files)?;

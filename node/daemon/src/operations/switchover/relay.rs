@@ -10,7 +10,7 @@ use cygnet_config::shortened;
 use super::{Switchover, SwitchoverApi, assignment, check_and_move};
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
-use crate::shared::peer::message::{PeerRequest, PeerResponse, RELAYED_SWITCHOVER_LEVEL};
+use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::facts::MemberFacts;
 use crate::types::switchover::{Relayed, SwitchOver, SwitchedOver};
 
@@ -63,10 +63,6 @@ fn address_request(members: &[MemberFacts], holder: &str) -> ApiResult<(u64, u64
     let Some(report) = member.current_report() else {
         return refused("cannot be reached from this node");
     };
-    // The request of older versions, which drills use, would skip the checks of the new holder.
-    if report.request_level < RELAYED_SWITCHOVER_LEVEL {
-        return refused("runs an older version, which takes no switchover from another node");
-    }
     let now = report.unix_ms.saturating_add(member.report_age_ms.unwrap_or(0));
     Ok((member.id, now.saturating_add(milliseconds(DELIVERY_MAX))))
 }
@@ -86,7 +82,7 @@ mod tests {
         let holder = &mut members[1];
         (holder.heard_age_ms, holder.report_age_ms) = (Some(40), Some(400));
         let report = holder.report.as_mut().unwrap();
-        (report.request_level, report.unix_ms) = (RELAYED_SWITCHOVER_LEVEL, 1_000_000);
+        report.unix_ms = 1_000_000;
         change(holder);
         members
     }
@@ -99,9 +95,8 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_that_is_older_or_silent_gets_no_request_and_is_named() {
+    fn a_holder_that_is_silent_gets_no_request_and_is_named() {
         for (members, cause) in [
-            (members(|holder| holder.report.as_mut().unwrap().request_level = 3), "older version"),
             (members(|holder| holder.connected = false), "cannot be reached"),
             (members(|holder| holder.presence = Some(Presence::Restarting)), "cannot be reached"),
         ] {

@@ -10,6 +10,8 @@ use std::os::unix::net::{self, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
+use cygnet_base::events::Severity;
+use cygnet_base::release::RELEASE;
 use cygnet_netlink::process::account::own_user;
 use cygnet_traffic::hash::hash_of_name;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
@@ -18,9 +20,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Upgrader;
 use super::predecessor::own_program;
+use super::successor::check_old_process;
 use crate::features::old_processes::{self, HandedProcess, OLD_PROCESSES_MAX};
 use crate::shared::upgrade_protocol::channel::{Channel, Received};
-use crate::shared::upgrade_protocol::message::{LEVEL, Message, Program};
+use crate::shared::upgrade_protocol::message::{Message, Program};
 use crate::shared::upgrade_protocol::successor_machine::SuccessorMachine;
 
 /// How long a start waits for the old processes to send their versions.
@@ -56,7 +59,7 @@ impl Listener {
             };
             if trusted_pid(&stream).is_some() {
                 let channel = Channel::from(stream);
-                if channel.send_now(&Message::Here { level: LEVEL, program: own_program() }).is_ok() {
+                if channel.send_now(&Message::here(own_program())).is_ok() {
                     return channel;
                 }
             }
@@ -73,10 +76,15 @@ pub(crate) async fn adopt(upgrader: &Upgrader) {
             Ok(Ok(Some(Received { message: Message::Here { program, .. }, .. }))) => program,
             Ok(_) => continue,
             // A process that hangs is tracked too, so that commands name it.
-            Err(_) => Program { version: "unknown version".to_owned(), pid },
+            Err(_) => Program { version: "unknown version".to_owned(), pid, release: Some(RELEASE) },
         };
+        if let Err(why) = check_old_process(&program) {
+            let what = "commands and `on_down` cannot reach the connections of an old process";
+            upgrader.node.events.record(Severity::Warning, "node", what, why);
+            continue;
+        }
         tracing::info!(%program, "an old process still has connections");
-        let process = HandedProcess { program, connections: 0, queries: true, age_ms: 0 };
+        let process = HandedProcess { program, connections: 0, age_ms: 0 };
         old_processes::watch(
             &upgrader.state.old,
             upgrader.traffic.clone(),

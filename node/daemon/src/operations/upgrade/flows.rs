@@ -47,9 +47,8 @@ pub(super) async fn receive_count(channel: &mut Channel, total: u64) -> Option<U
 pub(super) struct Arriving(Option<Vec<PassedFlow>>);
 
 impl Arriving {
-    /// `is_expected`: the old process has announced flows, and the workers wait for them.
-    pub(super) fn new(is_expected: bool) -> Self {
-        Self(is_expected.then(Vec::new))
+    pub(super) fn new() -> Self {
+        Self(Some(Vec::new()))
     }
 
     pub(super) fn add(&mut self, flows: Vec<FlowState>, sockets: Vec<OwnedFd>) {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use cygnet_base::events::Severity;
 use cygnet_base::names::FirstNames;
+use cygnet_base::release::RELEASE;
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_base::vip::Mode;
 use cygnet_ha::vip::driver::VipHandle;
@@ -23,14 +24,14 @@ use super::retire::Retirement;
 use super::successor::{FIRST_STAGE, SUCCESSOR};
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::task;
+use crate::compat::ProcessFields;
 use crate::features::certificates::lifecycle::CertificatesInUse;
 use crate::features::old_processes::OLD_PROCESSES_MAX;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::Lifecycle as _;
-use crate::shared::peer::message::LASTING_MOVES_LEVEL;
 use crate::shared::upgrade_protocol::channel::{Channel, Received};
 use crate::shared::upgrade_protocol::message::{
-    FLOWS_LEVEL, Go, Held, LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State,
+    Go, Held, Message, Name, Program, SOCKETS_PER_MESSAGE, State,
 };
 use crate::shared::upgrade_protocol::predecessor_machine::{PredecessorMachine, Step};
 use crate::types::findings::named;
@@ -51,7 +52,11 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The version and process ID of this program.
 pub(super) fn own_program() -> Program {
-    Program { version: crate::base::version::get().to_owned(), pid: std::process::id() }
+    Program {
+        version: crate::base::version::get().to_owned(),
+        pid: std::process::id(),
+        release: Some(RELEASE),
+    }
 }
 
 /// Hands this node over to a new program. If that fails, everything stays as it was.
@@ -103,7 +108,6 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         child,
         child_ended: false,
         other: None,
-        continues_flows: false,
         machine,
         began,
         held,
@@ -228,21 +232,13 @@ fn moved_connections(view: &VipView) -> Option<usize> {
     }
 }
 
-/// A move whose connections any upgrade would break. An older node ends its part while this one is silent.
+/// A move whose connections an upgrade would break: the new process would not have the rules of an ended `spread`.
 pub(crate) fn describe_move(node: &NodeContext) -> Option<String> {
-    find_blocking_move(node, node.view().balancer_below(LASTING_MOVES_LEVEL).as_deref())
-}
-
-/// `older`: a node or a program with which no move outlasts an upgrade.
-fn find_blocking_move(node: &NodeContext, older: Option<&str>) -> Option<String> {
     node.vip_views().iter().find_map(|view| {
-        let connections = moved_connections(view)?;
-        let cause = match &view.spread {
-            Some(spread) if spread.is_ending() => "they need the rules of `spread`".to_owned(),
-            _ => format!("{} is too old to keep them", older?),
-        };
+        view.spread.as_ref().filter(|spread| spread.is_ending())?;
         Some(format!(
-            "{connections} connections of a move of {} still go through this node, and {cause}",
+            "{} connections of a move of {} still go through this node, and they need the rules of `spread`",
+            moved_connections(view)?,
             view.name
         ))
     })
@@ -285,8 +281,6 @@ struct Predecessor {
     child_ended: bool,
     /// The new process.
     other: Option<OtherProcess>,
-    /// The new process understands [`Message::Flows`] and [`Message::Moves`].
-    continues_flows: bool,
     machine: PredecessorMachine,
     began: Instant,
     held: Vec<Held>,
@@ -325,9 +319,6 @@ impl Predecessor {
         tokio::select! {
             received = self.channel.receive() => match received {
                 Ok(Some(Received { message, .. })) => {
-                    if let Message::Here { level, .. } = &message {
-                        self.continues_flows = *level >= FLOWS_LEVEL;
-                    }
                     let step = self.machine.received(self.now(), &message);
                     if let (None, Some(successor)) = (&self.other, self.machine.successor()) {
                         self.other = OtherProcess::open(successor.pid).ok();
@@ -367,23 +358,12 @@ impl Predecessor {
         }
     }
 
-    /// A move whose connections an upgrade to this program would break.
-    fn blocking_move(&self) -> Option<String> {
-        if self.continues_flows {
-            describe_move(&self.node)
-        } else {
-            find_blocking_move(&self.node, Some("the new program"))
-        }
-    }
-
     async fn send_state(&mut self) -> Step {
-        if let Some(moving) = self.blocking_move() {
+        if let Some(moving) = describe_move(&self.node) {
             return self.machine.failed(moving);
         }
         let running = self.node.running.borrow().clone();
         let state = State {
-            level: LEVEL,
-            feature_level: self.node.log.level(),
             program: own_program(),
             node: self.node.config.name.clone(),
             state_dir: self.node.config.state_dir.clone(),
@@ -395,8 +375,8 @@ impl Predecessor {
             ready: running.ready,
             listen_problems: running.listen_problems.len(),
             held: self.held.clone(),
-            queries: true,
-            udp_flows: self.continues_flows.then(|| self.udp_flows()),
+            udp_flows: self.udp_flows(),
+            compat: ProcessFields::default(),
         };
         let sent = self.channel.send(&Message::State(Box::new(state)), &[]).await;
         self.after_send(sent)
@@ -412,7 +392,7 @@ impl Predecessor {
     /// Sends the sockets, then closes the log for the new process.
     async fn pass_on(&mut self) -> Step {
         // A move may have begun while the new program started.
-        if let Some(moving) = self.blocking_move() {
+        if let Some(moving) = describe_move(&self.node) {
             return self.machine.failed(moving);
         }
         let sockets = match self.all_sockets().await {
@@ -461,8 +441,7 @@ impl Predecessor {
         let served = served.map(|all| all.take_all()).unwrap_or_default();
         let mut all: Vec<(Name, OwnedFd)> =
             served.into_iter().map(|(at, one)| (Name::from(&at), one)).collect();
-        // Send the first address last, because an older program that knows only one keeps the last.
-        let peers = self.node.log.listeners()?.into_iter().rev();
+        let peers = self.node.log.listeners()?.into_iter();
         all.extend(peers.map(|socket| (Name::Peers, socket.into())));
         all.push((Name::Api, self.upgrader.state.api()?));
         all.extend(self.upgrader.state.old.sockets()?);
@@ -474,12 +453,7 @@ impl Predecessor {
     }
 
     fn report(&self, dry_run: bool) -> Upgraded {
-        let flows = self.udp_flows() as u64;
-        let flows = if self.continues_flows {
-            UdpFlows { kept: flows, broken: 0 }
-        } else {
-            UdpFlows { kept: 0, broken: flows }
-        };
+        let flows = UdpFlows { kept: self.udp_flows() as u64, broken: 0 };
         let busy = self.upgrader.traffic.as_ref().map_or(0, |traffic| traffic.workers.streams());
         Upgraded {
             node: self.node.config.name.clone(),
@@ -507,22 +481,15 @@ impl Predecessor {
         self.node.events.record(Severity::Info, "node", what, format!("requested by {}", request.author));
         let (done, released) = oneshot::channel();
         let deadline = request.deadline_ms.map(Duration::from_millis);
-        let retirement = Retirement {
-            channel: self.channel,
-            successor: report.to.clone(),
-            continues_flows: self.continues_flows,
-            deadline,
-            done: Some(done),
-        };
+        let retirement =
+            Retirement { channel: self.channel, successor: report.to.clone(), deadline, done: Some(done) };
         let mut counted = None;
         if self.upgrader.state.retire(retirement).await {
             // The API stops after the response to this request.
             counted =
                 tokio::time::timeout(RELEASE_TIMEOUT, released).await.ok().and_then(Result::ok).flatten();
         }
-        if self.continues_flows {
-            report.flows = counted;
-        }
+        report.flows = counted;
         Ok(report)
     }
 

@@ -31,8 +31,6 @@ const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 pub(crate) struct Retirement {
     pub(super) channel: Channel,
     pub(super) successor: Program,
-    /// The new process understands [`Message::Flows`] and [`Message::Moves`].
-    pub(super) continues_flows: bool,
     /// Connections that have not ended by then are cut.
     pub(super) deadline: Option<Duration>,
     /// Signals that the new process is on its own from now on, with its count of the UDP flows, if it has sent one.
@@ -48,17 +46,12 @@ impl Retirement {
     /// Notifies the service manager and the new process that the node belongs to that one now.
     pub(crate) async fn release(&mut self, node: &NodeContext, traffic: Option<&Arc<Traffic>>) {
         systemd::main_process(self.successor.pid);
-        let mut sent_flows = None;
-        if self.continues_flows {
-            sent_flows = flows::send(traffic, &self.channel)
-                .await
-                .inspect_err(
-                    |error| tracing::warn!(%error, "cannot pass the UDP flows on to the new process"),
-                )
-                .ok();
-            if let Err(error) = moves::send(node, &self.channel).await {
-                tracing::warn!(%error, "cannot pass the connections of a move on to the new process");
-            }
+        let sent_flows = flows::send(traffic, &self.channel)
+            .await
+            .inspect_err(|error| tracing::warn!(%error, "cannot pass the UDP flows on to the new process"))
+            .ok();
+        if let Err(error) = moves::send(node, &self.channel).await {
+            tracing::warn!(%error, "cannot pass the connections of a move on to the new process");
         }
         let released = Message::Released {
             connections: open_connections(traffic),

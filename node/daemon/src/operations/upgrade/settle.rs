@@ -37,7 +37,7 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
     let Succession { mut channel, mut machine, state, go, earlier, sockets, .. } = succession;
     let mut is_reported = false;
     let mut inherited_moves = Vec::new();
-    let mut flows = Arriving::new(state.udp_flows.is_some());
+    let mut flows = Arriving::new();
     let left = loop {
         if !is_reported && let Some(has_taken_over) = has_taken_over(node, &state, &go) {
             is_reported = true;
@@ -97,21 +97,15 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
     };
     // An old process that has died has not sent its last flows.
     flows.adopt(upgrader.traffic.as_ref()).await;
-    // No older program has to read this node's log any more.
-    node.log.raise_level();
+    // The old program can no longer return.
+    node.log.announce_own_release();
     if let Some(vips) = &node.vips {
         vips.on_predecessor_ended(inherited_moves).await;
     }
     let what = format!("the new process took over from {}", state.program);
     let why = match left {
         Some(0) => "no connection goes on there".to_owned(),
-        Some(left) if state.queries => format!("{left} connections go on there until they end"),
-        Some(left) => {
-            format!(
-                "{left} connections go on there until they end; {}",
-                old_processes::too_old_reason(state.program.pid)
-            )
-        }
+        Some(left) => format!("{left} connections go on there until they end"),
         None => "it has died meanwhile, and its connections with it".to_owned(),
     };
     node.events.record(Severity::Info, "node", what, why);
@@ -119,7 +113,7 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
         old_processes::watch(
             &upgrader.state.old,
             upgrader.traffic.clone(),
-            HandedProcess { program: state.program, connections, queries: state.queries, age_ms: 0 },
+            HandedProcess { program: state.program, connections, age_ms: 0 },
             channel,
             machine,
         );

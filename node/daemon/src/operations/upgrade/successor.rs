@@ -9,6 +9,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::Context;
+use cygnet_base::release;
 use cygnet_config::model::NodeConfig;
 use cygnet_netlink::process::succession::take_standard_input;
 use cygnet_traffic::proxy::InheritedSockets;
@@ -24,7 +25,7 @@ use crate::operations::configuration::preflight::check_upgrade;
 use crate::shared::lifecycle::Inherited;
 use crate::shared::running::check;
 use crate::shared::upgrade_protocol::channel::{Channel, Received};
-use crate::shared::upgrade_protocol::message::{FLOWS_LEVEL, Go, LEVEL, Message, Name, State};
+use crate::shared::upgrade_protocol::message::{Go, Message, Name, Program, State};
 use crate::shared::upgrade_protocol::successor_machine::{Step, SuccessorMachine};
 
 /// The option by which the running process starts this one. Standard input is the socket between them.
@@ -77,7 +78,7 @@ impl Succession {
         let socket = take_standard_input().context("there is no socket to a process that runs")?;
         let mut channel = Channel::of(socket).context("standard input is no socket")?;
         let mut machine = SuccessorMachine::new(systemd::is_managed());
-        channel.send(&Message::Here { level: FLOWS_LEVEL, program: own_program() }, &[]).await?;
+        channel.send(&Message::here(own_program()), &[]).await?;
         let Some((Step::Check(state), _)) = next(&mut channel, &mut machine).await? else { return Ok(None) };
         let config = match prepare(read, &state).await {
             Ok(config) => config,
@@ -103,6 +104,11 @@ impl Succession {
             match next(&mut given.channel, &mut given.machine).await? {
                 Some((Step::Keep(names), sockets)) => given.keep_sockets(names, sockets),
                 Some((Step::Begin(go), mut files)) => {
+                    let mut earlier = given.earlier.iter();
+                    if let Err(why) = earlier.try_for_each(|(old, _)| check_old_process(&old.program)) {
+                        given.refuse(why.clone()).await;
+                        anyhow::bail!(why);
+                    }
                     (given.go, given.sticky) = (go, files.pop());
                     return Ok(Some((config, given)));
                 }
@@ -116,11 +122,8 @@ impl Succession {
             match name {
                 Name::Peers => self.peers.push(socket.into()),
                 Name::Api => self.api = Some(socket),
-                Name::Earlier { program, connections, queries, age_ms } => {
-                    self.earlier.push((
-                        HandedProcess { program, connections, queries, age_ms: age_ms.unwrap_or(0) },
-                        socket,
-                    ));
+                Name::Earlier { program, connections, age_ms, .. } => {
+                    self.earlier.push((HandedProcess { program, connections, age_ms }, socket));
                 }
                 served => {
                     if let Some(at) = served.listen_at() {
@@ -158,8 +161,8 @@ impl Succession {
                 features: std::mem::take(&mut self.go.features),
             },
             sticky: self.sticky.take(),
-            level: Some(self.state.feature_level),
-            udp_flows: self.state.udp_flows,
+            release: Some(self.state.program.release()),
+            udp_flows: Some(self.state.udp_flows),
         }
     }
 
@@ -180,8 +183,8 @@ pub(crate) struct Inheritance {
     pub(crate) state: Inherited,
     /// See [`Go::has_clients`].
     pub(crate) sticky: Option<OwnedFd>,
-    /// The feature level of the log that the old process understands.
-    pub(crate) level: Option<u32>,
+    /// The release of the old process.
+    pub(crate) release: Option<u32>,
     /// See [`State::udp_flows`].
     pub(crate) udp_flows: Option<usize>,
 }
@@ -212,11 +215,9 @@ async fn prepare(
     read: impl FnOnce() -> anyhow::Result<NodeConfig>,
     state: &State,
 ) -> anyhow::Result<Arc<NodeConfig>> {
-    anyhow::ensure!(
-        state.level <= LEVEL,
-        "the process that runs hands over at level {}, and this program knows {LEVEL}: it is older; stop the node and start it",
-        state.level
-    );
+    if let Err(too_far) = release::check(state.program.release()) {
+        anyhow::bail!("the running {} is {too_far}; {}", state.program, release::REMEDY);
+    }
     let config = Arc::new(read()?);
     check_same_node(&config, state).map_err(anyhow::Error::msg)?;
     if !state.text.is_empty() {
@@ -225,6 +226,14 @@ async fn prepare(
         looked.await?.map_err(anyhow::Error::msg)?;
     }
     Ok(config)
+}
+
+/// Checks that this program can work with an old process that still has connections.
+pub(super) fn check_old_process(program: &Program) -> Result<(), String> {
+    release::check(program.release()).map_err(|too_far| {
+        let pid = program.pid;
+        format!("the old process {program} is {too_far}; wait for its connections to end, or end them with `kill {pid}`")
+    })
 }
 
 /// Whether the node's file still describes the same node.

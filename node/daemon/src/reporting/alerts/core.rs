@@ -53,10 +53,10 @@ pub struct Core {
 }
 
 impl Core {
-    /// Continues from what the last process of the node `id` has saved.
+    /// Continues from what the last process of the node has saved.
     #[must_use]
-    pub fn restore(id: u64, stored: Stored, chronicle: &Chronicle, now: Time) -> Self {
-        Self { tracker: Tracker::new(id, stored.0, now), read_until: chronicle.newest() }
+    pub fn restore(stored: Stored, chronicle: &Chronicle, now: Time) -> Self {
+        Self { tracker: Tracker::new(stored.0, now), read_until: chronicle.newest() }
     }
 
     #[must_use]

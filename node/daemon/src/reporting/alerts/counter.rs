@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use cygnet_base::coverage;
 use serde::{Deserialize, Serialize};
 
-use super::marks::{Mark, PeerMark, Standing};
+use super::marks::{Mark, PeerMark};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -21,9 +21,11 @@ pub(super) struct Counter {
     /// The last announcement may contradict the count.
     #[serde(alias = "owes_end")]
     pub(super) is_in_doubt: bool,
-    /// Released versions give each open condition an owner instead. They read these two fields after a downgrade.
+    /// Stored by 0.2.0 and earlier instead of a count: the node that has announced the condition.
+    #[serde(skip_serializing)]
     owner: Option<Owner>,
-    /// An absent owner, until it has let go.
+    /// Stored by 0.2.0 and earlier instead of a count: an absent owner.
+    #[serde(skip_serializing)]
     taken_from: Option<u64>,
 }
 
@@ -35,11 +37,13 @@ enum Owner {
 }
 
 impl Counter {
-    /// Gives a count to the record of a released version.
+    /// Gives a count to a record that was stored without one.
     pub(super) fn migrate(&mut self) {
-        if self.count == 0 && (self.owner.is_some() || self.taken_from.is_some()) {
-            self.count = if self.owner.is_some() { 1 } else { 2 };
-            self.announced = self.owner == Some(Owner::Here);
+        let owner = self.owner.take();
+        let taken_from = self.taken_from.take();
+        if self.count == 0 && (owner.is_some() || taken_from.is_some()) {
+            self.count = if owner.is_some() { 1 } else { 2 };
+            self.announced = owner == Some(Owner::Here);
         }
     }
 
@@ -48,13 +52,7 @@ impl Counter {
     }
 
     pub(super) fn mark(&self) -> Mark {
-        Mark {
-            count: self.count,
-            announced: self.announced,
-            owned: self.owner == Some(Owner::Here),
-            taken: self.taken_from.is_some(),
-            ..Mark::default()
-        }
+        Mark { count: self.count, announced: self.announced, ..Mark::default() }
     }
 
     /// Counts an announcement, which may repeat the last one.
@@ -67,7 +65,6 @@ impl Counter {
         self.count = count;
         self.announced = false;
         self.agreed.clear();
-        self.owner = self.is_open().then_some(Owner::Here);
     }
 
     pub(super) fn merge(&mut self, peers: &[PeerMark]) {
@@ -80,44 +77,12 @@ impl Counter {
             self.is_in_doubt = !follows && (differs || self.is_in_doubt);
             self.set(highest);
         }
-        for peer in peers.iter().filter(|peer| peer.has_counters && highest > 0) {
+        for peer in peers.iter().filter(|peer| peer.has_marks && highest > 0) {
             if peer.mark.count == highest {
                 self.agreed.insert(peer.id);
             } else if self.is_open() && self.agreed.remove(&peer.id) {
                 // The peer has lost its file, and perhaps the record of an all-clear with it.
                 self.is_in_doubt = true;
-            }
-        }
-    }
-
-    /// Whether a peer of a released version will announce the end.
-    pub(super) fn is_delegated(&self) -> bool {
-        matches!(self.owner, Some(Owner::Peer(_)))
-    }
-
-    /// Counts the announcements of peers of released versions, by their claims.
-    pub(super) fn follow_owners(&mut self, here: u64, peers: &[PeerMark]) {
-        let released = |id: u64| peers.iter().find(|peer| peer.id == id && !peer.has_counters);
-        let has_let_go = |peer: &PeerMark| peer.standing == Standing::Reports && !peer.mark.owned;
-        self.taken_from.take_if(|id| released(*id).is_none_or(has_let_go));
-        if let Some(Owner::Peer(id)) = self.owner {
-            match released(id) {
-                Some(peer) if has_let_go(peer) => self.advance(false),
-                Some(peer) if peer.standing != Standing::Absent => {}
-                peer => (self.owner, self.taken_from) = (Some(Owner::Here), peer.map(|peer| peer.id)),
-            }
-        }
-        for PeerMark { id, mark, .. } in
-            peers.iter().filter(|it| !it.has_counters && it.standing == Standing::Reports)
-        {
-            // Their rule for two claims: a take-over prevails, and otherwise the lower ID.
-            let prevails = (mark.taken, here) > (self.taken_from.is_some(), *id);
-            let is_unclaimed = !self.is_open() && self.taken_from.is_none();
-            if (mark.owned || mark.taken) && (prevails || is_unclaimed) {
-                if self.is_open() != mark.owned {
-                    self.advance(mark.owned);
-                }
-                (self.owner, self.taken_from) = (mark.owned.then_some(Owner::Peer(*id)), None);
             }
         }
     }

@@ -25,7 +25,7 @@ pub(super) fn sum_up(
     marks: impl FnOnce() -> ConditionsReport,
 ) -> Vec<Condition> {
     let known = LazyCell::new(|| marks::decode(&marks()).unwrap_or_default());
-    let mark = |kind: &str, subject: &str| known.by_key.get(&Key::of(kind, subject));
+    let mark = |kind: &str, subject: &str| known.get(&Key::of(kind, subject));
     let is_announced = |kind: &str, subject: &str| mark(kind, subject).is_some_and(|it| it.count % 2 == 1);
     let stays = |it: &Condition| {
         is_announced(&it.kind, &it.subject)

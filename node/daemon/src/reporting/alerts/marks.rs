@@ -9,12 +9,10 @@ use crate::types::report::ConditionsReport;
 
 /// Maximum number of marks in a report, which take 7 KiB. Conditions beyond that may be announced by two nodes.
 const MARKS_MAX: usize = 640;
-/// A mark is a 32-bit number in hexadecimal: the key, and three flags in the lowest bits.
+/// A mark is a 32-bit number in hexadecimal: the key, and three bits for flags, of which one is used.
 const DIGITS: usize = 8;
 const SEEN: u32 = 1;
-const OWNED: u32 = 2;
-const TAKEN: u32 = 4;
-const FLAGS: u32 = SEEN | OWNED | TAKEN;
+const FLAGS: u32 = 0b111;
 /// A counter has three further flags in its lowest bits.
 const WILL_END: u64 = 1;
 const RELAYED: u64 = 2;
@@ -44,23 +42,15 @@ pub(super) struct Mark {
     pub(super) announced: bool,
     /// Odd while the condition is open.
     pub(super) count: u64,
-    /// For released versions: the node owns the condition.
-    pub(super) owned: bool,
-    /// For released versions: it has taken the condition over from an absent owner, and may have announced its end since.
-    pub(super) taken: bool,
 }
 
 /// The marks of one node.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Marks {
-    pub(super) by_key: BTreeMap<Key, Mark>,
-    pub(super) has_counters: bool,
-}
+pub(super) type Marks = BTreeMap<Key, Mark>;
 
 /// Encodes the first [`MARKS_MAX`] marks that are not empty.
 pub(super) fn encode(marks: impl Iterator<Item = (Key, Mark)>) -> ConditionsReport {
-    let encode = |(Key(key), Mark { seen, relayed, will_end, announced, count, owned, taken })| {
-        let number = key | (u32::from(seen) * SEEN) | (u32::from(owned) * OWNED) | (u32::from(taken) * TAKEN);
+    let encode = |(Key(key), Mark { seen, relayed, will_end, announced, count })| {
+        let number = key | (u32::from(seen) * SEEN);
         let counter = (count << COUNT_SHIFT)
             | (u64::from(will_end) * WILL_END)
             | (u64::from(relayed) * RELAYED)
@@ -69,7 +59,7 @@ pub(super) fn encode(marks: impl Iterator<Item = (Key, Mark)>) -> ConditionsRepo
     };
     let (marks, counters) =
         marks.filter(|(_, mark)| *mark != Mark::default()).take(MARKS_MAX).map(encode).unzip();
-    ConditionsReport { marks, counters: Some(counters), ..ConditionsReport::default() }
+    ConditionsReport { marks, counters, ..ConditionsReport::default() }
 }
 
 /// Decodes another node's marks; `None` if they are malformed.
@@ -82,14 +72,10 @@ pub(super) fn decode(report: &ConditionsReport) -> Option<Marks> {
             will_end: counter & WILL_END != 0,
             announced: counter & ANNOUNCED != 0,
             count: counter >> COUNT_SHIFT,
-            owned: number & OWNED != 0,
-            taken: number & TAKEN != 0,
         };
         Some((Key(number & !FLAGS), mark))
     };
-    let counters = report.counters.iter().flatten().copied().chain(std::iter::repeat(0));
-    let by_key = report.marks.as_bytes().chunks(DIGITS).zip(counters).map(mark).collect::<Option<_>>()?;
-    Some(Marks { by_key, has_counters: report.counters.is_some() })
+    report.marks.as_bytes().chunks(DIGITS).zip(report.counters.iter().copied()).map(mark).collect()
 }
 
 /// Another balancer's part in the announcing.
@@ -108,6 +94,7 @@ pub(super) struct PeerMark {
     pub(super) standing: Standing,
     /// The peer announces before this node.
     pub(super) is_ahead: bool,
-    pub(super) has_counters: bool,
+    /// The peer's marks are known. Otherwise `mark` is empty.
+    pub(super) has_marks: bool,
     pub(super) mark: Mark,
 }

@@ -144,7 +144,7 @@ impl Alerts {
         let (node, files) = (&self.node, Arc::clone(&self.node.files));
         let stored: Stored = task::spawn_blocking(move || files.read_json(FILE)).await.unwrap_or_default();
         self.saved.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&stored);
-        *self.core() = Some(Core::restore(node.log.status().id, stored, &node.log.chronicle(), node.now()));
+        *self.core() = Some(Core::restore(stored, &node.log.chronicle(), node.now()));
     }
 
     async fn save(self: Arc<Self>) {

@@ -136,7 +136,6 @@ struct Entry {
 /// The announced conditions of the cluster, as far as one node knows them.
 #[derive(Debug)]
 pub(super) struct Tracker {
-    id: u64,
     started: Time,
     /// Since when this process has had the report of a peer, or has needed none.
     in_contact_since: Option<Time>,
@@ -148,7 +147,7 @@ pub(super) struct Tracker {
 
 impl Tracker {
     /// Starts with the records of the previous process.
-    pub(super) fn new(id: u64, records: Vec<(Key, Record)>, now: Time) -> Self {
+    pub(super) fn new(records: Vec<(Key, Record)>, now: Time) -> Self {
         let entry = |(key, mut record): (Key, Record)| {
             record.counter.migrate();
             let is_inherited = record.counter.is_open();
@@ -156,7 +155,7 @@ impl Tracker {
             (key, Entry { record, mark, is_inherited, last_seen: now, last_needed: now, ..Entry::default() })
         };
         let entries = records.into_iter().map(entry).collect();
-        Self { id, started: now, in_contact_since: None, last_step: now, entries, marks: BTreeMap::new() }
+        Self { started: now, in_contact_since: None, last_step: now, entries, marks: BTreeMap::new() }
     }
 
     /// Takes in the current state, and returns the announcements that are due, alerts first.
@@ -182,17 +181,11 @@ impl Tracker {
         for (key, entry) in &mut self.entries {
             let mark = |&Announcer { id, standing, is_ahead, .. }: &Announcer| {
                 let marks = self.marks.get(&id);
-                let mark = marks.and_then(|it| it.by_key.get(key)).copied().unwrap_or_default();
-                PeerMark {
-                    id,
-                    standing,
-                    is_ahead,
-                    has_counters: marks.is_some_and(|it| it.has_counters),
-                    mark,
-                }
+                let mark = marks.and_then(|it| it.get(key)).copied().unwrap_or_default();
+                PeerMark { id, standing, is_ahead, has_marks: marks.is_some(), mark }
             };
             let marks: Vec<PeerMark> = peers.iter().map(mark).collect();
-            entry.merge(self.id, &marks, now);
+            entry.merge(&marks, now);
             entry.record.description = entry.record.description.take().or_else(|| history(*key));
             // A node learns that it cannot serve by a comparison with the others.
             let compares = entry.kind() == Some(ConditionKind::CannotServe);
@@ -252,9 +245,7 @@ impl Tracker {
         self.marks.retain(|id, _| peers.iter().any(|peer| peer.id == *id));
         self.marks.extend(peers.iter_mut().filter_map(|peer| Some((peer.id, peer.marks.take()?))));
         // A closed counter is not taken up, or it would never expire.
-        for (key, _) in
-            self.marks.values().flat_map(|it| &it.by_key).filter(|(_, it)| it.owned || it.count % 2 == 1)
-        {
+        for (key, _) in self.marks.values().flatten().filter(|(_, it)| it.count % 2 == 1) {
             self.entries.entry(*key).or_default();
         }
     }
@@ -290,10 +281,9 @@ impl Tracker {
 
 impl Entry {
     /// Brings the counter up to date with the peers.
-    fn merge(&mut self, here: u64, peers: &[PeerMark], now: Time) {
+    fn merge(&mut self, peers: &[PeerMark], now: Time) {
         let was_open = self.is_open();
         self.record.counter.merge(peers);
-        self.record.counter.follow_owners(here, peers);
         if self.is_open() != was_open {
             self.on_change(now);
         }
@@ -303,7 +293,7 @@ impl Entry {
         let is_orphan = was_open
             && self.is_open()
             && self.record.description.is_none()
-            && peers.iter().all(|peer| peer.has_counters && !peer.mark.seen && !peer.mark.will_end);
+            && peers.iter().all(|peer| peer.has_marks && !peer.mark.seen && !peer.mark.will_end);
         self.record.counter.is_in_doubt |= is_contradicted || is_orphan;
     }
 
@@ -319,7 +309,7 @@ impl Entry {
         self.mark = Mark {
             seen: self.seen.is_some() || is_interrupted || self.is_inherited,
             relayed: needs_end && present().any(|peer| peer.mark.seen),
-            will_end: needs_end && may_end && description.is_some() && !counter.is_delegated(),
+            will_end: needs_end && may_end && description.is_some(),
             ..counter.mark()
         };
         let is_seen_beyond =
@@ -363,8 +353,7 @@ impl Entry {
             true => BEGIN_AFTER + UPGRADE_TIME + BEGIN_AFTER,
             false => BEGIN_AFTER,
         };
-        let is_settled = self.contradicted.is_none()
-            && !peers.iter().any(|it| it.standing == Standing::Reports && !it.has_counters && it.mark.taken);
+        let is_settled = self.contradicted.is_none();
         (is_settled && self.lasted >= wait + self.seen?).then_some(true)
     }
 

@@ -303,7 +303,7 @@ fn write_servers(out: &mut MetricWriter<'_>, servers: &[ServerView]) -> fmt::Res
         servers,
         |server| {
             (
-                [("service", &*server.service), ("server", &*server.name), ("state", server.health().word())],
+                [("service", &*server.service), ("server", &*server.name), ("state", server.health.word())],
                 1_u64,
             )
         },

@@ -72,7 +72,7 @@ struct Interval {
     responses: Option<[u32; 5]>,
 }
 
-/// Files of version 0.1.0 lack the last field.
+/// Files that were written by 0.1.0 lack the last field.
 #[derive(Serialize, Deserialize)]
 struct Packed(u64, [u32; 4], [f32; 2], [Option<f32>; 2], #[serde(default)] Option<[u32; 5]>);
 

@@ -145,7 +145,7 @@ impl Snapshot {
         let services = self.status.facts.services.iter().zip(&self.states);
         let services = services.map(|(service, state)| (Subject::service(&service.name), state.word()));
         let servers = self.servers.iter();
-        services.chain(servers.map(|it| (Subject::server(&it.service, &it.name), it.health().word())))
+        services.chain(servers.map(|it| (Subject::server(&it.service, &it.name), it.health.word())))
     }
 }
 

@@ -58,7 +58,7 @@ pub(super) fn server(view: &ServerView, last_check: Option<(Duration, LastCheck)
         weight: view.weight,
         max: view.max,
         backup: view.backup,
-        state: view.health(),
+        state: view.health,
         usable: view.is_usable(),
         reason: reason(view),
         check: last_check.map(|(age, last)| CheckResult {
@@ -81,7 +81,7 @@ fn reason(view: &ServerView) -> Option<String> {
     if let Some(agent) = view.agent.as_ref().filter(|agent| agent.withdrawn_by.is_some()) {
         return agent.describe();
     }
-    if view.health() == Health::SecondPrimary {
+    if view.health == Health::SecondPrimary {
         return Some("it also claims to be the primary".to_owned());
     }
 

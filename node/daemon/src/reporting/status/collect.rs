@@ -43,7 +43,7 @@ use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::reporting::page::PortFacts;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::running::Running;
-use crate::shared::{ability, drained_machines, peer};
+use crate::shared::{ability, drained_machines};
 use crate::types::counts::CountsQuery;
 use crate::types::facts::{
     ConfigFacts, FactSource, Facts, MemberFacts, QuorumFacts, REFUSALS_SHOWN_FOR, SoftFacts, TrafficFaults,
@@ -216,7 +216,7 @@ impl FactSource for StatusCollector {
             moves: self.node.events.newest(MOVES_REPORTED, is_move),
             acme,
             ban_hits: self.traffic.as_ref().map_or(0, |it| it.workers.ban_hits()) + self.forward.ban_hits(),
-            request_level: peer::message::LEVEL,
+            request_level: crate::compat::REQUEST_LEVEL,
             phase: view.phase,
             unfit: view.unfit.clone(),
         }

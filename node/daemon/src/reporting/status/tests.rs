@@ -426,7 +426,7 @@ fn configurations_that_differ_under_one_number_are_not_in_sync() {
     assert_eq!((verdict, reasons), (Verdict::Degraded, vec!["lb2 runs another v41 than lb1".to_owned()]));
     assert!(summary.ends_with("config=v41 contradictory"), "{summary}");
     assert_eq!(with(7, 7).0, Verdict::Ok);
-    assert_eq!(with(7, 0).0, Verdict::Ok, "a node of an older version does not tell");
+    assert_eq!(with(7, 0).0, Verdict::Ok, "it has not reported that yet");
     let contradiction =
         Contradiction { node: 2, name: "lb2".into(), other: 1, other_name: "lb1".into(), index: 9 };
     let (verdict, summary, reasons) = judged(|facts| facts.contradictions = vec![contradiction.clone()]);
@@ -499,7 +499,7 @@ fn a_listen_address_is_reported_only_if_no_node_has_it() {
     assert_eq!(verdict, Verdict::Down);
     assert_eq!(reasons, ["service web listens on 192.0.2.10, which no node has"]);
     assert_eq!(with(Some("192.0.2.10")).0, Verdict::Ok);
-    assert_eq!(with(None).0, Verdict::Ok, "a node of an older version does not tell");
+    assert_eq!(with(None).0, Verdict::Ok, "it has not reported that yet");
 }
 
 #[test]

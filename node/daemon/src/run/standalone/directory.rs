@@ -113,7 +113,8 @@ impl Directory {
 }
 
 /// `cygnet` in `XDG_STATE_HOME`; else the directory of the `service`; else `cygnet` in `~/.local/state`, or for a user without a
-/// home in `XDG_RUNTIME_DIR`. Released versions did not know the second, so existing state in the last two precedes a new one there.
+/// home in `XDG_RUNTIME_DIR`.
+/// State that was stored by 0.2.0 is in the last two even for a service, so existing state precedes a new one.
 fn locate(service: Option<PathBuf>) -> Option<PathBuf> {
     if let Some(base) = variable(STATE_HOME) {
         return Some(base.join("cygnet"));

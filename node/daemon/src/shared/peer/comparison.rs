@@ -33,17 +33,9 @@ pub(crate) async fn compare(
     names: Vec<String>,
     timeout: Duration,
 ) -> Vec<Comparison> {
-    let request = PeerRequest::RunTests { kind, names: names.clone() };
-    let responses = peers.broadcast(None, request, timeout, Some).await;
-    let comparisons = responses.into_iter().flatten().filter_map(|response| {
-        let passed = match response.body {
-            PeerResponse::TestsPassed(passed) => passed,
-            PeerResponse::Unreachable(failed) => {
-                names.iter().filter(|it| !failed.contains(it)).cloned().collect()
-            }
-            _ => return None,
-        };
-        Some(Comparison { node: response.node, passed })
-    });
+    let request = PeerRequest::RunTests { kind, names };
+    let body = |done| if let PeerResponse::TestsPassed(passed) = done { Some(passed) } else { None };
+    let responses = peers.broadcast(None, request, timeout, body).await.into_iter().flatten();
+    let comparisons = responses.map(|response| Comparison { node: response.node, passed: response.body });
     comparisons.collect()
 }

@@ -3,7 +3,7 @@
 //! A fragment is [`MAGIC`], its number, the number of the last one, and payload. A sender queues the fragments of a
 //! message together, so a receiver has at most one incomplete message of each node. A lost fragment loses its message.
 
-/// The brace keeps the elections from parsing a fragment. The prefix is not valid JSON, so older versions drop it.
+/// The brace keeps the elections from parsing a fragment. The prefix is not valid JSON, so no whole message has it.
 const MAGIC: &[u8] = b"{{";
 /// A frame has at most 32 KiB.
 pub(super) const PAYLOAD_MAX: usize = 31 * 1024;

@@ -1,10 +1,9 @@
-//! The messages of requests between nodes. Released versions send the same JSON, so the names on the wire are fixed.
+//! The messages of requests between nodes. Their names on the wire are fixed, and a new request waits until no member is older.
 
 use std::net::SocketAddr;
 
 use cygnet_ha::state::BanWrite;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::comparison::TestKind;
 use crate::base::api::ApiResult;
@@ -19,17 +18,6 @@ use crate::types::stats::Point;
 use crate::types::switchover::{Relayed, SwitchOver, SwitchedOver};
 use crate::types::tally::{Reading, Subject};
 use crate::types::verdict::{ServiceVotes, VotesQuery};
-
-/// The level of requests that this version supports; see [`PeerRequest::level`].
-pub(crate) const LEVEL: u64 = 8;
-/// The level that has [`PeerRequest::RelayedSwitchOver`].
-pub(crate) const RELAYED_SWITCHOVER_LEVEL: u64 = 4;
-/// The level that has [`PeerRequest::TestServices`], and probes from a virtual address.
-pub(crate) const RANKING_LEVEL: u64 = 6;
-/// The level from which connections outlast a change of the addresses, and those of a move an upgrade.
-pub(crate) const LASTING_MOVES_LEVEL: u64 = 7;
-/// The level that has [`PeerRequest::RunTests`], [`PeerRequest::Votes`] and [`PeerRequest::ReloadFiles`].
-const VOTES_LEVEL: u64 = 8;
 
 /// A request to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -81,55 +69,6 @@ pub(crate) enum PeerRequest {
     RunTests { kind: TestKind, names: Vec<String> },
     /// Report the recent clients of that node.
     Votes(VotesQuery),
-    /// The form of [`TestKind::Connect`] up to version 0.4.0.
-    TestServices(Vec<String>),
-    /// The form of [`TestKind::Program`] in version 0.4.0.
-    CheckPrograms(Vec<String>),
-    /// Version 0.4.0 wants its clients' requests repeated. The response is empty.
-    SendControls(Value),
-    /// It wants such requests to repeat. The response is empty.
-    ControlTests,
-    /// It wants such requests stored. They are discarded.
-    AdoptBaselines(Value),
-}
-
-impl PeerRequest {
-    /// The form of the request for a node with this [`LEVEL`].
-    pub(super) fn for_level(self, level: u64) -> Self {
-        match self {
-            Self::RunTests { kind: TestKind::Connect, names } if level < VOTES_LEVEL => {
-                Self::TestServices(names)
-            }
-            Self::RunTests { kind: TestKind::Program, names } if level < VOTES_LEVEL => {
-                Self::CheckPrograms(names)
-            }
-            request => request,
-        }
-    }
-
-    /// The lowest [`LEVEL`] that supports the request.
-    pub(super) fn level(&self) -> u64 {
-        match self {
-            Self::StartProbe { .. } | Self::StopProbe { .. } | Self::SwitchOver(_) | Self::Connections(_) => {
-                0
-            }
-            Self::Counts(_) | Self::EndConnections(_) | Self::TryChecks(_) => 1,
-            Self::Responses => 2,
-            Self::VerifyAssignments(_) => 7,
-            Self::Stats | Self::History(_) => 3,
-            Self::RelayedSwitchOver(_) => RELAYED_SWITCHOVER_LEVEL,
-            Self::SendProbes(_) | Self::TryChecksOf(_) | Self::StatsFrom(_) => 5,
-            Self::TestServices(_) | Self::PendingDrain(_) => RANKING_LEVEL,
-            Self::SendControls(_)
-            | Self::ControlTests
-            | Self::AdoptBaselines(_)
-            | Self::CheckPrograms(_)
-            | Self::ReviewVips(_)
-            | Self::EnforceBans(_)
-            | Self::CheckDrain => 7,
-            Self::RunTests { .. } | Self::Votes(_) | Self::ReloadFiles => VOTES_LEVEL,
-        }
-    }
 }
 
 /// The result of a request.
@@ -156,14 +95,10 @@ pub(crate) enum PeerResponse {
     Responses(Vec<ResponseCount>),
     Stats(Reading),
     History(Vec<Point>),
-    Unreachable(Vec<String>),
     DrainObjection(Option<String>),
     DrainApplied,
     /// The error, if the node does not enforce all bans.
     BansEnforced(Option<String>),
-    ControlResults([(); 0]),
-    ControlTests([(); 0]),
-    BaselinesAdopted,
     #[serde(rename = "programs_passed")]
     TestsPassed(Vec<String>),
     Votes(Vec<ServiceVotes>),

@@ -2,7 +2,7 @@
 //! the trial of health checks.
 //!
 //! Requests are JSON. They share a connection with the protobuf messages of the elections, which never begin with a
-//! brace. A version that does not know a request ignores it, so each node reports its `LEVEL`.
+//! brace.
 
 pub(crate) mod comparison;
 mod fragment;
@@ -20,7 +20,7 @@ use crate::shared::context::NodeContext;
 use crate::shared::view::Presence;
 use crate::types::connections::{Connections, Gap, Row, SilentNode};
 use fragment::Reassembly;
-use message::{Envelope, LEVEL, PeerRequest, PeerResponse};
+use message::{Envelope, PeerRequest, PeerResponse};
 
 /// The first byte of a request or a response.
 const FIRST_BYTE: u8 = b'{';
@@ -34,8 +34,6 @@ const CONCURRENT_MAX: usize = 16;
 /// Another node's response.
 pub(crate) struct Response<T> {
     pub(crate) node: String,
-    /// True if the node's [`LEVEL`] is 0.
-    pub(crate) is_older: bool,
     pub(crate) body: T,
 }
 
@@ -102,18 +100,13 @@ impl Peers {
                 if !member.has_link {
                     return Err(silent(Gap::Disconnected, "it cannot be reached"));
                 }
-                let level = peers.level_of(member.id).unwrap_or(LEVEL);
-                let request = request.for_level(level);
-                if level < request.level() {
-                    return Err(silent(Gap::Node, "it runs an older version"));
-                }
                 let response = peers
                     .request(member.id, request, timeout)
                     .await
                     .map_err(|why| silent(Gap::Node, &why))?;
                 let body = body(response)
                     .ok_or_else(|| silent(Gap::Node, "its response does not fit the request"))?;
-                Ok(Response { node: member.name, is_older: level == 0, body })
+                Ok(Response { node: member.name, body })
             });
         }
         let mut results = requests.join_all().await;
@@ -155,7 +148,7 @@ impl Peers {
                 let (peers, work) = (Arc::clone(self), handle(request));
                 task::spawn(async move {
                     let result = match peers.permits.try_acquire() {
-                        Ok(_permit) => work.await.map(|response| peers.truncate(from, response)),
+                        Ok(_permit) => work.await.map(truncate),
                         Err(_) => Err("it is busy with other requests".to_owned()),
                     };
                     peers.send(from, &Envelope::Response { id, result });
@@ -165,31 +158,24 @@ impl Peers {
         }
         true
     }
-
-    /// Cuts a list of connections to the rows that fit into a message. An older node takes no fragments.
-    fn truncate(&self, to: u64, response: PeerResponse) -> PeerResponse {
-        let PeerResponse::Connections(all) = response else { return response };
-        let takes_fragments = self.level_of(to).is_some_and(|level| level > 0);
-        let mut left =
-            if takes_fragments { fragment::MESSAGE_MAX } else { fragment::PAYLOAD_MAX } - ENVELOPE_BYTES;
-        let fits = |row: &Row| {
-            let length = serde_json::to_vec(row).map_or(usize::MAX, |bytes| bytes.len() + 1);
-            left.checked_sub(length).map(|rest| left = rest).is_some()
-        };
-        PeerResponse::Connections(Connections {
-            rows: all.rows.iter().cloned().take_while(fits).collect(),
-            ..all
-        })
-    }
-
-    /// The [`LEVEL`] that a node has reported; `None`: it has sent no report yet.
-    fn level_of(&self, id: u64) -> Option<u64> {
-        self.node.report_of(id).map(|report| report.request_level)
-    }
 }
 
 fn lock<T>(of: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Cuts a list of connections to the rows that fit into a message.
+fn truncate(response: PeerResponse) -> PeerResponse {
+    let PeerResponse::Connections(all) = response else { return response };
+    let mut left = fragment::MESSAGE_MAX - ENVELOPE_BYTES;
+    let fits = |row: &Row| {
+        let length = serde_json::to_vec(row).map_or(usize::MAX, |bytes| bytes.len() + 1);
+        left.checked_sub(length).map(|rest| left = rest).is_some()
+    };
+    PeerResponse::Connections(Connections {
+        rows: all.rows.iter().cloned().take_while(fits).collect(),
+        ..all
+    })
 }
 
 /// A random id for a request.
@@ -202,8 +188,8 @@ pub(crate) fn random_id() -> u64 {
 mod tests {
     use super::*;
 
-    /// Messages as released versions send them.
-    const RELEASED: [&str; 5] = [
+    /// Messages as they are on the wire.
+    const MESSAGES: [&str; 5] = [
         r#"{"ask":{"id":7,"errand":{"look":{"drill":9,"leg":"back","vantage":"giver","targets":["192.0.2.100:80"]}}}}"#,
         r#"{"ask":{"id":7,"errand":{"enough":{"drill":9}}}}"#,
         r#"{"answer":{"id":7,"answer":{"Ok":{"seen":{"node":"lb2","leg":"there","vantage":"taker","attempts":2,"over_network":1,"failed":0,"gap_ms":20,"error":null}}}}}"#,
@@ -213,7 +199,7 @@ mod tests {
 
     #[test]
     fn the_wire_format_is_stable_and_elections_ignore_these_messages() {
-        for text in RELEASED {
+        for text in MESSAGES {
             let envelope: Envelope = serde_json::from_str(text).unwrap();
             assert_eq!(serde_json::to_string(&envelope).unwrap(), text);
             assert_eq!(text.as_bytes()[0], FIRST_BYTE);

@@ -107,7 +107,7 @@ impl Channel {
 }
 
 /// Sends a message on a duplicate of the socket, without waiting.
-pub(crate) fn send_now(socket: &impl AsFd, message: &Message, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
+pub fn send_now(socket: &impl AsFd, message: &Message, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
     let bytes = message.encode().map_err(io::Error::other)?;
     send(socket, &bytes, sockets).map(drop)
 }

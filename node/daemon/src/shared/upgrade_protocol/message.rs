@@ -1,7 +1,7 @@
 //! The messages between the old and the new process of an upgrade, encoded and decoded without I/O.
 //!
 //! ```text
-//!   new: here --------------------> old        which program it is, and which level it understands
+//!   new: here --------------------> old        which program it is
 //!   old: state -------------------> new        what it is to take over; it checks whether it could
 //!   new: prepared ----------------> old
 //!   old: sockets, ..., go --------> new        descriptors; with `go` the log is free
@@ -27,16 +27,11 @@ use cygnet_traffic::plan::ListenAt;
 use cygnet_traffic::proxy::FlowState;
 use serde::{Deserialize, Serialize};
 
+use crate::compat::{HereFields, ProcessFields};
 use crate::shared::lifecycle::FeatureData;
 use crate::shared::state_files::Unwritten;
 pub use crate::types::upgrade::Program;
 
-/// The level of these messages. Raised when a message changes its meaning, or when a new one must be
-/// understood. New fields do not need a new level.
-pub const LEVEL: u32 = 1;
-/// The level of a new process that also understands [`Message::Flows`], and the rules in the kernel to which
-/// [`Message::Moves`] refers. Level 2, up to 0.4.0, knows only the rules of its own versions.
-pub const FLOWS_LEVEL: u32 = 3;
 /// Maximum size of a message in bytes: a configuration as JSON, including escapes, and some thousand names.
 pub const MESSAGE_MAX: usize = 4 * TEXT_BYTES_MAX + 64 * 1024;
 /// Maximum number of descriptors in one message. The kernel allows 253, and the message must fit any buffer.
@@ -59,12 +54,6 @@ pub struct Held {
 /// The state that the new process is to take over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// The level of messages that the old process understands.
-    pub level: u32,
-    /// The feature level of the log that the old process understands. Until it has released the log, nothing
-    /// newer may be written to it, because the old process might have to continue with it.
-    #[serde(default = "legacy_feature_level")]
-    pub feature_level: u32,
     /// The old process.
     pub program: Program,
     /// The name of the node.
@@ -78,17 +67,11 @@ pub struct State {
     /// How many addresses could not be listened on.
     pub listen_problems: usize,
     pub held: Vec<Held>,
-    /// Whether the old process understands [`Message::Attach`]. One that does not closes the socket on it.
+    /// The number of UDP flows that [`Message::Flows`] will pass on.
     #[serde(default)]
-    pub queries: bool,
-    /// The number of UDP flows, if the old process passes them on with [`Message::Flows`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub udp_flows: Option<usize>,
-}
-
-/// The feature level of versions that do not send the field.
-fn legacy_feature_level() -> u32 {
-    8
+    pub udp_flows: usize,
+    #[serde(flatten)]
+    pub compat: ProcessFields,
 }
 
 /// The state of the old process at the moment when it closes the log.
@@ -96,7 +79,7 @@ fn legacy_feature_level() -> u32 {
 pub struct Go {
     /// The virtual routers whose addresses the old process holds now, by name.
     pub held: Vec<String>,
-    /// The message carries a descriptor with the sticky clients (`sticky.rs`). Older versions leave it unread.
+    /// The message carries a descriptor with the sticky clients (`sticky.rs`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_clients: bool,
     /// The state of each feature.
@@ -118,17 +101,16 @@ pub enum Name {
     Peers,
     /// Accepts connections to the API.
     Api,
-    /// The socket to an older process that still has connections.
+    /// The socket to an old process that still has connections.
     Earlier {
         program: Program,
         /// The number of the process's connections, as last reported.
         connections: u64,
-        /// Whether that process serves queries.
-        #[serde(default)]
-        queries: bool,
         /// The time since that process handed over.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        age_ms: Option<u64>,
+        #[serde(default)]
+        age_ms: u64,
+        #[serde(flatten)]
+        compat: ProcessFields,
     },
 }
 
@@ -165,9 +147,9 @@ impl Name {
 pub enum Message {
     /// A process introduces itself: the new one at an upgrade, or an old one to a node that has started after a crash.
     Here {
-        /// The highest message level that the process supports; it supports all lower ones too.
-        level: u32,
         program: Program,
+        #[serde(flatten)]
+        compat: HereFields,
     },
     /// The state that the new process is to take over.
     State(Box<State>),
@@ -216,6 +198,12 @@ pub enum Message {
 }
 
 impl Message {
+    /// The message by which `program` introduces itself.
+    #[must_use]
+    pub fn here(program: Program) -> Self {
+        Self::Here { program, compat: HereFields::default() }
+    }
+
     /// How many descriptors are sent with this message.
     #[must_use]
     pub fn sockets(&self) -> usize {
@@ -301,7 +289,7 @@ mod tests {
     use super::*;
 
     fn messages() -> Vec<Message> {
-        let program = Program { version: "0.1.0".into(), pid: 7 };
+        let program = Program { version: "0.6.0".into(), pid: 7, release: Some(20) };
         let address: SocketAddr = "192.0.2.100:80".parse().unwrap();
         let held = Held {
             interfaces: BTreeMap::new(),
@@ -310,9 +298,7 @@ mod tests {
             addresses: vec![address.ip(), "2001:db8::1".parse().unwrap()],
         };
         let state = State {
-            udp_flows: Some(3),
-            level: LEVEL,
-            feature_level: 9,
+            udp_flows: 3,
             program: program.clone(),
             node: "lb1".into(),
             state_dir: "/var/lib/cygnet".into(),
@@ -320,7 +306,7 @@ mod tests {
             ready: true,
             listen_problems: 1,
             held: vec![held],
-            queries: true,
+            compat: ProcessFields::default(),
         };
         let names = vec![
             Name::Tcp(address),
@@ -328,10 +314,15 @@ mod tests {
             Name::Unix("/run/web".into()),
             Name::Peers,
             Name::Api,
-            Name::Earlier { program: program.clone(), connections: 5, queries: true, age_ms: None },
+            Name::Earlier {
+                program: program.clone(),
+                connections: 5,
+                age_ms: 7,
+                compat: ProcessFields::default(),
+            },
         ];
         vec![
-            Message::Here { level: LEVEL, program },
+            Message::here(program),
             Message::State(Box::new(state)),
             Message::Prepared,
             Message::Refused { why: "no".into() },
@@ -398,9 +389,6 @@ mod tests {
             reported(r#"{"left":{"connections":2,"since":5}}"#),
             Ok(Some(Message::Left { connections: 2 }))
         );
-        let state = r#"{"state":{"level":1,"program":{"version":"0.1.0","pid":7},"node":"lb1","state_dir":"/s","text":"","ready":true,"listen_problems":0,"held":[]}}"#;
-        let Ok(Some(Message::State(state))) = reported(state) else { panic!("the words of 0.1.0 are known") };
-        assert_eq!((state.node.as_str(), state.feature_level, state.queries), ("lb1", 8, false));
         assert!(matches!(reported(r#"{"farewell":{}}"#), Err(MessageError::Malformed(_))));
     }
 

@@ -8,9 +8,10 @@
 
 use std::time::Duration;
 
+use cygnet_base::release;
 use cygnet_base::time::Time;
 
-use super::message::{LEVEL, Message, Program};
+use super::message::{Message, Program};
 
 /// How long the new program may take to start, and to read and check its files.
 const PREPARE_MAX: Duration = Duration::from_secs(20);
@@ -104,13 +105,10 @@ impl PredecessorMachine {
         match (self.phase, message) {
             (Phase::Over, _) => Step::Wait,
             (_, Message::Refused { why }) => self.fail(why.clone()),
-            (Phase::Calls, Message::Here { level, program }) => {
+            (Phase::Calls, Message::Here { program, .. }) => {
                 self.successor = Some(program.clone());
-                if *level < LEVEL {
-                    return self.fail(format!(
-                        "{program} hands over at level {level}, and this program at {LEVEL}: it is older; stop this node and \
-                         start that program"
-                    ));
+                if let Err(too_far) = release::check(program.release()) {
+                    return self.fail(format!("{program} is {too_far}; {}", release::REMEDY));
                 }
                 self.phase = Phase::Prepares;
                 Step::Introduce
@@ -166,10 +164,11 @@ impl PredecessorMachine {
 mod tests {
     use proptest::prelude::*;
 
+    use super::release::RELEASE;
     use super::*;
 
-    fn here(level: u32) -> Message {
-        Message::Here { level, program: Program { version: "9".into(), pid: 7 } }
+    fn here(release: u32) -> Message {
+        Message::here(Program { version: "9".into(), pid: 7, release: Some(release) })
     }
 
     const START: Time = Time(1_000_000_000);
@@ -177,7 +176,7 @@ mod tests {
     #[test]
     fn an_upgrade_completes_step_by_step() {
         let mut machine = PredecessorMachine::new(START, false, 1);
-        assert_eq!(machine.received(START, &here(LEVEL + 1)), Step::Introduce);
+        assert_eq!(machine.received(START, &here(RELEASE + 1)), Step::Introduce);
         assert_eq!(machine.received(START, &Message::Prepared), Step::PassOn);
         assert_eq!(machine.deadline(), Some(START + TAKE_MAX));
         assert_eq!(machine.received(START, &Message::Took), Step::Release);
@@ -187,7 +186,7 @@ mod tests {
     #[test]
     fn a_dry_run_ends_before_anything_is_handed_over() {
         let mut machine = PredecessorMachine::new(START, true, 1);
-        machine.received(START, &here(LEVEL));
+        machine.received(START, &here(RELEASE));
         assert_eq!(machine.received(START, &Message::Prepared), Step::Report);
         assert_eq!(machine.received(START, &Message::Took), Step::Wait);
     }
@@ -198,14 +197,15 @@ mod tests {
             Step::Fail { why, is_log_closed } => (why, is_log_closed),
             other => panic!("{other:?}"),
         };
-        let (why, away) = is_log_closed(PredecessorMachine::new(START, false, 1).received(START, &here(0)));
-        assert!(why.contains("it is older") && !away, "{why}");
+        let (why, away) =
+            is_log_closed(PredecessorMachine::new(START, false, 1).received(START, &here(RELEASE - 2)));
+        assert!(why.contains("more than one release older") && !away, "{why}");
         let mut machine = PredecessorMachine::new(START, false, 1);
         assert_eq!(machine.timeout(START), Step::Wait);
         let (why, away) = is_log_closed(machine.timeout(START + PREPARE_MAX));
         assert_eq!((&*why, away), ("it did not prepare itself within 20 s", false));
         let mut machine = PredecessorMachine::new(START, false, 1);
-        machine.received(START, &here(LEVEL));
+        machine.received(START, &here(RELEASE));
         machine.received(START, &Message::Prepared);
         machine.closes_log(START);
         let (why, away) = is_log_closed(machine.received(START, &Message::Refused { why: "no disk".into() }));
@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn a_failure_before_the_log_is_closed_leaves_the_log_alone() {
         let mut machine = PredecessorMachine::new(START, false, 1);
-        machine.received(START, &here(LEVEL));
+        machine.received(START, &here(RELEASE));
         assert_eq!(machine.received(START, &Message::Prepared), Step::PassOn);
         let failed = machine.failed("the listening sockets cannot be had".into());
         let why = "the listening sockets cannot be had".into();
@@ -224,7 +224,7 @@ mod tests {
 
     fn message() -> impl Strategy<Value = Message> {
         prop_oneof![
-            (0..LEVEL + 2).prop_map(here),
+            (RELEASE - 2..=RELEASE + 2).prop_map(here),
             Just(Message::Prepared),
             Just(Message::Took),
             Just(Message::Refused { why: "no".into() }),

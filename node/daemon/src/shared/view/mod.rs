@@ -79,13 +79,6 @@ pub struct Peer {
 }
 
 impl ClusterView {
-    /// The name of another balancer whose last report has a lower level of requests.
-    pub(crate) fn balancer_below(&self, level: u64) -> Option<String> {
-        self.balancers()
-            .find(|peer| peer.last_report.as_ref().is_some_and(|report| report.request_level < level))
-            .map(|peer| peer.name.clone())
-    }
-
     #[must_use]
     pub fn peer(&self, id: u64) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.id == id)
@@ -333,7 +326,7 @@ impl ViewTracker {
         let current = report.as_deref().filter(|_| presence == Presence::Connected);
         let mut lag = known.filter(|_| current.is_some()).map(|peer| peer.lag).unwrap_or_default();
         let unfit = current.and_then(|report| {
-            // A released version does not report that it is unfit.
+            // The ping says so before the next report does.
             let stopped = (has_stopped_log && report.phase.is_running()).then(|| log_stopped("", false));
             let version = report.config_version;
             let is_behind = lag.update(now, version, newest) && !is_witness;

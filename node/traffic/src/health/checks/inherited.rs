@@ -11,18 +11,15 @@ use crate::hash::hash_of_name;
 /// The results of the previous process's checks.
 #[derive(Debug)]
 pub struct Inherited {
-    not_up: HashMap<Key, Option<State>>,
+    not_up: HashMap<Key, State>,
     checked: Option<HashSet<u32>>,
 }
 
 impl Inherited {
-    /// `not_up`: service, name and state, which is `None` if an older version does not distinguish down from another role.
-    /// `checked`: the fingerprints of all servers, which older versions do not send.
+    /// `not_up`: service, name and state.
+    /// `checked`: the fingerprints of all servers, if they are known.
     #[must_use]
-    pub fn new(
-        not_up: impl IntoIterator<Item = (String, String, Option<State>)>,
-        checked: Option<Vec<u32>>,
-    ) -> Self {
+    pub fn new(not_up: impl IntoIterator<Item = (String, String, State)>, checked: Option<Vec<u32>>) -> Self {
         let states = not_up.into_iter().map(|(service, server, state)| (key_of(&service, &server), state));
         Self { not_up: states.collect(), checked: checked.map(HashSet::from_iter) }
     }
@@ -33,8 +30,7 @@ impl Inherited {
             coverage::mark("primary: a server changes its name during an upgrade");
             return State::Unknown;
         }
-        let vague = if role == Role::Any { State::Down } else { State::OtherRole };
-        self.not_up.get(key).map_or(State::Up, |state| state.unwrap_or(vague))
+        self.not_up.get(key).copied().unwrap_or(State::Up)
     }
 }
 

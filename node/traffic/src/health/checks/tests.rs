@@ -243,7 +243,8 @@ fn a_verdict_follows_its_server_to_another_name() {
 #[test]
 fn a_server_that_the_former_process_found_down_starts_down_and_recovers_by_its_checks() {
     let check = check(SECOND);
-    let mut checks = Checks::new(7).inheriting(Inherited::new([("web".into(), "s1".into(), None)], None));
+    let mut checks =
+        Checks::new(7).inheriting(Inherited::new([("web".into(), "s1".into(), State::Down)], None));
     let mut now = Time::ZERO;
     checks.configure(now, [wanted(1, 80, &check), wanted(2, 80, &check)]);
     assert_eq!((checks.state("web", "s1"), checks.state("web", "s2")), (Some(State::Down), Some(State::Up)));
@@ -265,7 +266,7 @@ fn a_server_that_was_added_or_moved_during_an_upgrade_starts_unknown() {
     let check = check(SECOND);
     let mut old = Checks::new(7);
     old.configure(Time::ZERO, [1, 2, 3, 4].map(|n| wanted(n, 80, &check)));
-    let down = ["s1", "s2"].map(|server| ("web".into(), server.into(), Some(State::Down)));
+    let down = ["s1", "s2"].map(|server| ("web".into(), server.into(), State::Down));
     let mut new = Checks::new(7).inheriting(Inherited::new(down, Some(old.fingerprints())));
     new.configure(
         Time::ZERO,

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use cygnet_base::resolved::{ResolvedAddress, ResolvedAddresses};
 use cygnet_config::model::{AddressFamily, Dns};
-use cygnet_ha::state::names::LARGE_POOL_MAX;
+use cygnet_ha::state::names::ADDRESSES_PER_NAME_MAX;
 use futures_util::future::join_all;
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::rdata::SRV;
@@ -230,8 +230,9 @@ impl Lookup<'_> {
             _ => None,
         });
         let records: Vec<&SRV> = records.collect();
-        if records.len() > LARGE_POOL_MAX {
-            let reason = format!("it has {} SRV records, and {LARGE_POOL_MAX} is the limit", records.len());
+        if records.len() > ADDRESSES_PER_NAME_MAX {
+            let reason =
+                format!("it has {} SRV records, and {ADDRESSES_PER_NAME_MAX} is the limit", records.len());
             return Err(LookupFailure::NoData(reason));
         }
         let mut all = Found { resolved: Vec::new(), ttl, is_own: true };

@@ -186,12 +186,6 @@ impl Followers {
         is_followed
     }
 
-    /// A node that reports no [`Claims`] has run this hook.
-    pub(super) fn ran_elsewhere(&mut self, hook: &str, now: Time) {
-        let of_hook = self.all.values_mut().filter(|follower| follower.hook.name == hook);
-        of_hook.for_each(|follower| follower.repeat(RAN_ELSEWHERE, now));
-    }
-
     /// An operator has run this hook here as a test, which may have moved an address that another node holds.
     pub(super) fn tested(&mut self, hook: &str, passed: bool, now: Time) {
         for follower in self.all.values_mut().filter(|follower| follower.hook.name == hook) {
@@ -503,7 +497,7 @@ fn claim_mark(claims: &Claims, vip: &str) -> (u64, u64) {
 }
 
 fn claims_of(peer: &Peer) -> Option<&Claims> {
-    peer.last_report.as_ref()?.hooks.as_ref()?.claims.as_ref()
+    Some(&peer.last_report.as_ref()?.hooks.as_ref()?.claims)
 }
 
 /// Whether a peer is silent, without a clean stop that has left no run in progress.

@@ -347,12 +347,10 @@ impl Queue {
     }
 
     /// Drops the events that a peer reports as done. Returns whether there were any.
-    pub(super) fn drop_done(&mut self, own: (u64, u64), node: (u64, u64), progress: &Progress) -> bool {
+    pub(super) fn drop_done(&mut self, node: (u64, u64), progress: &Progress) -> bool {
         let (before, running) = (self.waiting.len(), self.running.map(|(id, _)| id));
         self.waiting.retain(|waiting| {
-            let is_done = waiting
-                .number
-                .is_some_and(|number| covers(progress, number, &waiting.event, waiting.is_of(own)))
+            let is_done = waiting.number.is_some_and(|number| progress.covers(number))
                 || waiting.is_of(node) && waiting.event.sequence <= progress.sequence;
             running == Some(waiting.id()) || !is_done
         });
@@ -564,12 +562,6 @@ impl Queue {
     pub(super) fn running_since(&self) -> Option<Time> {
         self.running.map(|(_, began)| began)
     }
-}
-
-/// Whether a peer is done with a committed event. A released version skips the all-clears of conditions that it does not
-/// announce, so its progress says nothing about those of this process.
-pub(super) fn covers(progress: &Progress, number: u64, event: &Event, is_own: bool) -> bool {
-    progress.covers(number) && !(is_own && progress.turn.is_none() && event.kind.ends_with(CLEARED))
 }
 
 /// A digest of the keys that select a hook's events. It must be the same in all versions.

@@ -111,17 +111,24 @@ impl Rig {
         self.commit(2, &Event { kind: kind.to_owned(), ..event });
     }
 
-    /// Sets the last report of node 2. Without `claims` and a turn it is that of a released version.
+    /// Sets the last report of node 2.
     fn hear(&mut self, has_link: bool, progress: Progress, claims: Option<Claims>) {
         let hooks = self.config.hooks.iter().map(|hook| (hook.name.clone(), progress)).collect();
+        let claims = claims.unwrap_or_default();
         let hooks = Some(HooksReport { life: 2, epoch: 1, hooks, claims, ..HooksReport::default() });
         let report = Some(Arc::new(NodeReport { config_version: 1, hooks, ..NodeReport::default() }));
         self.peers = vec![PeerObservation { id: 2, has_link, report, ..Default::default() }];
     }
 
-    /// Node 2 is connected, runs the released program, and has done nothing yet.
+    /// Node 2 is connected, and has done nothing yet.
     fn hear_idle_peer(&mut self) {
-        self.hear(true, Progress::default(), None);
+        self.hear(true, self.idle_progress(), None);
+    }
+
+    /// The progress of a node with the same hook, before any event.
+    fn idle_progress(&self) -> Progress {
+        let filter = self.progress().turn.unwrap().filter;
+        Progress { turn: Some(Turn { filter, ..Turn::default() }), ..Progress::default() }
     }
 
     fn progress(&self) -> Progress {

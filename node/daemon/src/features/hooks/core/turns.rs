@@ -29,8 +29,6 @@ struct Candidate {
     /// The event is not of this node's process.
     is_substitute: bool,
     id: u64,
-    /// A released version draws no tickets: it runs an event only as the first choice, and then keeps it.
-    is_released: bool,
 }
 
 enum Standing {
@@ -56,10 +54,7 @@ impl<'t> Turns<'t> {
             let report = last.hooks.as_ref().filter(|report| report.epoch == inputs.epoch)?;
             let progress = report.hooks.get(&queue.hook().name)?;
             // With another filter, a node counts other events as done.
-            let is_same = match progress.turn {
-                Some(turn) => turn.filter == queue.filter(),
-                None => last.config_version == inputs.version,
-            };
+            let is_same = progress.turn?.filter == queue.filter();
             is_same.then_some((report, progress))
         };
         let peers = inputs.view.balancers().filter(|_| !queue.hook().local);
@@ -110,8 +105,7 @@ impl<'t> Turns<'t> {
         if is_own && waiting.ticket == 0 {
             return Runner::Local;
         }
-        let own =
-            Candidate { ticket: waiting.ticket, is_substitute: !is_own, id: self.own.0, is_released: false };
+        let own = Candidate { ticket: waiting.ticket, is_substitute: !is_own, id: self.own.0 };
         let mut candidates = vec![own];
         for (peer, last) in &self.peers {
             match self.standing(peer, *last, queue, (waiting, number)) {
@@ -120,11 +114,7 @@ impl<'t> Turns<'t> {
                 Standing::Absent => {}
             }
         }
-        let first_choice = candidates.iter().min_by_key(|it| (it.is_substitute, it.id));
-        let next = first_choice
-            .filter(|it| it.is_released)
-            .or_else(|| candidates.iter().filter(|it| !it.is_released).min());
-        if next == Some(&own) { local_if(may_run) } else { Runner::Peer }
+        if candidates.iter().min() == Some(&own) { local_if(may_run) } else { Runner::Peer }
     }
 
     fn standing(
@@ -170,11 +160,6 @@ impl<'t> Turns<'t> {
             return Standing::Absent;
         }
         let ticket = progress.turn.filter(|turn| turn.number == number).map_or(0, |turn| turn.ticket);
-        Standing::Candidate(Candidate {
-            ticket,
-            is_substitute,
-            id: peer.id,
-            is_released: progress.turn.is_none(),
-        })
+        Standing::Candidate(Candidate { ticket, is_substitute, id: peer.id })
     }
 }

@@ -21,7 +21,6 @@ use crate::features::health::connect_test;
 use crate::shared::ability;
 use crate::shared::peer::Peers;
 use crate::shared::peer::comparison::{self, TestKind};
-use crate::shared::peer::message::RANKING_LEVEL;
 use crate::shared::running::Running;
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::obstacle::Obstacle;
@@ -133,10 +132,9 @@ fn lost_services(
     lost
 }
 
-/// Otherwise all losses count: a released version counts all of its own, and a node that is cut off has to decide alone.
+/// Otherwise all losses count: a node that is cut off has to decide alone.
 fn can_confirm(view: &ClusterView) -> bool {
-    let mut levels = view.balancers().filter_map(Peer::report).map(|report| report.request_level);
-    view.balancers().any(|peer| !peer.is_overdue()) && levels.all(|level| level >= RANKING_LEVEL)
+    view.balancers().any(|peer| !peer.is_overdue())
 }
 
 /// Returns each service with whether a peer reaches it; nothing if no peer responds.

@@ -27,7 +27,7 @@ struct Node {
 impl Node {
     fn new() -> Self {
         let (now, views) = (Time::ZERO, ViewTracker::default());
-        let core = Core::restore(2, Stored::default(), &Chronicle::default(), now);
+        let core = Core::restore(Stored::default(), &Chronicle::default(), now);
         Self {
             core,
             now,
@@ -41,7 +41,7 @@ impl Node {
 
     fn restart(&mut self) {
         let stored = serde_json::from_slice(&serde_json::to_vec(&self.core.save()).unwrap()).unwrap();
-        self.core = Core::restore(2, stored, &Chronicle::default(), self.now);
+        self.core = Core::restore(stored, &Chronicle::default(), self.now);
     }
 
     fn see(&mut self, kind: &str, subjects: &[&str]) {
@@ -216,32 +216,6 @@ fn an_alert_that_only_the_history_has_gets_its_all_clear() {
 }
 
 #[test]
-fn the_alert_of_a_released_version_is_left_to_it_unless_it_is_lost() {
-    let released = |owned| {
-        let mark = marks::Mark { owned, ..marks::Mark::default() };
-        let report = marks::encode([(Key::of("no-server", "service web"), mark)].into_iter());
-        Some(ConditionsReport { counters: None, ..report })
-    };
-    for (is_lost, signs) in [(false, ""), (true, "+--")] {
-        let mut node = Node::new();
-        node.see("no-server", &["service web"]);
-        node.hear(released(true));
-        node.run(20);
-        node.see("no-server", &[]);
-        assert_eq!(node.run(20), "");
-        if is_lost {
-            node.hear(None);
-            assert_eq!(node.run(20), "+-", "its loss, and the all-clear");
-            assert!(marks::decode(&node.core.marks()).unwrap().by_key.values().any(|mark| mark.taken));
-            node.hear(released(true));
-            node.run(2);
-        }
-        node.hear(released(false));
-        assert_eq!(node.run(20), signs);
-    }
-}
-
-#[test]
 fn the_stored_alert_of_a_released_version_gets_its_all_clear() {
     let description =
         serde_json::json!({"kind": "no-server", "subject": "service web", "what": "", "remedy": ""});
@@ -249,7 +223,7 @@ fn the_stored_alert_of_a_released_version_gets_its_all_clear() {
         serde_json::json!({"description": description, "owner": "here", "taken_from": null, "unaware": [1]});
     let stored =
         serde_json::from_value(serde_json::json!([[Key::of("no-server", "service web"), record]])).unwrap();
-    let mut node = Node { core: Core::restore(2, stored, &Chronicle::default(), Time::ZERO), ..Node::new() };
+    let mut node = Node { core: Core::restore(stored, &Chronicle::default(), Time::ZERO), ..Node::new() };
     node.see("no-server", &["service web"]);
     assert_eq!(node.run(20), "");
     node.see("no-server", &[]);
@@ -290,7 +264,7 @@ fn none_of_256_services_is_lost_or_announced_twice() {
     let mut node = Node::new();
     node.see("no-server", &names.iter().map(String::as_str).collect::<Vec<_>>());
     assert_eq!(node.run(10), "+".repeat(256));
-    assert_eq!(marks::decode(&node.core.marks()).unwrap().by_key.len(), 256);
+    assert_eq!(marks::decode(&node.core.marks()).unwrap().len(), 256);
     node.see("no-server", &[]);
     assert_eq!(node.run(15), "+".repeat(256) + &"-".repeat(256));
 }
@@ -298,7 +272,10 @@ fn none_of_256_services_is_lost_or_announced_twice() {
 #[test]
 fn malformed_marks_are_ignored() {
     for text in ["0000000g", "0000000\u{e4}"] {
-        assert!(marks::decode(&ConditionsReport { marks: text.to_owned(), ..no_marks() }).is_none());
+        assert!(
+            marks::decode(&ConditionsReport { marks: text.to_owned(), counters: vec![0], ..no_marks() })
+                .is_none()
+        );
     }
 }
 

@@ -16,11 +16,11 @@ impl Rig {
         self.with_inputs(|core, inputs, now| core.step_assignments("lb1", &arrivals, inputs, now))
     }
 
-    /// Sets the report of lb2. Without a `state` it is that of a released version.
+    /// Sets the report of lb2. Without a `state` it is one that was too long for its assignments.
     fn hear_role(&mut self, role: Role, state: Option<AssignmentReport>) {
         let claim = Claim { steps: 2, open: role == Role::Active };
         let hooks = HooksReport {
-            claims: Some(Claims { origin: 2, vips: [("v1".to_owned(), claim)].into() }),
+            claims: Claims { origin: 2, vips: [("v1".to_owned(), claim)].into() },
             assignments: state.map(|state| [("v1".to_owned(), state)].into()),
             ..HooksReport::default()
         };
@@ -122,7 +122,7 @@ fn the_former_holder_expects_clients_until_shortly_after_the_hook_has_succeeded(
 }
 
 #[test]
-fn a_released_version_gets_the_whole_timeout_of_its_hook() {
+fn a_holder_that_reports_no_assignments_gets_the_whole_timeout_of_its_hook() {
     let mut rig = standby();
     rig.hear_role(Role::Active, None);
     for (role_age_ms, expected) in [(30_000, Delivery::Pending), (33_000, Delivery::Elsewhere)] {

@@ -6,7 +6,7 @@ use crate::types::hooks::Claim;
 const HOOK: &str = "events = ['active', 'command']\nlatest_only = true";
 
 fn claim(rig: &Rig) -> Claim {
-    rig.core.report().unwrap().claims.unwrap().vips["v1"]
+    rig.core.report().unwrap().claims.vips["v1"]
 }
 
 #[test]
@@ -72,17 +72,4 @@ fn a_new_hook_runs_for_an_address_that_is_held_already() {
     let mut rig = Rig::alone(HOOK);
     rig.set_role("v1", Role::Active);
     assert_eq!(kinds(&rig.pass(10)), ["active"]);
-}
-
-#[test]
-fn a_node_of_the_released_program_keeps_its_own_event_and_is_corrected_after_its_run() {
-    let mut rig = Rig::alone(HOOK);
-    rig.hear_idle_peer();
-    rig.enter("v1", Role::Active);
-    assert_eq!(rig.pass(5).len(), 1);
-    rig.agree("vip v1", "active");
-    assert_eq!(rig.pass(5), []);
-    assert!(!rig.progress().covers(1), "it would strike the event out");
-    rig.agree("hook h", "hook-ran");
-    assert_eq!(kinds(&rig.pass(5)), ["active"]);
 }

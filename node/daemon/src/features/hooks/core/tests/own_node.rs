@@ -128,7 +128,7 @@ fn a_node_that_stops_runs_its_own_event_although_an_older_one_of_another_node_wa
 fn the_last_report_of_a_stopped_node_covers_events_that_are_agreed_on_later() {
     for (sequence, expected) in [(1, 0), (0, 1)] {
         let mut rig = Rig::alone("events = ['down']");
-        rig.hear(false, Progress { sequence, ..Progress::default() }, None);
+        rig.hear(false, Progress { sequence, ..rig.idle_progress() }, None);
         rig.agree("vip v1", "down");
         assert_eq!(rig.pass(10).len(), expected);
     }

@@ -36,14 +36,14 @@ fn the_nodes_take_turns_after_a_failure_unless_the_server_has_requested_a_pause(
 }
 
 #[test]
-fn the_turn_is_not_left_to_a_released_version_or_to_a_node_that_lacks_the_event() {
+fn the_turn_is_not_left_to_a_node_that_lacks_the_event() {
     let rig = with_event(HOOK);
     let waiting = waiting_for(&rig, 1, 0);
     let with = |turn: Turn| Progress { turn: Some(turn), ..waiting };
     let turn = waiting.turn.unwrap();
     let lacking =
         [with(Turn { seen: 0, ..turn }), with(Turn { filter: 1, ..turn }), Progress { from: 1, ..waiting }];
-    for progress in lacking.into_iter().chain([Progress::default()]) {
+    for progress in lacking {
         let mut rig = with_event(HOOK);
         rig.hear(true, progress, None);
         let run = rig.tick().remove(0);
@@ -67,15 +67,6 @@ fn a_node_that_fails_on_an_event_of_its_former_process_draws_a_ticket_for_the_ne
     assert_eq!(turn(&mut rig), Some((0, 0)), "it passes no turn for events that are still to come");
     rig.agree("command", "command");
     assert_eq!(turn(&mut rig), Some((1, 1)));
-}
-
-#[test]
-fn an_all_clear_that_a_released_version_skips_is_not_lost() {
-    let mut rig = Rig::alone("events = ['warning']");
-    rig.record(Severity::Info, "node lb1", "cannot-hold-cleared");
-    rig.commit(1, &rig.events.after(0)[0]);
-    rig.hear(true, Progress { through: 1, ..Progress::default() }, None);
-    assert_eq!(kinds(&rig.pass(1)), ["cannot-hold-cleared"]);
 }
 
 #[test]

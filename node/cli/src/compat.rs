@@ -1,0 +1,39 @@
+//! What the commands need for a running node of 0.5.0. Emptied after each release.
+
+use cygnet_base::release;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::compat::release_of;
+use serde::Deserialize;
+
+/// The request for a node's version.
+pub(crate) const VERSION_PATH: &str = "/v1/status";
+
+#[derive(Deserialize)]
+struct Status {
+    program: String,
+}
+
+/// Checks the release of a node that names none, as 0.5.0 and those before it do, by its response to [`VERSION_PATH`].
+pub(crate) fn check_release(status: &[u8]) -> Result<(), ApiError> {
+    // Without a version, the command's own response has to speak for itself.
+    let Ok(Status { program }) = serde_json::from_slice(status) else { return Ok(()) };
+    release::check(release_of(&program)).map_err(|too_far| {
+        let error = format!("the node runs {program}, which is {too_far} than this command");
+        ApiError::new(ErrorCode::Refused, error, release::REMEDY)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_before_the_previous_release_is_refused() {
+        assert_eq!(check_release(br#"{"schema":1,"program":"0.5.0+3d69b17d"}"#), Ok(()));
+        let refusal = check_release(br#"{"schema":1,"program":"0.4.0"}"#).unwrap_err();
+        assert_eq!(
+            refusal.error,
+            "the node runs 0.4.0, which is more than one release older than this command"
+        );
+    }
+}

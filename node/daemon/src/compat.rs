@@ -1,0 +1,74 @@
+//! What a running node or process of 0.5.0 needs from this one. Emptied after each release.
+//!
+//! 0.5.0 takes a missing field for a sign of an even older program, and then does less. So these are sent, but never read.
+
+use serde::{Deserialize, Serialize};
+
+/// The number of 0.5.0.
+const RELEASE_0_5: u32 = 19;
+
+/// The release of a program that names only its version, as 0.5.0 and those before it do.
+#[must_use]
+pub fn release_of(version: &str) -> u32 {
+    let is_before = ["0.1.", "0.2.", "0.3.", "0.4."].iter().any(|start| version.starts_with(start));
+    if is_before { RELEASE_0_5 - 1 } else { RELEASE_0_5 }
+}
+
+/// The value of `request_level` in a node's report.
+pub(crate) const REQUEST_LEVEL: u64 = 8;
+
+/// The value of `knows_refusals` in a node's report about ACME. An unused part of the report stays empty.
+pub(crate) const fn knows_refusals(revision: u64) -> bool {
+    revision > 0
+}
+
+/// The further fields of an upgrade's message `here`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HereFields {
+    level: u32,
+}
+
+impl Default for HereFields {
+    fn default() -> Self {
+        Self { level: 3 }
+    }
+}
+
+/// The further fields of an upgrade's message `state`, and of an old process that is passed on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProcessFields {
+    level: u32,
+    feature_level: u32,
+    queries: bool,
+}
+
+impl Default for ProcessFields {
+    fn default() -> Self {
+        Self { level: 1, feature_level: RELEASE_0_5, queries: true }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{json, to_value};
+
+    use super::*;
+    use crate::shared::upgrade_protocol::message::{Message, Program};
+
+    #[test]
+    fn a_program_without_a_release_is_known_by_its_version() {
+        let releases = ["0.1.0", "0.4.0+251f8fd1", "0.5.0+3d69b17d"].map(release_of);
+        assert_eq!(releases, [18, 18, 19]);
+    }
+
+    #[test]
+    fn the_messages_of_an_upgrade_have_the_fields_that_the_previous_release_reads() {
+        let here = to_value(Message::here(Program::default())).unwrap();
+        assert_eq!(here["here"]["level"], 3);
+        let state = &to_value(Message::State(Box::default())).unwrap()["state"];
+        let read = ["level", "feature_level", "queries", "udp_flows"].map(|field| state[field].clone());
+        assert_eq!(read, [json!(1), json!(19), json!(true), json!(0)]);
+    }
+}
