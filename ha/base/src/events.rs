@@ -8,8 +8,9 @@ mod faults;
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub use census::Census;
@@ -166,7 +167,7 @@ impl EventLog {
             Severity::Alert => tracing::error!(subject, why = cause, "{what}"),
         }
         let unix_ms = (self.clock)();
-        let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ring = self.ring.lock();
         ring.next += 1;
         let (sequence, subject, kind) = (ring.next, subject.to_owned(), kind.to_owned());
         ring.push(Event { sequence, unix_ms, severity, subject, kind, what, why });
@@ -181,44 +182,44 @@ impl EventLog {
     /// The sequence of the newest event; 0 before the first.
     #[must_use]
     pub fn last(&self) -> u64 {
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner).next
+        self.ring.lock().next
     }
 
     /// At most `count` events after `sequence`, the oldest first.
     #[must_use]
     pub fn next(&self, sequence: u64, count: usize) -> Vec<Event> {
-        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = self.ring.lock();
         ring.after(sequence).take(count).cloned().collect()
     }
 
     /// As [`EventLog::next`], of the events that the nodes share.
     pub fn next_shared(&self, sequence: u64, count: usize) -> Vec<Event> {
-        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = self.ring.lock();
         ring.after(sequence).filter(|event| event.is_shared()).take(count).cloned().collect()
     }
 
     /// Calls `wake` at the next event that the nodes share, instead of an earlier one. It must neither block nor use this log.
     pub fn on_next_shared(&self, wake: impl FnOnce() + Send + 'static) {
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner).waker = Some(Box::new(wake));
+        self.ring.lock().waker = Some(Box::new(wake));
     }
 
     /// The number of events after `sequence` that the nodes share.
     pub fn count_shared(&self, sequence: u64) -> usize {
-        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = self.ring.lock();
         ring.after(sequence).filter(|event| event.is_shared()).count()
     }
 
     /// The events after `sequence` (0: all that are kept), oldest first.
     #[must_use]
     pub fn after(&self, sequence: u64) -> Vec<Event> {
-        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = self.ring.lock();
         ring.after(sequence).cloned().collect()
     }
 
     /// The newest events that `wanted` accepts, at most `count`, oldest first. It sees them newest first.
     #[must_use]
     pub fn newest(&self, count: usize, mut wanted: impl FnMut(&Event) -> bool) -> Vec<Event> {
-        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = self.ring.lock();
         let mut events: Vec<Event> =
             ring.events.iter().rev().filter(|event| wanted(event)).take(count).cloned().collect();
         events.reverse();

@@ -6,14 +6,15 @@ mod preflight;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_base::authority::fingerprint;
 use cygnet_base::events::Severity;
 use cygnet_base::secrets::{CertificateSet, TicketSet};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -424,8 +425,7 @@ impl Handle {
     pub fn publish_report(&self, bytes: Vec<u8>) -> bool {
         let fits = bytes.len() <= REPORT_MAX;
         if fits {
-            *self.shared.own_report.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some((bytes, Instant::now()));
+            *self.shared.own_report.lock() = Some((bytes, Instant::now()));
         }
         fits
     }
@@ -434,7 +434,7 @@ impl Handle {
     #[must_use]
     pub fn reports(&self) -> Vec<(u64, Vec<u8>, u64)> {
         let read = |(id, peer): (&u64, &Arc<Peer>)| {
-            let report = peer.report.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+            let report = peer.report.lock().clone()?;
             let age = report.age_when_received + report.received.elapsed();
             Some((*id, report.bytes, u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
         };
@@ -456,7 +456,7 @@ impl Handle {
     /// Takes the receiver of the peers' election messages, each with its sender. `None` after the first call.
     #[must_use]
     pub fn election_messages(&self) -> Option<mpsc::Receiver<(u64, Vec<u8>)>> {
-        self.words.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.words.lock().take()
     }
 
     /// Sends a frame of the connection sync ([`crate::connections`]), at the lowest priority. Never blocks. False if
@@ -468,7 +468,7 @@ impl Handle {
     /// Takes the receiver of the peers' connection sync frames, each with its sender. `None` after the first call.
     #[must_use]
     pub fn connection_frames(&self) -> Option<mpsc::Receiver<(u64, Vec<u8>)>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.connections.lock().take()
     }
 
     /// The reachable peers that carry traffic, and so take part in the connection sync.
@@ -487,7 +487,7 @@ impl Handle {
     /// Transfers leadership if it is here, ends the thread and the connections. The state directory is free
     /// afterwards.
     pub async fn stop(&self) {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let running = self.running.lock().take();
         let Some(Running { tasks, ended, .. }) = running else { return };
         self.share_events().await;
         flush_report(&self.shared).await;

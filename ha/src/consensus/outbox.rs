@@ -1,8 +1,8 @@
 //! The send queue for one peer. Pushing never blocks.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::frame::Frame;
@@ -27,18 +27,14 @@ struct Queue {
 }
 
 impl Outbox {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts accepting frames, because the connection is established.
     pub fn open(&self) {
-        self.lock().open = true;
+        self.queue.lock().open = true;
     }
 
     /// Drops all queued frames, because the connection is gone. True if a snapshot was among them.
     pub fn close(&self) -> bool {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         queue.open = false;
         queue.bytes = 0;
         let frames = std::mem::take(&mut queue.frames);
@@ -48,17 +44,17 @@ impl Outbox {
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.lock().open
+        self.queue.lock().open
     }
 
     /// How many frames were dropped since the start.
     pub fn dropped(&self) -> u64 {
-        self.lock().dropped
+        self.queue.lock().dropped
     }
 
     /// How many frames and bytes wait.
     pub fn waiting(&self) -> (usize, usize) {
-        let queue = self.lock();
+        let queue = self.queue.lock();
         (queue.frames.len(), queue.bytes)
     }
 
@@ -66,7 +62,7 @@ impl Outbox {
     pub fn push(&self, frame: Frame) -> bool {
         let size = frame.size();
         {
-            let mut queue = self.lock();
+            let mut queue = self.queue.lock();
             if !queue.open {
                 return false;
             }
@@ -105,7 +101,7 @@ impl Outbox {
 
     /// The next frame, if one waits.
     pub fn pop(&self) -> Option<Frame> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         let Some((size, frame)) = queue.frames.pop_front() else { return queue.later.pop_front() };
         queue.bytes -= size;
         Some(frame)

@@ -4,8 +4,8 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_base::authority::Who;
@@ -333,8 +333,7 @@ async fn send_queued(
 
 /// Waits until the newest report is written to all reachable peers, so that they know why the links close.
 pub(super) async fn flush_report(shared: &Shared) {
-    let made =
-        shared.own_report.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(_, made)| *made);
+    let made = shared.own_report.lock().as_ref().map(|(_, made)| *made);
     let peers = shared.peers();
     // A report follows any frame.
     let notified: Vec<_> = peers
@@ -365,7 +364,7 @@ async fn write(shared: &Shared, writer: &mut (impl AsyncWrite + Unpin), frame: &
 
 /// Our report, if it is new or was not sent for a while.
 fn report_due(shared: &Shared, sent: &mut Option<Instant>) -> Option<Frame> {
-    let report = shared.own_report.lock().unwrap_or_else(PoisonError::into_inner);
+    let report = shared.own_report.lock();
     let (bytes, made) = report.as_ref()?;
     if sent.is_some_and(|sent| sent > *made && sent.elapsed() < REPORT_EVERY) {
         return None;

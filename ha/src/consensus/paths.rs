@@ -5,10 +5,10 @@
 //! addresses that a peer announces override those in the log, because they may have changed at its restart.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_base::limits::MEMBER_ADDRESSES_MAX;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::frame::Hello;
@@ -61,28 +61,24 @@ impl Paths {
         Self { known: Mutex::new(known), ..Self::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Stores the addresses from the log.
     pub(super) fn agree(&self, member: &Member) {
-        self.lock().agreed = member.addresses().collect();
+        self.known.lock().agreed = member.addresses().collect();
     }
 
     /// Stores the addresses that the peer advertises.
     pub(super) fn set_advertised(&self, said: Vec<SocketAddr>) {
-        self.lock().said = said;
+        self.known.lock().said = said;
     }
 
     /// The addresses that the peer advertises, if any.
     pub(super) fn advertised(&self) -> Vec<SocketAddr> {
-        self.lock().said.clone()
+        self.known.lock().said.clone()
     }
 
     /// All addresses, the preferred one first.
     pub(super) fn all(&self) -> Vec<SocketAddr> {
-        let known = self.lock();
+        let known = self.known.lock();
         if !known.said.is_empty() {
             return known.said.clone();
         }
@@ -101,17 +97,17 @@ impl Paths {
 
     /// Records the address of a new connection, or the loss of the connection.
     pub(super) fn take(&self, via: Option<SocketAddr>) {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         known.via = via;
         known.connections += u64::from(via.is_some());
     }
 
     pub(super) fn connections(&self) -> u64 {
-        self.lock().connections
+        self.known.lock().connections
     }
 
     pub(super) fn via(&self) -> Option<SocketAddr> {
-        self.lock().via
+        self.known.lock().via
     }
 }
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -14,6 +14,7 @@ use cygnet_base::events::EventLog;
 use cygnet_base::limits::LogLimits;
 use cygnet_base::release::{self, RELEASE};
 use cygnet_base::time::{Time, milliseconds};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 
@@ -161,15 +162,15 @@ impl Peer {
     }
 
     pub(super) fn refusal(&self) -> Option<String> {
-        self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.refusal.lock().clone()
     }
 
     pub(super) fn set_dialed(&self, result: Dialed) {
-        *self.dialed.lock().unwrap_or_else(PoisonError::into_inner) = result;
+        *self.dialed.lock() = result;
     }
 
     pub(super) fn set_refusal(&self, why: Option<String>) {
-        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = why;
+        *self.refusal.lock() = why;
     }
 }
 
@@ -308,7 +309,7 @@ impl Shared {
         let old = self.peers();
         for (id, peer) in old.iter() {
             if self.is_reachable(peer) && members.iter().all(|member| member.id != *id) {
-                let mut removed = self.removed_while_connected.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut removed = self.removed_while_connected.lock();
                 if removed.len() >= FORMER_MAX {
                     removed.pop_first();
                 }
@@ -343,7 +344,7 @@ impl Shared {
     }
 
     pub(super) fn epoch(&self) -> Epoch {
-        *self.epoch.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.epoch.lock()
     }
 
     pub(super) fn epoch_number(&self) -> u64 {
@@ -352,7 +353,7 @@ impl Shared {
 
     /// Sets the epoch, and ends the connections of other epochs.
     pub(super) fn set_epoch(&self, epoch: Epoch) {
-        *self.epoch.lock().unwrap_or_else(PoisonError::into_inner) = epoch;
+        *self.epoch.lock() = epoch;
         self.epoch_number.store(epoch.number, Ordering::Relaxed);
     }
 
@@ -420,7 +421,7 @@ impl Shared {
     }
 
     pub(super) fn offered(&self) -> MutexGuard<'_, OfferedRecords> {
-        self.offered.lock().unwrap_or_else(PoisonError::into_inner)
+        self.offered.lock()
     }
 
     /// Takes the client records that the workers have queued, and the number that they dropped.
@@ -490,7 +491,7 @@ impl Shared {
         let silent = self.silent_ms(peer).map_or(Duration::MAX, Duration::from_millis);
         // By then the connection to a dead machine has timed out.
         let acknowledged = UNACKNOWLEDGED_TIMEOUT + 2 * PEER_STALE;
-        match &*peer.dialed.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*peer.dialed.lock() {
             Dialed::Blocked(error) if silent < PEER_STALE => Some(OneWay::Outgoing { error: error.clone() }),
             Dialed::Connected(since)
                 if peer.outbox.is_open() && silent.min(since.elapsed()) > acknowledged =>

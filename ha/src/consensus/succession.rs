@@ -5,7 +5,6 @@
 
 use std::io;
 use std::net::TcpListener;
-use std::sync::PoisonError;
 
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -21,7 +20,7 @@ impl Handle {
     /// # Errors
     /// Out of descriptors.
     pub fn listeners(&self) -> io::Result<Vec<TcpListener>> {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = self.running.lock();
         running.iter().flat_map(|running| &running.listeners).map(TcpListener::try_clone).collect()
     }
 
@@ -34,7 +33,7 @@ impl Handle {
         flush_report(&self.shared).await;
         self.transfer_leadership_away().await;
         let tasks = {
-            let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut running = self.running.lock();
             running.as_mut().map(|running| std::mem::take(&mut running.tasks)).unwrap_or_default()
         };
         for task in &tasks {
@@ -59,7 +58,7 @@ impl Handle {
             return Err(StartError::Thread("it is too busy".to_owned()));
         }
         let _ = timeout(STOP_TIMEOUT, resumed).await;
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         let Some(running) = running.as_mut() else { return Ok(()) };
         running.tasks = spawn_connections(&running.runtime, &self.shared, &running.listeners)
             .map_err(|error| StartError::Thread(error.to_string()))?;

@@ -11,8 +11,8 @@
 
 use std::io;
 use std::net::{self, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_base::authority::Who;
@@ -108,7 +108,7 @@ async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io:
             return reply(&mut link, &refusal).await;
         }
     };
-    shared.refusals.lock().unwrap_or_else(PoisonError::into_inner).retain(|(source, _)| *source != from.ip());
+    shared.refusals.lock().retain(|(source, _)| *source != from.ip());
     peer.paths.set_advertised(addresses_of(&hello));
     reply(&mut link, &Frame::Welcome).await?;
     peer.paths.called.notify_one();
@@ -147,7 +147,7 @@ fn report_refusal(shared: &Shared, hello: &Hello, from: SocketAddr, refusal: &Fr
             reason.as_str(),
         ),
         Frame::Removed => {
-            let expected = shared.removed_while_connected.lock().unwrap_or_else(PoisonError::into_inner);
+            let expected = shared.removed_while_connected.lock();
             if expected.contains(&hello.node) {
                 return;
             }
@@ -156,7 +156,7 @@ fn report_refusal(shared: &Shared, hello: &Hello, from: SocketAddr, refusal: &Fr
         }
         _ => return,
     };
-    let mut reported = shared.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reported = shared.refusals.lock();
     let known = (from.ip(), why.to_owned());
     if !reported.contains(&known) {
         record(shared, Severity::Warning, what, why);
@@ -263,7 +263,7 @@ fn check_epoch(shared: &Shared, hello: &Hello, ours: Epoch) -> Result<(), Frame>
 
 fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
     let from = peer.member.id;
-    let lock_report = || peer.report.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock_report = || peer.report.lock();
     let frame = match Input::of(from, epoch, frame) {
         Ok(input) => {
             // A full inbox drops the input; Raft repeats its messages, and nodes their proposals.
@@ -275,7 +275,7 @@ fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
     match frame {
         Frame::PreflightRequest { id, text, files } => serve_preflight(shared, from, id, text, files),
         Frame::PreflightResponse { id, problem } => {
-            let asked = shared.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+            let asked = shared.asked.lock().remove(&id);
             if let Some(asked) = asked {
                 // The caller may have timed out.
                 let _ = asked.send(problem);

@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::base::sys;
 
@@ -35,7 +36,7 @@ struct Reserve {
 /// # Errors
 /// Out of descriptors, or there is no `/dev/null`.
 pub fn reserve() -> io::Result<()> {
-    let mut reserve = lock();
+    let mut reserve = RESERVE.lock();
     if reserve.is_none() {
         let free = (0..NUMBERS).map(|_| open_placeholder()).collect::<io::Result<BTreeMap<_, _>>>()?;
         let top = free.keys().next_back().copied().unwrap_or_default();
@@ -67,7 +68,7 @@ fn place(
     descriptor: OwnedFd,
     choose: impl FnOnce(&mut BTreeMap<RawFd, OwnedFd>) -> Option<(RawFd, OwnedFd)>,
 ) -> OwnedFd {
-    let mut reserve = lock();
+    let mut reserve = RESERVE.lock();
     let Some(reserve) = reserve.as_mut() else { return descriptor };
     reserve.refill();
     let Some((_, number)) = choose(&mut reserve.free) else { return descriptor };
@@ -75,10 +76,6 @@ fn place(
         Ok(()) => number,
         Err(_) => descriptor,
     }
-}
-
-fn lock() -> MutexGuard<'static, Option<Reserve>> {
-    RESERVE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Opens a placeholder, which gets the lowest free number.

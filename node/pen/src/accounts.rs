@@ -7,7 +7,8 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Number of slots that are read while a worker may have to wait: some 5 KiB, well below ten microseconds.
 const READ_SLOTS: usize = 64;
@@ -112,7 +113,7 @@ impl Accounts {
     }
 
     fn table(&self, worker: usize) -> MutexGuard<'_, Table> {
-        self.tables[worker % self.tables.len()].lock().unwrap_or_else(PoisonError::into_inner)
+        self.tables[worker % self.tables.len()].lock()
     }
 }
 

@@ -3,9 +3,10 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use cygnet_netlink::process::daemon::wall_time;
+use parking_lot::Mutex;
 
 use super::clock;
 
@@ -76,7 +77,7 @@ fn connect() -> io::Result<UnixDatagram> {
 /// buffer is full.
 fn send(socket: &Mutex<Option<UnixDatagram>>, priority: u8, what: &dyn Display) {
     let message = datagram(priority, clock::unix(), &what.to_string());
-    let mut socket = socket.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut socket = socket.lock();
     let sent = |socket: &UnixDatagram| match socket.send(&message) {
         Err(error) => error.kind() == io::ErrorKind::WouldBlock,
         Ok(_) => true,

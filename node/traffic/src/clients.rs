@@ -20,8 +20,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use bucket::{Bucket, Entry, PackedKey, SLOTS};
@@ -287,7 +288,7 @@ impl ClientTable {
     /// entry that changed several times is returned once.
     #[must_use]
     pub fn changes(&self, most: usize) -> Vec<ClientEntry> {
-        let mut drain = self.drain.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut drain = self.drain.lock();
         let mut changes = Vec::new();
         while changes.len() < most
             && let Ok((bucket, slot)) = drain.queue.try_recv()

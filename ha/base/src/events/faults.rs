@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::MutexGuard;
 use serde::{Deserialize, Serialize};
 
 use super::{ConditionKind, EventLog, Severity};
@@ -165,7 +165,7 @@ impl EventLog {
     }
 
     fn current_faults(&self) -> MutexGuard<'_, Faults> {
-        let (mut open, now_ms) = (self.faults.lock().unwrap_or_else(PoisonError::into_inner), (self.clock)());
+        let (mut open, now_ms) = (self.faults.lock(), (self.clock)());
         // A clock that is set back must not prolong a fault.
         open.retain(|_, entry| {
             entry.expires_after.is_none_or(|time| now_ms.abs_diff(entry.raised_ms) <= milliseconds(time))

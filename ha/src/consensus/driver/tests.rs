@@ -18,14 +18,15 @@ mod trial;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use cygnet_base::events::EventLog;
 use cygnet_base::limits::LogLimits;
 use cygnet_base::release::RELEASE;
 use cygnet_base::secrets::{CertificateSet, TicketSet};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::consensus::store::redb::FILE_NAME;
@@ -52,54 +53,54 @@ struct Inner {
 
 impl Seen {
     fn clients(&self) -> usize {
-        self.0.lock().unwrap().clients.len()
+        self.0.lock().clients.len()
     }
 
     fn tickets(&self) -> TicketSet {
-        self.0.lock().unwrap().tickets.clone()
+        self.0.lock().tickets.clone()
     }
 
     fn certificates(&self) -> CertificateSet {
-        self.0.lock().unwrap().certificates.clone()
+        self.0.lock().certificates.clone()
     }
 
     fn config(&self) -> String {
-        self.0.lock().unwrap().config.clone()
+        self.0.lock().config.clone()
     }
 }
 
 impl Applied for Seen {
     fn config(&mut self, state: &State) {
         let current = state.configuration().current();
-        self.0.lock().unwrap().config = current.map(|version| version.text.to_string()).unwrap_or_default();
+        self.0.lock().config = current.map(|version| version.text.to_string()).unwrap_or_default();
     }
 
     fn servers(&mut self, state: &State) {
-        self.0.lock().unwrap().drained = state.servers().iter().count();
+        self.0.lock().drained = state.servers().iter().count();
     }
 
     fn clients(&mut self, records: &[ClientRecord]) {
-        let mut inner = self.0.lock().unwrap();
+        let mut inner = self.0.lock();
         for record in records {
             inner.clients.insert(record.client, record.clone());
         }
     }
 
     fn tickets(&mut self, keys: &TicketSet) {
-        self.0.lock().unwrap().tickets = keys.clone();
+        self.0.lock().tickets = keys.clone();
     }
 
     fn certificates(&mut self, certificates: CertificateSet) {
-        self.0.lock().unwrap().certificates = certificates;
+        self.0.lock().certificates = certificates;
     }
 
     fn restored(&mut self, state: &State) {
         let records: Vec<ClientRecord> = state.clients().iter().collect();
-        self.0.lock().unwrap().clients.clear();
+        self.0.lock().clients.clear();
         self.clients(&records);
         self.config(state);
         self.servers(state);
-        self.0.lock().unwrap().restored += 1;
+        self.0.lock().restored += 1;
     }
 }
 
@@ -529,9 +530,9 @@ async fn a_node_that_was_away_for_long_gets_the_largest_configurations_in_a_snap
     cluster.start(away);
     cluster.handle(away).shared.clock.slow_down();
     let last = cluster.seen(follower).config();
-    wait("the snapshot", || cluster.seen(away).0.lock().unwrap().config == last).await;
+    wait("the snapshot", || cluster.seen(away).0.lock().config == last).await;
     // Counted last of all.
-    let restored = || cluster.seen(away).0.lock().unwrap().restored;
+    let restored = || cluster.seen(away).0.lock().restored;
     wait("one at the start, one by the leader's snapshot", || restored() >= 2).await;
     assert_eq!(restored(), 2);
     let history = |id| cluster.handle(id).configuration();

@@ -1,6 +1,6 @@
 //! Whether the other nodes could run a configuration.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -27,7 +27,7 @@ impl Handle {
             asked.spawn(async move {
                 let id = shared.next_question.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
                 let answer = query_peer(&shared, &peer, id, &text, &files).await;
-                shared.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+                shared.asked.lock().remove(&id);
                 (peer.member.id, peer.member.name.clone(), answer)
             });
         }
@@ -43,7 +43,7 @@ impl Handle {
 /// Retries once if the connection was replaced meanwhile, because the request or the response may have been lost.
 async fn query_peer(shared: &Shared, peer: &Peer, id: u64, text: &str, files: &[u8]) -> Result<(), String> {
     let (sender, mut answer) = oneshot::channel();
-    shared.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(id, sender);
+    shared.asked.lock().insert(id, sender);
     // A text above the limit never arrives.
     let size = text.len() + files.len();
     let extra = if size > CONFIG_TEXT_MAX { 0 } else { size / PREFLIGHT_BYTES_PER_SECOND };

@@ -6,10 +6,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::redb::{Builder, StorageBackend};
+use parking_lot::{Mutex, MutexGuard};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
@@ -47,7 +48,7 @@ impl Recorder {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap()
+        self.0.lock()
     }
 
     fn open(&self) -> Result<RedbStore, StoreError> {

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
-use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use pnet_packet::tcp::TcpOption;
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -65,7 +65,7 @@ impl Tap {
         connections: &[Connection],
         capture: impl Fn(Family, u16) -> RuleSpec,
     ) -> io::Result<Self> {
-        let _exclusive = EXCLUSIVE.lock().unwrap_or_else(PoisonError::into_inner);
+        let _exclusive = EXCLUSIVE.lock();
         let families: BTreeSet<Family> = connections.iter().map(|it| it.client.ip().into()).collect();
         let sender = |family| families.contains(&family).then(|| raw_socket(family)).transpose();
         let (v4, v6) = (sender(Family::Ip)?, sender(Family::Ip6)?);
@@ -84,10 +84,7 @@ impl Tap {
 
     /// Deletes a table that a killed process has left, or that a saved ruleset has brought back.
     pub(super) fn delete_leftover() -> io::Result<()> {
-        let _exclusive = match EXCLUSIVE.try_lock() {
-            Err(TryLockError::WouldBlock) => return Ok(()),
-            locked => locked,
-        };
+        let Some(_exclusive) = EXCLUSIVE.try_lock() else { return Ok(()) };
         let kernel = Kernel::connect(TAP_TABLE)?;
         kernel.delete(kernel.marked()?)
     }

@@ -7,12 +7,13 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::AddressMessage;
+use parking_lot::{Condvar, Mutex};
 use rtnetlink::packet_core::NLM_F_REPLACE;
 
 use super::blocking::Rtnetlink;
@@ -66,7 +67,7 @@ impl Lifetimes {
     /// Sets the addresses, and how long they must at least outlast a process that has stopped running. They get their
     /// lifetime with the next renewal, so a takeover does not wait for it.
     pub fn set(&self, addresses: BTreeSet<(u32, IpAddr)>, outlasts: Duration) {
-        let mut wanted = self.shared.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wanted = self.shared.0.lock();
         if wanted.addresses.is_empty() && !addresses.is_empty() {
             self.shared.1.notify_one();
         }
@@ -80,7 +81,7 @@ impl Lifetimes {
     }
 
     fn end(&self, end: End) {
-        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).end.get_or_insert(end);
+        self.shared.0.lock().end.get_or_insert(end);
         self.shared.1.notify_one();
     }
 }
@@ -97,10 +98,11 @@ fn run(kernel: &Rtnetlink, (wanted, changed): &(Mutex<Wanted>, Condvar)) {
     let mut extra = Duration::ZERO;
     loop {
         let is_idle = |it: &mut Wanted| it.addresses.is_empty() && it.end.is_none();
-        let locked = wanted.lock().unwrap_or_else(PoisonError::into_inner);
-        let locked = changed.wait_while(locked, is_idle).unwrap_or_else(PoisonError::into_inner);
-        let waited = changed.wait_timeout_while(locked, RENEW_INTERVAL + extra, |it| it.end.is_none());
-        let Wanted { addresses, outlasts, end } = waited.unwrap_or_else(PoisonError::into_inner).0.clone();
+        let mut locked = wanted.lock();
+        changed.wait_while(&mut locked, is_idle);
+        changed.wait_while_for(&mut locked, |it| it.end.is_none(), RENEW_INTERVAL + extra);
+        let Wanted { addresses, outlasts, end } = locked.clone();
+        drop(locked);
         extra = RENEW_INTERVAL * u32::try_from(addresses.len() / ADDRESSES_PER_INTERVAL).unwrap_or(0);
         let lifetime = (outlasts + RENEW_INTERVAL).max(LIFETIME_MIN) + 2 * extra;
         let seconds = match end {

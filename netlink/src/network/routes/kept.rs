@@ -15,12 +15,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 
 use ipnet::IpNet;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::route::{RouteMessage, RouteProtocol, RouteType};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+use parking_lot::Mutex;
 use rtnetlink::packet_core::NLM_F_CREATE;
 
 use super::rehearsal::related;
@@ -54,7 +54,7 @@ struct Lookup {
 /// # Errors
 /// The kernel's, such as when it is built without policy routing.
 pub fn select(sources: &[IpAddr], routes: &[Route]) -> io::Result<()> {
-    let _changing = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _changing = CHANGING.lock();
     let kernel = Rtnetlink::open()?;
     let routes: Vec<Route> = routes.iter().filter(|it| it.table == TABLE).copied().collect();
     let destinations = destinations(&routes)?;

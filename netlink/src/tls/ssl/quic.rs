@@ -1,13 +1,14 @@
 //! AWS-LC's interface for QUIC, by which a session exchanges handshake messages and secrets instead of records.
 
 use std::ffi::c_int;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use foreign_types::ForeignTypeRef;
 use openssl::error::ErrorStack;
 use openssl::ex_data::Index;
 use openssl::ssl::{ErrorCode, Ssl, SslRef};
 use openssl_sys as ffi;
+use parking_lot::Mutex;
 
 use super::TlsFailure;
 
@@ -95,7 +96,7 @@ pub fn peer_parameters(ssl: &SslRef) -> Option<&[u8]> {
 
 fn with_outputs<T>(ssl: &SslRef, change: impl FnOnce(&mut Vec<Output>) -> T) -> Option<T> {
     let outputs = ssl.ex_data(outputs_index().ok()?)?;
-    Some(change(&mut outputs.lock().unwrap_or_else(PoisonError::into_inner)))
+    Some(change(&mut outputs.lock()))
 }
 
 /// Returns the result of a callback: 0 fails the handshake.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::events::{Fault, Severity};
@@ -14,6 +14,7 @@ use cygnet_netlink::netfilter::forward::RulesetChanges;
 use cygnet_netlink::netfilter::transparent::ResponseRules;
 use cygnet_netlink::network::kernel::{Changes, Kernel};
 use cygnet_netlink::process::privilege::Privilege;
+use parking_lot::Mutex;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
@@ -83,7 +84,7 @@ impl Transparent {
     }
 
     fn apply(&self, servers: &BTreeSet<SocketAddr>) -> io::Result<()> {
-        match &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &mut *self.0.lock() {
             Some(rules) => rules.apply(servers),
             none => none.insert(ResponseRules::open()?).apply(servers),
         }
@@ -97,7 +98,7 @@ impl Lifecycle for Transparent {
     fn upgrade_data(&self) {}
 
     async fn close(self: Arc<Self>, end: End) {
-        let rules = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let rules = self.0.lock().take();
         if let Some(rules) = rules.filter(|_| end == End::Stop)
             && let Err(error) = block_in_place(|| rules.remove())
         {

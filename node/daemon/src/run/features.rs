@@ -1,11 +1,12 @@
 //! Builds the features, each with the handles that it needs, and lists their tasks and routes.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use cygnet_ha::consensus::Security;
 use cygnet_ha::state::Bans;
 use cygnet_traffic::tls::KeptCertificates;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::start::Parts;
@@ -170,7 +171,8 @@ impl FeatureHandles {
     pub(super) fn start_tasks(&self, tasks: &mut Tasks, api: Router) {
         cluster::start_tasks(tasks, self.caught_up.clone());
         access::start_tasks(tasks, self.security.clone(), api);
-        if let Some(driver) = self.acme_driver.lock().ok().and_then(|mut driver| driver.take()) {
+        let acme_driver = self.acme_driver.lock().take();
+        if let Some(driver) = acme_driver {
             acme::start_tasks(tasks, driver);
         }
         // A witness runs none of the rest.

@@ -1,8 +1,9 @@
 //! Builds the status and its readers, and lists their tasks and routes.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::features::FeatureHandles;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_base::events::EventLog;
@@ -18,6 +18,7 @@ use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::Registry;
 use cygnet_traffic::proxy::Workers;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -79,7 +80,7 @@ impl NodeContext {
     /// The cluster as this process sees it now.
     pub(crate) fn view(&self) -> Arc<ClusterView> {
         let phase = *self.phase.borrow();
-        self.observer.lock().unwrap_or_else(PoisonError::into_inner).observe(self.now(), &self.log, phase)
+        self.observer.lock().observe(self.now(), &self.log, phase)
     }
 
     /// Whether this process has taken over from an old one, or is about to.
@@ -106,7 +107,7 @@ impl NodeContext {
 
     /// Passes the running version of the configuration to the view.
     pub(crate) fn set_running_version(&self, version: u64) {
-        self.observer.lock().unwrap_or_else(PoisonError::into_inner).running = Some(version);
+        self.observer.lock().running = Some(version);
     }
 
     /// The current state of each virtual address; empty on a witness.

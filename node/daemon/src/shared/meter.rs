@@ -2,11 +2,12 @@
 
 use std::any::Any;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use cygnet_traffic::ending::By;
 use cygnet_traffic::outcome::Outcome;
 use cygnet_traffic::plan::{Plan, ServerState, ServiceState};
+use parking_lot::Mutex;
 
 use crate::types::tally::{Counters, SERVERS_MAX, Subject, Tally};
 
@@ -20,7 +21,7 @@ pub(crate) struct Meter(Mutex<(Readings, Readings)>);
 impl Meter {
     /// The traffic of this process since the last call. Servers beyond [`SERVERS_MAX`] count only in their service.
     pub(crate) fn growth(&self, plan: &Plan) -> Tally {
-        let mut readings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readings = self.0.lock();
         let (own, shared) = &mut *readings;
         let (mut own, mut shared) = (Pass::over(own), Pass::over(shared));
         let (mut growth, mut position) = (Tally::default(), 0);

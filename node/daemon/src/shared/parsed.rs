@@ -1,10 +1,11 @@
 //! Parses each cluster file once. A change passes a dozen steps that need the model, and 10,000 sites take a third of a
 //! second and 30 MB each time.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::{Problem, obstacles, parse_cluster};
+use parking_lot::Mutex;
 
 /// Identifies a text.
 pub(crate) type Digest = [u8; 32];
@@ -17,17 +18,13 @@ struct Models {
     latest: Option<Arc<ClusterConfig>>,
 }
 
-fn models() -> MutexGuard<'static, Models> {
-    MODELS.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 pub(crate) fn digest(text: &str) -> Digest {
     openssl::sha::sha256(text.as_bytes())
 }
 
 /// The model of a text that runs, or was parsed last.
 pub(crate) fn known(digest: &Digest) -> Option<Arc<ClusterConfig>> {
-    models().in_use.iter().filter(|(known, _)| known == digest).find_map(|(_, model)| model.upgrade())
+    MODELS.lock().in_use.iter().filter(|(known, _)| known == digest).find_map(|(_, model)| model.upgrade())
 }
 
 /// [`parse_cluster`], unless its result is known.
@@ -41,7 +38,7 @@ pub(crate) fn cluster(text: &str, file: &str) -> Result<Arc<ClusterConfig>, Vec<
     if text.is_empty() {
         return Ok(model);
     }
-    let mut models = models();
+    let mut models = MODELS.lock();
     models.in_use.retain(|(_, model)| model.strong_count() > 0);
     models.in_use.push((digest, Arc::downgrade(&model)));
     let former = models.latest.replace(Arc::clone(&model));

@@ -8,8 +8,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -107,14 +108,14 @@ impl StateFiles {
     /// The content is only in memory for now.
     pub(crate) fn write_json(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         let content = serde_json::to_string(value)?;
-        let _writing = self.writing.read().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.read();
         self.change(name, Some(content))
     }
 
     /// # Errors
     /// The file is gone only for this process, and for its successors.
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
-        let _writing = self.writing.read().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.read();
         self.change(name, None)
     }
 
@@ -132,7 +133,7 @@ impl StateFiles {
         if self.unwritten.borrow().is_empty() {
             return;
         }
-        let _writing = self.writing.write().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.write();
         let unwritten = self.unwritten.borrow().clone();
         for (name, content) in unwritten {
             // The writer has reported the first failure.

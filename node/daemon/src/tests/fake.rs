@@ -10,7 +10,7 @@ mod samples;
 use std::future::ready;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use axum::Router;
@@ -65,6 +65,7 @@ use cygnet_traffic::proxy::OpenConnection;
 use cygnet_traffic::tls::Stage;
 use openssl::pkey::PKey;
 use openssl::x509::X509;
+use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -176,7 +177,7 @@ pub(crate) struct FakeNode {
 
 impl FakeNode {
     pub(crate) fn world(&self) -> MutexGuard<'_, World> {
-        self.world.lock().unwrap()
+        self.world.lock()
     }
 }
 

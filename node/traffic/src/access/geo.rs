@@ -7,11 +7,12 @@ use std::fmt;
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use arc_swap::ArcSwapOption;
 use maxminddb::{LookupResult, MaxMindDbError, PathElement, Reader, WithinOptions};
+use parking_lot::Mutex;
 
 /// The largest file that is read, bytes. The largest databases with countries, those of all cities, have
 /// about 130 MiB.
@@ -113,7 +114,7 @@ impl Countries {
     pub fn refresh(&self) -> bool {
         // The lock is not held while the file is read: the disk may be slow, and status requests need the
         // lock.
-        let before = self.file_state().clone();
+        let before = self.file_state.lock().clone();
         let written = |facts: fs::Metadata| Some((facts.len(), facts.modified().ok()?));
         let version = fs::metadata(&self.file).ok().and_then(written);
         // A file that could not be read may be readable now without having changed.
@@ -129,14 +130,14 @@ impl Countries {
             Err(error) => Some(error),
         };
         let news = problem.is_none() || problem != before.problem;
-        *self.file_state() = FileState { version, problem };
+        *self.file_state.lock() = FileState { version, problem };
         news
     }
 
     /// Why the file could not be used at the last check.
     #[must_use]
     pub fn problem(&self) -> Option<GeoError> {
-        self.file_state().problem.clone()
+        self.file_state.lock().problem.clone()
     }
 
     /// Whether a database has ever been read.
@@ -148,10 +149,6 @@ impl Countries {
     #[must_use]
     pub fn file(&self) -> &Path {
         &self.file
-    }
-
-    fn file_state(&self) -> MutexGuard<'_, FileState> {
-        self.file_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The country of an address: two capital letters. An IPv4 address within an IPv6 one is looked up as

@@ -1,7 +1,9 @@
 //! Interns the names of services and servers as small numbers, so that table entries stay small.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// How many names a process can number in its life, over all its configurations and those of its peers.
 /// Beyond it a new service or server works as any other, but its clients are not remembered until the node
@@ -46,7 +48,7 @@ struct Known {
 
 impl Names {
     pub(super) fn id(&self, name: &str) -> NameId {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if let Some(id) = known.ids.get(name) {
             return *id;
         }
@@ -61,7 +63,7 @@ impl Names {
     }
 
     pub(super) fn name(&self, id: NameId) -> Option<Arc<str>> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock();
         let position = usize::try_from(id.0).ok()?.checked_sub(1)?;
         known.names.get(position).cloned()
     }

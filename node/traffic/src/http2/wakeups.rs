@@ -1,8 +1,10 @@
 //! Wakers without a runtime: waking notes a token, and the worker handles the tokens like events of sockets.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Wake;
+
+use parking_lot::Mutex;
 
 /// The token of a session or stream that has no owner.
 pub(super) const NO_TOKEN: u64 = u64::MAX;
@@ -16,19 +18,19 @@ impl Wakeups {
     /// Replaces the content of `tokens` with the woken tokens, each once.
     pub fn take(&self, tokens: &mut Vec<u64>) {
         tokens.clear();
-        std::mem::swap(&mut *lock(&self.0), tokens);
+        std::mem::swap(&mut *self.0.lock(), tokens);
         tokens.sort_unstable();
         tokens.dedup();
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        lock(&self.0).is_empty()
+        self.0.lock().is_empty()
     }
 
     /// Wakes a token whose owner has work left at the end of its turn.
     pub fn wake(&self, token: u64) {
-        lock(&self.0).push(token);
+        self.0.lock().push(token);
     }
 
     pub(super) fn signal(&self, token: u64, session: Option<Arc<Signal>>) -> Arc<Signal> {
@@ -90,9 +92,4 @@ impl Wake for Signal {
     fn wake_by_ref(self: &Arc<Self>) {
         self.notify();
     }
-}
-
-/// Locks a mutex that only one thread uses, and that therefore no other can have poisoned.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

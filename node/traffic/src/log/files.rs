@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// Bounds the cost of a configuration with thousands of logs.
 const FILES_PER_SECOND: usize = 100;
@@ -15,12 +17,12 @@ pub(super) struct LogFiles(Arc<Mutex<Arc<BTreeSet<PathBuf>>>>);
 
 impl LogFiles {
     pub(super) fn set(&self, paths: BTreeSet<PathBuf>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(paths);
+        *self.0.lock() = Arc::new(paths);
     }
 
     /// Returns the time until the next call is due; `None` if there are no files.
     pub(super) fn create_missing(&self) -> Option<Duration> {
-        let paths = Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let paths = Arc::clone(&self.0.lock());
         for path in paths.iter() {
             // An existing pipe is not opened, so its reader sees no end. The first line reports any other error.
             let _ = File::create_new(path);

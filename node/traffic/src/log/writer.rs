@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::process;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use cygnet_base::events::{EventLog, Fault, Severity};
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::{LogFormat, LogTo};
 use cygnet_netlink::process::daemon::load_time_zone;
+use parking_lot::Mutex;
 
 use super::date::Dates;
 use super::files::LogFiles;
@@ -80,7 +81,7 @@ impl Log {
     /// The destinations that cannot be written, with the error.
     #[must_use]
     pub fn faults(&self) -> Vec<(LogTo, String)> {
-        self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.faults.lock().clone()
     }
 
     /// Makes the thread create the log files of `plan`, now and after each rotation.
@@ -100,7 +101,7 @@ impl Log {
     /// # Errors
     /// The thread cannot be created.
     pub fn start(&self, context: impl FnOnce() -> WriterContext) -> io::Result<()> {
-        let mut outlets = self.outlets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outlets = self.outlets.lock();
         if outlets.is_empty() {
             return Ok(());
         }
@@ -115,14 +116,14 @@ impl Log {
         };
         let started = thread::Builder::new().name("log".to_owned()).spawn(run)?;
         let _ = self.thread.set(started.thread().clone());
-        *self.ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(ended);
+        *self.ended.lock() = Some(ended);
         Ok(())
     }
 
     /// Writes the remaining records, within `limit`. Call this after the workers have ended.
     pub fn stop(&self, limit: Duration) {
         self.ends.store(true, Ordering::Release);
-        let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let ended = self.ended.lock().take();
         if let (Some(thread), Some(ended)) = (self.thread.get(), ended) {
             thread.unpark();
             let _ = ended.recv_timeout(limit);
@@ -311,7 +312,7 @@ impl Writer {
                 Ok(true) if fault.is_some() => None,
                 _ => continue,
             };
-            let mut faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut faults = self.faults.lock();
             faults.retain(|(to, _)| *to != sink.to);
             faults.extend(fault.clone().map(|error| (sink.to.clone(), error)));
         }

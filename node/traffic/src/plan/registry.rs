@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwapOption;
 use cygnet_config::all_servers;
 use cygnet_config::model::{Acl, ClusterConfig, DataPath, Endpoint, ProxyVersion, Server, Service};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::files::lists::Lists;
@@ -136,14 +137,14 @@ impl Registry {
     /// Shares the keys of session tickets with a caller that may change them.
     #[must_use]
     pub fn sealing_with(self, tickets: Arc<Tickets>) -> Self {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).files.tickets = Some(tickets);
+        self.kept.lock().files.tickets = Some(tickets);
         self
     }
 
     /// Adds the certificates that the cluster stores.
     #[must_use]
     pub fn with_certificates(self, kept: Arc<KeptCertificates>) -> Self {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).files.kept = kept;
+        self.kept.lock().files.kept = kept;
         self
     }
 
@@ -156,17 +157,17 @@ impl Registry {
     /// Sets the addresses from which connections to servers may start in further plans. A server whose source is
     /// one of them gets connections from all of its family, in turn.
     pub fn use_sources(&self, sources: &[IpAddr]) {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).sources = sources.to_vec();
+        self.kept.lock().sources = sources.to_vec();
     }
 
     /// Sets the cluster's secret for the cookies of further plans.
     pub fn use_cookie_key(&self, key: cookie::Key) {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).cookie_key = key;
+        self.kept.lock().cookie_key = key;
     }
 
     /// Takes the [`Plan::former_rule_files`] of the old process of an upgrade, before the first plan.
     pub fn inherit_rule_files(&self, contents: BTreeMap<String, Vec<u8>>) {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).rules.inherited = contents;
+        self.kept.lock().rules.inherited = contents;
     }
 
     /// The country database in use.
@@ -179,7 +180,7 @@ impl Registry {
     /// built.
     #[must_use]
     pub fn servers_in_use(&self) -> Vec<ServerInUse> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.kept.lock();
         let in_use = kept.servers.iter().filter(|(_, state)| state.connections() > 0);
         let entry = |((service, name, address), state): (&ServerKey, &Arc<ServerState>)| {
             Some((Arc::clone(service), Arc::clone(name), address.clone()?, Arc::clone(state)))
@@ -191,16 +192,16 @@ impl Registry {
     /// called every few seconds on a slow thread, because it blocks on files.
     #[must_use]
     pub fn refresh_files(&self) -> Refreshed {
-        let contexts = self.kept.lock().unwrap_or_else(PoisonError::into_inner).files.contexts();
+        let contexts = self.kept.lock().files.contexts();
         self.refresh_rule_files(contexts.refresh())
     }
 
     /// The part of [`Self::refresh_files`] that reads no TLS file. Adds its results to `found`.
     #[must_use]
     pub fn refresh_rule_files(&self, mut found: Refreshed) -> Refreshed {
-        let readers = self.kept.lock().unwrap_or_else(PoisonError::into_inner).rules.readers();
+        let readers = self.kept.lock().rules.readers();
         rule_state::refresh(&readers, &mut found);
-        let roots = self.kept.lock().unwrap_or_else(PoisonError::into_inner).roots.clone();
+        let roots = self.kept.lock().roots.clone();
         roots.refresh();
         crate::tls::forget_parsed();
         found
@@ -210,7 +211,7 @@ impl Registry {
     #[must_use]
     pub fn file_digests(&self) -> FileDigests {
         let mut digests = FileDigests::default();
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.kept.lock();
         kept.files.add_digests(&mut digests);
         kept.rules.add_digests(&mut digests);
         digests
@@ -219,7 +220,7 @@ impl Registry {
     /// The certificates towards clients and servers, by service and file, with their lifetimes.
     #[must_use]
     pub fn certificates(&self) -> Vec<(String, PathBuf, Lifetime)> {
-        let contexts = self.kept.lock().unwrap_or_else(PoisonError::into_inner).files.contexts();
+        let contexts = self.kept.lock().files.contexts();
         contexts.certificates()
     }
 
@@ -229,7 +230,7 @@ impl Registry {
     /// # Errors
     /// The library has no random numbers; the keys stay as they are.
     pub fn rotate_tickets(&self) -> Result<(), ContextError> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).files.rotate_tickets()
+        self.kept.lock().files.rotate_tickets()
     }
 
     /// Builds the plan of `config`. A server keeps its connections, counters, blacklisting and limits if its address is
@@ -245,7 +246,7 @@ impl Registry {
         admin: &AdminOf<'_>,
         source: &SourceOf<'_>,
     ) -> Plan {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         let (countries, sources) = (self.countries(), kept.sources.clone());
         let lists = Lists::new(&config.acls, countries.as_ref());
         let common = Common { acls: config.acls.clone(), countries, sources, cookie_key: kept.cookie_key };
@@ -532,6 +533,6 @@ impl Kept {
 impl Registry {
     /// The number of servers and services with state.
     pub(in crate::plan) fn kept(&self) -> usize {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.kept.lock().len()
     }
 }

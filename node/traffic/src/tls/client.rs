@@ -4,13 +4,14 @@ use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use cygnet_base::clock::unix_s;
 use cygnet_config::model::TlsConnect;
 use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslMethod, SslVerifyMode, SslVersion};
 use openssl::x509::X509PurposeId;
+use parking_lot::Mutex;
 
 use super::authorities::Authorities;
 use super::client_hello::is_host_name;
@@ -109,7 +110,7 @@ impl ClientContext {
     #[must_use]
     pub fn refresh(&self) -> Reload {
         let inner = &*self.inner;
-        let mut reported = inner.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = inner.reported.lock();
         let mut found = Reload::default();
         let former = inner.loaded.load_full();
         let trust_stamp = Stamp::of(trust_files(&inner.connect));

@@ -3,14 +3,15 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use cygnet_base::authority::Authority;
 use cygnet_base::secrets::PrivatePem;
 use openssl::base64::encode_block;
 use openssl::error::ErrorStack;
 use openssl::sha::Sha256;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::acme::{new_ecdsa_key, subject_alternative_names};
@@ -66,7 +67,7 @@ impl LocalIssuer {
         let usable =
             saved.into_iter().filter(|it| now < it.ends && it.checksum == it.checksum_for(authority));
         for SavedCertificate { names, pem, begins, ends, .. } in usable.take(CACHED_MAX) {
-            self.issued().insert(names, (PrivatePem::new(pem.into_bytes()), Lifetime { begins, ends }));
+            self.issued.lock().insert(names, (PrivatePem::new(pem.into_bytes()), Lifetime { begins, ends }));
         }
     }
 
@@ -77,7 +78,7 @@ impl LocalIssuer {
             return None;
         }
         let mut all = Vec::new();
-        for (names, (pem, lifetime)) in self.issued().iter() {
+        for (names, (pem, lifetime)) in self.issued.lock().iter() {
             let mut saved = SavedCertificate {
                 names: names.clone(),
                 pem: String::from_utf8_lossy(pem.as_bytes()).into_owned(),
@@ -94,12 +95,12 @@ impl LocalIssuer {
     /// The lifetime of the current certificate for these names; `None` if this node has none.
     #[must_use]
     pub fn lifetime(&self, names: &[String]) -> Option<Lifetime> {
-        self.issued().get(names).map(|(_, lifetime)| *lifetime)
+        self.issued.lock().get(names).map(|(_, lifetime)| *lifetime)
     }
 
     /// The certificate and key for these names, renewed if that is due at `now`; `None` without the authority's key.
     pub(super) fn certificate(&self, names: &[String], now: i64) -> Option<PrivatePem> {
-        let mut issued = self.issued();
+        let mut issued = self.issued.lock();
         // A certificate begins in the future if the clock was set back.
         let is_fresh = |it: &Lifetime| (it.begins..it.ends - LOCAL_RENEWAL_MARGIN).contains(&now);
         if !issued.get(names).is_some_and(|(_, lifetime)| is_fresh(lifetime))
@@ -112,10 +113,6 @@ impl LocalIssuer {
             self.has_unsaved.store(true, Ordering::Relaxed);
         }
         issued.get(names).map(|(pem, _)| pem.clone())
-    }
-
-    fn issued(&self) -> MutexGuard<'_, HashMap<Vec<String>, (PrivatePem, Lifetime)>> {
-        self.issued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,7 +5,7 @@
 //! preflight and its plan, and all certificates of one authority have the same chain.
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use openssl::error::ErrorStack;
@@ -13,6 +13,7 @@ use openssl::pkey::{PKey, Private};
 use openssl::sha::Sha256;
 use openssl::x509::store::{X509Store, X509StoreBuilder};
 use openssl::x509::{X509, X509Crl};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::error::ContextError;
 use super::lazy::SharedSettings;
@@ -39,7 +40,7 @@ impl<T: Clone> Cache<T> {
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn get<E>(&self, input: impl AsRef<[u8]>, parse: impl FnOnce(&[u8]) -> Result<T, E>) -> Result<T, E> {

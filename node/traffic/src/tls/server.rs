@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use cygnet_base::clock::unix_s;
@@ -14,6 +14,7 @@ use cygnet_config::host_patterns::HostMap;
 use cygnet_config::model::{Certificate, TlsListen};
 use cygnet_netlink::tls::ssl::TicketKeys;
 use openssl::ssl::Ssl;
+use parking_lot::Mutex;
 
 use super::acme::ACME_TLS;
 use super::client_hello::Fields;
@@ -365,7 +366,7 @@ impl ServerContext {
 
     fn update(&self, eager: Eager) -> Reload {
         let inner = &*self.0;
-        let mut reported = inner.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = inner.reported.lock();
         if eager == Eager::Yes {
             reported.clear();
         }

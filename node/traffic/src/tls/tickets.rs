@@ -1,10 +1,11 @@
 //! The keys of session tickets: this node's own, and those that the cluster shares.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::secrets::{TICKET_KEY_LIFE, TicketSet};
 use cygnet_netlink::tls::ssl::{TicketKey, TicketKeys};
+use parking_lot::Mutex;
 
 use super::error::ContextError;
 
@@ -39,7 +40,7 @@ impl Tickets {
             keys,
             sources: Mutex::new(Sources { own, own_before: None, shared: TicketSet::default() }),
         };
-        tickets.sources().install(&tickets.keys);
+        tickets.sources.lock().install(&tickets.keys);
         Ok(tickets)
     }
 
@@ -51,7 +52,7 @@ impl Tickets {
 
     /// Replaces the cluster's keys. If none of them is for encryption, the node's own is used.
     pub fn share(&self, shared: &TicketSet) {
-        let mut sources = self.sources();
+        let mut sources = self.sources.lock();
         sources.shared.clone_from(shared);
         sources.install(&self.keys);
     }
@@ -63,14 +64,10 @@ impl Tickets {
     /// The library has no random numbers; the keys stay as they are.
     pub fn rotate_own(&self) -> Result<(), ContextError> {
         let fresh = TicketKey::random()?;
-        let mut sources = self.sources();
+        let mut sources = self.sources.lock();
         sources.own_before = Some(std::mem::replace(&mut sources.own, fresh));
         sources.install(&self.keys);
         Ok(())
-    }
-
-    fn sources(&self) -> MutexGuard<'_, Sources> {
-        self.sources.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

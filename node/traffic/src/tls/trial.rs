@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use cygnet_config::model::{TlsListen, TlsVersion};
 use cygnet_netlink::tls::ssl::{Channel, set_ciphersuites};
 use openssl::error::ErrorStack;
 use openssl::ssl::{ErrorCode, Ssl, SslContextBuilder, SslContextRef, SslMethod};
+use parking_lot::Mutex;
 
 use super::credentials::Credentials;
 use super::error::{ContextError, TlsError};
@@ -52,7 +52,7 @@ pub(super) fn defect(
             .collect(),
         lists: [listen.ciphers.clone(), listen.ciphersuites.clone(), listen.groups.clone()],
     };
-    let passed = || PASSED.lock().unwrap_or_else(PoisonError::into_inner);
+    let passed = || PASSED.lock();
     if passed().contains(&combination) {
         return Ok(None);
     }

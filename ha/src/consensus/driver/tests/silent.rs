@@ -1,10 +1,11 @@
 //! A raft thread that has failed or hangs: the node and its peers detect it, and no caller waits for ever.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 
@@ -87,7 +88,7 @@ struct Hanging(Mutex<Receiver<()>>);
 
 impl Applied for Hanging {
     fn config(&mut self, _state: &State) {
-        let _ = self.0.lock().unwrap().recv();
+        let _ = self.0.lock().recv();
     }
     fn servers(&mut self, _state: &State) {}
     fn clients(&mut self, _records: &[ClientRecord]) {}
@@ -118,7 +119,7 @@ impl Applied for Restoring {
     fn servers(&mut self, _state: &State) {}
     fn clients(&mut self, _records: &[ClientRecord]) {}
     fn restored(&mut self, _state: &State) {
-        let _ = self.0.lock().unwrap().recv();
+        let _ = self.0.lock().recv();
     }
 }
 

@@ -1,7 +1,9 @@
 //! A store in memory for tests. It can fail, and it can lose the write that it was busy with.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::consensus::store::{Batch, LogStore, StoreError, Stored};
 
@@ -29,28 +31,28 @@ pub(crate) enum Fault {
 impl MemoryStore {
     /// Arranges for the next write to fail.
     pub(crate) fn fail_next_write(&self, fault: Fault) {
-        self.disk.lock().unwrap_or_else(PoisonError::into_inner).fault = Some(fault);
+        self.disk.lock().fault = Some(fault);
     }
 
     /// The next write succeeds after all.
     pub(crate) fn heal(&self) {
-        self.disk.lock().unwrap_or_else(PoisonError::into_inner).fault = None;
+        self.disk.lock().fault = None;
     }
 
     /// The content of the disk.
     #[must_use]
     pub(crate) fn stored(&self) -> Option<Stored> {
-        self.disk.lock().unwrap_or_else(PoisonError::into_inner).stored.clone()
+        self.disk.lock().stored.clone()
     }
 
     /// Puts an earlier content back, as the restore of a backup does.
     pub(crate) fn restore(&self, stored: Option<Stored>) {
-        self.disk.lock().unwrap_or_else(PoisonError::into_inner).stored = stored;
+        self.disk.lock().stored = stored;
     }
 
     /// The disk is replaced by an empty one.
     pub(crate) fn wipe(&self) {
-        *self.disk.lock().unwrap_or_else(PoisonError::into_inner) = Disk::default();
+        *self.disk.lock() = Disk::default();
     }
 }
 
@@ -60,7 +62,7 @@ impl LogStore for MemoryStore {
     }
 
     fn write(&mut self, batch: &Batch<'_>) -> Result<(), StoreError> {
-        let mut disk = self.disk.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut disk = self.disk.lock();
         let fault = disk.fault.take();
         if fault != Some(Fault::Lost) {
             disk.stored.get_or_insert_default().apply(batch);

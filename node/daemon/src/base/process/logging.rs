@@ -102,7 +102,8 @@ where
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Seek};
-    use std::sync::Mutex;
+
+    use parking_lot::Mutex;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use cygnet_base::events::{EventLog, Fault};
 use cygnet_base::secrets::CertificateSet;
@@ -11,6 +11,7 @@ use cygnet_config::model::{Check, ClusterConfig, SecretSource};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_traffic::health::{PASSWORD_BYTES_MAX, Password};
 use cygnet_traffic::tls::KeptCertificates;
+use parking_lot::Mutex;
 
 use super::keys;
 use crate::base::task;
@@ -108,7 +109,7 @@ impl Passwords {
         events: &EventLog,
     ) -> Result<Password, String> {
         let found = read(source, kept);
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let known = all.entry(source.clone()).or_default();
         match found {
             Ok(password) => {
@@ -129,7 +130,7 @@ impl Passwords {
 
     /// Drops the passwords that no check needs any more.
     pub(crate) fn keep_only(&self, needed: &[SecretSource], events: &EventLog) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         for (source, _) in all.extract_if(|source, _| !needed.contains(source)) {
             events.resolve_for(&UNREADABLE, &item(&source));
         }

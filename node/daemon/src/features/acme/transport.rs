@@ -1,7 +1,7 @@
 //! HTTPS for the ACME library, which drops the status, `Retry-After` and text of a response that it rejects.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{Request, Response, StatusCode};
@@ -9,6 +9,7 @@ use cygnet_config::model::TlsConnect;
 use http_body_util::BodyExt;
 use hyper::body::Bytes;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::base::http_client;
@@ -37,11 +38,11 @@ impl Transport {
     }
 
     pub(super) fn last_response(&self) -> LastResponse {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last.lock().clone()
     }
 
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
-        let remember = |last| *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last;
+        let remember = |last| *self.last.lock() = last;
         remember(LastResponse::default());
         if request.uri().scheme_str() != Some("https") {
             return Err(format!("{} is not an HTTPS URL", request.uri()));

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::events::Severity;
@@ -15,6 +15,7 @@ use cygnet_traffic::health::agent::AgentReport;
 use cygnet_traffic::health::probe::read_agent;
 use cygnet_traffic::plan::{Admin, Plan, ServerPlan, SourceAddress};
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -50,10 +51,6 @@ impl Agents {
         Self { known: Mutex::new(known.collect()), changed: watch::Sender::new(0) }
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Agent>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notifies when the result of [`Self::withdrawn`] changes.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
@@ -61,7 +58,7 @@ impl Agents {
 
     /// The servers that get no new clients because of their agents, by the names of service and server.
     pub(crate) fn withdrawn<'c>(&self, cluster: &'c ClusterConfig) -> HashMap<(&'c str, &'c str), Admin> {
-        let known = self.known();
+        let known = self.known.lock();
         let mut withdrawn = HashMap::new();
         for service in &cluster.services {
             for server in &service.servers {
@@ -75,7 +72,7 @@ impl Agents {
 
     /// Gives the servers of a plan their reported weights, and the full weight to those that have lost their agents.
     pub(crate) fn apply_weights(&self, plan: &Plan) {
-        let known = self.known();
+        let known = self.known.lock();
         for server in plan.services.iter().filter(|it| it.has_agents).flat_map(|it| it.regular()) {
             let report = server.settings.agent().and_then(|at| Some(known.get(&at)?.report));
             server.state.set_agent_percent(report.unwrap_or_default().percent);
@@ -85,7 +82,7 @@ impl Agents {
     /// `None` for a server without an agent, and before the first poll has ended.
     pub(crate) fn view(&self, server: &Server) -> Option<AgentView> {
         let address = server.agent()?;
-        let known = self.known();
+        let known = self.known.lock();
         let Agent { report, problem } = known.get(&address)?;
         Some(AgentView {
             percent: report.percent,
@@ -96,12 +93,12 @@ impl Agents {
 
     /// Whether the server's agent reports a failure, as opposed to a planned absence.
     pub(crate) fn reports_down(&self, server: &Server) -> bool {
-        server.agent().is_some_and(|at| self.known().get(&at).is_some_and(|it| it.report.is_down()))
+        server.agent().is_some_and(|at| self.known.lock().get(&at).is_some_and(|it| it.report.is_down()))
     }
 
     /// Records the result of a poll, and an event if the agent's servers leave or return.
     fn record(&self, node: &NodeContext, address: SocketAddr, target: &Target, line: Result<String, String>) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let agent = known.entry(address).or_default();
         let before = agent.report.withdrawal();
         agent.problem = match &line {
@@ -139,7 +136,7 @@ impl Lifecycle for Agents {
     type UpgradeData = BTreeMap<SocketAddr, AgentReport>;
 
     fn upgrade_data(&self) -> Self::UpgradeData {
-        self.known().iter().map(|(address, agent)| (*address, agent.report)).collect()
+        self.known.lock().iter().map(|(address, agent)| (*address, agent.report)).collect()
     }
 
     /// After a restart, the first poll replaces the reports.
@@ -179,12 +176,13 @@ async fn poll(node: Arc<NodeContext>, agents: Arc<Agents>, traffic: Arc<Traffic>
     // The workers have the plan before it is published as running.
     let has_work = |running: &Arc<Running>| {
         running.version > 0
-            && (!agents.known().is_empty() || traffic.workers.plan().services.iter().any(|it| it.has_agents))
+            && (!agents.known.lock().is_empty()
+                || traffic.workers.plan().services.iter().any(|it| it.has_agents))
     };
     while running.wait_for(has_work).await.is_ok() {
         tick.tick().await;
         let targets = targets(&traffic.workers.plan());
-        agents.known().retain(|address, _| targets.contains_key(address));
+        agents.known.lock().retain(|address, _| targets.contains_key(address));
         let polls = targets.into_iter().map(|(address, target)| async move {
             let line = match &target.source {
                 Ok(source) => read_agent(address, *source, INTERVAL).await,

@@ -1,7 +1,7 @@
 //! The committed bans, and the writes that wait for a quorum (`shared/deferred.rs`).
 
 use std::collections::HashSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use cygnet_base::clock::unix_ms;
 use cygnet_base::events::{Fault, Severity};
@@ -38,7 +38,7 @@ pub(crate) struct BanStore {
     /// The oldest first. Each network is only in its newest write.
     pending: watch::Sender<Arc<Pending>>,
     /// The last result of [`Self::known`].
-    known: std::sync::Mutex<Known>,
+    known: parking_lot::Mutex<Known>,
     /// Locked during a change, so that each sees the one before and gets its own stamp.
     changing: Mutex<()>,
 }
@@ -112,11 +112,11 @@ impl Change<'_> {
 impl BanStore {
     pub(crate) fn new(node: Arc<NodeContext>, committed: watch::Receiver<Arc<Bans>>) -> Self {
         let pending = watch::Sender::new(Arc::new(node.files.read_json(FILE)));
-        Self { node, committed, pending, known: std::sync::Mutex::default(), changing: Mutex::default() }
+        Self { node, committed, pending, known: parking_lot::Mutex::default(), changing: Mutex::default() }
     }
 
     pub(super) fn known(&self) -> Known {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         // A write leaves `pending` after its commit, so in this order it is in at least one of the two.
         let pending = Arc::clone(&self.pending.borrow());
         let committed = Arc::clone(&self.committed.borrow());

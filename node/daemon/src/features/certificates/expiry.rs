@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::clock::unix_s;
 use cygnet_base::events::{EventLog, Severity};
 use cygnet_config::model::CLUSTER_CERTIFICATE;
 use cygnet_traffic::tls::{Lifetime, Stage};
+use parking_lot::Mutex;
 
 use super::flaws::FlawMonitor;
 use crate::base::age::age;
@@ -58,7 +59,7 @@ impl ExpiryMonitor {
 
     /// The warnings that are due.
     fn due_warnings(&self, now: i64, found: Vec<(String, PathBuf, Lifetime)>) -> Vec<Warning> {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let mut new = Known::new();
         let mut warnings = Vec::new();
         for (service, file, lifetime) in found {
@@ -87,7 +88,7 @@ impl ExpiryMonitor {
     /// The certificates of a service that expire first.
     pub(crate) fn of(&self, service: &str) -> Vec<CertificateFacts> {
         let now = unix_s();
-        let known = self.known();
+        let known = self.known.lock();
         let mut facts: Vec<CertificateFacts> = known
             .get(service)
             .into_iter()
@@ -108,7 +109,7 @@ impl ExpiryMonitor {
     pub(crate) fn troubled(&self) -> Vec<Arc<str>> {
         let now = unix_s();
         let mut services: Vec<Arc<str>> = self.latest_reload_errors().into_keys().map(Arc::from).collect();
-        for (service, files) in self.known().iter() {
+        for (service, files) in self.known.lock().iter() {
             if files.iter().any(|(file, (lifetime, _))| stage(file, *lifetime, now) != Stage::Good) {
                 services.push(service.as_str().into());
             }
@@ -118,7 +119,7 @@ impl ExpiryMonitor {
 
     /// The time until the next certificate, CA or revocation list has expired.
     pub(crate) fn next_expiry(&self) -> Option<Duration> {
-        let (now, known) = (unix_s(), self.known());
+        let (now, known) = (unix_s(), self.known.lock());
         let all = known
             .values()
             .flat_map(HashMap::values)
@@ -128,23 +129,19 @@ impl ExpiryMonitor {
         Some(Duration::from_secs(left + 1))
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Why the files of a service could not be loaded again; `None` if they could.
     pub(crate) fn reload_error(&self, service: &str) -> Option<String> {
-        self.reload_error.lock().unwrap_or_else(PoisonError::into_inner).counted.get(service).cloned()
+        self.reload_error.lock().counted.get(service).cloned()
     }
 
     /// The errors of the latest check by service, even if they have not been confirmed yet.
     pub(crate) fn latest_reload_errors(&self) -> BTreeMap<String, String> {
-        self.reload_error.lock().unwrap_or_else(PoisonError::into_inner).found.clone()
+        self.reload_error.lock().found.clone()
     }
 
     /// Records the services whose files cannot be used as they are now, each with the reason.
     pub(crate) fn set_unusable(&self, found: BTreeMap<String, String>) {
-        let mut reload_error = self.reload_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reload_error = self.reload_error.lock();
         let before = std::mem::replace(&mut reload_error.found, found.clone());
         reload_error.counted =
             found.into_iter().filter(|(service, _)| before.contains_key(service)).collect();

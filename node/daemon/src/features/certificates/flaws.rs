@@ -1,9 +1,9 @@
 //! The flaws of the certificates, CAs and revocation lists in use, as of the last check.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cygnet_traffic::tls::{Flaw, FlawKind, Review};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::certificates::CertificateFlaw;
@@ -104,7 +104,7 @@ impl FlawMonitor {
     }
 
     fn checked(&self) -> MutexGuard<'_, Checked> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

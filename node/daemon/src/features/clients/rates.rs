@@ -3,12 +3,13 @@
 //! The report also has the servers that the holder has blacklisted. That list is only shown, because each node finds a dead server by its own health checks or connect tests.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_traffic::clients::Usage;
 use cygnet_traffic::plan::{Plan, ServerPlan};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::remote_counts::{CountKey, RemoteCounts};
@@ -35,10 +36,6 @@ impl SharedRates {
     pub(crate) fn new() -> Self {
         let process = format!("{:016x}", random_id());
         Self { remote: Mutex::new(RemoteCounts::new(process.clone())), process }
-    }
-
-    fn remote(&self) -> MutexGuard<'_, RemoteCounts> {
-        self.remote.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -76,7 +73,7 @@ pub(crate) fn report(traffic: &Traffic, rates: &SharedRates, holds: bool) -> Tra
     for (limit, client, usage) in plan.request_limits.busiest(now, RATE_COUNTS_REPORTED) {
         counts.push((own_key(limit.to_owned(), client), usage));
     }
-    counts.extend(rates.remote().to_relay(now, RATE_COUNTS_REPORTED));
+    counts.extend(rates.remote.lock().to_relay(now, RATE_COUNTS_REPORTED));
     for (key, usage) in counts {
         let remaining_ms = u32::try_from(usage.remaining.as_millis()).unwrap_or(u32::MAX);
         let clients = report.rates.entry(key.process).or_default().entry(key.limit).or_default();
@@ -139,7 +136,7 @@ pub(crate) async fn count_remote_clients(
         sleep(POLL_INTERVAL).await;
         let others = node.peer_reports();
         let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
-        let mut remote = rates.remote();
+        let mut remote = rates.remote.lock();
         remote.update(others.iter().map(|peer| counts_in(peer, &plan, now)).collect(), now);
         for ((limit, client), usage) in remote.sums(now) {
             let Some(service) = limit.strip_prefix(CLIENT_RATE_PREFIX) else {

@@ -6,17 +6,18 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_base::resolved::ResolvedAddresses;
 use cygnet_config::model::Dns;
 use cygnet_ha::state::names::NAMES_MAX;
 use cygnet_traffic::health::probe::{HostLookup, Lookup};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::LookupFailure;
 use super::driver::{LOOKUP_TIMEOUT, build_resolver};
-use super::{LookupFailure, lock};
 use crate::base::task;
 use crate::shared::context::NodeContext;
 
@@ -41,7 +42,7 @@ impl Cache {
     /// Starts a lookup if one is due. `None` if there are too many names.
     fn subscribe(&self, name: &str) -> Option<watch::Receiver<Option<Lookup>>> {
         let now = Instant::now();
-        let mut names = lock(&self.names);
+        let mut names = self.names.lock();
         names.retain(|_, entry| now < entry.next_lookup + UNUSED_MAX);
         if names.len() >= NAMES_MAX && !names.contains_key(name) {
             return None;

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::core::{Action, Agreed, Inputs, POLL_INTERVAL, Tracker};
 use super::pending::{FILE, Saved};
 use super::resolver::Resolver;
-use super::{Found, HostNames, LookupFailure, OwnAddresses, lock};
+use super::{Found, HostNames, LookupFailure, OwnAddresses};
 use crate::base::task;
 use crate::features::health::Monitor;
 use crate::shared::context::NodeContext;
@@ -45,7 +45,7 @@ pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
         if driver.turn(&configured).await {
             continue;
         }
-        let is_used = lock(&driver.hosts.tracker).is_used(&configured);
+        let is_used = driver.hosts.tracker.lock().is_used(&configured);
         tokio::select! {
             Ok(()) = running.changed() => {}
             Ok(()) = phase.changed() => {}
@@ -57,7 +57,7 @@ pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
                 driver.with_core(|tracker, inputs| tracker.on_lookups(results, &known, inputs));
             }
             Some(result) = driver.proposals.join_next() => {
-                lock(&driver.hosts.tracker).on_proposed(result.unwrap_or(false), node.now());
+                driver.hosts.tracker.lock().on_proposed(result.unwrap_or(false), node.now());
             }
             () = sleep(POLL_INTERVAL), if is_used => {}
             () = wait_for_quorum(&node), if !had_quorum && !driver.hosts.own().is_empty() => {}
@@ -91,7 +91,7 @@ impl Driver {
                 has_just_failed,
                 events,
             };
-            call(&mut lock(&self.hosts.tracker), inputs)
+            call(&mut self.hosts.tracker.lock(), inputs)
         })
     }
 
@@ -103,7 +103,7 @@ impl Driver {
         let is_due = actions.iter().any(|action| matches!(action, Action::Restore));
         for action in actions {
             match action {
-                Action::Restore => restore(&node, &mut lock(&self.hosts.tracker)),
+                Action::Restore => restore(&node, &mut self.hosts.tracker.lock()),
                 Action::Save(saved) => self.save(saved).await,
                 Action::LookUp(names) => self.look_up(names, configured).await,
                 Action::Propose(set) => {

@@ -23,11 +23,12 @@ mod uses;
 mod validate;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use cygnet_base::resolved::ResolvedAddresses;
 use cygnet_config::model::ClusterConfig;
 use cygnet_ha::state::Names;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::core::Tracker;
@@ -88,14 +89,14 @@ impl HostNames {
     /// A configuration with this node's addresses for its host names.
     pub(crate) fn resolved(&self, configured: &ClusterConfig, agreed: &Names) -> ClusterConfig {
         let mut cluster = cygnet_config::resolved(configured, &|name| self.addresses_of(name, agreed));
-        denials::withdraw(&mut cluster, &lock(&self.withdrawn));
+        denials::withdraw(&mut cluster, &self.withdrawn.lock());
         other_family::replace(&mut cluster, &self.replacements());
         cluster
     }
 
     /// Like [`Self::resolved`], for a configuration that is about to be applied.
     pub(crate) fn resolved_for_trial(&self, new: &ClusterConfig, agreed: &Names) -> ClusterConfig {
-        let found = lock(&self.found).clone();
+        let found = self.found.lock().clone();
         let addresses = |name: &str| found.get(name).cloned().or_else(|| self.addresses_of(name, agreed));
         let mut cluster = cygnet_config::resolved(new, &addresses);
         other_family::replace(&mut cluster, &self.replacements());
@@ -103,19 +104,19 @@ impl HostNames {
     }
 
     fn replacements(&self) -> Replacements {
-        lock(&self.replacements).clone()
+        self.replacements.lock().clone()
     }
 
     fn set_replacements(&self, new: Replacements) {
         if self.replacements() != new {
-            *lock(&self.replacements) = new;
+            *self.replacements.lock() = new;
             self.changed.send_modify(|count| *count += 1);
         }
     }
 
     /// This node's results that are not committed yet.
     fn own(&self) -> Arc<Saved> {
-        Arc::clone(&lock(&self.own))
+        Arc::clone(&self.own.lock())
     }
 
     /// Notifies when this node's own results change.
@@ -125,21 +126,21 @@ impl HostNames {
 
     /// The names that this node cannot look up.
     pub(crate) fn failing(&self) -> Vec<NameFacts> {
-        lock(&self.tracker).failing(self.node.now())
+        self.tracker.lock().failing(self.node.now())
     }
 
     /// This node's part of the report to the others.
     pub(crate) fn unresolved(&self) -> Vec<String> {
-        lock(&self.tracker).unresolved()
+        self.tracker.lock().unresolved()
     }
 
     fn publish(&self) {
-        let tracker = lock(&self.tracker);
+        let tracker = self.tracker.lock();
         let withdrawn: Addresses =
             tracker.denials.withdrawn().map(|(name, all)| (name.clone(), all.clone())).collect();
-        if *self.own() != *tracker.pending() || *lock(&self.withdrawn) != withdrawn {
-            *lock(&self.withdrawn) = withdrawn;
-            *lock(&self.own) = Arc::new(tracker.pending().clone());
+        if *self.own() != *tracker.pending() || *self.withdrawn.lock() != withdrawn {
+            *self.withdrawn.lock() = withdrawn;
+            *self.own.lock() = Arc::new(tracker.pending().clone());
             self.changed.send_modify(|count| *count += 1);
         }
     }
@@ -150,7 +151,7 @@ impl Lifecycle for HostNames {
     type UpgradeData = Addresses;
 
     fn upgrade_data(&self) -> Addresses {
-        lock(&self.withdrawn).clone()
+        self.withdrawn.lock().clone()
     }
 
     /// The other state is in a file after each change.
@@ -162,10 +163,6 @@ fn stored_addresses(tracker: &Tracker, agreed: &Names) -> Addresses {
     let addresses =
         |name: &str| tracker.addresses_of(name, agreed).iter().map(|(_, it)| it.address).collect();
     names.map(|name| (name.to_owned(), addresses(name))).collect()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(crate) fn start_tasks(tasks: &mut Tasks, names: &Arc<HostNames>, health: &Arc<Monitor>) {

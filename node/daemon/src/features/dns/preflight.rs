@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 
 use super::core::batches;
 use super::driver::{build_resolver, own_addresses, with_agreed};
-use super::{HostNames, lock, uses};
+use super::{HostNames, uses};
 use crate::base::api::types::ApiError;
 use crate::shared::running::{FILE, problem_lines};
 
@@ -48,7 +48,7 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
     let mut wanted = uses::by_name(config);
     wanted.retain(|name, _| is_standalone || !in_use.contains_key(name));
     if wanted.is_empty() {
-        lock(&hosts.found).clear();
+        hosts.found.lock().clear();
         return Vec::new();
     }
     let resolver = build_resolver(&hosts.node, config).await;
@@ -63,7 +63,7 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
             Ok(found) => with_agreed(&hosts.node, |agreed| uses.accept(&found, &before, &known, agreed)),
             Err(failure) if failure.is_temporary() => return None,
             Err(failure) => {
-                lock(&hosts.tracker).denials.on_denied(name);
+                hosts.tracker.lock().denials.on_denied(name);
                 Err(failure.reason())
             }
         };
@@ -84,7 +84,7 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
             None => {}
         }
     }
-    *lock(&hosts.found) = all;
+    *hosts.found.lock() = all;
     locate_all(&mut problems, CLUSTER_FILE, FILE, text);
     problems
 }
@@ -94,7 +94,7 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
 /// # Errors
 /// There is no quorum.
 pub(crate) async fn commit_resolved(hosts: &HostNames, config: &ClusterConfig) -> Result<(), ApiError> {
-    let found = std::mem::take(&mut *lock(&hosts.found));
+    let found = std::mem::take(&mut *hosts.found.lock());
     let agreed = hosts.node.replicated.borrow().names.clone();
     let is_new = |name: &str| agreed.get(name) != found.get(name);
     let wanted = host_names(config).into_iter().filter(|host| is_new(&host.name));

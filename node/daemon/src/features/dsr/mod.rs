@@ -4,7 +4,7 @@
 //! has to be transferred when the address moves, because both nodes choose the same server for a client (`proxy::dsr`).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::events::Severity;
@@ -14,6 +14,7 @@ use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::access::bans::BanList;
 use cygnet_traffic::plan::{DirectPlan, Plan, ServicePlan};
 use cygnet_traffic::proxy::dsr::{self, Clock, Dsr, Settings};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::shared::context::{NodeContext, Traffic};
@@ -41,7 +42,7 @@ enum Entry {
 impl DsrState {
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Entry>> {
         // Each change is one insertion or removal, so a poisoned lock guards a consistent map.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Passes the bans to the running services. One that starts later takes those of the workers.

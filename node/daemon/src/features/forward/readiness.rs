@@ -27,12 +27,12 @@ pub(crate) async fn run(handles: Handles, probes: Arc<Probes>) {
     let mut checks = Checks::default();
     loop {
         handles.state.wait_for_services().await;
-        let (start, mut routing) = (Instant::now(), handles.state.shared().routing.clone());
+        let (start, mut routing) = (Instant::now(), handles.state.shared.lock().routing.clone());
         let running = Arc::clone(&handles.node.running.borrow());
         routing.lacks_route |= probes.is_forwarding_unrouted(&running.cluster);
         let (is_holder, unrouted) = (!held(&handles.node).is_empty(), probes.unrouted_client());
         match block_in_place(|| checks.run(start, &routing, is_holder, unrouted)) {
-            Ok(obstacles) => handles.state.shared().obstacles = obstacles,
+            Ok(obstacles) => handles.state.shared.lock().obstacles = obstacles,
             Err(error) => tracing::debug!(%error, "cannot check whether the kernel could forward"),
         }
         sleep(INTERVAL.max(start.elapsed() * PAUSE_FACTOR)).await;

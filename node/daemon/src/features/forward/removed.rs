@@ -33,8 +33,8 @@ impl RemovedServers {
     pub(super) fn sweep(&mut self, handles: &Handles, held: &BTreeSet<IpAddr>) -> io::Result<()> {
         let plan = handles.traffic.workers.plan();
         // Older rules would send the next datagram to the same server.
-        let has_rules =
-            *handles.state.generation.borrow() == plan.generation && handles.state.shared().problem.is_none();
+        let has_rules = *handles.state.generation.borrow() == plan.generation
+            && handles.state.shared.lock().problem.is_none();
         if !has_rules {
             return Ok(());
         }

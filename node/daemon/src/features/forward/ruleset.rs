@@ -65,7 +65,7 @@ pub(crate) async fn run(handles: Handles) {
             // One update adopts the former services of a report, and the next one installs their rules.
             let had_report = ruleset.has_report;
             ruleset.update(&handles, &current, &plan).await;
-            handles.state.shared().has_peers_former = had_report;
+            handles.state.shared.lock().has_peers_former = had_report;
             handles.state.generation.send_replace(plan.generation);
         }
         let generation = plan.generation;
@@ -210,7 +210,7 @@ impl Ruleset {
         }
         block_in_place(|| self.failures.read(handles, plan, &listen));
         let serving = self.serving(handles, plan).await;
-        let failed = state.shared().problem.is_some();
+        let failed = state.shared.lock().problem.is_some();
         if self.installed.as_ref() != Some(&serving) && (!failed || is_slow_poll) {
             let result = block_in_place(|| self.install(handles, plan, running, &serving));
             self.installed = result.is_ok().then_some(serving);
@@ -224,7 +224,7 @@ impl Ruleset {
         if is_slow_poll {
             block_in_place(|| self.read_counters(handles, plan));
         }
-        let mut shared = state.shared();
+        let mut shared = state.shared.lock();
         shared.forwarded_since.retain(|at, _| self.installed.is_some() && listen.contains_key(at));
         for at in listen.keys().filter(|_| self.installed.is_some()) {
             shared.forwarded_since.entry(*at).or_insert_with(Instant::now);
@@ -262,7 +262,7 @@ impl Ruleset {
             self.has_traces = Some(true);
             self.inherited.extend(new);
         }
-        state.shared().peers_former = former;
+        state.shared.lock().peers_former = former;
     }
 
     /// Passes all addresses to the other tasks in one step. The other nodes would take a part of the connections for all,
@@ -341,7 +341,7 @@ impl Ruleset {
         let (Ok(dropped), Ok(counters)) = (forward.dropped(), forward.counters()) else { return };
         let mut counters: BTreeMap<String, Counters> = installed.names().cloned().zip(counters).collect();
         let ban_hits = self.bans.add_refused(&mut counters);
-        handles.state.shared().ban_hits += ban_hits;
+        handles.state.shared.lock().ban_hits += ban_hits;
         for (name, counted) in &counters {
             if let Some(refused) = self.refusals.update(name, counted.refused, Instant::now()) {
                 let what = format!("the kernel has refused clients ({refused} packets)");
@@ -356,7 +356,7 @@ impl Ruleset {
             |address: &Endpoint| address.inet().is_some_and(|at| !self.paths.local.contains(&at.ip()));
         let routed =
             translated().filter(|service| service.servers.iter().any(|server| is_remote(&server.address)));
-        let mut shared = handles.state.shared();
+        let mut shared = handles.state.shared.lock();
         shared.routing = Routing {
             interfaces: self.paths.interfaces.clone(),
             addresses: rules::listen(routed).keys().map(|(_, at)| at.ip()).collect(),
@@ -375,7 +375,7 @@ impl Ruleset {
         // New clients are no longer translated; open connections continue.
         self.installed = None;
         self.failures = UdpFailures::default();
-        state.shared().forwarded_since.clear();
+        state.shared.lock().forwarded_since.clear();
         self.publish(handles, Listen::new());
         let interfaces = Vec::from_iter(self.paths.interfaces.iter().cloned());
         let installed = self.open(node).and_then(|open| {
@@ -393,7 +393,8 @@ impl Ruleset {
         }
         let services = state.services();
         let left = Table::open().and_then(|table| table.list(|open| services.of(open).is_some()));
-        let is_needed = left.is_ok_and(|left| !left.is_empty()) || !state.shared().peers_former.is_empty();
+        let is_needed =
+            left.is_ok_and(|left| !left.is_empty()) || !state.shared.lock().peers_former.is_empty();
         if self.forward.is_some() && is_needed {
             return;
         }
@@ -402,7 +403,7 @@ impl Ruleset {
             Err(error) => tracing::warn!(%error, "cannot remove the rules that no service needs"),
         }
         (self.forward, self.has_traces) = (None, Some(false));
-        *state.shared() = Shared::default();
+        *state.shared.lock() = Shared::default();
         state.forget_unused(&services.former, &[]);
     }
 }
@@ -462,7 +463,7 @@ fn sample_unreplied(
     plan: &Plan,
     counters: &BTreeMap<String, Counters>,
 ) {
-    let established = handles.state.shared().begun.clone();
+    let established = handles.state.shared.lock().begun.clone();
     // Some datagrams need no response, and with direct return none passes this node.
     let has_replies =
         |it: &&ServicePlan| it.settings.transport == Transport::Tcp && !it.settings.direct_return;
@@ -492,7 +493,7 @@ fn list_unreplied(Handles { node, state, .. }: &Handles, service: &ServicePlan) 
 /// Records why the rules cannot be installed, and when they can again.
 fn report(Handles { node, state, .. }: &Handles, error: Option<io::Error>) {
     let problem = error.map(|error| error.to_string());
-    let before = std::mem::replace(&mut state.shared().problem, problem.clone());
+    let before = std::mem::replace(&mut state.shared.lock().problem, problem.clone());
     match problem {
         Some(problem) if before.as_ref() != Some(&problem) => {
             let what = "the kernel does not forward the services that it should";

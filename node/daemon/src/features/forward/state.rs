@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service};
@@ -12,6 +12,7 @@ use cygnet_netlink::netfilter::forward::{self, Counters, Rejected, TableCounters
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::{ListenAt, Plan, ServicePlan};
 use cygnet_traffic::proxy::Stats;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -222,7 +223,7 @@ impl Services {
 
 impl ForwardState {
     pub(crate) fn ban_hits(&self) -> u64 {
-        self.shared().ban_hits
+        self.shared.lock().ban_hits
     }
 
     /// `is_upgrade`: the previous process has installed the rules, and maintains them until it hands over.
@@ -245,11 +246,6 @@ impl ForwardState {
         }
     }
 
-    pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {
-        // Each change is one assignment, so the data behind a poisoned lock is consistent.
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn services(&self) -> Services {
         self.services.borrow().clone()
     }
@@ -262,7 +258,7 @@ impl ForwardState {
 
     /// Records the cause of connections that this node is about to reset.
     pub(crate) fn record_ended(&self, connections: impl Iterator<Item = (Counted, By)>) {
-        let mut shared = self.shared();
+        let mut shared = self.shared.lock();
         let room = CONNECTIONS_MAX.saturating_sub(shared.ended.len());
         shared.ended.extend(connections.take(room));
     }
@@ -271,7 +267,7 @@ impl ForwardState {
     /// that no other node reports.
     pub(super) fn forget_unused(&self, former: &Listen, listed: &[Connection]) {
         let mut unused = former.clone();
-        self.shared().peers_former.keys().for_each(|at| _ = unused.remove(at));
+        self.shared.lock().peers_former.keys().for_each(|at| _ = unused.remove(at));
         let services = self.services();
         for (at, _) in listed.iter().filter_map(|it| services.find(&(it.transport, it.service))) {
             unused.remove(at);
@@ -283,7 +279,7 @@ impl ForwardState {
 
     /// The former services of which this node has connections or their copies, for its report.
     pub(crate) fn former_services(&self) -> Vec<FormerService> {
-        self.shared().own_former.clone()
+        self.shared.lock().own_former.clone()
     }
 
     /// Before a planned move: waits briefly until the other nodes have all connections.
@@ -328,7 +324,7 @@ impl ForwardState {
 
     /// Whether the kernel may still select the servers of an earlier plan than this one.
     pub(crate) fn is_behind(&self, plan: &Plan) -> bool {
-        *self.generation.borrow() < plan.generation || self.shared().problem.is_some()
+        *self.generation.borrow() < plan.generation || self.shared.lock().problem.is_some()
     }
 
     /// Whether the rules for these services are installed, or the attempt has failed.
@@ -350,7 +346,7 @@ impl ForwardState {
     /// ended.
     pub(crate) fn has_taken_over(&self, at: &ListenAt) -> bool {
         let Some(address) = at.endpoint.inet() else { return false };
-        find_endpoint(&self.shared().forwarded_since, rules::transport(at.transport), address)
+        find_endpoint(&self.shared.lock().forwarded_since, rules::transport(at.transport), address)
             .is_some_and(|(_, since)| since.elapsed() >= HANDSHAKE)
     }
 
@@ -359,7 +355,7 @@ impl ForwardState {
         if service.data_path() != DataPath::Kernel {
             return None;
         }
-        let shared = self.shared();
+        let shared = self.shared.lock();
         if shared.problem.is_some() || service.direct_return {
             return shared.problem.clone();
         }
@@ -385,7 +381,7 @@ impl ForwardState {
             return None;
         }
         let connections = self.sync.borrow().as_ref().map(|sync| sync.figures.clone()).unwrap_or_default();
-        let shared = self.shared();
+        let shared = self.shared.lock();
         let Obstacles { chains, dropping, unrouted, usage, .. } = &shared.obstacles;
         let is_blocked = !chains.is_empty() || (*dropping != Dropping::None && unrouted.is_none());
         Some(ForwardFacts {
@@ -400,7 +396,7 @@ impl ForwardState {
     }
 
     pub(crate) fn tally(&self, plan: &Plan) -> KernelTally {
-        let (shared, mut tally) = (self.shared(), KernelTally::default());
+        let (shared, mut tally) = (self.shared.lock(), KernelTally::default());
         let events = |it: &Counters| tally::Counters::of_events(it.begun + it.refused, it.refused);
         for service in &plan.services {
             let Some(counters) = shared.counters.get(&*service.name) else { continue };
@@ -425,7 +421,7 @@ impl ForwardState {
 
     /// Adds the kernel's counters to those of the proxy, which may still have older connections of the same service.
     pub(crate) fn add_counters(&self, stats: &mut Stats) {
-        let shared = self.shared();
+        let shared = self.shared.lock();
         for service in &mut stats.services {
             let Some(counters) = shared.counters.get(&service.name) else { continue };
             service.accepted += counters.begun;

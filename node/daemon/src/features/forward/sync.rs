@@ -212,7 +212,7 @@ impl<'h> Driver<'h> {
     }
 
     fn take_ended(&mut self, log: &mut ConnectionLog<'_>) {
-        let ended = std::mem::take(&mut self.handles.state.shared().ended);
+        let ended = std::mem::take(&mut self.handles.state.shared.lock().ended);
         for (counted, by) in ended {
             self.machine.ended(self.now(), &counted.connection);
             log.cut(counted, by);
@@ -250,7 +250,7 @@ impl<'h> Driver<'h> {
             Event::Unreplied(_) if transport == Transport::Tcp => {
                 let (state, found) =
                     (&self.handles.state, find_endpoint(&self.services.listen, transport, service));
-                state.shared().unreplied.extend(found.map(|(_, name)| (name.clone(), server)));
+                state.shared.lock().unreplied.extend(found.map(|(_, name)| (name.clone(), server)));
                 state.has_unreplied.notify_one();
             }
             Event::Unreplied(_) if self.held.contains(&service.ip()) => {
@@ -308,7 +308,8 @@ impl<'h> Driver<'h> {
         // A peer that has just booted may not know yet that it lacks connections.
         let is_peer_behind =
             figures.own > 0 && figures.nodes.iter().any(|peer| peer.connected && !peer.answers);
-        let lacks_rules = !state.shared().has_peers_former && figures.nodes.iter().any(|peer| peer.connected);
+        let lacks_rules =
+            !state.shared.lock().has_peers_former && figures.nodes.iter().any(|peer| peer.connected);
         let is_deferred = !self.is_in_sync || is_peer_behind || lacks_rules;
         node.vips.iter().for_each(|vips| vips.defer_preemption(is_deferred));
         state.sync.send_replace(Some(SyncState {
@@ -404,7 +405,7 @@ impl<'h> Driver<'h> {
         }
         let mut scarce: Vec<ScarcePorts> = self.ports.scarce().collect();
         scarce.sort();
-        let mut shared = self.handles.state.shared();
+        let mut shared = self.handles.state.shared.lock();
         (shared.connections, shared.scarce_ports) = (connections, scarce);
         let former = self.services.former.iter().filter(|(at, _)| in_use.contains(at)).take(FORMER_REPORTED);
         shared.own_former = former

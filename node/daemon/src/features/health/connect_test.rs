@@ -212,12 +212,12 @@ async fn test_targets(targets: Vec<TestTarget>) -> Results {
 pub(crate) async fn run(monitor: Arc<Monitor>) {
     // The first round follows the first plan at once, because a move to this node waits for it.
     let mut changes = monitor.changes();
-    while monitor.core().services.is_empty() && changes.changed().await.is_ok() {}
+    while monitor.core.lock().services.is_empty() && changes.changed().await.is_ok() {}
     let mut tick = interval(INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        let (began, targets) = (Instant::now(), monitor.core().next_tests());
+        let (began, targets) = (Instant::now(), monitor.core.lock().next_tests());
         monitor.record_tests(began, &test_targets(targets).await);
     }
 }
@@ -225,7 +225,7 @@ pub(crate) async fn run(monitor: Arc<Monitor>) {
 /// Tests some servers of each service out of turn, and returns the services in which all of them have failed.
 pub(crate) async fn unreachable(monitor: &Monitor, services: Vec<String>) -> Vec<String> {
     let with_targets = |service: String| {
-        let targets = monitor.core().best_targets(&service, CONCURRENT_MAX / REQUESTED_MAX)?;
+        let targets = monitor.core.lock().best_targets(&service, CONCURRENT_MAX / REQUESTED_MAX)?;
         Some((service, targets))
     };
     let mut services: Vec<_> = services.into_iter().take(REQUESTED_MAX).filter_map(with_targets).collect();

@@ -71,7 +71,7 @@ pub(crate) async fn watch(
     loop {
         driver.decide(&traffic);
         driver.start();
-        let next = monitor.core().poll_timeout().into_iter().chain(driver.event_limit.ends()).min();
+        let next = monitor.core.lock().poll_timeout().into_iter().chain(driver.event_limit.ends()).min();
         let wake = next.map(|next| Instant::from_std(monitor.started) + next.since(Time::ZERO));
         let split_end = async {
             let views = views
@@ -87,15 +87,15 @@ pub(crate) async fn watch(
                 driver.observe();
             }
             () = monitor.wake.notified() => driver.forget_passwords(),
-            () = traffic.registry.standing_changed() => monitor.core().invalidate(),
+            () = traffic.registry.standing_changed() => monitor.core.lock().invalidate(),
             _ = tick.tick() => {
                 driver.observe();
-                for test in monitor.core().start_port_tests(monitor.now(), traffic.workers.now()) {
+                for test in monitor.core.lock().start_port_tests(monitor.now(), traffic.workers.now()) {
                     port_tests.spawn(async move { (port_test::test(test.address, test.source).await, test) });
                 }
             }
             Some(Ok((result, test))) = port_tests.join_next(), if !port_tests.is_empty() => {
-                monitor.core().record_port_test(&test, result, monitor.now(), traffic.workers.now());
+                monitor.core.lock().record_port_test(&test, result, monitor.now(), traffic.workers.now());
             }
             Some(ended) = driver.in_progress.join_next_with_id(), if !driver.in_progress.is_empty() => driver.record_result(ended),
             Some(_) = driver.storing.join_next(), if !driver.storing.is_empty() => driver.store(),
@@ -108,7 +108,7 @@ pub(crate) async fn watch(
 
 impl Driver {
     fn start(&mut self) {
-        let mut core = self.monitor.core();
+        let mut core = self.monitor.core.lock();
         for ticket in core.start_checks(self.monitor.now()) {
             let target =
                 core.targets.get(&(Arc::clone(&ticket.service), Arc::clone(&ticket.server))).cloned();
@@ -156,7 +156,7 @@ impl Driver {
     }
 
     fn forget_passwords(&self) {
-        let core = self.monitor.core();
+        let core = self.monitor.core.lock();
         let used: HashSet<_> = core
             .targets
             .values()
@@ -178,21 +178,21 @@ impl Driver {
                 "a check could not be made"
             );
         }
-        self.monitor.core().record(self.monitor.now(), ticket, outcome);
+        self.monitor.core.lock().record(self.monitor.now(), ticket, outcome);
     }
 
     fn observe(&mut self) {
         let (node, view) = (&self.node, self.node.view());
         let duty = Duty::new(node.running.borrow().version, &node.vip_views());
         let has_old = |(service, server): &Key, address: &_| self.sessions.has_old(service, server, address);
-        let (mut core, now) = (self.monitor.core(), self.monitor.now());
+        let (mut core, now) = (self.monitor.core.lock(), self.monitor.now());
         core.observe(now, &view, duty, has_old);
         self.history.record(&node.events, &core, now);
     }
 
     fn decide(&mut self, traffic: &Traffic) {
         let (node, monitor) = (Arc::clone(&self.node), Arc::clone(&self.monitor));
-        let (mut core, now) = (monitor.core(), monitor.moment());
+        let (mut core, now) = (monitor.core.lock(), monitor.moment());
         let Some(Round { flips, ejections, ending, has_changed, delays_reclaim }) =
             core.poll(now, traffic.workers.now())
         else {
@@ -221,7 +221,7 @@ impl Driver {
 
     /// Writes new claims to their file, unless a write is in progress.
     fn store(&mut self) {
-        let claims = self.monitor.core().claims();
+        let claims = self.monitor.core.lock().claims();
         if claims != self.stored && self.storing.is_empty() {
             self.stored.clone_from(&claims);
             let node = Arc::clone(&self.node);

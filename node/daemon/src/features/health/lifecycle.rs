@@ -29,7 +29,7 @@ impl Lifecycle for Monitor {
     type UpgradeData = UpgradeData;
 
     fn upgrade_data(&self) -> UpgradeData {
-        self.core().upgrade_data(self.now())
+        self.core.lock().upgrade_data(self.now())
     }
 
     /// The claims are stored at each change.

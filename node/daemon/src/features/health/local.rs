@@ -62,7 +62,7 @@ pub(crate) fn missing_programs(cluster: &ClusterConfig) -> Vec<Problem> {
 /// Runs the checks of these addresses out of turn, and returns those that pass. Their names begin with [`VIP`].
 pub(crate) async fn passing(health: &Monitor, vips: Vec<String>) -> Vec<String> {
     let check = async |vip: String| {
-        let target = health.core().targets.get(&(Arc::from(&*vip), Arc::from(PROGRAM))).cloned()?;
+        let target = health.core.lock().targets.get(&(Arc::from(&*vip), Arc::from(PROGRAM))).cloned()?;
         // A script may rely on never running twice at once.
         if target.check.command().is_some() {
             return None;

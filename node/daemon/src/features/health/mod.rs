@@ -30,7 +30,7 @@ pub(crate) mod target;
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_base::clock::{unix_ms, utc};
@@ -40,6 +40,7 @@ use cygnet_traffic::health::probe::HostLookup;
 use cygnet_traffic::health::{Cause, Decision, Health, LastCheck, Now, State};
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use cygnet_traffic::tls::KeptCertificates;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use self::core::Core;
@@ -92,10 +93,6 @@ impl Monitor {
         Time::ZERO + self.started.elapsed()
     }
 
-    fn core(&self) -> MutexGuard<'_, Core> {
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn has_changed(&self) {
         self.changed.send_modify(|count| *count = count.wrapping_add(1));
     }
@@ -103,14 +100,14 @@ impl Monitor {
     /// Takes over the servers of a plan. To be called before workers get it: a new server must not get a client before
     /// its admission is decided. `worker_time` is the clock of the blacklist.
     pub(crate) fn configure(&self, plan: &Plan, cluster: &ClusterConfig, worker_time: Time) {
-        self.core().configure(self.moment(), worker_time, plan, cluster);
+        self.core.lock().configure(self.moment(), worker_time, plan, cluster);
         self.wake.notify_one();
     }
 
     /// Records a round of connect tests, for the servers without a health check.
     fn record_tests(&self, began: Instant, round: &connect_test::Results) {
         let began = Time::ZERO + began.saturating_duration_since(self.started);
-        self.core().record_tests((began, self.now()), round);
+        self.core.lock().record_tests((began, self.now()), round);
         self.wake.notify_one();
     }
 
@@ -121,17 +118,17 @@ impl Monitor {
 
     /// The services and local programs whose first results are missing.
     pub(crate) fn awaited(&self) -> BTreeSet<String> {
-        self.core().awaited()
+        self.core.lock().awaited()
     }
 
     /// Whether any health check is configured.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.core().checks.is_empty()
+        !self.core.lock().checks.is_empty()
     }
 
     /// The state of a server. One that is in no plan yet counts as up.
     pub(crate) fn decision(&self, service: &str, server: &str) -> Decision {
-        self.core().decision(service, server)
+        self.core.lock().decision(service, server)
     }
 
     /// The states of these servers of a service, which are usually in the order of its plan.
@@ -140,7 +137,7 @@ impl Monitor {
         service: &str,
         servers: impl Iterator<Item = &'n str>,
     ) -> Vec<Decision> {
-        let core = self.core();
+        let core = self.core.lock();
         let known = core.service(service);
         let decision = |(guess, name): (usize, &str)| {
             let service = known?;
@@ -152,7 +149,7 @@ impl Monitor {
 
     /// The services in which some server has another decision than the default, which is up.
     pub(crate) fn not_all_up(&self) -> HashSet<Arc<str>> {
-        let core = self.core();
+        let core = self.core.lock();
         let differs =
             |service: &&Service| service.servers.iter().any(|it| it.decision != Decision::default());
         core.services.iter().filter(differs).map(|service| Arc::clone(&service.plan.name)).collect()
@@ -160,17 +157,22 @@ impl Monitor {
 
     /// Each service with the number of its servers that can get new clients.
     pub(crate) fn usable_servers(&self, worker_time: Time) -> Vec<(Arc<ServicePlan>, usize)> {
-        self.core().services.iter().map(|it| (Arc::clone(&it.plan), it.usable_servers(worker_time))).collect()
+        self.core
+            .lock()
+            .services
+            .iter()
+            .map(|it| (Arc::clone(&it.plan), it.usable_servers(worker_time)))
+            .collect()
     }
 
     /// Why the passive check has taken a server out of the rotation; `None` if it has not.
     pub(crate) fn ejection(&self, service: &str, server: &str) -> Option<String> {
-        self.core().server(service, server)?.ejection.clone()
+        self.core.lock().server(service, server)?.ejection.clone()
     }
 
     /// Whether a server is not down yet, but a client's connect or its last check has failed.
     pub(crate) fn has_just_failed(&self, service: &str, server: &str) -> bool {
-        let core = self.core();
+        let core = self.core.lock();
         let Some(service) = core.service(service) else { return false };
         let Some(position) = service.position(server) else { return false };
         let decision = service.servers[position].decision;
@@ -186,29 +188,29 @@ impl Monitor {
         flows: ForwardedFlows,
         worker_time: Time,
     ) {
-        self.core().count_forwarded(service, address, flows, worker_time);
+        self.core.lock().count_forwarded(service, address, flows, worker_time);
     }
 
     /// The servers that report to be the primary of a service that may have only one. The first has the clients.
     pub(crate) fn primaries(&self, service: &str) -> Vec<String> {
-        self.core().service(service).map(Service::primaries).unwrap_or_default()
+        self.core.lock().service(service).map(Service::primaries).unwrap_or_default()
     }
 
     /// The deposed primaries of a service whose writers are refused.
     pub(crate) fn refused(&self, service: &str) -> Vec<String> {
-        self.core().refused(service)
+        self.core.lock().refused(service)
     }
 
     /// Gives the writers to one of [`Self::refused`]. Returns whether `server` is one of them.
     pub(crate) fn reinstate(&self, worker_time: Time, service: &str, server: &str) -> bool {
-        let is_done = self.core().reinstate(self.moment(), worker_time, service, server);
+        let is_done = self.core.lock().reinstate(self.moment(), worker_time, service, server);
         self.wake.notify_one();
         is_done
     }
 
     /// Why no Sentinel has confirmed the primary of a service, if none has.
     pub(crate) fn sentinel_failure(&self, service: &str) -> Option<String> {
-        let core = self.core();
+        let core = self.core.lock();
         let key = core.service(service)?.writer()?.key;
         core.targets
             .get(&key)?
@@ -219,11 +221,11 @@ impl Monitor {
 
     /// The warnings about checks that log in without a password.
     pub(crate) fn open_logins(&self) -> Vec<Reason> {
-        open_logins::notes(&self.core())
+        open_logins::notes(&self.core.lock())
     }
 
     pub(crate) fn ending(&self) -> Ending {
-        let all = &self.core().services;
+        let all = &self.core.lock().services;
         Ending {
             services: all.iter().map(|service| Arc::clone(&service.plan)).collect(),
             servers: all.iter().flat_map(Service::ending).collect(),
@@ -232,7 +234,7 @@ impl Monitor {
 
     /// Why a server without a health check cannot be reached; `None` if it can, or is not tested.
     pub(crate) fn connect_failure(&self, service: &str, server: &str) -> Option<Silence> {
-        let core = self.core();
+        let core = self.core.lock();
         let test = core.server(service, server)?.test.as_ref().filter(|test| test.state() == State::Down)?;
         Some(Silence {
             for_ms: milliseconds(self.now().since(test.row().first)),
@@ -242,13 +244,13 @@ impl Monitor {
 
     /// The time since a server's last connect test began; `None` if it has had none.
     pub(crate) fn connect_test_age(&self, service: &str, server: &str) -> Option<Duration> {
-        let row = self.core().server(service, server)?.test.as_ref()?.row();
+        let row = self.core.lock().server(service, server)?.test.as_ref()?.row();
         (row.count > 0).then(|| self.now().since(row.last))
     }
 
     /// Whether connect tests have found all servers of a service down that are not drained.
     pub(crate) fn fails_connect_tests(&self, service: &str) -> bool {
-        let core = self.core();
+        let core = self.core.lock();
         let Some(service) = core.service(service) else { return false };
         let regular = service.servers.iter().take(service.plan.regular().len());
         let mut ready = regular.filter(|server| server.decision.health != Health::Drained);
@@ -257,7 +259,7 @@ impl Monitor {
 
     /// The report for the other nodes; `None` if no server is checked or tested.
     pub(crate) fn report(&self) -> Option<HealthReport> {
-        self.core().report()
+        self.core.lock().report()
     }
 
     /// The results of a server's health check on this node and on the others; `None` if it has none.
@@ -276,13 +278,13 @@ impl Monitor {
 
     /// The last check of a server from this node, with its age.
     pub(crate) fn last_check(&self, service: &str, server: &str) -> Option<(Duration, LastCheck)> {
-        let last = self.core().checks.figures(service, server, self.now())?.last?;
+        let last = self.core.lock().checks.figures(service, server, self.now())?.last?;
         Some((self.now().since(last.ended), last))
     }
 
     /// The results of a server's health check on this node; `None` if it has none.
     pub(crate) fn view(&self, service: &str, server: &str) -> Option<CheckView> {
-        let figures = self.core().checks.figures(service, server, self.now())?;
+        let figures = self.core.lock().checks.figures(service, server, self.now())?;
         Some(CheckView {
             state: match figures.state {
                 State::Unknown => CheckState::Unknown,

@@ -1,6 +1,6 @@
 //! The hooks at the start and the end of a process. Their queues pass to the next one in a file.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use cygnet_base::events::Severity;
 use tokio::time::{sleep, timeout};
@@ -57,7 +57,7 @@ impl Hooks {
     /// The disk may be slow, and no hook waits for it.
     async fn save(self: Arc<Self>, end: Option<End>) {
         let saved = task::spawn_blocking(move || {
-            let mut is_closed = self.is_file_closed.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut is_closed = self.is_file_closed.lock();
             let stored = self.core().as_ref().and_then(|core| core.save(end)).filter(|_| !*is_closed);
             *is_closed |= end.is_some();
             let Some(stored) = stored else { return Ok(()) };

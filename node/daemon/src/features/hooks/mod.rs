@@ -27,7 +27,7 @@ mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_base::clock::unix_ms;
@@ -37,6 +37,7 @@ use cygnet_config::model::{ClusterConfig, Hook, HookKind};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::consensus::Status;
 use cygnet_traffic::tls::KeptCertificates;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use self::core::{Core, HookFailure, HookState, short_reason, subject_of_hook};
@@ -95,7 +96,7 @@ impl Hooks {
     }
 
     fn core(&self) -> MutexGuard<'_, Option<Core>> {
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+        self.core.lock()
     }
 
     /// Notifies when the hooks' part of the report has changed.

@@ -6,11 +6,12 @@ use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use clap::Args;
 use cygnet_netlink::process::daemon::{await_end, kill_group};
 use cygnet_netlink::process::limits;
+use parking_lot::Mutex;
 
 /// The arguments of the hidden command.
 #[derive(Debug, Args)]
@@ -58,7 +59,7 @@ pub fn supervise(args: &SuperviseArgs) -> io::Result<u8> {
         let _ = stdin.write_all(&event);
     }
     await_end(child.id())?;
-    let leader = group.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let leader = group.lock().take();
     let status = child.wait()?;
     // After a success, the command's children live on: it may have started a program on purpose.
     if let Some(leader) = leader.filter(|_| !status.success()) {
@@ -71,7 +72,7 @@ pub fn supervise(args: &SuperviseArgs) -> io::Result<u8> {
 
 /// Kills the command's process group, only once: afterwards its ID may be reused.
 fn kill_once(group: &Mutex<Option<u32>>) {
-    if let Some(leader) = group.lock().unwrap_or_else(PoisonError::into_inner).take() {
+    if let Some(leader) = group.lock().take() {
         // Fails if all processes of the group have ended already.
         let _ = kill_group(leader);
     }

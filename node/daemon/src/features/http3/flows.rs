@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cygnet_ha::vip::driver::UnlistedConnections;
 use cygnet_netlink::sockets::flows::Flow;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::features::old_processes::OldProcesses;
@@ -56,7 +57,7 @@ impl UnlistedConnections for QuicFlows {
         let is_complete = is_complete && of_old.is_some();
         flows.extend(of_old.into_iter().flatten());
 
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let before: Vec<Flow> = known.extract_if(.., |flow| addresses.contains(&flow.service.ip())).collect();
         if !is_complete {
             flows.extend(before);

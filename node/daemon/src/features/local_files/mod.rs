@@ -9,10 +9,10 @@ pub(crate) mod status;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cygnet_traffic::file_digests::FileDigests;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::shared::context::NodeContext;
 use crate::shared::running::Running;
@@ -37,6 +37,6 @@ impl LocalFiles {
     }
 
     fn comparison(&self) -> MutexGuard<'_, Comparison> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

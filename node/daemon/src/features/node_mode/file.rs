@@ -3,8 +3,9 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -70,7 +71,7 @@ impl DrainFile {
     /// # Errors
     /// The file cannot be written, so a restart would begin with an earlier state.
     pub(crate) fn store(&self) -> io::Result<()> {
-        let files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let files = self.files.lock();
         let state = self.state.borrow().clone();
         state.map_or_else(|| files.remove(FILE), |drained| files.write_json(FILE, &drained))
     }

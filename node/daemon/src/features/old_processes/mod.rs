@@ -12,8 +12,8 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_base::time::milliseconds;
@@ -21,6 +21,7 @@ use cygnet_netlink::sockets::flows::Flow;
 use cygnet_traffic::access::bans::BanList;
 use cygnet_traffic::http3::steering::Routes;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Stats, Sweep};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -118,7 +119,7 @@ pub(crate) fn watch(
         counts: watch::Sender::default(),
         traffic,
     });
-    old.processes().insert(process.program.pid, Arc::clone(&process));
+    old.processes.lock().insert(process.program.pid, Arc::clone(&process));
     let all = Arc::clone(old);
     let task = async move {
         let listen = async {
@@ -148,14 +149,14 @@ pub(crate) fn watch(
             // Requests time out from now on, unless the process ends.
             listen.await;
         }
-        all.processes().remove(&process.program.pid);
+        all.processes.lock().remove(&process.program.pid);
         process.set_counts(u64::MAX, Sessions::new());
         if is_querying {
             // The response to the request that ended its last connection may still be in the socket.
             let _ = timeout(TIMEOUT, query).await;
         }
     };
-    old.tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(task);
+    old.tasks.lock().spawn(task);
 }
 
 impl Process {
@@ -203,7 +204,7 @@ impl Process {
                 self.set_counts(generation, by_current_names(&plan, counts));
             }
             if let Response::Growth(growth) = link.call(&Request::Growth).await? {
-                all.growth.lock().unwrap_or_else(PoisonError::into_inner).merge(&growth);
+                all.growth.lock().merge(&growth);
             }
         }
     }
@@ -250,11 +251,6 @@ fn sum(counts: &[Count]) -> u64 {
 }
 
 impl OldProcesses {
-    fn processes(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<Process>>> {
-        // Each change is one insertion or removal, so a poisoned lock guards a consistent map.
-        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that the start is over, and all old processes are known.
     pub(crate) fn set_complete(&self) {
         self.complete.send_replace(true);
@@ -263,16 +259,16 @@ impl OldProcesses {
     /// All old processes. Waits for the end of a take-over, because the old process accepts clients until then.
     async fn all(&self) -> Vec<Arc<Process>> {
         let _ = timeout(TIMEOUT, self.complete.subscribe().wait_for(|complete| *complete)).await;
-        self.processes().values().cloned().collect()
+        self.processes.lock().values().cloned().collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.processes().is_empty()
+        self.processes.lock().is_empty()
     }
 
     /// The time since the last of the old processes handed over; `None` without one.
     pub(crate) fn youngest(&self) -> Option<Duration> {
-        self.processes().values().map(|process| Duration::from_millis(process.age_ms())).min()
+        self.processes.lock().values().map(|process| Duration::from_millis(process.age_ms())).min()
     }
 
     /// Whether the start is over, and all old processes are known.
@@ -287,24 +283,24 @@ impl OldProcesses {
             connections: process.connections.load(Ordering::Relaxed),
             since_ms: process.age_ms(),
         };
-        self.processes().values().map(view).collect()
+        self.processes.lock().values().map(view).collect()
     }
 
     /// The connections of all old processes to a server, by their latest counts.
     pub(crate) fn connections_to(&self, upstream: &Upstream) -> u64 {
         let of = |process: &Arc<Process>| process.sessions(|sessions| Some(sum(sessions.get(upstream)?)));
-        self.processes().values().filter_map(of).sum()
+        self.processes.lock().values().filter_map(of).sum()
     }
 
     /// The connections of the old processes to all servers.
     pub(crate) fn connections(&self) -> u64 {
         let all = |sessions: &Sessions| Some(sessions.values().map(|counts| sum(counts)).sum::<u64>());
-        self.processes().values().filter_map(|process| process.sessions(all)).sum()
+        self.processes.lock().values().filter_map(|process| process.sessions(all)).sum()
     }
 
     /// The traffic of the old processes since the last call.
     pub(crate) fn take_growth(&self) -> Tally {
-        std::mem::take(&mut self.growth.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.growth.lock())
     }
 
     /// Adds the connections of the old processes to the counters of this one.
@@ -470,19 +466,19 @@ impl OldProcesses {
             };
             Ok((name, process.socket.try_clone()?))
         };
-        self.processes().values().map(socket).collect()
+        self.processes.lock().values().map(socket).collect()
     }
 
     /// Stops tracking the old processes, because the next process tracks them from now on.
     pub(crate) fn stop_tracking(&self) {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
-        self.processes().clear();
+        self.tasks.lock().abort_all();
+        self.processes.lock().clear();
     }
 
     /// Notifies all old processes that they must exit within this time, because the node stops.
     pub(crate) fn end_all(&self, within: Duration) {
         let message = Message::End { within_ms: milliseconds(within) };
-        for process in self.processes().values() {
+        for process in self.processes.lock().values() {
             if let Err(error) = send_now(&process.socket, &message, &[]) {
                 tracing::debug!(%error, program = %process.program, "not notified of the stop");
             }

@@ -93,7 +93,7 @@ pub(super) async fn close(probes: &Probes) {
 }
 
 fn deactivate(probes: &Probes, why: Option<String>) {
-    let mut state = probes.state();
+    let mut state = probes.state.lock();
     state.core.configure(Vec::new());
     state.move_paths = MovePaths::default();
     state.quic_ports.configure(Vec::new());
@@ -105,7 +105,7 @@ fn deactivate(probes: &Probes, why: Option<String>) {
 
 /// Passes the closed ports on, and records the first that has closed or opened for `cygnet why`.
 fn publish(probes: &Probes) {
-    let closed = probes.state().core.closed();
+    let closed = probes.state.lock().core.closed();
     let before = probes.closed.borrow().clone();
     if closed == before {
         return;
@@ -146,22 +146,22 @@ async fn turn(
         driver.network.refresh().await;
     }
     if driver.has_ruleset_changed().await || has_network_changed {
-        probes.state().core.on_host_changed();
-        probes.state().quic_ports.on_host_changed();
+        probes.state.lock().core.on_host_changed();
+        probes.state.lock().quic_ports.on_host_changed();
     }
     let start = Instant::now();
     block_in_place(|| driver.configure(probes, running, ports))?;
     let pause = (start.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, PAUSE_MAX);
     driver.receive(probes);
     let bans = probes.bans();
-    probes.state().core.forget_clients(|client| bans.refuses(client));
+    probes.state.lock().core.forget_clients(|client| bans.refuses(client));
     driver.test_move_paths(probes).await;
     driver.test_quic_ports(probes).await;
     if let Some(round) = plan(probes, &bans)
         && let Some((outcomes, served)) = driver.run_round(probes, &round).await
     {
         let (now, view) = (probes.node.now(), probes.node.view());
-        let mut state = probes.state();
+        let mut state = probes.state.lock();
         state.core.finish(now, &round, &outcomes, served);
         state.core.update(now, &view);
     }
@@ -176,7 +176,8 @@ async fn undo_move(probes: &Probes) {
         let view = views.iter().find(|view| view.name == *vip && view.mode == Mode::Hold);
         view.and_then(|view| view.ranking.comparison(from)).is_some_and(|it| it != Comparison::Worse)
     };
-    let Some(UnfollowedMove { vip, from, .. }) = probes.state().core.take_undo(probes.node.now(), can_return)
+    let Some(UnfollowedMove { vip, from, .. }) =
+        probes.state.lock().core.take_undo(probes.node.now(), can_return)
     else {
         return;
     };
@@ -189,7 +190,7 @@ async fn undo_move(probes: &Probes) {
 /// Sends the beacons that are due, and returns the next round.
 fn plan(probes: &Probes, bans: &BanList) -> Option<Round> {
     let (now, view) = (probes.node.now(), probes.node.view());
-    let mut state = probes.state();
+    let mut state = probes.state.lock();
     let State { core, ways, .. } = &mut *state;
     core.update(now, &view);
     for port in core.take_beacons(now, &view) {
@@ -220,9 +221,9 @@ pub(super) struct Driver {
 impl Driver {
     async fn open(probes: &Probes) -> Result<Self, String> {
         let monitor = Monitor::open(random_id()).map_err(|error| Privilege::NetAdmin.explain(&error))?;
-        if probes.state().sender.is_none() {
+        if probes.state.lock().sender.is_none() {
             let sender = Sender::open().map_err(|error| Privilege::NetRaw.explain(&error))?;
-            probes.state().sender = Some(sender);
+            probes.state.lock().sender = Some(sender);
         }
         // The reconciler reports the same failures of the kernel.
         let mut network = NetworkState::open(EventLog::default()).map_err(|error| format!("{error:#}"))?;
@@ -281,7 +282,7 @@ impl Driver {
                 Some(Delivery::Here | Delivery::Elsewhere) | None => false,
             };
         }
-        let mut state = probes.state();
+        let mut state = probes.state.lock();
         let State { core, move_paths, quic_ports, .. } = &mut *state;
         quic_ports.configure(targets.extract_if(.., |target| ports.quic.contains(&target.port)).collect());
         move_paths.configure(&targets, |port| core.client_of(port));
@@ -301,7 +302,7 @@ impl Driver {
         };
         let (mut traces, mut is_complete) = (Traces::new(), true);
         let observations = self.monitor.receive();
-        let mut state = probes.state();
+        let mut state = probes.state.lock();
         for observation in observations {
             match observation {
                 Observation::Probe { id, point, destination } => {
@@ -338,12 +339,12 @@ impl Driver {
     async fn test_move_paths(&mut self, probes: &Probes) {
         let (Some(vips), view) = (&probes.node.vips, probes.node.view()) else { return };
         // Dropping these senders wakes the waiting commands.
-        let planned_moves = std::mem::take(&mut probes.state().planned_moves);
+        let planned_moves = std::mem::take(&mut probes.state.lock().planned_moves);
         if !planned_moves.is_empty() {
-            probes.state().move_paths.retest(&view);
+            probes.state.lock().move_paths.retest(&view);
         }
         let next_round = || {
-            let State { core, move_paths, .. } = &mut *probes.state();
+            let State { core, move_paths, .. } = &mut *probes.state.lock();
             move_paths.plan(probes.node.now(), &view, |port| core.client_of(port))
         };
         while let Some(round) = next_round() {
@@ -353,22 +354,22 @@ impl Driver {
                 vips.announce();
             }
             let Some((outcomes, _)) = result else { break };
-            probes.state().move_paths.finish(probes.node.now(), &round, &outcomes);
+            probes.state.lock().move_paths.finish(probes.node.now(), &round, &outcomes);
         }
-        let filtered = probes.state().move_paths.filtered();
+        let filtered = probes.state.lock().move_paths.filtered();
         vips.set_filtered(&filtered);
     }
 
     async fn test_quic_ports(&mut self, probes: &Probes) {
         let (now, view) = (probes.node.now(), probes.node.view());
         let round = {
-            let State { core, quic_ports, .. } = &*probes.state();
+            let State { core, quic_ports, .. } = &*probes.state.lock();
             quic_ports.plan(now, &view, |port| core.client_of(port))
         };
         if let Some(round) = round
             && let Some((outcomes, _)) = self.run_round(probes, &round).await
         {
-            probes.state().quic_ports.finish(now, &round, &outcomes);
+            probes.state.lock().quic_ports.finish(now, &round, &outcomes);
         }
     }
 
@@ -409,7 +410,7 @@ impl Driver {
 
     /// The packets of a round, and the interfaces from which they must be traced.
     fn packets(&mut self, probes: &Probes, round: &Round) -> Option<(Vec<ProbePacket>, BTreeSet<String>)> {
-        let (state, mut packets, mut interfaces) = (probes.state(), Vec::new(), BTreeSet::new());
+        let (state, mut packets, mut interfaces) = (probes.state.lock(), Vec::new(), BTreeSet::new());
         for probe in &round.probes {
             let way = state.ways.get(&probe.port)?;
             self.last_id = (self.last_id + 1) % IDS;

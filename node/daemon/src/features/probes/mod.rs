@@ -37,7 +37,7 @@ mod trace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_base::time::Time;
@@ -47,6 +47,7 @@ use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::probes::{IDS, Kind, Packet, Sender};
 use cygnet_netlink::wire::Mac;
 use cygnet_traffic::access::bans::BanList;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
 
@@ -126,10 +127,6 @@ impl Probes {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn bans(&self) -> Arc<BanList> {
         self.traffic.as_ref().map(|traffic| traffic.workers.bans()).unwrap_or_default()
     }
@@ -142,25 +139,25 @@ impl Probes {
     /// Tests the paths that a move would need now, and passes the result to the elections.
     pub(crate) async fn test_move_paths(&self) {
         // One command sends up to three requests.
-        let is_fresh = self.state().moves_tested.is_some_and(|at| at.elapsed() < MOVE_TEST_TIMEOUT / 4);
-        if is_fresh || !matches!(self.state().activity, Activity::Running { .. }) {
+        let is_fresh = self.state.lock().moves_tested.is_some_and(|at| at.elapsed() < MOVE_TEST_TIMEOUT / 4);
+        if is_fresh || !matches!(self.state.lock().activity, Activity::Running { .. }) {
             return;
         }
         let (done, result) = oneshot::channel();
-        self.state().planned_moves.push(done);
+        self.state.lock().planned_moves.push(done);
         self.wake.notify_one();
         let prepared = async {
             let _ = result.await;
             self.wait_for_tunnel().await;
         };
         let _ = timeout(MOVE_TEST_TIMEOUT, prepared).await;
-        self.state().moves_tested = Some(Instant::now());
+        self.state.lock().moves_tested = Some(Instant::now());
     }
 
     /// The nodes open their tunnel only once a path is found filtered. A move before that would reset its connections.
     async fn wait_for_tunnel(&self) {
         let Some(vips) = &self.node.vips else { return };
-        let filtered = self.state().move_paths.filtered();
+        let filtered = self.state.lock().move_paths.filtered();
         // `no_path` would not do: it is also empty until the elections have learned of the filter.
         let has_paths = |vip: &VipView| {
             !filtered.contains(&vip.name) || vip.ranking.peers.iter().all(|peer| peer.has_tunnel)
@@ -171,7 +168,7 @@ impl Probes {
     /// Describes that a peer may not send from an address, according to [`Self::test_move_paths`].
     pub(crate) fn blocked_source(&self, vip: &str, node: &str) -> Option<String> {
         let id = self.node.view().balancers().find(|peer| peer.name == node)?.id;
-        let address = self.state().move_paths.blocked_source(vip, id)?;
+        let address = self.state.lock().move_paths.blocked_source(vip, id)?;
         Some(format!(
             "the network drops what {node} sends from {address}; permit that address on its switch port"
         ))
@@ -202,17 +199,17 @@ impl Probes {
 
     /// A client of the last seconds to which this node has no route.
     pub(crate) fn unrouted_client(&self) -> Option<IpAddr> {
-        self.state().core.unrouted_client()
+        self.state.lock().core.unrouted_client()
     }
 
     /// When a new client has last arrived at this node, by the name of the address.
     pub(crate) fn last_arrivals(&self) -> BTreeMap<String, Time> {
-        self.state().core.last_arrivals()
+        self.state.lock().core.last_arrivals()
     }
 
     /// This node's part of its report.
     pub(crate) fn report(&self) -> Option<ProbeReport> {
-        let state = self.state();
+        let state = self.state.lock();
         let is_complete = match &state.activity {
             Activity::Idle => return None,
             Activity::Off(why) => {
@@ -234,7 +231,7 @@ impl Probes {
     /// Sends the probes that another node has requested, as far as they are for ports that this node probes too.
     /// Returns the known clients of those ports, or of all if the request has no probes.
     pub(crate) fn send(&self, request: &ProbeRequest) -> Vec<ServedClients> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { core, ways, sender, .. } = &mut *state;
         let packets = || request.packets.iter().take(usize::from(IDS));
         for wanted in packets() {
@@ -258,7 +255,7 @@ impl Lifecycle for Probes {
     type UpgradeData = Vec<SavedFailure>;
 
     fn upgrade_data(&self) -> Vec<SavedFailure> {
-        self.state().core.save()
+        self.state.lock().core.save()
     }
 
     async fn close(self: Arc<Self>, _: End) {

@@ -6,11 +6,12 @@ pub(crate) mod status;
 mod window;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::time::milliseconds;
 use cygnet_traffic::plan::ServicePlan;
+use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 
 use window::{PERIOD, STEP, Window};
@@ -53,7 +54,7 @@ impl ResponseMonitor {
     }
 
     fn step_windows(&self, generation: u64, services: &[&ServicePlan]) {
-        let mut windows = self.windows();
+        let mut windows = self.windows.lock();
         let mut before = std::mem::take(&mut *windows);
         for service in services.iter().filter(|service| service.settings.http.is_some()) {
             let mut window = before.remove(&service.state.serial).unwrap_or_default();
@@ -76,7 +77,8 @@ impl ResponseMonitor {
 
     /// The recent responses through this node.
     pub(crate) fn recent_here(&self) -> Vec<ResponseCount> {
-        let mut counts = sum(self.windows().values().filter(|it| it.is_active()).flat_map(Window::counts));
+        let mut counts =
+            sum(self.windows.lock().values().filter(|it| it.is_active()).flat_map(Window::counts));
         counts.truncate(COUNTS_MAX);
         counts
     }
@@ -92,11 +94,6 @@ impl ResponseMonitor {
             }
         }
         RecentResponses { over_ms: milliseconds(PERIOD), counts: sum(counts), silent }
-    }
-
-    // A poisoned lock spoils half a minute at most.
-    fn windows(&self) -> MutexGuard<'_, BTreeMap<u64, Window>> {
-        self.windows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

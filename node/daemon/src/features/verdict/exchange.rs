@@ -34,7 +34,7 @@ pub(super) async fn run(verdicts: &Verdicts, peers: &Arc<Peers>) {
         };
         let responses = join_all(view.balancers().map(|peer| fetch_news(&peer.name))).await;
         for (node, all) in responses.into_iter().flatten() {
-            let mut records = verdicts.records();
+            let mut records = verdicts.records.lock();
             all.into_iter().for_each(|votes| records.receive(&node, votes, verdicts.now()));
             fetched.insert(node, now);
         }
@@ -56,7 +56,7 @@ pub(crate) async fn serve(verdicts: &Verdicts, query: VotesQuery) -> Vec<Service
     if query.is_complete {
         let _ = tokio::time::timeout(TIMEOUT, verdicts.sampled.subscribe().changed()).await;
     }
-    let records = verdicts.records();
+    let records = verdicts.records.lock();
     let mut changed: Vec<_> = records.iter().filter(|(_, record)| record.changed >= since).collect();
     // Of too many, each response has another part.
     let first = random_id() as usize % changed.len().max(1);

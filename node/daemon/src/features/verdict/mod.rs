@@ -42,14 +42,15 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cygnet_base::clock::unix_ms;
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::DataPath;
 use cygnet_traffic::health::site_test::TestRequest;
 use cygnet_traffic::plan::{Plan, ServicePlan};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -103,7 +104,7 @@ async fn run(handles: Handles) {
     let saved = saved::load(Arc::clone(&verdicts.node.files)).await;
     // A node applies an empty plan before its first configuration.
     let _ = verdicts.node.running.clone().wait_for(|running| running.version > 0).await;
-    verdicts.records().restore(&saved, verdicts.plan(), verdicts.now());
+    verdicts.records.lock().restore(&saved, verdicts.plan(), verdicts.now());
     tokio::join!(
         sampler::run(&handles),
         tester::run(&handles),
@@ -135,10 +136,6 @@ impl Verdicts {
     /// Empty on a witness.
     fn plan(&self) -> Arc<Plan> {
         self.traffic.as_ref().map(|traffic| traffic.workers.plan()).unwrap_or_default()
-    }
-
-    fn records(&self) -> MutexGuard<'_, Records> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the first tests of this process have not ended yet. Until then, the node takes no address from another one.
@@ -173,14 +170,21 @@ impl Verdicts {
     pub(crate) fn may_be_worse_here(&self) -> bool {
         let has_peer = self.node.view().balancers().next().is_some();
         has_peer
-            && self.records().iter().filter_map(|(_, it)| it.test.as_ref()).any(SiteTest::may_be_worse_here)
+            && self
+                .records
+                .lock()
+                .iter()
+                .filter_map(|(_, it)| it.test.as_ref())
+                .any(SiteTest::may_be_worse_here)
     }
 
     /// This node's alarms, by service.
     pub(crate) fn alarms(&self) -> Vec<Alarm> {
         let (plan, now) = (self.plan(), self.now());
         let mut alarms = Vec::new();
-        for (name, record) in self.records().iter().filter(|(_, record)| record.judge.level() > Level::Ok) {
+        for (name, record) in
+            self.records.lock().iter().filter(|(_, record)| record.judge.level() > Level::Ok)
+        {
             if let Some(service) = plan.service(name) {
                 alarms.extend(record.alarms(service, &self.node.config.name, now));
             }
@@ -193,7 +197,7 @@ impl Verdicts {
         let plan = self.plan();
         let is_forwarded =
             |name| plan.service(name).is_some_and(|it| it.settings.data_path() == DataPath::Kernel);
-        let records = self.records();
+        let records = self.records.lock();
         let failing = records.iter().filter(|(_, record)| record.judge.whole().level() >= Level::NoneServed);
         failing.filter(|(name, _)| is_forwarded(name.as_str())).map(|(name, _)| name.clone()).collect()
     }
@@ -204,7 +208,8 @@ impl Verdicts {
             let finding = record.judge.whole().tally();
             record.judge.level() == Level::Ok && is_quarter(finding.failing, finding.clients)
         };
-        self.records()
+        self.records
+            .lock()
             .iter()
             .filter(|(_, record)| is_unconfirmed(record))
             .map(|(name, _)| name.clone())
@@ -217,14 +222,14 @@ impl Verdicts {
         if service.direct.is_some() || service.settings.direct_return {
             return Evidence { summary: "not judged".to_owned(), ..Evidence::default() };
         }
-        let votes = self.records().joined_votes(service, self.now());
+        let votes = self.records.lock().joined_votes(service, self.now());
         evidence::describe(votes, milliseconds(self.node.started.elapsed()), unix_ms())
     }
 
     /// The recent clients of each service that has some, through all nodes.
     pub(crate) fn recent_clients(&self) -> RecentClients {
         let (plan, now) = (self.plan(), self.now());
-        let records = self.records();
+        let records = self.records.lock();
         let voters = |service: &Arc<ServicePlan>| {
             let mut voters = records.joined_votes(service, now).voters;
             // A client that a TLS route has passed on votes only there.
@@ -272,7 +277,7 @@ impl Lifecycle for Verdicts {
     type UpgradeData = UpgradeData;
 
     fn upgrade_data(&self) -> UpgradeData {
-        let records = self.records().upgrade_data();
+        let records = self.records.lock().upgrade_data();
         let mut only_here = self.only_here.borrow().clone();
         only_here.retain(|service, _| records.contains_key(service));
         UpgradeData { now: self.now(), records, only_here }

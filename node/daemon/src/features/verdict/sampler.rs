@@ -43,7 +43,7 @@ fn step(handles: &Handles) {
     let (plan, now) = (verdicts.plan(), verdicts.now());
     let cluster = Arc::clone(&verdicts.node.running.borrow().cluster);
     let referrers = LazyCell::new(|| cluster.referrers());
-    let mut records = verdicts.records();
+    let mut records = verdicts.records.lock();
     records.follow(Arc::clone(&plan), now);
     let (mut own, refused) = take_samples(&plan);
     for service in &plan.services {

@@ -53,7 +53,7 @@ pub(super) async fn load(files: Arc<StateFiles>) -> Saved {
 pub(super) async fn keep_current(verdicts: &Verdicts, mut written: Saved) {
     sleep(FIRST_SAVE_AFTER).await;
     loop {
-        let current = verdicts.records().save();
+        let current = verdicts.records.lock().save();
         if let Some(current) = current.filter(|current| *current != written) {
             written = current;
             save(verdicts).await;
@@ -63,7 +63,7 @@ pub(super) async fn keep_current(verdicts: &Verdicts, mut written: Saved) {
 }
 
 pub(super) async fn save(verdicts: &Verdicts) {
-    let Some(saved) = verdicts.records().save() else { return };
+    let Some(saved) = verdicts.records.lock().save() else { return };
     let files = Arc::clone(&verdicts.node.files);
     let _ = task::spawn_blocking(move || {
         if !saved.is_empty() || files.read(FILE).is_ok() {

@@ -71,7 +71,7 @@ fn undecided(verdicts: &Verdicts) -> Vec<String> {
     // A failure that no other node has repeated may be this node's alone. That matters while it could take an address.
     let needs_peer = verdicts.node.view().balancers().next().is_some()
         && verdicts.node.vip_views().iter().all(|view| view.role != Role::Active);
-    let records = verdicts.records();
+    let records = verdicts.records.lock();
     let open =
         records.iter().filter(|(_, it)| it.test.as_ref().is_some_and(|test| test.is_undecided(needs_peer)));
     open.map(|(name, _)| name.clone()).collect()
@@ -80,7 +80,7 @@ fn undecided(verdicts: &Verdicts) -> Vec<String> {
 /// Begins the tests that have waited longest, so that many failing sites cannot hide another one.
 fn take_due(verdicts: &Verdicts, count: usize) -> Vec<Test> {
     let now = verdicts.now();
-    let mut records = verdicts.records();
+    let mut records = verdicts.records.lock();
     let plan = records.plan();
     let due =
         records.iter().filter_map(|(name, it)| Some((it.test.as_ref()?.due(now)?, plan.service(name)?)));
@@ -131,14 +131,14 @@ fn update<T>(
     (site, request): &Test,
     change: impl FnOnce(&mut SiteTest) -> T,
 ) -> Option<T> {
-    let mut records = verdicts.records();
+    let mut records = verdicts.records.lock();
     let plan = records.plan();
     let site = plan.version_of(site).or(plan.service(&site.name))?;
     records.of(site).update_test(request.id(), verdicts.now(), change)
 }
 
 fn publish(verdicts: &Verdicts) {
-    let records = verdicts.records();
+    let records = verdicts.records.lock();
     let plan = records.plan();
     let mut only_here = BTreeMap::new();
     for (name, record) in records.iter().filter(|(_, record)| record.has_local_failure()) {
@@ -161,7 +161,7 @@ pub(crate) async fn passing(verdicts: &Verdicts, names: Vec<String>) -> Vec<Stri
     let plan = verdicts.plan();
     // The response may bring this node an address, with all its other sites.
     if verdicts.node.vip_views().iter().any(|view| view.role == Role::Standby) {
-        let mut records = verdicts.records();
+        let mut records = verdicts.records.lock();
         for site in records
             .expected_sites(&plan)
             .into_iter()
@@ -189,7 +189,7 @@ async fn run_for_comparison(verdicts: &Verdicts, names: Vec<String>) -> Vec<Stri
 /// Has the other nodes test the most used sites. Returns each node with each site that passes here, but not there.
 pub(crate) async fn failing_elsewhere(verdicts: &Verdicts, peers: &Arc<Peers>) -> Vec<(String, String)> {
     let plan = verdicts.plan();
-    let sites = verdicts.records().expected_sites(&plan);
+    let sites = verdicts.records.lock().expected_sites(&plan);
     let names: Vec<String> = sites.iter().map(|site| site.name.to_string()).collect();
     if names.is_empty() {
         return Vec::new();
@@ -209,15 +209,15 @@ pub(crate) async fn failing_elsewhere(verdicts: &Verdicts, peers: &Arc<Peers>) -
 /// Tests the most used sites, and waits until the ranking knows of those that fail only here.
 pub(crate) async fn retest(verdicts: &Verdicts) {
     let plan = verdicts.plan();
-    let sites = verdicts.records().expected_sites(&plan);
+    let sites = verdicts.records.lock().expected_sites(&plan);
     for site in &sites {
-        if let Some(test) = &mut verdicts.records().of(site).test {
+        if let Some(test) = &mut verdicts.records.lock().of(site).test {
             test.outdate();
             test.want_now();
         }
     }
     let is_open = |site: &&Arc<ServicePlan>| {
-        let records = verdicts.records();
+        let records = verdicts.records.lock();
         records.get(&site.name).and_then(|it| it.test.as_ref()).is_some_and(|test| test.is_undecided(false))
     };
     let mut sampled = verdicts.sampled.subscribe();

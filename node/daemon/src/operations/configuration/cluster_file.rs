@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::clock::unix_ms;
 use cygnet_base::events::Severity;
 use cygnet_config::directory;
 use cygnet_ha::state::Configuration;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
 use super::shared_files::bases::BaseStore;
@@ -238,7 +239,7 @@ impl ClusterFile {
     }
 
     fn comparison(&self) -> MutexGuard<'_, Comparison> {
-        self.comparison.lock().unwrap_or_else(PoisonError::into_inner)
+        self.comparison.lock()
     }
 }
 

@@ -9,7 +9,7 @@ mod verdict;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::clock::unix_ms;
@@ -18,6 +18,7 @@ use cygnet_base::time::milliseconds;
 use cygnet_config::model::{Endpoint, Transport, Trigger};
 use cygnet_ha::vip::Role;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -98,14 +99,14 @@ impl Drills {
         targets: &[SocketAddr],
     ) -> ProbeResult {
         let (stop, stopped) = oneshot::channel();
-        self.probes.lock().unwrap_or_else(PoisonError::into_inner).insert(drill, stop);
+        self.probes.lock().insert(drill, stop);
         let attempts = probe::run(targets, async { drop(stopped.await) }).await;
         self.stop_probe(drill);
         summarize(&self.node.config.name, leg, vantage, attempts)
     }
 
     pub(crate) fn stop_probe(&self, drill: u64) {
-        self.probes.lock().unwrap_or_else(PoisonError::into_inner).remove(&drill);
+        self.probes.lock().remove(&drill);
     }
 }
 

@@ -41,7 +41,7 @@ impl Started {
 pub(crate) struct UpgradeState {
     pub(super) started: Started,
     /// The API's listening socket, until another process has taken over.
-    api: std::sync::Mutex<Option<OwnedFd>>,
+    api: parking_lot::Mutex<Option<OwnedFd>>,
     /// Held during a hand-over, so that there is one at a time.
     lock: Semaphore,
     cancelled: Notify,
@@ -57,13 +57,13 @@ impl UpgradeState {
         let (retire, retirement) = mpsc::channel(1);
         let (lock, cancelled) = (Semaphore::new(1), Notify::new());
         let old = Arc::default();
-        let api = std::sync::Mutex::new(Some(api));
+        let api = parking_lot::Mutex::new(Some(api));
         (Self { started, api, lock, cancelled, commands: watch::Sender::new(()), retire, old }, retirement)
     }
 
     /// A copy of the API's socket, for the next process.
     pub(super) fn api(&self) -> std::io::Result<OwnedFd> {
-        let api = self.api.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let api = self.api.lock();
         api.as_ref().ok_or(std::io::ErrorKind::NotConnected)?.try_clone()
     }
 
@@ -71,7 +71,7 @@ impl UpgradeState {
     /// the node cannot be started after a crash of the new one.
     pub(crate) fn release_to_successor(&self) {
         self.old.stop_tracking();
-        self.api.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
+        self.api.lock().take();
     }
 
     /// Whether a new process is taking over, or has done so.
@@ -140,7 +140,7 @@ mod tests {
     async fn a_stop_waits_for_the_end_of_an_upgrade_and_no_other_begins() {
         let api = std::fs::File::open("/dev/null").unwrap().into();
         let (upgrades, _retirement) = UpgradeState::new(Started::by(std::iter::empty()), api);
-        let lock = upgrades.lock().unwrap();
+        let lock = upgrades.lock();
         let hands_over = async {
             upgrades.cancelled().await;
             assert!(upgrades.is_busy());

@@ -10,9 +10,10 @@ mod crowds;
 mod marks;
 mod tracker;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -69,7 +70,7 @@ impl Alerts {
     }
 
     fn core(&self) -> MutexGuard<'_, Option<Core>> {
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+        self.core.lock()
     }
 
     /// Announces conditions. `health` notifies of changes of servers. Runs until it is dropped.
@@ -143,13 +144,13 @@ impl Alerts {
     async fn restore(&self) {
         let (node, files) = (&self.node, Arc::clone(&self.node.files));
         let stored: Stored = task::spawn_blocking(move || files.read_json(FILE)).await.unwrap_or_default();
-        self.saved.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&stored);
+        self.saved.lock().clone_from(&stored);
         *self.core() = Some(Core::restore(stored, &node.log.chronicle(), node.now()));
     }
 
     async fn save(self: Arc<Self>) {
         let written = task::spawn_blocking(move || {
-            let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut saved = self.saved.lock();
             let Some(stored) = self.core().as_ref().map(Core::save).filter(|stored| *stored != *saved) else {
                 return Ok(());
             };

@@ -3,9 +3,10 @@
 mod recorder;
 pub(crate) mod routes;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use cygnet_base::clock::unix_ms;
+use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 
 use recorder::{Recorder, STEP, Sample};
@@ -41,8 +42,7 @@ impl LoadHistory {
     /// Calls `work` with the current counters; `None` on a witness.
     fn with_sample<T>(&self, work: impl FnOnce(&mut Recorder, &Sample<'_>) -> T) -> Option<T> {
         let (stats, all_timings) = (self.servers.stats()?, self.traffic.as_ref()?.workers.timings());
-        // A poisoned lock spoils one point at most.
-        let mut recorder = self.recorder.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorder = self.recorder.lock();
         let sample = Sample {
             at: self.node.started.elapsed(),
             unix_ms: unix_ms(),

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -19,6 +19,7 @@ use cygnet_config::model::Page;
 use cygnet_traffic::access::passwords::{PasswordResult, Passwords};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::logins::{Admission, FAILURES_MAX, Logins, PERIOD};
@@ -104,7 +105,7 @@ impl Gate {
         let authorization = headers.get(AUTHORIZATION).ok_or(Refusal::Unauthorized)?.as_bytes();
         let (credentials, began) = (self.hasher.hash_one(authorization), Instant::now());
         let admission =
-            lock(&self.logins).begin(Time::ZERO + self.opened.elapsed(), from.into(), credentials);
+            self.logins.lock().begin(Time::ZERO + self.opened.elapsed(), from.into(), credentials);
         match admission {
             Admission::Verify => {}
             Admission::Wrong => return Err(Refusal::Unauthorized),
@@ -123,12 +124,12 @@ impl Gate {
                 PasswordResult::Pending => sleep(VERIFY_INTERVAL).await,
             }
         };
-        lock(&self.logins).end(from.into(), credentials, is_right);
+        self.logins.lock().end(from.into(), credentials, is_right);
         if is_right { Ok(()) } else { Err(Refusal::Unauthorized) }
     }
 
     fn report_limit(&self, client: IpAddr) {
-        let mut reported = lock(&self.reported);
+        let mut reported = self.reported.lock();
         if reported.is_none_or(|at| at.elapsed() >= PERIOD) {
             *reported = Some(Instant::now());
             let why = format!("{FAILURES_MAX} wrong passwords within {PERIOD:?}");
@@ -200,8 +201,4 @@ impl IntoResponse for Refusal {
             Self::Busy => body(ErrorCode::TimedOut, "too many passwords wait to be verified", "try again"),
         }
     }
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,8 +4,8 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 const NAME: &str = "stats.json";
@@ -33,7 +33,7 @@ impl StatsFile {
 
     /// Replaces the file. Unlike `state_files`, this does not wait for the disk, which would delay an upgrade and the log.
     pub(super) fn write(&self, content: &[u8]) {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let new = self.path.with_extension("new");
         let mut options = fs::OpenOptions::new();
         let file = options.write(true).create(true).truncate(true).mode(0o600).open(&new);

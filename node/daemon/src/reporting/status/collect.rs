@@ -1,7 +1,7 @@
 //! Collects the data that `cygnet status` shows, and sends this node's report to the other nodes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cygnet_base::clock::unix_ms;
@@ -13,6 +13,7 @@ use cygnet_ha::consensus::{self, MemberStatus};
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::clients::{CLIENTS_MAX, ClientTable};
 use cygnet_traffic::plan::{LastTime, ServiceState};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -251,7 +252,7 @@ impl StatusCollector {
         if !running.size().is_large() || is_at_limit {
             return Status::first_hand(self.facts());
         }
-        let mut focus = self.focus.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut focus = self.focus.lock();
         let mut facts = Facts { faults: self.traffic_faults(), ..self.node_facts() };
         facts.services = suspect_services(&self.servers, &running, focus.select(&running.cluster, &facts));
         let status = Status::first_hand(facts);
@@ -274,7 +275,7 @@ impl StatusCollector {
             return survey();
         }
         aside(|| {
-            let mut last = self.last_survey.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last = self.last_survey.lock();
             let closed = self.servers.probes.changes().borrow().clone();
             let inputs = (*self.health.changes().borrow(), holds, closed);
             let is_same = last.running.ptr_eq(&Arc::downgrade(running)) && last.inputs == inputs;

@@ -4,13 +4,13 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::ops::Deref;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, Source, Vip};
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_netlink::network::source::{self, ResolvedRoute, RouteError};
 use cygnet_traffic::plan::parallel;
+use parking_lot::Mutex;
 
 /// How long the kernel's route to a server is cached without a notification. The kernel drops notifications if there
 /// are too many.
@@ -83,13 +83,13 @@ impl Deref for NetworkView {
 impl NetworkView {
     /// The kernel's route to a server. It is looked up once for all services that have the server.
     fn route(&self, target: IpAddr) -> Result<ResolvedRoute, RouteError> {
-        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.routes.lock();
         routes.get(Instant::now(), target, source::resolve_route)
     }
 
     /// Fills the cache on several threads, because each lookup takes several system calls.
     pub(crate) fn look_up_routes(&self, targets: impl Iterator<Item = IpAddr>) {
-        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.routes.lock();
         let missing: BTreeSet<IpAddr> =
             targets.filter(|target| !routes.current.contains_key(target)).collect();
         let missing = Vec::from_iter(missing);
@@ -103,7 +103,7 @@ impl NetworkView {
 
     /// Identifies the cached routes: while it stays, no lookup has another result.
     pub(crate) fn routes_since(&self) -> Instant {
-        let (mut routes, now) = (self.routes.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (mut routes, now) = (self.routes.lock(), Instant::now());
         if routes.is_expired(now) {
             routes.expire(now);
         }
@@ -113,7 +113,7 @@ impl NetworkView {
     /// Takes a new snapshot, after which the routes are looked up again.
     pub(super) fn update(&mut self, snapshot: Snapshot) {
         self.snapshot = snapshot;
-        self.routes.get_mut().unwrap_or_else(PoisonError::into_inner).expire(Instant::now());
+        self.routes.get_mut().expire(Instant::now());
     }
 }
 

@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 
 use base64::Engine;
 use cygnet_config::shortened;
+use parking_lot::Mutex;
 
 pub use hash::hash_password;
 use hash::{BASE64, PasswordHash};
@@ -113,7 +114,7 @@ impl Passwords {
         if std::ptr::eq(&**self, former) {
             return;
         }
-        *former.successor.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(self);
+        *former.successor.lock() = Arc::downgrade(self);
         for (name, user) in &self.users {
             if let Some(known) = former.users.get(name).filter(|known| known.hash == user.hash) {
                 user.accepted.store(known.accepted.load(SeqCst), SeqCst);
@@ -127,7 +128,7 @@ impl Passwords {
         if user.accepted.swap(digest, SeqCst) == digest {
             return;
         }
-        let successor = self.successor.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+        let successor = self.successor.lock().upgrade();
         if let Some(successor) = successor {
             successor.accept(name, hash, digest);
         }

@@ -1,8 +1,9 @@
 //! The state that one check of a server leaves for the next.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::health::protocol::{RedisHistory, Stretch};
@@ -43,24 +44,20 @@ impl Drop for OverrunPermit {
 }
 
 impl CheckMemory {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn key(&self, stretch: &Stretch) -> Option<[u8; 32]> {
-        self.lock().key.as_ref().filter(|(same, _)| same == stretch).map(|(_, key)| *key)
+        self.0.lock().key.as_ref().filter(|(same, _)| same == stretch).map(|(_, key)| *key)
     }
 
     pub(super) fn set_key(&self, stretch: Stretch, key: [u8; 32]) {
-        self.lock().key = Some((stretch, key));
+        self.0.lock().key = Some((stretch, key));
     }
 
     pub(super) fn redis(&self) -> RedisHistory {
-        self.lock().redis
+        self.0.lock().redis
     }
 
     pub(super) fn set_redis(&self, history: RedisHistory) {
-        self.lock().redis = history;
+        self.0.lock().redis = history;
     }
 
     /// Forgets a Redis server's history: after a failure it may return empty, or as another program.
@@ -71,43 +68,43 @@ impl CheckMemory {
     /// Why no Sentinel has responded to the last query, if none has.
     #[must_use]
     pub fn sentinel_failure(&self) -> Option<String> {
-        self.lock().sentinel_failure.clone()
+        self.0.lock().sentinel_failure.clone()
     }
 
     pub(super) fn set_sentinel_failure(&self, reason: Option<String>) {
-        self.lock().sentinel_failure = reason;
+        self.0.lock().sentinel_failure = reason;
     }
 
     /// Whether the server has let the last check log in without a password.
     #[must_use]
     pub fn has_open_login(&self) -> bool {
-        self.lock().has_open_login
+        self.0.lock().has_open_login
     }
 
     pub(super) fn set_open_login(&self, is_open: bool) {
-        self.lock().has_open_login = is_open;
+        self.0.lock().has_open_login = is_open;
     }
 
     pub(super) fn overrun_permit(&self) -> Option<OverrunPermit> {
-        let is_taken = std::mem::replace(&mut self.lock().has_overrun, true);
+        let is_taken = std::mem::replace(&mut self.0.lock().has_overrun, true);
         (!is_taken).then(|| OverrunPermit(self.clone()))
     }
 
     /// Records a failed handshake. The next one waits for as long as they have been failing, so the waits double.
     pub(super) fn back_off(&self, reason: &str) {
-        let (mut inner, now) = (self.lock(), Instant::now());
+        let (mut inner, now) = (self.0.lock(), Instant::now());
         let first = inner.backoff.as_ref().map_or(now, |backoff| backoff.first);
         let retry = now + (now - first).min(BACKOFF_MAX);
         inner.backoff = Some(Backoff { first, retry, reason: reason.to_owned() });
     }
 
     pub(super) fn end_backoff(&self) {
-        self.lock().backoff = None;
+        self.0.lock().backoff = None;
     }
 
     /// The reason of the last failed handshake, while the next one is not due.
     pub(super) fn backoff(&self) -> Option<String> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         inner
             .backoff
             .as_ref()

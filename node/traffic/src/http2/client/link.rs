@@ -1,12 +1,14 @@
 //! Runs `h2` over its pipe.
 
 use std::mem;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
+
+use parking_lot::Mutex;
 
 use super::pipe::Pipe;
 use super::receiver::Receiver;
-use crate::http2::wakeups::{NO_TOKEN, Signal, Wakeups, lock};
+use crate::http2::wakeups::{NO_TOKEN, Signal, Wakeups};
 use crate::http2::{Error, OUTPUT_MAX, Progress};
 
 /// The state that the streams of a connection share with it. Each open stream has one reference.
@@ -65,9 +67,9 @@ impl Link {
         if buffers.bursts.is_after_burst() {
             // A gRPC stream of small messages to a slow reader is legitimate, and must not exhaust the budget.
             buffers.bursts.resume();
-            let shared = lock(&self.shared);
+            let shared = self.shared.lock();
             for receiver in shared.receivers.iter().filter_map(Weak::upgrade) {
-                lock(&receiver).collect();
+                receiver.lock().collect();
             }
         }
         drop(buffers);

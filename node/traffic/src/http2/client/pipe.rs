@@ -3,14 +3,14 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::bursts::Bursts;
 use crate::http2::OUTPUT_MAX;
-use crate::http2::wakeups::lock;
 
 /// `h2` owns one clone and never returns it, so the buffers are shared.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ impl Pipe {
     }
 
     pub(super) fn buffers(&self) -> MutexGuard<'_, Buffers> {
-        lock(&self.0)
+        self.0.lock()
     }
 }
 

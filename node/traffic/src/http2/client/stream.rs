@@ -6,17 +6,18 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Buf;
 use h2::client::ResponseFuture;
 use h2::{RecvStream, SendStream};
+use parking_lot::Mutex;
 
 use super::heads;
 use super::link::{Link, Shared};
 use super::receiver::Receiver;
-use crate::http2::wakeups::{NO_TOKEN, Signal, lock};
+use crate::http2::wakeups::{NO_TOKEN, Signal};
 use crate::http2::{Body, Error};
 
 /// Dropping a stream sends what is pending if its own message is complete, and resets it otherwise.
@@ -58,7 +59,7 @@ impl Stream {
             Inbound::Complete
         } else {
             let receiver = Arc::new(Mutex::new(Receiver::new(body, self.waker.clone())));
-            lock(&self.shared).register(&receiver);
+            self.shared.lock().register(&receiver);
             Inbound::Body(receiver)
         };
     }
@@ -103,20 +104,20 @@ impl Stream {
     pub(crate) fn read_some(&mut self, limit: usize, data: &mut Vec<u8>) -> Result<Body, Error> {
         match &self.inbound {
             Inbound::Head { .. } => Ok(Body::More),
-            Inbound::Body(receiver) => lock(receiver).read(limit, data),
+            Inbound::Body(receiver) => receiver.lock().read(limit, data),
             Inbound::Complete => Ok(Body::End),
         }
     }
 
     /// The memory of the data that waits to be read, bytes. The token is woken when more arrives.
     pub(crate) fn unread_memory(&self) -> usize {
-        if let Inbound::Body(receiver) = &self.inbound { lock(receiver).measure() } else { 0 }
+        if let Inbound::Body(receiver) = &self.inbound { receiver.lock().measure() } else { 0 }
     }
 
     /// Lets the peer send as many more bytes as were read. Call it when these have left the proxy.
     pub fn release(&mut self) {
         if let Inbound::Body(receiver) = &self.inbound {
-            lock(receiver).release();
+            receiver.lock().release();
         }
     }
 

@@ -10,12 +10,13 @@
 //!
 //! Processes of different versions exchange packets, so this layout must not change.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openssl::cipher::Cipher;
 use openssl::cipher_ctx::{CipherCtx, CipherCtxRef};
 use openssl::error::ErrorStack;
+use parking_lot::Mutex;
 use quinn_proto::{ConnectionId, ConnectionIdGenerator};
 
 use super::Keys;
@@ -88,7 +89,7 @@ impl IdWriter {
 
 impl ConnectionIdGenerator for IdWriter {
     fn generate_cid(&mut self) -> ConnectionId {
-        let (cipher, counter) = &mut *self.cipher_and_counter.lock().unwrap_or_else(PoisonError::into_inner);
+        let (cipher, counter) = &mut *self.cipher_and_counter.lock();
         *counter = counter.wrapping_add(1);
         let Owner { node, process, worker } = self.owner;
         let plain = u128::from(node) << 112

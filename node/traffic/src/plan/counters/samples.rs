@@ -4,7 +4,8 @@
 //! recur, and the tables of several workers and servers add up to the table that a single one would have had.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::hash::hash_of_bytes;
 use crate::outcome::{ClientResult, FailureCause};
@@ -98,14 +99,14 @@ impl Samples {
     /// A worker never waits: while the daemon reads the table, the result is left out.
     #[inline]
     pub fn add(&self, client: IpAddr, result: ClientResult) {
-        if let Ok(mut table) = self.0.try_lock() {
+        if let Some(mut table) = self.0.try_lock() {
             Sample::new(client, result).add_to(&mut table);
         }
     }
 
     /// Moves the samples into `sum`. The table keeps its memory, so that the worker allocates none.
     pub(in crate::plan) fn drain_into(&self, sum: &mut Vec<Sample>) {
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.0.lock();
         table.drain(..).for_each(|sample| sample.add_to(sum));
     }
 }

@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, Conditions, Rule};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use openssl::sha::sha256;
+use parking_lot::Mutex;
 
 use crate::tls::Stamp;
 
@@ -84,7 +85,7 @@ impl Roots {
     /// Examines the roots again.
     pub(in crate::plan) fn refresh(&self) {
         let all: Vec<_> = self.by_path().into_values().collect();
-        if all.iter().filter(|root| root.state().began.is_some()).count() < THREADS_MAX {
+        if all.iter().filter(|root| root.state.lock().began.is_some()).count() < THREADS_MAX {
             examine(all, REFRESH_TIMEOUT);
         }
     }
@@ -92,7 +93,7 @@ impl Roots {
     /// Why a service cannot serve the files of one of its roots.
     pub(in crate::plan) fn problem(&self, service: &str) -> Option<String> {
         self.0.get(service)?.iter().find_map(|Use { root, is_main }| match root.problem() {
-            None if *is_main => root.state().defect.clone(),
+            None if *is_main => root.state.lock().defect.clone(),
             problem => problem,
         })
     }
@@ -101,14 +102,14 @@ impl Roots {
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.0.values().flatten().any(|Use { root, .. }| {
-            let state = root.state();
+            let state = root.state.lock();
             state.result.is_none() && state.began.is_some_and(|began| began.elapsed() < HANG_TIMEOUT)
         })
     }
 
     /// For each service whose roots are all usable, a digest of their `index.html`. Other nodes compare it.
     pub fn index_digests(&self) -> impl Iterator<Item = (&str, u32)> {
-        let add = |sum: u32, Use { root, .. }: &Use| match &root.state().result {
+        let add = |sum: u32, Use { root, .. }: &Use| match &root.state.lock().result {
             Some(Ok(index)) => Some(sum.wrapping_mul(31).wrapping_add(index.digest)),
             _ => None,
         };
@@ -181,13 +182,9 @@ impl Root {
         Arc::new(Self { path: path.into(), state: Mutex::default() })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Blocks on the directory, unless another thread already does.
     fn examine(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.began.is_some() {
             return;
         }
@@ -196,7 +193,7 @@ impl Root {
         drop(state);
         let result = enter(&self.path).map(|()| read_index(&self.path.join("index.html"), known));
         let defect = defect(&self.path);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.defect = defect;
         state.began = None;
         state.result = Some(result);
@@ -207,7 +204,7 @@ impl Root {
     }
 
     fn problem_after(&self, timeout: Duration) -> Option<String> {
-        let state = self.state();
+        let state = self.state.lock();
         if state.began.is_some_and(|began| began.elapsed() >= timeout) {
             return Some(format!(
                 "the directory {} does not respond; check its disk or mount",
@@ -327,7 +324,7 @@ mod tests {
         fs::create_dir(&later).unwrap();
         refresh_until(&roots, || roots.problem("s1").is_none() && is_equal());
 
-        roots.0["s0"][0].root.state().began = Instant::now().checked_sub(HANG_TIMEOUT);
+        roots.0["s0"][0].root.state.lock().began = Instant::now().checked_sub(HANG_TIMEOUT);
         assert!(roots.problem("s0").unwrap().contains("does not respond"));
         fs::write(later.join("index.html"), "new").unwrap();
         refresh_until(&roots, || !is_equal());

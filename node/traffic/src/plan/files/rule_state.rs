@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use cygnet_config::model::{ClientRate, ClusterConfig, HttpFile, Rule, Service, SharedFile};
 use cygnet_config::{CLUSTER_FILE, Problem, entries_of, text_of};
+use parking_lot::Mutex;
 
 use super::lists::Lists;
 use super::roots;
@@ -218,7 +219,7 @@ impl WatchedFile {
 
     /// Reads the file if it has changed or was unusable, and returns whether the result is new.
     fn refresh(&self) -> bool {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let stamp = Stamp::of([self.path.as_path()]);
         if matches!(&*last, Some((known, None)) if *known == stamp) {
             return false;
@@ -231,7 +232,7 @@ impl WatchedFile {
     /// The path and the content in use, if the file may no longer have it. Blocks on the file.
     pub(in crate::plan) fn former_content(&self) -> Option<(&Path, Arc<Vec<u8>>)> {
         let current = Some((Stamp::of([self.path.as_path()]), None));
-        if *self.last.lock().unwrap_or_else(PoisonError::into_inner) == current {
+        if *self.last.lock() == current {
             return None;
         }
         Some((&self.path, self.bytes.load_full()?))
@@ -255,7 +256,7 @@ impl WatchedFile {
     }
 
     fn problem(&self) -> Option<String> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock();
         let problem = last.as_ref()?.1.clone()?;
         Some(if self.missed().is_some() {
             format!("{problem}; until then, requests that need it get status 503")

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use cygnet_config::model::{Endpoint, Transport};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::plan::ListenAt;
 
@@ -16,7 +17,7 @@ pub struct InheritedSockets(Arc<Mutex<BTreeMap<ListenAt, Vec<OwnedFd>>>>);
 
 impl InheritedSockets {
     fn sockets(&self) -> MutexGuard<'_, BTreeMap<ListenAt, Vec<OwnedFd>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn add(&self, at: ListenAt, socket: OwnedFd) {

@@ -11,9 +11,9 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use cygnet_config::model::{Endpoint, LogTo, Transport};
 use cygnet_netlink::process::limits;
 use cygnet_netlink::sockets::stream::{self, Listening};
 use cygnet_netlink::tls::ssl::reusing_memory;
+use parking_lot::Mutex;
 
 use self::inherited::InheritedSockets;
 use self::quic::{QuicControl, QuicPorts};
@@ -207,7 +208,7 @@ impl Workers {
 
     /// Starts to listen, where [`Settings::closed`] has delayed that.
     pub fn open(&self) -> Result<(), Vec<ListenError>> {
-        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let held = self.held.lock().take();
         let mut errors = Vec::new();
         let wanted = self.listening();
         for (address, commands) in held.into_iter().flatten() {
@@ -251,7 +252,7 @@ impl Workers {
     /// When some addresses cannot be listened on, the plan is in force without them; applying it again tries
     /// them again.
     pub fn apply(&self, plan: &Arc<Plan>) -> Result<(), Vec<ListenError>> {
-        let mut listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listeners = self.listeners.lock();
         let (mut opened, mut errors) = (Vec::new(), Vec::new());
         let of_ranges = || plan.listeners().filter(|(at, service)| service.range_of(at).is_some());
         let range_sockets = of_ranges().count() * self.threads.len();
@@ -288,7 +289,7 @@ impl Workers {
         });
         for (address, commands) in opened {
             listeners.insert(address.clone());
-            match self.held.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+            match self.held.lock().as_mut() {
                 Some(held) => held.push((address.clone(), commands)),
                 None => self.send_each(commands),
             }
@@ -335,7 +336,7 @@ impl Workers {
 
     /// The access log queue for connections that the kernel forwards. Only the first caller gets it.
     pub fn take_kernel_log(&self) -> Option<Queue> {
-        self.kernel_log.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.kernel_log.lock().take()
     }
 
     /// The time by the workers' clock.
@@ -353,7 +354,7 @@ impl Workers {
     /// The addresses that are listened on.
     #[must_use]
     pub fn listening(&self) -> Vec<ListenAt> {
-        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.listeners.lock().iter().cloned().collect()
     }
 
     /// The clock of the workers, for other parts of the data path ([`dsr::start`]).
@@ -556,9 +557,9 @@ impl Workers {
     /// ended, at most for `deadline`. The rest is reset, so that no client takes half a response for a whole
     /// one. Plans that are applied afterwards have no effect.
     pub fn stop(&self, deadline: Duration) -> StopReport {
-        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.listeners.lock().clear();
         self.stop_within(deadline);
-        for join in std::mem::take(&mut *self.joins.lock().unwrap_or_else(PoisonError::into_inner)) {
+        for join in std::mem::take(&mut *self.joins.lock()) {
             // A worker that has panicked has no connections any more.
             let _ = join.join();
         }
@@ -570,7 +571,7 @@ impl Workers {
     /// Opens one socket per worker. Workers share a Unix socket instead, because the kernel does not spread
     /// its clients over several.
     fn open_sockets(&self, at: &ListenAt, service: &ServicePlan) -> io::Result<Vec<OwnedFd>> {
-        let is_closed = self.held.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let is_closed = self.held.lock().is_some();
         let backlog = (!is_closed).then_some(self.backlog);
         match &at.endpoint {
             Endpoint::Inet(address) => {

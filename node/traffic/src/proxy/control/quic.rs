@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, SyncSender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_base::time::Time;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::sockets::udp::{self, Listener};
+use parking_lot::Mutex;
 
 use super::inherited::InheritedSockets;
 use super::thread::{REPLY_TIMEOUT, Thread};
@@ -46,7 +47,7 @@ pub struct QuicControl<'a> {
 impl QuicControl<'_> {
     /// Opens the ports of a plan, and closes the others. The relays are needed only with some port for clients.
     pub(super) fn listen(&self, plan: &Plan) {
-        let mut ports = self.ports();
+        let mut ports = self.ports.lock();
         let of_clients = plan.quic_listeners().keys();
         ports.wanted = of_clients
             .chain(ports.relays.iter().filter(|_| !plan.quic_listeners().is_empty()))
@@ -58,7 +59,7 @@ impl QuicControl<'_> {
 
     /// Tries to open the ports that are closed, and returns the errors. These fail no service, because browsers then use TCP.
     pub fn open_missing(&self) -> BTreeMap<SocketAddr, io::Error> {
-        let QuicPorts { relays, wanted, open } = &mut *self.ports();
+        let QuicPorts { relays, wanted, open } = &mut *self.ports.lock();
         for address in open.extract_if(.., |address| !wanted.contains(address)) {
             self.send_all(|| QuicCommand::Unlisten(address));
         }
@@ -162,10 +163,6 @@ impl QuicControl<'_> {
 
     fn send_all(&self, command: impl Fn() -> QuicCommand) {
         self.threads.iter().for_each(|thread| thread.send(Command::Quic(command())));
-    }
-
-    fn ports(&self) -> MutexGuard<'_, QuicPorts> {
-        self.ports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// There is always a worker.

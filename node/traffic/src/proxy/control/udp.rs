@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use cygnet_netlink::sockets::flows::Flow;
+use parking_lot::Mutex;
 
 use super::thread::{REPLY_TIMEOUT, Thread};
 use crate::proxy::event_loop::command::Command;

@@ -5,12 +5,13 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cygnet_base::time::Time;
+use parking_lot::Mutex;
 
 use super::directory::OpenDirectory;
 use crate::http2::Wakeups;
@@ -71,7 +72,7 @@ struct Slot<T> {
 impl<T> Task<T> {
     /// `None` until the job has ended.
     pub(crate) fn take(&self) -> Option<T> {
-        self.0.result.try_lock().ok()?.take()
+        self.0.result.try_lock()?.take()
     }
 }
 
@@ -113,9 +114,7 @@ impl Disk {
                 return;
             }
             let result = job(opened);
-            if let Ok(mut slot) = slot.result.lock() {
-                *slot = Some(result);
-            }
+            *slot.result.lock() = Some(result);
         };
         self.push(directory, Box::new(job), Some(exchange));
         task

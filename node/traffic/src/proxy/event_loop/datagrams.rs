@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{BorrowedFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use cygnet_base::events::{Fault, Severity};
@@ -14,6 +14,7 @@ use cygnet_base::names::server_with_address;
 use cygnet_base::time::Time;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::sockets::udp::Listener;
+use parking_lot::Mutex;
 
 use crate::access::bans::BanList;
 use crate::balance::NoServer;
@@ -156,9 +157,7 @@ impl Datagrams {
                     self.listen(receiver, local);
                 }
                 self.follow(plan, local.now);
-                let take = |listener| {
-                    flows.lock().unwrap_or_else(PoisonError::into_inner).remove(&listener).unwrap_or_default()
-                };
+                let take = |listener| flows.lock().remove(&listener).unwrap_or_default();
                 let adopted = self.udp.adopt(take, &host, local.now);
                 self.count_flows(local);
                 let _ = reply.try_send(adopted);

@@ -1,7 +1,7 @@
 use std::os::unix::net::UnixListener as StdUnixListener;
-use std::sync::Mutex;
 
 use cygnet_config::model::FastClose;
+use parking_lot::Mutex;
 use tokio::net::{UnixListener, UnixStream};
 
 use super::*;
@@ -124,7 +124,7 @@ struct Seen(Mutex<Vec<String>>);
 
 impl Observer for Seen {
     fn opened(&self, _: usize, peer: SocketAddr) {
-        self.0.lock().unwrap().push(format!("opened {}", peer.ip()));
+        self.0.lock().push(format!("opened {}", peer.ip()));
     }
 
     fn wants_chunks(&self) -> bool {
@@ -132,11 +132,11 @@ impl Observer for Seen {
     }
 
     fn chunk(&self, _: SocketAddr, server: usize, bytes: &[u8]) {
-        self.0.lock().unwrap().push(format!("{server}: {}", String::from_utf8_lossy(bytes)));
+        self.0.lock().push(format!("{server}: {}", String::from_utf8_lossy(bytes)));
     }
 
     fn closed(&self, _: usize, _: SocketAddr, server: Option<usize>, to_client: u64, from_client: u64) {
-        self.0.lock().unwrap().push(format!("closed {server:?} {to_client} {from_client}"));
+        self.0.lock().push(format!("closed {server:?} {to_client} {from_client}"));
     }
 }
 
@@ -147,13 +147,13 @@ async fn an_observer_sees_the_client_data_and_the_totals() {
     stand.registry = Registry::new(2).observed_by(Arc::clone(&seen) as Arc<dyn Observer>);
     stand.apply();
     assert_eq!(stand.ask().await.unwrap(), "s0");
-    until("it has ended", || seen.0.lock().unwrap().len() == 3).await;
-    assert_eq!(*seen.0.lock().unwrap(), ["opened 127.0.0.1", "0: ?", "closed Some(0) 2 1"]);
-    seen.0.lock().unwrap().clear();
+    until("it has ended", || seen.0.lock().len() == 3).await;
+    assert_eq!(*seen.0.lock(), ["opened 127.0.0.1", "0: ?", "closed Some(0) 2 1"]);
+    seen.0.lock().clear();
     stand.service().servers.clear();
     stand.apply();
     assert_eq!(stand.ask().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
-    assert_eq!(*seen.0.lock().unwrap(), ["opened 127.0.0.1", "closed None 0 0"]);
+    assert_eq!(*seen.0.lock(), ["opened 127.0.0.1", "closed None 0 0"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use bytes::BytesMut;
 use cygnet_netlink::tls::ssl::end_with_certificate;
@@ -13,6 +13,7 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 use openssl::error::ErrorStack;
 use openssl::ex_data::Index;
 use openssl::ssl::{ErrorCode, ExtensionContext, Ssl, SslContextBuilder, SslOptions, SslRef};
+use parking_lot::Mutex;
 use quinn_proto::crypto::PacketKey;
 use zeroize::Zeroizing;
 
@@ -48,7 +49,7 @@ fn notes_index() -> Result<Index<Ssl, Mutex<Notes>>, ErrorStack> {
 
 fn with_notes<T>(ssl: &SslRef, change: impl FnOnce(&mut Notes) -> T) -> Option<T> {
     let notes = ssl.ex_data(notes_index().ok()?)?;
-    Some(change(&mut notes.lock().unwrap_or_else(PoisonError::into_inner)))
+    Some(change(&mut notes.lock()))
 }
 
 /// Adds the callbacks to a context that serves only QUIC.

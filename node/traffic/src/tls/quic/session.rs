@@ -1,9 +1,10 @@
 //! The TLS of one QUIC connection, as `quinn-proto` drives it.
 
 use std::any::Any;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openssl::ssl::NameType;
+use parking_lot::{Mutex, MutexGuard};
 use quinn_proto::crypto::{
     self, ExportKeyingMaterialError, HeaderKey, KeyPair, Keys, PacketKey, UnsupportedVersion,
 };
@@ -71,7 +72,7 @@ impl Acceptor {
     }
 
     fn exchange(&self) -> MutexGuard<'_, Exchange> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Resumed sessions.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::secrets::TicketSet;
@@ -11,6 +11,7 @@ use openssl::ssl::{
     ShutdownState, Ssl, SslContext, SslMethod, SslOptions, SslSession, SslSessionCacheMode, SslStream,
     SslVerifyMode, SslVersion,
 };
+use parking_lot::Mutex;
 
 use super::super::{ServerContext, Session, TICKET_KEYS_MAX, TicketKey, TicketKeys, Tickets, TlsError};
 use super::pki::{DAY, LEAF, Pair, Pki, Wish, issue, now, revocation_list};
@@ -44,7 +45,7 @@ impl Resuming {
         builder.set_max_proto_version(Some(version)).unwrap();
         builder.set_session_cache_mode(SslSessionCacheMode::CLIENT);
         let keep = kept.clone();
-        builder.set_new_session_callback(move |_, session| *keep.lock().unwrap() = Some(session));
+        builder.set_new_session_callback(move |_, session| *keep.lock() = Some(session));
         Self { context: builder.build(), kept }
     }
 
@@ -67,7 +68,7 @@ impl Resuming {
         });
         let mut ssl = Ssl::new(&self.context).unwrap();
         ssl.set_hostname(name).unwrap();
-        if let Some(session) = self.kept.lock().unwrap().take() {
+        if let Some(session) = self.kept.lock().take() {
             ssl = with_session(ssl, &session);
         }
         let mut stream = SslStream::new(ssl, there).unwrap();
@@ -79,7 +80,7 @@ impl Resuming {
         let resumed = stream.ssl().session_reused();
         // The callback is not called for a ticket that TLS 1.2 renews.
         if resumed && stream.ssl().version2() == Some(SslVersion::TLS1_2) {
-            *self.kept.lock().unwrap() = stream.ssl().session().map(ToOwned::to_owned);
+            *self.kept.lock() = stream.ssl().session().map(ToOwned::to_owned);
         }
         // Without this the library considers the session broken.
         stream.set_shutdown(ShutdownState::SENT | ShutdownState::RECEIVED);
@@ -317,7 +318,7 @@ fn resumption_ends_when_the_client_certificate_or_its_ca_expires() {
                 Err(TlsError::Certificate(_)) => break,
                 Err(other) => panic!("{version:?}: {other}"),
             }
-            renewed.kept.lock().unwrap().clone_from(&client.kept.lock().unwrap());
+            renewed.kept.lock().clone_from(&client.kept.lock());
             std::thread::sleep(Duration::from_millis(50));
         }
         assert!(now() >= ends, "{version:?}, {brief:?}: refused too early");

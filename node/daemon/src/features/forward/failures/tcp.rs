@@ -23,7 +23,7 @@ pub(crate) async fn run(handles: Handles) {
     let Handles { traffic, state, .. } = &handles;
     loop {
         state.has_unreplied.notified().await;
-        let servers = std::mem::take(&mut state.shared().unreplied);
+        let servers = std::mem::take(&mut state.shared.lock().unreplied);
         let plan = traffic.workers.plan();
         let mut tests = Vec::new();
         for (service, address) in servers {

@@ -4,9 +4,10 @@
 //! and the node also sees when a source has been brought up to date without an apply.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use cygnet_ha::state::{Configuration, StoredFile};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::lineage::{descends_from, has_replaced, newest};
@@ -103,7 +104,7 @@ impl BaseStore {
         if sources.is_empty() {
             return;
         }
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let mut bases: Bases = self.node.files.read_json(FILE);
         if bases.record(remote, sources.iter())
             && let Err(error) = self.node.files.write_json(FILE, &bases)

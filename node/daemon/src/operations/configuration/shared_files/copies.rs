@@ -8,12 +8,13 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use cygnet_config::model::{ClusterConfig, SharedFile};
 use cygnet_config::shared_files;
 use cygnet_ha::state::{FileContents, Version};
+use parking_lot::Mutex;
 
 use super::sources;
 use crate::base::task;
@@ -59,7 +60,7 @@ pub(crate) fn restore(node: &NodeContext, version: &Version, cluster: &ClusterCo
 }
 
 fn write_copy(path: &Path, content: &[u8]) -> io::Result<()> {
-    let _folder = FOLDER.lock().unwrap_or_else(PoisonError::into_inner);
+    let _folder = FOLDER.lock();
     let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     if sources::read(path).is_ok_and(|present| present == content) {
         // The folder's time is that of the last use. A disk that refuses this cannot remove the copy either.
@@ -115,7 +116,7 @@ fn maintain_once(node: &NodeContext) -> Option<Arc<ClusterConfig>> {
 pub(super) fn remove_unused(state_dir: &Path, running: &ClusterConfig, now: SystemTime) {
     let copies = shared_files::used(running).into_iter().filter_map(|file| file.copy_in(state_dir));
     let used: BTreeSet<PathBuf> = copies.filter_map(|copy| Some(copy.parent()?.to_owned())).collect();
-    let _folder = FOLDER.lock().unwrap_or_else(PoisonError::into_inner);
+    let _folder = FOLDER.lock();
     for versions in folders_in(&state_dir.join(SharedFile::FOLDER)) {
         for version in folders_in(&versions) {
             let last_use = fs::metadata(&version).and_then(|it| it.modified()).unwrap_or(now);
