@@ -1,14 +1,13 @@
 //! The steps of a traditional daemon: going into the background, changing the root directory, and dropping
-//! privileges. Also local time.
+//! privileges.
 //!
-//! The functions in the order in which a daemon needs them: [`load_time_zone`] and [`crate::process::account::user`]
+//! The functions in the order in which a daemon needs them: [`crate::process::account::user`]
 //! while the whole file system is visible, [`into_background`] before the first thread starts, [`chroot`],
 //! [`become_user`].
 
 mod init;
 
 use std::ffi::CStr;
-use std::fmt;
 use std::fs::{self, File};
 use std::io;
 use std::mem::MaybeUninit;
@@ -151,68 +150,6 @@ pub fn raise_core_limit() -> io::Result<()> {
 pub fn ignore_children_and_pipes() -> io::Result<()> {
     ignore_signal(libc::SIGCHLD)?;
     ignore_signal(libc::SIGPIPE)
-}
-
-/// A moment in local time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WallTime {
-    /// The year.
-    pub year: i32,
-    /// 1..=12.
-    pub month: u8,
-    /// 1..=31.
-    pub day: u8,
-    /// 0..=23.
-    pub hour: u8,
-    /// 0..=59.
-    pub minute: u8,
-    /// 0..=60.
-    pub second: u8,
-    /// Local time minus UTC, minutes.
-    pub offset: i32,
-}
-
-impl fmt::Display for WallTime {
-    /// `YYYY-MM-DD HH:MM:SS`.
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { year, month, day, hour, minute, second, .. } = self;
-        write!(out, "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
-    }
-}
-
-// Part of the C library; the libc crate does not declare it for all systems.
-unsafe extern "C" {
-    safe fn tzset();
-}
-
-/// Reads the time zone of the machine (`TZ`, `/etc/localtime`) now, because its files are out of reach after
-/// [`chroot`].
-pub fn load_time_zone() {
-    tzset();
-}
-
-/// Converts `unix`, seconds since 1970, to local time. `None` for a year that does not fit.
-#[must_use]
-pub fn wall_time(unix: i64) -> Option<WallTime> {
-    let mut parts = MaybeUninit::<libc::tm>::zeroed();
-    // SAFETY: both pointers are to live values of this frame; the call keeps neither. The environment that the first call
-    // reads is never changed by this program (`set_var` is banned).
-    let filled = unsafe { libc::localtime_r(&raw const unix, parts.as_mut_ptr()) };
-    if filled.is_null() {
-        return None;
-    }
-    // SAFETY: the call has filled it; all bits zero would be a valid value too.
-    let parts = unsafe { parts.assume_init() };
-    let small = |number: libc::c_int| u8::try_from(number).ok();
-    Some(WallTime {
-        year: parts.tm_year.checked_add(1900)?,
-        month: small(parts.tm_mon + 1)?,
-        day: small(parts.tm_mday)?,
-        hour: small(parts.tm_hour)?,
-        minute: small(parts.tm_min)?,
-        second: small(parts.tm_sec)?,
-        offset: i32::try_from(parts.tm_gmtoff / 60).ok()?,
-    })
 }
 
 #[cfg(test)]

@@ -1,10 +1,13 @@
 //! Parses times as people write them: a time of day, a date, or a duration before now.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
+
+use cygnet_base::time::milliseconds;
+use jiff::Timestamp;
+use jiff::civil::{DateTime, Time};
+use jiff::tz::Offset;
 
 /// The current time, ms since 1970.
-use cygnet_base::time::milliseconds;
-
 pub(super) use cygnet_base::clock::unix_ms as now;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -27,25 +30,8 @@ impl When {
     /// The accepted formats.
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let (date, time) = match text.split_once([' ', 'T']) {
-            Some((date, time)) => (Some(date), Some(time)),
-            None if text.contains(':') => (None, Some(text)),
-            None if text.matches('-').count() == 2 => (Some(text), None),
-            None => (None, None),
-        };
-        let time = time.map(|time| time.trim_end_matches('Z'));
-        // Seconds are optional.
-        let time = time
-            .map(|time| if time.matches(':').count() == 1 { format!("{time}:00") } else { time.to_owned() });
-        let since_1970 = |date: &str, time: &str| {
-            let moment = humantime::parse_rfc3339_weak(&format!("{date} {time}")).ok()?;
-            Some(milliseconds(moment.duration_since(UNIX_EPOCH).ok()?))
-        };
-        let when = match (date, time) {
-            (Some(date), time) => since_1970(date, time.as_deref().unwrap_or("00:00:00")).map(Self::At),
-            (None, Some(time)) => since_1970("1970-01-01", &time).map(Self::Daytime),
-            (None, None) => humantime::parse_duration(text).ok().map(Self::Ago),
-        };
+        let when = humantime::parse_duration(text).ok().map(Self::Ago);
+        let when = when.or_else(|| moment(text).map(Self::At)).or_else(|| daytime(text).map(Self::Daytime));
         when.ok_or_else(|| "write 02:13, '2026-12-22 02:13', or how long ago, such as 30m or 2h".to_owned())
     }
 
@@ -60,6 +46,19 @@ impl When {
             }
         }
     }
+}
+
+/// A date with an optional time, which is UTC unless it has an offset, in ms since 1970.
+fn moment(text: &str) -> Option<u64> {
+    let moment = text.parse::<Timestamp>().or_else(|_| Offset::UTC.to_timestamp(text.parse::<DateTime>()?));
+    moment.ok()?.as_millisecond().try_into().ok()
+}
+
+/// A time of day, in ms since midnight.
+fn daytime(text: &str) -> Option<u64> {
+    let text = text.trim_end_matches('Z');
+    let time = Time::strptime("%T%.f", text).or_else(|_| Time::strptime("%R", text)).ok()?;
+    time.duration_since(Time::MIN).as_millis().try_into().ok()
 }
 
 #[cfg(test)]
@@ -81,8 +80,13 @@ mod tests {
         assert_eq!(at("23:30"), NOW - 8 * 60 * minute, "yesterday, for it is not yet that late");
         assert_eq!(at("2026-12-22 07:29"), NOW - minute);
         assert_eq!(at("2026-12-22T07:29:30Z"), NOW - minute / 2);
+        assert_eq!(at("2026-12-22 07:29Z"), NOW - minute);
+        assert_eq!(at("2026-12-22T08:29:00+01:00"), NOW - minute);
+        assert_eq!(at("07:29:30"), NOW - minute / 2);
+        assert_eq!(at("07:29:59.5Z"), NOW - 500);
         assert_eq!(at("2026-12-22"), NOW - 450 * minute);
-        for wrong in ["", "yesterday", "25:00", "7", "2026-13-01", "12.22.2026"] {
+        for wrong in ["", "yesterday", "25:00", "7", "2026-13-01", "12.22.2026", "07:00+01:00", "1969-01-01"]
+        {
             assert!(When::read(wrong).is_err(), "{wrong}");
         }
     }

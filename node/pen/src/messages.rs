@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 
-use cygnet_netlink::process::daemon::wall_time;
+use cygnet_traffic::log::date;
 use parking_lot::Mutex;
 
 use super::clock;
@@ -20,9 +20,6 @@ const USER_DEBUG: u8 = (1 << 3) | 7;
 const USER_ERROR: u8 = (1 << 3) | 3;
 /// Maximum length of a message, bytes (RFC 3164 section 4.1).
 const MESSAGE_BYTES_MAX: usize = 1024;
-/// The months as RFC 3164 writes them.
-const MONTHS: [&str; 12] =
-    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 /// The destination of messages. Clones share it.
 #[derive(Clone, Debug)]
@@ -90,12 +87,8 @@ fn send(socket: &Mutex<Option<UnixDatagram>>, priority: u8, what: &dyn Display) 
 
 /// Formats a message as `<PRIORITY>Mmm dd hh:mm:ss pen: TEXT` (RFC 3164 section 4.1), on one line.
 fn datagram(priority: u8, unix: i64, text: &str) -> Vec<u8> {
-    let date = wall_time(unix).map_or_else(String::new, |time| {
-        let month = MONTHS.get(usize::from(time.month).wrapping_sub(1)).unwrap_or(&MONTHS[0]);
-        let (day, hour, minute, second) = (time.day, time.hour, time.minute, time.second);
-        format!("{month} {day:2} {hour:02}:{minute:02}:{second:02} ")
-    });
-    let mut message = format!("<{priority}>{date}{TAG}: {}", text.replace('\n', " ")).into_bytes();
+    let date = clock::in_format(unix, date::SYSLOG);
+    let mut message = format!("<{priority}>{date} {TAG}: {}", text.replace('\n', " ")).into_bytes();
     message.truncate(MESSAGE_BYTES_MAX);
     message
 }

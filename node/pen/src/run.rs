@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use cygnet_config::model::Transport;
-use cygnet_netlink::process::daemon::{ignore_children_and_pipes, load_time_zone, raise_core_limit};
+use cygnet_netlink::process::daemon::{ignore_children_and_pipes, raise_core_limit};
 
 use super::balancer::Balancer;
 use super::daemon::{self, PidFile, Role};
@@ -48,7 +48,7 @@ fn print_line(out: &str, err: &str) {
 }
 
 fn begin(start: Start) -> ExitCode {
-    load_time_zone();
+    cygnet_traffic::log::date::load_time_zone();
     print_line(&start.out, &start.err);
     let ready = match daemon::daemonize(start.pen.foreground) {
         Ok(Role::Parent) => return ExitCode::SUCCESS,

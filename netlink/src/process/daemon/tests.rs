@@ -6,11 +6,10 @@ use super::*;
 const PART: &str = "CYGNET_TEST_PROCESS";
 
 /// Runs a test of this file again in its own process, where it sees `part`.
-fn alone(name: &str, part: &str, environment: &[(&str, &str)]) -> String {
+fn alone(name: &str, part: &str) -> String {
     let output = Command::new(std::env::current_exe().expect("known"))
         .args(["--exact", &format!("process::daemon::tests::{name}"), "--nocapture", "--test-threads=1"])
         .env(PART, part)
-        .envs(environment.iter().copied())
         .output()
         .expect("itself");
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
@@ -59,26 +58,10 @@ fn a_group_is_killed_with_what_its_leader_left_behind() {
 }
 
 #[test]
-fn time_zone_is_kept_when_its_files_are_unreachable() {
-    if std::env::var_os(PART).is_none() {
-        alone(
-            "time_zone_is_kept_when_its_files_are_unreachable",
-            "zone",
-            &[("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")],
-        );
-        return;
-    }
-    load_time_zone();
-    assert_eq!(wall_time(0).expect("a time").to_string(), "1970-01-01 01:00:00");
-    assert_eq!(wall_time(1_783_000_000).expect("a time").to_string(), "2026-07-02 15:46:40", "summer");
-    assert_eq!(wall_time(i64::MAX), None);
-}
-
-#[test]
 fn changing_user_drops_all_root_privileges() {
     assert!(is_root(), "the test needs root");
     if std::env::var_os(PART).is_none() {
-        alone("changing_user_drops_all_root_privileges", "user", &[]);
+        alone("changing_user_drops_all_root_privileges", "user");
         return;
     }
     become_user(User { uid: 65534, gid: 65534 }).expect("root may");

@@ -11,7 +11,7 @@
 //! lock, and allocates nothing for a connection. The thread writes lines (format/) to each service's
 //! destination (sink.rs).
 
-mod date;
+pub mod date;
 mod files;
 mod format;
 mod queue;

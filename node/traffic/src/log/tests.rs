@@ -8,7 +8,6 @@ use cygnet_base::events::EventLog;
 use cygnet_base::time::Time;
 use cygnet_config::model::{Http, LogFormat, LogTo};
 
-use super::date::Dates;
 use super::format::{Line, Load, missing};
 use super::*;
 use crate::clients::ClientTable;
@@ -58,11 +57,7 @@ fn record(kind: Kind) -> Record {
 fn written(service: &ServicePlan, format: LogFormat, record: &Record, client_text: ClientText<'_>) -> String {
     let load = Load { node: 8, service: 4, waiting: 2 };
     let mut out = Vec::new();
-    Line { service, upstream: service, record, client_text, load, begun: BEGUN }.write(
-        format,
-        &mut Dates::default(),
-        &mut out,
-    );
+    Line { service, upstream: service, record, client_text, load, begun: BEGUN }.write(format, &mut out);
     let line = String::from_utf8(out).unwrap();
     assert!(line.bytes().all(|byte| matches!(byte, b' '..=b'~')), "{line}");
     line
@@ -164,7 +159,7 @@ fn json_lines_have_all_fields_and_any_text_round_trips() {
     });
     assert_eq!(json, expected);
     let mut out = Vec::new();
-    missing(LogFormat::Json, ("web", 7), BEGUN, &mut Dates::default(), &mut out);
+    missing(LogFormat::Json, ("web", 7), BEGUN, &mut out);
     let json: serde_json::Value = serde_json::from_slice(&out).unwrap();
     assert_eq!((&json["service"], &json["lines_lost"]), (&"web".into(), &7.into()));
 }

@@ -12,10 +12,9 @@ use cygnet_base::clock::unix_ms;
 use cygnet_base::events::{EventLog, Fault, Severity};
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::{LogFormat, LogTo};
-use cygnet_netlink::process::daemon::load_time_zone;
 use parking_lot::Mutex;
 
-use super::date::Dates;
+use super::date;
 use super::files::LogFiles;
 use super::format::{Line, Load, missing, program};
 use super::queue::{Batch, Outlet, Queue, queue};
@@ -140,7 +139,6 @@ struct Destination {
 
 struct Writer {
     context: WriterContext,
-    dates: Dates,
     destinations: Vec<Destination>,
     faults: Faults,
     /// The services that have sent records since the last check for lost lines, and those with losses that
@@ -152,10 +150,10 @@ struct Writer {
 
 impl Writer {
     fn new(context: WriterContext, faults: Faults) -> Self {
-        load_time_zone();
+        date::load_time_zone();
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let host = name.split('.').next().unwrap_or_default().to_owned();
-        Self { context, dates: Dates::default(), destinations: Vec::new(), faults, recent: Vec::new(), host }
+        Self { context, destinations: Vec::new(), faults, recent: Vec::new(), host }
     }
 
     fn run(mut self, outlets: &[Outlet], files: &LogFiles, ends: &AtomicBool) {
@@ -210,7 +208,7 @@ impl Writer {
             let begun = ended.saturating_sub(milliseconds(record.lasted()));
             let line = Line { service, upstream, record, client_text, load, begun };
             let format = service.settings.log_format;
-            let written = self.line(destination, format, ended, |dates, out| line.write(format, dates, out));
+            let written = self.line(destination, format, ended, |out| line.write(format, out));
             if !written {
                 service.state.shard(batch.worker).unlogged.add(1);
             }
@@ -240,9 +238,9 @@ impl Writer {
         destination: usize,
         format: LogFormat,
         at: u64,
-        text: impl FnOnce(&mut Dates, &mut Vec<u8>),
+        text: impl FnOnce(&mut Vec<u8>),
     ) -> bool {
-        let (dates, sink) = (&mut self.dates, &mut self.destinations[destination].sink);
+        let sink = &mut self.destinations[destination].sink;
         // The priority, and the name of this machine, which the local daemon knows.
         let head = match &sink.to {
             LogTo::Stdout => None,
@@ -254,12 +252,12 @@ impl Writer {
         let Some(out) = sink.line_buffer() else { return false };
         if let Some((priority, host)) = head {
             out.extend_from_slice(priority.as_bytes());
-            dates.syslog(at, out);
+            date::write(date::SYSLOG, at, out);
             // Writing to memory cannot fail.
             let _ = host.map_or(Ok(()), |host| write!(out, " {host}"));
             let _ = write!(out, " {}[{}]: ", program(format), process::id());
         }
-        text(dates, out);
+        text(out);
         out.push(b'\n');
         true
     }
@@ -292,7 +290,7 @@ impl Writer {
                 let (destination, format, now) =
                     (self.destination(to), service.settings.log_format, unix_ms());
                 let about = (&*service.name, in_log);
-                if self.line(destination, format, now, |dates, out| missing(format, about, now, dates, out)) {
+                if self.line(destination, format, now, |out| missing(format, about, now, out)) {
                     state.lost_lines_logged.add(in_log);
                 }
             }

@@ -2,10 +2,10 @@
 
 use std::io::Write;
 
-use super::{Dates, Line, escaped, header_values};
+use super::{Line, date, escaped, header_values};
 use crate::ending::By;
 
-pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
+pub(super) fn line(line: &Line<'_>, out: &mut Vec<u8>) {
     let record = line.record;
     let _ = match record.client.ip().to_canonical() {
         ip if ip.is_unspecified() => write!(out, "- "),
@@ -13,7 +13,7 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     };
     line.write_login("\\x", out);
     out.extend_from_slice(b" [");
-    dates.combined(line.begun, out);
+    date::write(date::COMBINED, line.begun, out);
     out.extend_from_slice(b"] ");
     write_quoted(line.client_text.request, out);
     let status = match (record.status, record.end.by) {

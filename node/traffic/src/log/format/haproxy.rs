@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use super::{Dates, Line, escaped, header_values};
+use super::{Line, date, escaped, header_values};
 use crate::ending::Phase;
 use crate::log::record::Kind;
 
@@ -19,7 +19,7 @@ impl std::fmt::Display for Ms {
     }
 }
 
-pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
+pub(super) fn line(line: &Line<'_>, out: &mut Vec<u8>) {
     let Line { service, record, load, .. } = line;
     let client = record.client;
     let is_http = service.http.is_some();
@@ -27,7 +27,7 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
         ip if ip.is_unspecified() => write!(out, "unix:1 ["),
         ip => write!(out, "{ip}:{} [", client.port()),
     };
-    dates.haproxy(line.begun, out);
+    date::write(date::HAPROXY, line.begun, out);
     let mark = if line.has_tls() { "~" } else { "" };
     let server = line.server();
     let _ = write!(out, "] {}{mark} {}/", service.name, line.upstream.name);

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use cygnet_config::model::Transport;
 
-use super::{Dates, Line, header_values};
+use super::{Line, date, header_values};
 use crate::ending::End;
 use crate::log::record::Kind;
 
-pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
+pub(super) fn line(line: &Line<'_>, out: &mut Vec<u8>) {
     let Line { service, record, client_text, .. } = line;
     out.extend_from_slice(b"{\"time\":\"");
-    dates.rfc3339(line.begun, out);
+    date::write(date::RFC_3339, line.begun, out);
     let _ = write!(out, "\",\"service\":\"{}\"", service.name);
     if !matches!(record.kind, Kind::Flow { .. }) {
         let _ = write!(out, ",\"id\":\"{:x}\"", record.id);

@@ -9,7 +9,7 @@ use std::io::Write;
 
 use cygnet_config::model::LogFormat;
 
-use super::date::Dates;
+use super::date;
 use super::record::{ClientText, Record};
 use crate::http::rules::Login;
 use crate::plan::{ServerPlan, ServicePlan};
@@ -67,11 +67,11 @@ impl<'a> Line<'a> {
     }
 
     /// Writes the line, without the newline.
-    pub(super) fn write(&self, format: LogFormat, dates: &mut Dates, out: &mut Vec<u8>) {
+    pub(super) fn write(&self, format: LogFormat, out: &mut Vec<u8>) {
         match format {
-            LogFormat::Json => json::line(self, dates, out),
-            LogFormat::Haproxy => haproxy::line(self, dates, out),
-            LogFormat::Combined => combined::line(self, dates, out),
+            LogFormat::Json => json::line(self, out),
+            LogFormat::Haproxy => haproxy::line(self, out),
+            LogFormat::Combined => combined::line(self, out),
         }
     }
 }
@@ -84,17 +84,11 @@ fn header_values<'a>(
 }
 
 /// Writes that `count` lines are missing here.
-pub(super) fn missing(
-    format: LogFormat,
-    (service, count): (&str, u64),
-    now: u64,
-    dates: &mut Dates,
-    out: &mut Vec<u8>,
-) {
+pub(super) fn missing(format: LogFormat, (service, count): (&str, u64), now: u64, out: &mut Vec<u8>) {
     // Writing to memory cannot fail.
     if format == LogFormat::Json {
         out.extend_from_slice(b"{\"time\":\"");
-        dates.rfc3339(now, out);
+        date::write(date::RFC_3339, now, out);
         let _ = write!(out, "\",\"service\":\"{service}\",\"lines_lost\":{count}}}");
     } else {
         let _ = write!(out, "service {service}: {count} lines of the log are missing here");
