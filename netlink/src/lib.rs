@@ -9,7 +9,7 @@
 //! | [`wire`] | packets and capture files, without I/O |
 //! | `base` | system calls and netlink messages |
 //! | [`tls`] | bindings to the TLS library |
-//! | [`process`] | users, limits, scheduling and the log |
+//! | [`process`] | users, limits, scheduling, the log and atomic writes |
 //! | [`sockets`] | stream, datagram and raw sockets |
 //! | [`network`] | links, addresses and routes |
 //! | [`netfilter`] | nf_tables rules and connection tracking |

@@ -8,12 +8,13 @@
 //! | `authority.key` | its key; not on a witness |
 //! | `node.crt`, `node.key` | this node's certificate and key |
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
+use std::fs;
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 
 use cygnet_base::authority::{Authority, Who};
+use cygnet_netlink::process::atomic_file::{self, Durability};
 use openssl::pkey::{PKey, Private};
 use openssl::x509::X509;
 use serde::{Deserialize, Serialize};
@@ -84,16 +85,9 @@ fn content(file: PathBuf, what: impl ToString) -> CredentialsError {
 
 /// Replaces a file atomically.
 pub(super) fn write(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), CredentialsError> {
-    let (file, fresh) = (directory.join(name), directory.join(format!("{name}.new")));
-    let written = || {
-        let _ = fs::remove_file(&fresh);
-        let mut new = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?;
-        new.write_all(bytes)?;
-        new.sync_all()?;
-        fs::rename(&fresh, &file)?;
-        fs::File::open(directory)?.sync_all()
-    };
-    written().map_err(|error| CredentialsError::File { file: file.clone(), error })
+    let file = directory.join(name);
+    atomic_file::replace(&file, bytes, 0o600, Durability::Synced)
+        .map_err(|error| CredentialsError::File { file, error })
 }
 
 /// Clients need the authority's certificate, and `cp` gives a copy the mode of its original.

@@ -7,6 +7,7 @@
 //! - Its end: [`succession`] hands over to a new process, [`descriptors`] has the kernel close sockets in the right order.
 
 pub mod account;
+pub mod atomic_file;
 pub mod daemon;
 pub mod descriptors;
 pub mod heap;

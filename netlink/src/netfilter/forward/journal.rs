@@ -16,6 +16,7 @@ use std::{fs, io};
 use super::Change;
 use super::endpoint::Endpoint;
 use crate::netfilter::conntrack::Transport;
+use crate::process::atomic_file::{self, Durability};
 
 pub(super) const PROC_SYS: &str = "/proc/sys";
 
@@ -115,8 +116,7 @@ impl Journal {
             );
         }
         // No fsync: the record means nothing after a reboot.
-        let new = file.with_extension("new");
-        match fs::write(&new, text).and_then(|()| fs::rename(&new, file)) {
+        match atomic_file::replace(file, text.as_bytes(), 0o644, Durability::Cached) {
             Ok(()) => self.unsaved = false,
             Err(error) => {
                 tracing::debug!(%error, file = %file.display(), "cannot record the changed sysctls");

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cygnet_netlink::process::atomic_file::{self, Durability};
 use parking_lot::RwLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -146,7 +146,8 @@ impl StateFiles {
     fn change(&self, name: &str, content: Option<String>) -> io::Result<()> {
         let file = self.path(name);
         let result = match &content {
-            Some(content) => replace(&file, content).or_else(|error| overwrite(&file, content, error)),
+            Some(content) => atomic_file::replace(&file, content.as_bytes(), 0o600, Durability::Synced)
+                .or_else(|error| overwrite(&file, content, error)),
             None => remove(&file),
         };
         self.unwritten.send_modify(|unwritten| match result {
@@ -155,18 +156,6 @@ impl StateFiles {
         });
         result
     }
-}
-
-fn replace(file: &Path, content: &str) -> io::Result<()> {
-    let new = file.with_extension("new");
-    let mut out = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    let written = out.write_all(content.as_bytes()).and_then(|()| out.sync_all());
-    if let Err(error) = written.and_then(|()| fs::rename(&new, file)) {
-        // On a full disk, the log needs the room.
-        let _ = fs::remove_file(&new);
-        return Err(error);
-    }
-    sync_folder(file)
 }
 
 /// On a full disk, reuses the block that a small file has already. That is one write, which a crash does not tear.
@@ -198,11 +187,12 @@ fn sync_folder(file: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// A directory in the way of the temporary file makes each write of `name` fail.
-    fn block(files: &StateFiles, name: &str) -> PathBuf {
-        let obstacle = files.path(name).with_extension("new");
-        fs::create_dir(&obstacle).unwrap();
-        obstacle
+    /// Makes each write fail while `writes` runs, by moving the directory away.
+    fn refused(files: &StateFiles, writes: impl FnOnce()) {
+        let away = files.directory.with_added_extension("away");
+        fs::rename(&files.directory, &away).unwrap();
+        writes();
+        fs::rename(&away, &files.directory).unwrap();
     }
 
     fn on_disk(files: &StateFiles, name: &str) -> String {
@@ -214,14 +204,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let old = StateFiles::new(folder.path(), Unwritten::new());
         old.write_json("a", &1).unwrap();
-        let obstacle = block(&old, "a");
-        old.write_json("a", &2).unwrap_err();
+        refused(&old, || assert!(old.write_json("a", &2).is_err()));
         assert_eq!((old.read_json::<u8>("a"), &*on_disk(&old, "a")), (2, "1"));
 
         let new = StateFiles::new(folder.path(), old.upgrade_data());
-        new.retry();
+        refused(&new, || new.retry());
         assert_eq!((new.read_json::<u8>("a"), &*on_disk(&new, "a")), (2, "1"));
-        fs::remove_dir(obstacle).unwrap();
         new.retry();
         assert_eq!((&*on_disk(&new, "a"), new.upgrade_data()), ("2", Unwritten::new()));
     }
@@ -231,9 +219,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let files = StateFiles::new(folder.path(), Unwritten::new());
         for name in ["replaced", "removed"] {
-            let obstacle = block(&files, name);
-            files.write_json(name, &1).unwrap_err();
-            fs::remove_dir(obstacle).unwrap();
+            refused(&files, || assert!(files.write_json(name, &1).is_err()));
         }
         files.write_json("replaced", &2).unwrap();
         files.remove("removed").unwrap();
@@ -263,8 +249,7 @@ mod tests {
         let (folder, first) =
             (tempfile::tempdir().unwrap(), of(&[("new", "1"), ("old", "1"), ("written", "1")]));
         let files = StateFiles::new(folder.path(), first.clone());
-        block(&files, "new");
-        files.write_json("new", &2).unwrap_err();
+        refused(&files, || assert!(files.write_json("new", &2).is_err()));
         files.inherit(&first, &of(&[("added", "3"), ("new", "1"), ("old", "3")]));
         assert_eq!(files.upgrade_data(), of(&[("added", "3"), ("new", "2"), ("old", "3")]));
     }

@@ -1,14 +1,14 @@
 //! Writes the files of an import. A failure leaves the existing ones as they were.
 
 use std::collections::BTreeSet;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_import::OutputFile;
 use cygnet_import::parts::PARTS_DIRECTORY;
+use cygnet_netlink::process::atomic_file::{Draft, Durability};
 
 use crate::config::AS_ROOT;
 
@@ -23,22 +23,14 @@ pub(super) fn write_all(files: &[OutputFile], directory: &Path, force: bool) -> 
             "name another directory with --to, or add --force",
         ));
     }
-    let mut staged = Vec::new();
-    let result = files
-        .iter()
-        .zip(&paths)
-        .try_for_each(|(file, path)| stage(file, path, &mut staged).map_err(|error| failure(path, &error)))
-        .and_then(|()| {
-            let mut pairs = staged.iter().zip(&paths);
-            pairs.try_for_each(|(staged, path)| {
-                fs::rename(staged, path).map_err(|error| failure(path, &error))
-            })
-        });
-    if result.is_err() {
-        // The first error is the one to report.
-        staged.iter().for_each(|path| drop(fs::remove_file(path)));
+    let mut drafts = Vec::new();
+    for (file, path) in files.iter().zip(&paths) {
+        drafts.push(stage(file, path).map_err(|error| failure(path, &error))?);
     }
-    result
+    for (draft, path) in drafts.into_iter().zip(&paths) {
+        draft.commit().map_err(|error| failure(path, &error))?;
+    }
+    Ok(())
 }
 
 /// The files of an earlier import that lie in the same folders as `files`, below `files/` and `conf.d/`. A node would
@@ -53,17 +45,13 @@ pub(super) fn left_over(files: &[OutputFile], directory: &Path) -> Vec<PathBuf> 
     present.map(|entry| entry.path()).filter(|path| path.is_file() && !written.contains(path)).collect()
 }
 
-/// Writes a file under a temporary name beside `path`, and adds that name to `staged`.
-fn stage(file: &OutputFile, path: &Path, staged: &mut Vec<PathBuf>) -> io::Result<()> {
+fn stage(file: &OutputFile, path: &Path) -> io::Result<Draft> {
     path.parent().map(fs::create_dir_all).transpose()?;
     if path.is_dir() {
         return Err(ErrorKind::IsADirectory.into());
     }
-    let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));
     let mode = if file.private { 0o600 } else { 0o644 };
-    let mut opened = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-    staged.push(temporary);
-    opened.write_all(&file.content)
+    Draft::write(path, mode, Durability::Cached, |mut new| new.write_all(&file.content))
 }
 
 fn failure(path: &Path, error: &io::Error) -> ApiError {

@@ -1,23 +1,21 @@
 //! The file in which the statistics outlast an upgrade and a restart.
 
 use std::fs;
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io;
 use std::path::{Path, PathBuf};
 
-use parking_lot::Mutex;
+use cygnet_netlink::process::atomic_file::{self, Durability};
 use serde::de::DeserializeOwned;
 
 const NAME: &str = "stats.json";
 
 pub(super) struct StatsFile {
     path: PathBuf,
-    writing: Mutex<()>,
 }
 
 impl StatsFile {
     pub(super) fn new(state_dir: &Path) -> Self {
-        Self { path: state_dir.join(NAME), writing: Mutex::default() }
+        Self { path: state_dir.join(NAME) }
     }
 
     /// The content; the default if the file is missing or damaged, because no node may fail to start for its graphs.
@@ -33,14 +31,7 @@ impl StatsFile {
 
     /// Replaces the file. Unlike `state_files`, this does not wait for the disk, which would delay an upgrade and the log.
     pub(super) fn write(&self, content: &[u8]) {
-        let _writing = self.writing.lock();
-        let new = self.path.with_extension("new");
-        let mut options = fs::OpenOptions::new();
-        let file = options.write(true).create(true).truncate(true).mode(0o600).open(&new);
-        let written = file.and_then(|mut file| file.write_all(content));
-        if let Err(error) = written.and_then(|()| fs::rename(&new, &self.path)) {
-            // On a full disk, the log needs the room.
-            let _ = fs::remove_file(&new);
+        if let Err(error) = atomic_file::replace(&self.path, content, 0o600, Durability::Cached) {
             tracing::warn!(%error, "cannot write {}", self.path.display());
         }
     }

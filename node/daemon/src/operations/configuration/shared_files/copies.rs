@@ -4,9 +4,9 @@
 //! digest, so the preflight of a change never touches a file that is in use.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime};
 use cygnet_config::model::{ClusterConfig, SharedFile};
 use cygnet_config::shared_files;
 use cygnet_ha::state::{FileContents, Version};
+use cygnet_netlink::process::atomic_file::{self, Durability};
 use parking_lot::Mutex;
 
 use super::sources;
@@ -68,12 +69,7 @@ fn write_copy(path: &Path, content: &[u8]) -> io::Result<()> {
         return Ok(());
     }
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    // Two processes write during an upgrade.
-    let draft = folder.join(format!(".{}.new", std::process::id()));
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-    file.write_all(content)
-        .and_then(|()| fs::rename(&draft, path))
-        .inspect_err(|_| drop(fs::remove_file(&draft)))
+    atomic_file::replace(path, content, 0o600, Durability::Cached)
 }
 
 /// Replaces the paths of copies in a message by the names that the operator knows.
