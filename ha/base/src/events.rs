@@ -7,7 +7,6 @@ mod damping;
 mod faults;
 
 use std::collections::VecDeque;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -84,7 +83,7 @@ pub struct EventLog {
 
 impl Default for EventLog {
     fn default() -> Self {
-        Self::new(RandomState::new().hash_one("life"), crate::clock::unix_ms)
+        Self::new(rand::random(), crate::clock::unix_ms)
     }
 }
 

@@ -18,6 +18,8 @@ mod types;
 use cygnet_base::coverage;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot};
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 pub use self::lineage::Contradiction;
 use self::lineage::{Lineage, last_covered_index};
@@ -523,12 +525,9 @@ impl<S: LogStore> Core<S> {
     }
 }
 
-/// The finalizer of splitmix64.
+/// Mixes all bits, alike in every run.
 fn mix(number: u64) -> u64 {
-    let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
+    SplitMix64::seed_from_u64(number).next_u64()
 }
 
 fn is_hard(entry: &Entry) -> bool {

@@ -7,7 +7,6 @@ mod secrets;
 #[cfg(test)]
 mod tests;
 
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -74,7 +73,7 @@ impl Driver {
         shared.last.store(core.last(), Ordering::Relaxed);
         let settings = &shared.settings;
         let listed = settings.members.iter().map(record).collect();
-        let drawn = RandomState::new().hash_one(settings.id) >> 1;
+        let drawn = rand::random::<u64>() >> 1;
         let directory = settings.state_dir.display().to_string();
         let is_removed = removal::is_stored(&settings.state_dir);
         // The elections and the connections start before the first turn.

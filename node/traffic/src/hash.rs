@@ -1,10 +1,12 @@
 //! Rendezvous hashing: for each client every server gets a score, and the best score wins. All nodes compute
 //! the same, and when a server is added or removed, as few clients as possible change theirs.
+//!
+//! The hashes are written out, because they must be the same in every version.
 
 use std::net::{IpAddr, SocketAddr};
 
 /// Mixes all bits (the finalizer of SplitMix64): each bit of the input changes half of the output.
-fn mix(mut bits: u64) -> u64 {
+pub(crate) fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     bits ^ (bits >> 31)

@@ -11,7 +11,6 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
 
 use prost::Message as _;
 use raft::eraftpb::{Entry, HardState, Message, MessageType};
@@ -338,7 +337,7 @@ impl<S: LogStore> Core<S> {
         let term = self.node.raft.term;
         let drawn = match self.settings.seed {
             Some(seed) => mix(mix(seed ^ self.settings.id) ^ term),
-            None => RandomState::new().hash_one(term),
+            None => rand::random(),
         };
         drawn % self.settings.term_steps.max(1)
     }

@@ -1,7 +1,6 @@
 //! The loop of the thread `vip`: feeds events to the core, and passes its orders to the parts of the driver.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -98,7 +97,7 @@ impl Driver {
         let has_predecessor = settings.succeeds.is_some();
         let steering = Steering::open(settings.guard.is_some(), has_predecessor);
         let context = Context {
-            core: VipCore::new(settings.send_message.is_some(), settings.succeeds, random()),
+            core: VipCore::new(settings.send_message.is_some(), settings.succeeds, rand::random::<u64>()),
             interfaces,
             monitor,
             kernel,
@@ -572,10 +571,6 @@ impl Driver {
         };
         self.publisher.publish(now, &sources, &self.channels, &mut self.context);
     }
-}
-
-fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
 }
 
 #[cfg(test)]

@@ -6,6 +6,8 @@ use std::time::Duration;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 use cygnet_netlink::wire::Mac;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 use super::input::Readiness;
 use super::order::Order;
@@ -44,7 +46,7 @@ pub(crate) struct Node {
     orders: Vec<Order>,
     /// The published views of the routers are out of date.
     is_changed: bool,
-    random_state: u64,
+    generator: SplitMix64,
 }
 
 impl Node {
@@ -53,7 +55,7 @@ impl Node {
             readiness: Readiness { reason: "starting".to_owned(), ..Readiness::default() },
             upgrade: Upgrade::new(held_by_predecessor),
             is_changed: true,
-            random_state: seed,
+            generator: SplitMix64::seed_from_u64(seed),
             ..Self::default()
         }
     }
@@ -140,11 +142,8 @@ impl Node {
         std::mem::take(&mut self.is_changed)
     }
 
-    /// A random number (splitmix64).
+    /// A random number. A seed always gives the same sequence.
     pub(crate) fn random(&mut self) -> u64 {
-        self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.random_state ^ (self.random_state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.generator.next_u64()
     }
 }

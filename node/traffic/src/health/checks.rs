@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_config::model::{Check, Endpoint, Role};
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 pub use inherited::Inherited;
 use inherited::fingerprint;
@@ -134,7 +136,7 @@ pub struct Checks {
     due: BTreeSet<(Time, Key)>,
     in_flight: usize,
     serial: u64,
-    random: u64,
+    random: SplitMix64,
     /// Whether this node has lost contact with all other nodes.
     alone: bool,
     /// When all servers were last returned to the full check rate.
@@ -153,7 +155,7 @@ impl Checks {
             due,
             in_flight: 0,
             serial: 0,
-            random: seed,
+            random: SplitMix64::seed_from_u64(seed),
             alone: false,
             resumed_at: None,
             inherited: None,
@@ -331,7 +333,7 @@ impl Checks {
     pub fn result(&mut self, now: Time, ticket: &Ticket, outcome: CheckOutcome) -> Option<Flip> {
         self.in_flight = self.in_flight.saturating_sub(1);
         let key = (Arc::clone(&ticket.service), Arc::clone(&ticket.server));
-        let shorter = self.next_random();
+        let shorter = self.random.next_u64();
         let target = self.targets.get_mut(&key)?;
         if target.serial != ticket.serial || target.due.is_some() {
             return None;
@@ -450,17 +452,7 @@ impl Checks {
 
     /// A random part of a time.
     fn random_fraction(&mut self, all: Duration) -> Duration {
-        let random = self.next_random();
-        fraction(all, random)
-    }
-
-    /// SplitMix64 (Steele, Lea, Flood 2014): good enough for jitter.
-    fn next_random(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        fraction(all, self.random.next_u64())
     }
 }
 

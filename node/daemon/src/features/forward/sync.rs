@@ -2,7 +2,6 @@
 //! its changes to the conntrack table. The same events feed the log and [`Ports`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -160,7 +159,7 @@ impl<'h> Driver<'h> {
         Ok(Self {
             handles,
             started: Instant::now(),
-            machine: Connections::new(RandomState::new().hash_one(0)),
+            machine: Connections::new(rand::random()),
             ports: Ports::new(udp_ports(&handles.node)),
             table: Table::open()?,
             evictor: Table::open()?,

@@ -181,8 +181,7 @@ fn truncate(response: PeerResponse) -> PeerResponse {
 
 /// A random id for a request.
 pub(crate) fn random_id() -> u64 {
-    use std::hash::{BuildHasher, Hasher, RandomState};
-    RandomState::new().build_hasher().finish()
+    rand::random()
 }
 
 #[cfg(test)]

@@ -66,14 +66,10 @@ fn quotas(servers: &[(u8, Ipv4Addr, u64)]) -> Vec<usize> {
     quotas
 }
 
-/// A server's score for a slot: evenly distributed, and the same on all nodes and in all versions (the
-/// finalizer of SplitMix64).
+/// A server's score for a slot: evenly distributed, and the same on all nodes and in all versions.
 fn score(address: Ipv4Addr, slot: usize) -> u64 {
-    let mut bits = u64::from(address.to_bits()) << 8 | slot as u64;
-    bits = bits.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
+    let bits = u64::from(address.to_bits()) << 8 | slot as u64;
+    crate::hash::mix(bits.wrapping_add(0x9e37_79b9_7f4a_7c15))
 }
 
 /// The hash of a client: the bytes of its address, and of its port if configured, combined by XOR.
