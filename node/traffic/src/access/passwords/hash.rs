@@ -1,10 +1,14 @@
 //! The salted password hashes that `htpasswd` and `mkpasswd` write: bcrypt, SHA-crypt and Apache's MD5.
+//!
+//! `sha-crypt` only computes the digest, because its parser refuses salts that `crypt` accepts, such as `my_salt`. No maintained
+//! crate has Apache's MD5.
 
 use base64::engine::general_purpose::NO_PAD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{Engine, alphabet};
 use openssl::error::ErrorStack;
-use openssl::hash::{Hasher, MessageDigest};
+use openssl::hash::{MessageDigest, hash};
+use sha_crypt::{Params, sha256_crypt, sha512_crypt};
 
 /// Some clients leave out the padding, and some tools set the unused bits of a salt.
 const LENIENT: GeneralPurposeConfig = NO_PAD.with_decode_allow_trailing_bits(true);
@@ -22,6 +26,9 @@ const ROUNDS_MAX: u32 = 10_000_000;
 /// bcrypt ignores the rest of a password.
 const BCRYPT_KEY_MAX: usize = 72;
 
+/// The fixed rounds of Apache's MD5.
+const APR1_ROUNDS: u32 = 1000;
+
 /// The cost of new hashes: some 60 ms.
 const COST: u32 = 10;
 
@@ -31,15 +38,15 @@ const TOO_SLOW: &str = "has a hash that takes too long to verify";
 #[derive(PartialEq, Eq)]
 pub(super) enum PasswordHash {
     Bcrypt { cost: u32, salt: [u8; 16], digest: [u8; 23] },
-    Crypt { scheme: Scheme, rounds: u32, salt: Box<[u8]>, encoded: Box<[u8]> },
+    Crypt { scheme: Scheme, salt: Box<[u8]>, encoded: Box<[u8]> },
 }
 
 /// The members of the family that descends from FreeBSD's MD5-crypt.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scheme {
     Apr1,
-    Sha256,
-    Sha512,
+    Sha256(Params),
+    Sha512(Params),
 }
 
 impl PasswordHash {
@@ -48,8 +55,8 @@ impl PasswordHash {
         match text.strip_prefix('$').and_then(|text| text.split_once('$')) {
             Some(("2a" | "2b" | "2y", rest)) => Self::parse_bcrypt(rest),
             Some(("apr1", rest)) => Self::parse_crypt(Scheme::Apr1, rest),
-            Some(("5", rest)) => Self::parse_crypt(Scheme::Sha256, rest),
-            Some(("6", rest)) => Self::parse_crypt(Scheme::Sha512, rest),
+            Some(("5", rest)) => Self::parse_sha_crypt(Scheme::Sha256, rest),
+            Some(("6", rest)) => Self::parse_sha_crypt(Scheme::Sha512, rest),
             _ => Err("is not a user with a hash in bcrypt, SHA-crypt or apr1"),
         }
     }
@@ -63,19 +70,21 @@ impl PasswordHash {
         if cost > COST_MAX { Err(TOO_SLOW) } else { Ok(Self::Bcrypt { cost, salt, digest }) }
     }
 
-    fn parse_crypt(scheme: Scheme, text: &str) -> Result<Self, &'static str> {
+    fn parse_sha_crypt(scheme: fn(Params) -> Scheme, text: &str) -> Result<Self, &'static str> {
         let (rounds, rest) = match text.strip_prefix("rounds=").and_then(|rest| rest.split_once('$')) {
-            _ if scheme == Scheme::Apr1 => (1000, text),
             Some((rounds, rest)) => (rounds.parse().map_err(|_| DAMAGED)?, rest),
-            None => (5000, text),
+            None => (Params::RECOMMENDED_ROUNDS, text),
         };
-        let length = (scheme.digest().size() * 8).div_ceil(6);
-        let is_complete = |(salt, encoded): &(&str, &str)| salt.len() <= 16 && encoded.len() == length;
-        let (salt, encoded) = rest.split_once('$').filter(is_complete).ok_or(DAMAGED)?;
-        if rounds > ROUNDS_MAX {
-            return Err(TOO_SLOW);
-        }
-        Ok(Self::Crypt { scheme, rounds, salt: salt.as_bytes().into(), encoded: encoded.as_bytes().into() })
+        // The specification raises fewer rounds to its minimum.
+        let params = Params::new(rounds.max(Params::ROUNDS_MIN)).ok().filter(|_| rounds <= ROUNDS_MAX);
+        Self::parse_crypt(scheme(params.ok_or(TOO_SLOW)?), rest)
+    }
+
+    fn parse_crypt(scheme: Scheme, text: &str) -> Result<Self, &'static str> {
+        let is_complete =
+            |(salt, encoded): &(&str, &str)| salt.len() <= 16 && encoded.len() == scheme.encoded_length();
+        let (salt, encoded) = text.split_once('$').filter(is_complete).ok_or(DAMAGED)?;
+        Ok(Self::Crypt { scheme, salt: salt.as_bytes().into(), encoded: encoded.as_bytes().into() })
     }
 
     /// Computes the hash of `password`, which takes milliseconds to seconds, and compares it.
@@ -84,8 +93,8 @@ impl PasswordHash {
             Self::Bcrypt { cost, salt, digest } => {
                 openssl::memcmp::eq(&bcrypt_digest(*cost, *salt, password)[..digest.len()], digest)
             }
-            Self::Crypt { scheme, rounds, salt, encoded } => scheme
-                .hash(password, salt, *rounds)
+            Self::Crypt { scheme, salt, encoded } => scheme
+                .hash(password, salt)
                 .is_ok_and(|digest| openssl::memcmp::eq(&scheme.encode(&digest), encoded)),
         }
     }
@@ -111,47 +120,38 @@ fn bcrypt_digest(cost: u32, salt: [u8; 16], password: &[u8]) -> [u8; 24] {
     bcrypt::bcrypt(cost, salt, &key)
 }
 
+/// FreeBSD's MD5-crypt, with Apache's prefix.
+fn apr1_digest(password: &[u8], salt: &[u8]) -> Result<Vec<u8>, ErrorStack> {
+    let md5 = |parts: &[&[u8]]| hash(MessageDigest::md5(), &parts.concat());
+    let alternate = md5(&[password, salt, password])?;
+    let stretched: Vec<u8> = alternate.iter().copied().cycle().take(password.len()).collect();
+    let bits = (0..usize::BITS).map(|shift| password.len() >> shift).take_while(|rest| *rest > 0);
+    let by_length: Vec<u8> = bits.map(|rest| if rest & 1 == 1 { 0 } else { password[0] }).collect();
+    let mut digest = md5(&[password, b"$apr1$", salt, &stretched, &by_length])?;
+    for round in 0..APR1_ROUNDS {
+        let (first, last) = if round % 2 == 1 { (password, &*digest) } else { (&*digest, password) };
+        let salt = if round % 3 == 0 { &[] } else { salt };
+        let middle = if round % 7 == 0 { &[] } else { password };
+        digest = md5(&[first, salt, middle, last])?;
+    }
+    Ok(digest.to_vec())
+}
+
 impl Scheme {
-    fn digest(self) -> MessageDigest {
+    fn encoded_length(self) -> usize {
         match self {
-            Self::Apr1 => MessageDigest::md5(),
-            Self::Sha256 => MessageDigest::sha256(),
-            Self::Sha512 => MessageDigest::sha512(),
+            Self::Apr1 => 22,
+            Self::Sha256(_) => 43,
+            Self::Sha512(_) => 86,
         }
     }
 
-    /// Drepper, "Unix crypt using SHA-256 and SHA-512". MD5-crypt differs only before the rounds.
-    fn hash(self, password: &[u8], salt: &[u8], rounds: u32) -> Result<Vec<u8>, ErrorStack> {
-        let mut hasher = Hasher::new(self.digest())?;
-        let mut digest_of = |parts: &[&[u8]]| -> Result<Vec<u8>, ErrorStack> {
-            parts.iter().try_for_each(|part| hasher.update(part))?;
-            Ok(hasher.finish()?.to_vec())
-        };
-        let stretch = |bytes: &[u8], length| bytes.iter().copied().cycle().take(length).collect::<Vec<u8>>();
-        let alternate = digest_of(&[password, salt, password])?;
-        let stretched = stretch(&alternate, password.len());
-        let [magic, for_one, for_zero]: [&[u8]; 3] = match self {
-            Self::Apr1 => [b"$apr1$", &[0], &password[..password.len().min(1)]],
-            Self::Sha256 | Self::Sha512 => [b"", &alternate, password],
-        };
-        let bits = (0..usize::BITS).map(|shift| password.len() >> shift).take_while(|rest| *rest > 0);
-        let mut parts = vec![password, magic, salt, &stretched];
-        parts.extend(bits.map(|rest| if rest & 1 == 1 { for_one } else { for_zero }));
-        let mut digest = digest_of(&parts)?;
-        let (password, salt) = match self {
-            Self::Apr1 => (password.to_vec(), salt.to_vec()),
-            Self::Sha256 | Self::Sha512 => (
-                stretch(&digest_of(&vec![password; password.len()])?, password.len()),
-                stretch(&digest_of(&vec![salt; 16 + usize::from(digest[0])])?, salt.len()),
-            ),
-        };
-        for round in 0..rounds {
-            let (first, last) = if round % 2 == 1 { (&password, &digest) } else { (&digest, &password) };
-            let salt: &[u8] = if round % 3 == 0 { &[] } else { &salt };
-            let middle: &[u8] = if round % 7 == 0 { &[] } else { &password };
-            digest = digest_of(&[first, salt, middle, last])?;
+    fn hash(self, password: &[u8], salt: &[u8]) -> Result<Vec<u8>, ErrorStack> {
+        match self {
+            Self::Apr1 => apr1_digest(password, salt),
+            Self::Sha256(params) => Ok(sha256_crypt(password, salt, params).to_vec()),
+            Self::Sha512(params) => Ok(sha512_crypt(password, salt, params).to_vec()),
         }
-        Ok(digest)
     }
 
     /// Encodes a digest in the order of bytes that the scheme prescribes.
@@ -161,8 +161,8 @@ impl Scheme {
         };
         let order: Vec<usize> = match self {
             Self::Apr1 => vec![0, 6, 12, 1, 7, 13, 2, 8, 14, 3, 9, 15, 4, 10, 5, 11],
-            Self::Sha256 => rotated(10, 2).chain([31, 30]).collect(),
-            Self::Sha512 => rotated(21, 1).chain([63]).collect(),
+            Self::Sha256(_) => rotated(10, 2).chain([31, 30]).collect(),
+            Self::Sha512(_) => rotated(21, 1).chain([63]).collect(),
         };
         let characters = order.chunks(3).flat_map(|group| {
             let bits = group.iter().fold(0, |bits, at| bits << 8 | usize::from(digest[*at]));

@@ -4,7 +4,7 @@ use super::*;
 
 const LONG: &str = "a password that is longer than the sixty-four bytes of a SHA-512 digest, für";
 /// Hashes of `secret` and of [`LONG`], from `openssl passwd` and libxcrypt.
-const HASHES: [(&str, &str); 8] = [
+const HASHES: [(&str, &str); 9] = [
     ("secret", "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW"),
     ("secret", "$apr1$r31abcde$SZEN.U5sWGGNcv9YsUrqI."),
     ("secret", "$5$saltstring$C3o4O1TC6aRHF4FI.QSZMXtHbaj2gSXr4sUc/3NcUi."),
@@ -12,6 +12,7 @@ const HASHES: [(&str, &str); 8] = [
         "secret",
         "$6$rounds=1000$saltstring$2BkAo106CG84raQcWpAlhyy6TSSkAsL1nfvBCoezLYyerUzY2l8axTvq6NynEt7SQAx3/cdop9ds0po8uaeHq0",
     ),
+    ("secret", "$5$my_salt$DCnlS0J1OEtiUgwlffveFqjmpJRH5lwbtpMOlSSoPq1"),
     (LONG, "$2b$04$abcdefghijklmnopqrstuu/.r/Yb8G.gc983drPJk54k1zlAPZw72"),
     (LONG, "$apr1$x$1n4YVnyfLWZmhMn0UcSgU0"),
     (LONG, "$5$0123456789abcdef$AmbUQtM5UzG1B.C8jcPUG0so97s43iCLvGTkDLTJNkA"),
