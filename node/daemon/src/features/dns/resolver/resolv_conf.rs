@@ -1,7 +1,11 @@
 //! resolv.conf(5), read as the GNU C library reads it: a line that it does not understand is skipped.
+//!
+//! The crate `resolv-conf` reads all but the name servers, because it drops one on an interface such as `fe80::1%eth0.10`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::time::Duration;
+
+use cygnet_config::lossy_text_of;
 
 const PORT: u16 = 53;
 /// Further `nameserver` lines are ignored.
@@ -20,64 +24,46 @@ pub(super) struct ResolvConf {
     /// Use TCP instead of UDP (`use-vc`).
     pub(super) use_vc: bool,
     search: Vec<String>,
-    ndots: u8,
+    ndots: u32,
     no_tld_query: bool,
 }
 
 impl ResolvConf {
     /// The settings of this process: the file, the host's name, `LOCALDOMAIN` and `RES_OPTIONS`.
     pub(super) fn of_system() -> Self {
-        let file = std::fs::read("/etc/resolv.conf").unwrap_or_default();
+        let file = lossy_text_of(&std::fs::read("/etc/resolv.conf").unwrap_or_default());
+        let options = std::env::var("RES_OPTIONS").unwrap_or_default();
         let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let mut conf = Self::parse(&String::from_utf8_lossy(&file), &hostname);
+        let mut conf = Self::parse(&format!("{file}\noptions {options}"), &hostname);
         if let Ok(domains) = std::env::var("LOCALDOMAIN") {
             conf.search = domains.split_ascii_whitespace().map(str::to_owned).collect();
         }
-        let options = std::env::var("RES_OPTIONS").unwrap_or_default();
-        options.split_ascii_whitespace().for_each(|option| conf.set_option(option));
         conf
     }
 
     pub(super) fn parse(file: &str, hostname: &str) -> Self {
-        let mut conf = Self {
-            nameservers: Vec::new(),
-            timeout: Duration::from_secs(5),
-            attempts: 2,
-            edns0: false,
-            use_vc: false,
-            search: hostname.split_once('.').map(|(_, domain)| domain.to_owned()).into_iter().collect(),
-            ndots: 1,
-            no_tld_query: false,
-        };
-        for (keyword, rest) in file.lines().filter_map(|line| line.split_once([' ', '\t'])) {
-            let words: Vec<&str> = rest.split_ascii_whitespace().collect();
-            match (keyword, &words[..]) {
-                ("nameserver", [address, ..]) => conf.nameservers.extend(parse_nameserver(address)),
-                ("domain", [domain, ..]) => conf.search = vec![(*domain).to_owned()],
-                ("search", [_, ..]) => conf.search = words.into_iter().map(str::to_owned).collect(),
-                ("options", options) => options.iter().for_each(|option| conf.set_option(option)),
-                _ => {}
-            }
+        // Unlike the crate, the C library skips a line that is indented or has no value.
+        let lines: Vec<&str> =
+            file.lines().filter(|line| line.trim_end().find([' ', '\t']) > Some(0)).collect();
+        let (parsed, _skipped) = resolv_conf::Config::parse_with_errors(lines.join("\n").as_bytes());
+        let mut search: Vec<String> = parsed.get_last_search_or_domain().cloned().collect();
+        if search.is_empty() {
+            search.extend(hostname.split_once('.').map(|(_, domain)| domain.to_owned()));
         }
-        conf.nameservers.truncate(NAMESERVERS_MAX);
-        if conf.nameservers.is_empty() {
-            conf.nameservers.push((Ipv4Addr::LOCALHOST, PORT).into());
+        let mut nameservers: Vec<_> =
+            lines.into_iter().filter_map(nameserver).take(NAMESERVERS_MAX).collect();
+        if nameservers.is_empty() {
+            nameservers.push((Ipv4Addr::LOCALHOST, PORT).into());
         }
-        conf
-    }
-
-    fn set_option(&mut self, option: &str) {
-        let (name, value) = option.split_once(':').unwrap_or((option, ""));
-        let digits = value.chars().map_while(|c| u8::try_from(c.to_digit(10)?).ok());
-        let number = digits.fold(0_u8, |number, digit| number.saturating_mul(10).saturating_add(digit));
-        match name {
-            "ndots" => self.ndots = number,
-            "timeout" => self.timeout = Duration::from_secs(number.clamp(1, 30).into()),
-            "attempts" => self.attempts = number.clamp(1, 5),
-            "edns0" => self.edns0 = true,
-            "use-vc" => self.use_vc = true,
-            "no-tld-query" | "no_tld_query" => self.no_tld_query = true,
-            _ => {}
+        Self {
+            nameservers,
+            timeout: Duration::from_secs(parsed.timeout.clamp(1, 30).into()),
+            attempts: parsed.attempts.clamp(1, 5) as u8,
+            edns0: parsed.edns0,
+            use_vc: parsed.use_vc,
+            search,
+            ndots: parsed.ndots,
+            no_tld_query: parsed.no_tld_query,
         }
     }
 
@@ -105,8 +91,9 @@ impl ResolvConf {
     }
 }
 
-/// An address, with IPv6 perhaps followed by `%` and an interface.
-fn parse_nameserver(word: &str) -> Option<SocketAddr> {
+/// The address in a `nameserver` line, with IPv6 perhaps followed by `%` and an interface.
+fn nameserver(line: &str) -> Option<SocketAddr> {
+    let word = line.strip_prefix("nameserver")?.split_ascii_whitespace().next()?;
     let Some((address, zone)) = word.split_once('%') else {
         return word.parse().ok().map(|address: IpAddr| SocketAddr::new(address.to_canonical(), PORT));
     };
@@ -151,5 +138,13 @@ mod tests {
         let file = "nameserver ns1\nnameserver 10.0.0.1 # ours\n;nameserver 10.0.0.2\nnameserver\tfe80::1%lo\n\
                     nameserver 10.0.0.3\r\nnameserver 10.0.0.4";
         assert_eq!(servers(file), ["10.0.0.1:53", "[fe80::1%1]:53", "10.0.0.3:53"]);
+        assert_eq!(servers("nameserver fe80::1%absent.10"), ["[fe80::1]:53"]);
+    }
+
+    #[test]
+    fn options_have_the_limits_of_the_c_library() {
+        let conf = ResolvConf::parse("options timeout:2 unknown edns0\noptions attempts:900 use-vc", "");
+        assert_eq!((conf.timeout, conf.attempts), (Duration::from_secs(2), 5));
+        assert!(conf.edns0 && conf.use_vc);
     }
 }
