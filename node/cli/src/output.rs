@@ -1,4 +1,7 @@
 //! Output for people and for programs: tables, JSON, colours.
+//!
+//! `textwrap` measures and folds text by its width on a terminal. The columns are padded here, because the crates for tables have
+//! no place for a note between two rows, and bring their own handling of colours and of the terminal.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -10,6 +13,8 @@ use clap::ValueEnum;
 use cygnet_base::events::Severity;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode, Reply};
 use serde::Serialize;
+use textwrap::core::display_width;
+use textwrap::{Options, WordSplitter};
 
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -23,7 +28,7 @@ pub(super) enum Format {
     Json,
 }
 
-/// The width in characters at which lines are folded. Every terminal is at least this wide.
+/// The width at which lines are folded. Every terminal is at least this wide.
 const WIDTH: usize = 80;
 
 /// A terminal gets a list of up to this many items in full, and of a longer one only the first [`ITEMS_SHOWN`].
@@ -163,7 +168,7 @@ impl Screen<'_> {
         let whole = if remedy.is_empty() { what.to_owned() } else { format!("{what}; {remedy}") };
         let whole = printable(&whole);
         let available = WIDTH.saturating_sub(indent);
-        if self.is_wide() || !self.folds || whole.chars().count() <= available {
+        if self.is_wide() || !self.folds || display_width(&whole) <= available {
             return writeln!(self.out, "{head}{whole}");
         }
         let lines = wrap_text(&printable(what), available)
@@ -207,8 +212,8 @@ impl Screen<'_> {
                 .rows
                 .iter()
                 .filter_map(|row| row.get(at))
-                .map(|cell| printable(&cell.text).chars().count());
-            cells.chain([table.columns[at].head.chars().count()]).max().unwrap_or(0)
+                .map(|cell| display_width(&printable(&cell.text)));
+            cells.chain([display_width(table.columns[at].head)]).max().unwrap_or(0)
         };
         let widths: Vec<usize> = (0..table.columns.len()).map(width).collect();
         let head: Vec<Cell> = table.columns.iter().map(|column| Cell::from(column.head)).collect();
@@ -216,7 +221,7 @@ impl Screen<'_> {
             let mut line = String::new();
             for &at in &shown {
                 let Some(Cell { text, colour }) = row.get(at) else { continue };
-                let padding = " ".repeat(widths[at].saturating_sub(printable(text).chars().count()));
+                let padding = " ".repeat(widths[at].saturating_sub(display_width(&printable(text))));
                 let painted = self.paint(text, *colour);
                 let (before, after) =
                     if table.columns[at].right { (padding, String::new()) } else { (String::new(), padding) };
@@ -263,27 +268,19 @@ pub(super) fn printable_json(json: &str) -> String {
         .fold(json.to_owned(), |json, c| json.replace(c, &format!("\\u{:04x}", u32::from(c))))
 }
 
-/// Folds a text into lines of at most `width` characters, unless a single word is longer. A line that is at
+/// Folds a text into lines of at most `width` cells, unless a single word is longer. A line that is at
 /// least half full ends after a clause if the next clause fits into one line, so that clauses can be read and
 /// searched as a whole.
 pub(super) fn wrap_text(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
-    let length = |text: &str| text.chars().count();
-    for clause in split_clauses(text) {
-        let available = lines.last().map_or(0, |line| width.saturating_sub(length(line) + 1));
-        if length(&clause) > available && length(&clause) <= width && available <= width / 2 {
-            lines.push(clause);
-            continue;
+    let options = Options::new(width).break_words(false).word_splitter(WordSplitter::NoHyphenation);
+    for mut clause in split_clauses(text) {
+        let available = lines.last().map_or(0, |line| width.saturating_sub(display_width(line) + 1));
+        let begins_line = (available + 1..=width).contains(&display_width(&clause)) && available <= width / 2;
+        if let Some(line) = lines.pop_if(|_| !begins_line) {
+            clause = format!("{line} {clause}");
         }
-        for word in clause.split(' ') {
-            match lines.last_mut() {
-                Some(line) if length(line) + 1 + length(word) <= width => {
-                    line.push(' ');
-                    line.push_str(word);
-                }
-                _ => lines.push(word.to_owned()),
-            }
-        }
+        lines.extend(textwrap::wrap(&clause, &options).into_iter().map(String::from));
     }
     lines
 }
@@ -420,6 +417,11 @@ mod tests {
         assert_eq!(wrap_text("one two three four", 9), ["one two", "three", "four"]);
         assert_eq!(wrap_text("note: one two three", 14), ["note: one two", "three"], "no line of one word");
         assert_eq!(wrap_text("/a/path/without/an/end", 5), ["/a/path/without/an/end"]);
+        assert_eq!(
+            wrap_text("東京 大阪 a-b-c", 8),
+            ["東京", "大阪", "a-b-c"],
+            "a wide character takes two cells"
+        );
         assert!(wrap_text("", 80).is_empty());
     }
 
