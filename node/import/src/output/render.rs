@@ -1,8 +1,12 @@
 //! Prints a draft as TOML: in a short form with comments for people, and in a form for the parser in which each line is one piece.
+//!
+//! `toml_writer` quotes the keys and strings. The lines are laid out here, because a document of `toml_edit` would need the
+//! same code for its comments and line breaks, and cannot tell on which line it prints a piece.
 
 use std::fmt::Write;
 
 use cygnet_config::Problem;
+use toml_writer::{ToTomlKey, ToTomlValue, TomlStringBuilder};
 
 use crate::draft::{Item, SERVICES, Table, Value};
 use crate::report::notes::printable;
@@ -80,10 +84,10 @@ impl Readable<'_> {
     }
 
     fn value(&mut self, key: &str, value: &Value, sources: &[Directive]) {
-        let line = format!("{} = {}", key_text(key), value_text(value));
+        let line = format!("{} = {}", key.to_toml_key(), value_text(value));
         match value {
             Value::List(items) if line.len() > WIDTH && self.notes.is_some() => {
-                self.line(&format!("{} = [", key_text(key)), sources);
+                self.line(&format!("{} = [", key.to_toml_key()), sources);
                 for item in items {
                     self.line(&format!("  {},", value_text(item)), &[]);
                 }
@@ -180,14 +184,14 @@ impl Itemized {
         for (key, item) in &table.items {
             match item {
                 Item::Value(Value::List(items), _) => {
-                    self.line(&format!("{}=[", key_text(key)), &step(key, None));
+                    self.line(&format!("{}=[", key.to_toml_key()), &step(key, None));
                     for (index, item) in items.iter().enumerate() {
                         self.line(&format!("{},", value_text(item)), &step(key, Some(index)));
                     }
                     self.line("]", &step(key, None));
                 }
                 Item::Value(value, _) => {
-                    self.line(&format!("{}={}", key_text(key), value_text(value)), &step(key, None));
+                    self.line(&format!("{}={}", key.to_toml_key(), value_text(value)), &step(key, None));
                 }
                 Item::Table(_) | Item::Tables(_) => {}
             }
@@ -217,12 +221,7 @@ impl Itemized {
 }
 
 fn joined(path: &str, key: &str) -> String {
-    if path.is_empty() { key_text(key) } else { format!("{path}.{}", key_text(key)) }
-}
-
-fn key_text(key: &str) -> String {
-    let is_bare = !key.is_empty() && key.chars().all(|it| it.is_ascii_alphanumeric() || "_-".contains(it));
-    if is_bare { key.to_owned() } else { quoted(key) }
+    if path.is_empty() { key.to_toml_key() } else { format!("{path}.{}", key.to_toml_key()) }
 }
 
 pub(crate) fn value_text(value: &Value) -> String {
@@ -233,7 +232,8 @@ pub(crate) fn value_text(value: &Value) -> String {
         Value::List(items) => format!("[{}]", items.iter().map(value_text).collect::<Vec<_>>().join(", ")),
         Value::Map(pairs) if pairs.is_empty() => "{}".to_owned(),
         Value::Map(pairs) => {
-            let pairs = pairs.iter().map(|(key, value)| format!("{} = {}", key_text(key), value_text(value)));
+            let pairs =
+                pairs.iter().map(|(key, value)| format!("{} = {}", key.to_toml_key(), value_text(value)));
             format!("{{ {} }}", pairs.collect::<Vec<_>>().join(", "))
         }
     }
@@ -244,7 +244,7 @@ fn tight(value: &Value) -> String {
     match value {
         Value::List(items) => format!("[{}]", items.iter().map(tight).collect::<Vec<_>>().join(",")),
         Value::Map(pairs) => {
-            let pairs = pairs.iter().map(|(key, value)| format!("{}={}", key_text(key), tight(value)));
+            let pairs = pairs.iter().map(|(key, value)| format!("{}={}", key.to_toml_key(), tight(value)));
             format!("{{{}}}", pairs.collect::<Vec<_>>().join(","))
         }
         other => value_text(other),
@@ -253,16 +253,10 @@ fn tight(value: &Value) -> String {
 
 /// Quotes a string on one line. Regular expressions stay readable in single quotes.
 fn quoted(text: &str) -> String {
-    if text.contains(['\\', '"']) && !text.contains(|it: char| it == '\'' || it.is_control()) {
-        return format!("'{text}'");
-    }
-    let escaped = text.chars().map(|character| match character {
-        '"' | '\\' => format!("\\{character}"),
-        '\n' => "\\n".to_owned(),
-        '\r' => "\\r".to_owned(),
-        '\t' => "\\t".to_owned(),
-        _ if character.is_control() => format!("\\u{:04X}", u32::from(character)),
-        _ => character.to_string(),
-    });
-    format!("\"{}\"", escaped.collect::<String>())
+    let string = TomlStringBuilder::new(text);
+    string
+        .as_basic_pretty()
+        .or_else(|| string.as_literal())
+        .unwrap_or_else(|| string.as_basic())
+        .to_toml_value()
 }

@@ -4,12 +4,14 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use shlex::Shlex;
+
 use crate::context::Context;
 use crate::draft::Value;
 use crate::input::{File, Position, Sources};
 use crate::pair::{LOCAL_HOOK, Machine, Pair, Router, Sourced, local_hook};
 use crate::report::{Directive, Notes};
-use crate::syntax::shell::{self, base_name};
+use crate::syntax::shell::base_name;
 
 /// ucarp's options: the letter, the long name, Debian's name, and whether an argument follows.
 const OPTIONS: [(char, &str, &str, bool); 21] = [
@@ -88,9 +90,8 @@ fn processes(file: &File, notes: &mut Notes) -> Vec<Process> {
             line.pop();
             line.push_str(lines.next().map_or("", |(_, next)| next.trim_end()));
         }
-        let words = shell::words(&line);
-        let words: Vec<_> =
-            words.iter().map(String::as_str).take_while(|word| !word.starts_with('#')).collect();
+        let words: Vec<_> = Shlex::new(&line).collect();
+        let words: Vec<_> = words.iter().map(String::as_str).collect();
         match words[..] {
             ["iface", name, ..] => (stanza, has_process) = (vec![("interface", name.to_owned(), at)], false),
             ["address", address, ..] => {

@@ -128,8 +128,6 @@ fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
 /// Quotes a path for a shell, if it needs that.
 #[must_use]
 pub fn shell_word(path: &str) -> String {
-    if path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        return path.to_owned();
-    }
-    format!("'{}'", path.replace('\'', r"'\''"))
+    // This fails only for a null character, which no path has.
+    shlex::try_quote(path).unwrap_or_default().into_owned()
 }

@@ -151,13 +151,10 @@ fn add_ucarp(running: &[Invocation], sources: &mut Sources) -> Result<(), Error>
     if let Some(file) = interfaces.filter(has_ucarp) {
         sources.ucarp.push(file);
     } else if !running.is_empty() {
-        let quoted = |argument: &String| format!(" '{}'", argument.replace('\'', r"'\''"));
-        let line =
-            |it: &Invocation| format!("ucarp{}\n", it.arguments.iter().map(quoted).collect::<String>());
-        sources.ucarp.push(File::decode(
-            "ucarp's command line",
-            running.iter().map(line).collect::<String>().as_bytes(),
-        )?);
+        let arguments =
+            running.iter().flat_map(|it| shlex::try_join(it.arguments.iter().map(String::as_str)));
+        let lines: String = arguments.map(|arguments| format!("ucarp {arguments}\n")).collect();
+        sources.ucarp.push(File::decode("ucarp's command line", lines.as_bytes())?);
     }
     Ok(())
 }
