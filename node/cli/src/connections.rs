@@ -258,7 +258,7 @@ pub(super) fn table(response: &Connections) -> Table {
     Table::of(&response.rows, &shown)
 }
 
-/// Formats a number of bytes as `812`, `3.4k` or `17M`.
+/// Formats a number of bytes as `812`, `3.4k` or `17M`. `bytesize` has a fixed number of decimals, which is too wide for a column.
 pub(super) fn format_size(bytes: u64) -> String {
     let (mut value, mut unit) = (bytes as f64, "");
     for next in ["k", "M", "G", "T", "P"] {

@@ -1,6 +1,7 @@
 //! The texts that turn one machine into the first node of a pair (`cygnet cluster grow`).
 //!
-//! The edits keep comments and layout, and change nothing when they are repeated.
+//! The edits keep comments and layout, and change nothing when they are repeated. They replace the parser's spans, because
+//! `toml_edit` prints the whole file anew, which changes its line ends and regroups its dotted keys.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;

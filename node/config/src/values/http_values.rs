@@ -1,4 +1,6 @@
 //! Parsers for the values of `[service.http]` and of rules.
+//!
+//! Sizes are parsed here, because the crates for them give `K` and `KB` the same value, and round what is no whole number of bytes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

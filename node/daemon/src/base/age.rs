@@ -1,4 +1,4 @@
-//! Ages and durations as people read them.
+//! Ages and durations as people read them. `jiff` and `humantime` print every unit, and cannot stop after two.
 
 /// Formats an age with its two largest units.
 #[must_use]

@@ -1,4 +1,8 @@
 //! The HTTP client of webhooks and ACME: one connection for each request.
+//!
+//! `hyper` speaks the protocol. The connector of `hyper-util` is not used, because it tries the addresses of a family one after
+//! another, each for a share of the timeout: a dead address would delay an alert by seconds, and a host with many would be
+//! out of reach on a slow link.
 
 use std::net::SocketAddr;
 use std::pin::Pin;

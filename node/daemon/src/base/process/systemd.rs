@@ -1,5 +1,8 @@
 //! Notifies the service manager (sd_notify(3)) that the node is up, and which process is the main one. Does
 //! nothing without a service manager.
+//!
+//! The crate `sd-notify` does not fit: it cannot reach an abstract socket, blocks while the manager does not read, and
+//! extends a timeout by 71 minutes at most.
 
 use std::ffi::OsString;
 use std::io;
