@@ -108,7 +108,7 @@ fn read_pem(path: &Path) -> Result<PemText, ApiError> {
     if !blocks.is_empty() {
         return Ok(PemText { file, text: blocks });
     }
-    let text = String::from_utf8(bytes)
+    let text = cygnet_config::text_of(&bytes)
         .map_err(|_| fail("it is not text", "convert it to PEM: openssl x509 -inform der, openssl pkcs12"))?;
     Ok(PemText { file, text })
 }

@@ -202,7 +202,7 @@ pub(super) fn read_text(path: &Path) -> Result<String, ApiError> {
         let what = format!("it has more than {} MiB, which is the limit", TEXT_BYTES_MAX >> 20);
         return Err(fail(&what, "is it the right file?"));
     }
-    cygnet_config::text_of(bytes).map_err(|reason| fail(reason, "save it as UTF-8"))
+    cygnet_config::text_of(&bytes).map_err(|why| fail(&why.to_string(), cygnet_config::NotText::REMEDY))
 }
 
 /// Notes about settings that are valid but probably mistakes.

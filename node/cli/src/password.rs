@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, ErrorKind, Read, Write, stderr, stdin};
 use std::path::Path;
 
-use cygnet_config::{entries_of, shortened, text_of, user_name_problem};
+use cygnet_config::{NotText, entries_of, shortened, text_of, user_name_problem};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_traffic::access::passwords::{Passwords, file, hash_password};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
@@ -100,7 +100,7 @@ fn read_file(path: &Path) -> Result<String, ApiError> {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(file_error("read", path, &error)),
     };
-    let text = text_of(bytes).map_err(|why| refusal(why, "save it as UTF-8"))?;
+    let text = text_of(&bytes).map_err(|why| refusal(&why.to_string(), NotText::REMEDY))?;
     let is_foreign = |(_, line): &(usize, &str)| !line.contains(':') && !line.contains("\" = \"$");
     if let Some((number, _)) = entries_of(&text).find(is_foreign) {
         return Err(refusal(&format!("line {number} is not a user with a hash"), "is it the password file?"));
@@ -125,8 +125,8 @@ fn read_and_hash() -> Result<String, ApiError> {
 fn read_piped(input: impl Read) -> Result<String, String> {
     let mut bytes = Vec::new();
     input.take(INPUT_MAX).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-    let text = text_of(bytes).map_err(|reason| format!("cannot read the password: {reason}"))?;
-    let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    let text = text_of(&bytes).map_err(|reason| format!("cannot read the password: {reason}"))?;
+    let password = text.trim_end_matches(['\r', '\n']);
     if password.contains(char::is_control) {
         return Err("the password has several lines, or a control character".to_owned());
     }

@@ -7,6 +7,7 @@ use std::pin::Pin;
 
 use cygnet_base::authority::verify_peer;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_traffic::tls::pem;
 use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Private};
@@ -74,8 +75,9 @@ impl Identity {
         let wrong = |what: String| {
             ApiError::new(ErrorCode::Error, format!("{}: {what}", path.display()), IDENTITY_REMEDY)
         };
-        let certificates = X509::stack_from_pem(text).unwrap_or_default();
-        let key = PKey::private_key_from_pem_callback(text, |_| Err(ErrorStack::get()));
+        let blocks = pem::blocks(text);
+        let certificates = X509::stack_from_pem(blocks.as_bytes()).unwrap_or_default();
+        let key = PKey::private_key_from_pem_callback(blocks.as_bytes(), |_| Err(ErrorStack::get()));
         let (Ok([certificate, authority]), Ok(key)) = (<[X509; 2]>::try_from(certificates), key) else {
             return Err(wrong("it is no file of `cygnet access create`".to_owned()));
         };

@@ -57,7 +57,7 @@ pub use parse::vip::{ADDRESSES_MAX, DEFAULT_INTERVAL, PASSWORD_BYTES_MAX, protoc
 pub use reference::manual::key_reference;
 pub use reference::schema::json_schema;
 pub use text::bounded::TEXT_BYTES_MAX;
-pub use text::encoding::{entries_of, lines_of, text_of};
+pub use text::encoding::{NotText, entries_of, lines_of, lossy_text_of, text_of};
 pub use text::problem::{CLUSTER_FILE, NODE_FILE, PROBLEMS_MAX, Problem, shortened};
 pub use text::programs::Program;
 pub use validate::combined::{check_against_node, obstacles, unused_sections, vip_settings, virtual_source};

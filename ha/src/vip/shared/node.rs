@@ -26,7 +26,6 @@ pub fn extra_move_time(addresses: usize) -> Duration {
 }
 
 /// The state that all virtual routers of this node share.
-#[derive(Default)]
 pub(crate) struct Node {
     pub(crate) peers: Peers,
     /// When the list of peers was first set, even to an empty one.
@@ -52,11 +51,19 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(held_by_predecessor: Option<BTreeSet<String>>, seed: u64) -> Self {
         Self {
+            peers: Peers::default(),
+            knows_peers_since: None,
+            planned_moves: PlannedMoves::default(),
             readiness: Readiness { reason: "starting".to_owned(), ..Readiness::default() },
             upgrade: Upgrade::new(held_by_predecessor),
+            is_stopping: false,
+            tunnel_peers: BTreeSet::new(),
+            own_macs: Vec::new(),
+            why_not_kept: String::new(),
+            extra_time: Duration::ZERO,
+            orders: Vec::new(),
             is_changed: true,
             generator: SplitMix64::seed_from_u64(seed),
-            ..Self::default()
         }
     }
 

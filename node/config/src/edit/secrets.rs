@@ -9,6 +9,7 @@ use crate::keys::{
     ACME, AUTH_KEY, CHECK, CONDITIONS, Edits, HOOK, HTTP, Key, LOCAL_CHECK, Mask, PAGE, POLICY, RULE, VIP,
 };
 use crate::text::bounded;
+use crate::text::encoding::lossy_text_of;
 
 /// The first line of a text whose secrets were replaced.
 const NOTICE: &str = "# Secrets are hidden in this copy, so it cannot be applied.";
@@ -16,6 +17,8 @@ const NOTICE: &str = "# Secrets are hidden in this copy, so it cannot be applied
 /// A cluster file with its secrets replaced, and a first line that says so. A file without secrets is returned as it is.
 #[must_use]
 pub fn without_secrets(text: &str) -> String {
+    // A text from the API may begin with a byte-order mark, which is an error after the notice.
+    let text = &lossy_text_of(text.as_bytes());
     let Some(document) = bounded::parse(text) else { return format!("{NOTICE}\n") };
     let mut edits = Edits::new();
     collect("", &document, &mut edits);
@@ -25,7 +28,7 @@ pub fn without_secrets(text: &str) -> String {
     edits.sort_by_key(|(span, _)| span.start);
     let (mut masked, mut done) = (format!("{NOTICE}\n"), 0);
     for (span, replacement) in edits {
-        masked.push_str(text[done..span.start].trim_start_matches('\u{feff}'));
+        masked.push_str(&text[done..span.start]);
         masked.push_str(&Value::String(replacement).to_string());
         done = span.end;
     }

@@ -88,7 +88,7 @@ fn a_site_on_the_port_of_a_service_names_the_ways_out() {
 fn the_file_of_another_balancer_is_directed_to_the_importer() {
     for (text, program) in [
         ("global\n  daemon\ndefaults\n  mode http\nfrontend www\n  bind :80\n", "HAProxy"),
-        ("\u{feff}# mine\r\nlisten www\r\n  bind :80\r\n", "HAProxy"),
+        ("# mine\r\nlisten www\r\n  bind :80\r\n", "HAProxy"),
         ("user www-data;\nworker_processes auto;\nevents {\n}\n", "nginx"),
         ("server {\n  listen 80;\n}\n", "nginx"),
         ("! Configuration File for keepalived\nvrrp_instance www {\n  state MASTER\n}\n", "keepalived"),

@@ -1,26 +1,44 @@
-//! Decodes a configuration file: UTF-8 with or without a byte-order mark, or UTF-16 with one.
+//! Decodes every file that people write: UTF-8 with or without a byte-order mark, or UTF-16 with one.
+
+use encoding_rs::UTF_8;
+
+/// Bytes that are not text in their encoding. The message has the cause, and [`Self::REMEDY`] the remedy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line} is not {encoding} text")]
+pub struct NotText {
+    line: usize,
+    encoding: &'static str,
+}
+
+impl NotText {
+    /// What to do with such a file.
+    pub const REMEDY: &str = "save it as UTF-8";
+}
 
 /// Reads the bytes of a file as text, without its byte-order mark.
 ///
 /// # Errors
-/// A short reason why the bytes are not text.
-pub fn text_of(bytes: Vec<u8>) -> Result<String, &'static str> {
-    let utf16 = |word: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes[2..].as_chunks::<2>();
-        let units = pairs.iter().map(|pair| word(*pair));
-        let text: Result<String, _> = char::decode_utf16(units).collect();
-        text.ok()
-            .filter(|_| rest.is_empty())
-            .ok_or("it has a UTF-16 byte-order mark, but is not valid UTF-16")
-    };
-    match bytes.as_slice() {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, ..] => {
-            String::from_utf8(bytes).map(|text| text[3..].to_owned()).map_err(|_| "it is not UTF-8 text")
-        }
-        _ => String::from_utf8(bytes).map_err(|_| "it is not UTF-8 text"),
-    }
+/// The first line that cannot be decoded.
+pub fn text_of(bytes: &[u8]) -> Result<String, NotText> {
+    let (text, error) = decode(bytes);
+    error.map_or(Ok(text), Err)
+}
+
+/// Like [`text_of`], with U+FFFD for what cannot be decoded. This is for the formats of other programs, whose comments
+/// may be in any encoding.
+#[must_use]
+pub fn lossy_text_of(bytes: &[u8]) -> String {
+    decode(bytes).0
+}
+
+fn decode(bytes: &[u8]) -> (String, Option<NotText>) {
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
+    let error = has_errors.then(|| {
+        let before = lines_of(&text).take_while(|line| !line.contains(char::REPLACEMENT_CHARACTER));
+        NotText { line: before.count() + 1, encoding: encoding.name() }
+    });
+    // Lists stored by 0.5.0 may begin with several marks.
+    (text.trim_start_matches('\u{feff}').to_owned(), error)
 }
 
 /// The lines of a text, which may end with LF, CRLF or CR.
@@ -30,13 +48,13 @@ pub fn lines_of(text: &str) -> impl Iterator<Item = &str> {
 
 /// The entries of a list or a password file, each with its line number: the trimmed lines that are neither empty nor a comment.
 pub fn entries_of(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let lines = lines_of(text.trim_start_matches('\u{feff}')).map(str::trim);
+    let lines = lines_of(text).map(str::trim);
     (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{entries_of, text_of};
+    use super::{entries_of, lossy_text_of, text_of};
 
     #[test]
     fn a_list_has_the_same_entries_with_each_line_end() {
@@ -55,25 +73,23 @@ mod tests {
         let saved = [
             text.as_bytes().to_vec(),
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),
+            [b"\xef\xbb\xbf\xef\xbb\xbf", text.as_bytes()].concat(),
             [b"\xff\xfe", little.as_slice()].concat(),
             [b"\xfe\xff", big.as_slice()].concat(),
         ];
         for bytes in saved {
-            assert_eq!(text_of(bytes), Ok(text.to_owned()));
+            assert_eq!(text_of(&bytes), Ok(text.to_owned()));
         }
     }
 
     #[test]
-    fn binary_data_is_refused() {
-        assert_eq!(text_of(b"f\xfcr".to_vec()), Err("it is not UTF-8 text"));
-        assert_eq!(
-            text_of(b"\xff\xfe\x00".to_vec()),
-            Err("it has a UTF-16 byte-order mark, but is not valid UTF-16")
-        );
-        assert_eq!(
-            text_of(b"\xff\xfe\x00\xd8".to_vec()),
-            Err("it has a UTF-16 byte-order mark, but is not valid UTF-16")
-        );
-        assert_eq!(text_of(Vec::new()), Ok(String::new()));
+    fn what_cannot_be_decoded_is_refused_with_its_line() {
+        let error = |bytes: &[u8]| text_of(bytes).unwrap_err().to_string();
+        assert_eq!(error(b"one\r\n\r\nf\xfcr"), "line 3 is not UTF-8 text");
+        assert_eq!(error(b"\xff\xfe\x00"), "line 1 is not UTF-16LE text");
+        assert_eq!(error(b"\xfe\xff\x00\n\xd8\x00"), "line 2 is not UTF-16BE text");
+        assert_eq!(lossy_text_of(b"\xef\xbb\xbff\xfcr"), "f\u{fffd}r");
+        assert_eq!(text_of("\u{fffd}".as_bytes()), Ok("\u{fffd}".to_owned()));
+        assert_eq!(text_of(b""), Ok(String::new()));
     }
 }

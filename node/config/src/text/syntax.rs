@@ -23,9 +23,7 @@ const KINDS: &[(&str, &str)] =
 
 /// Recognises a file that is not TOML at all. Call this only after parsing has failed.
 pub(crate) fn other_format(text: &str) -> Option<(Range<usize>, Fault)> {
-    let text_begins = text.trim_start_matches('\u{feff}');
-    let content =
-        text_begins.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let content = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let lines: Vec<&str> = content.take(LINES_EXAMINED_MAX).collect();
     let first = lines.first()?;
     let like_toml = |line: &&&str| line.starts_with('[') || key_of(line).is_some();

@@ -26,7 +26,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use cygnet_base::events::{EventLog, Severity};
 use cygnet_config::model::{ClusterConfig, NodeConfig};
-use cygnet_config::{FileKind, certain_kind, parse_node, text_of};
+use cygnet_config::{FileKind, NotText, certain_kind, parse_node, text_of};
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -140,7 +140,7 @@ pub fn ended(error: &anyhow::Error) -> Exit {
 /// The file cannot be read, or is invalid.
 pub fn read_node(file: &Path) -> anyhow::Result<NodeConfig> {
     let text = fs::read(file)
-        .and_then(|bytes| text_of(bytes).map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason)));
+        .and_then(|bytes| text_of(&bytes).map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason)));
     let text = text.map_err(|error| {
         let remedy = unreadable_file_remedy(file, error.kind());
         anyhow::Error::new(error).context(format!("cannot read {}; {remedy}", file.display()))
@@ -166,7 +166,7 @@ fn unreadable_file_remedy(file: &Path, why: ErrorKind) -> String {
             "for a member of a cluster, copy {} there, and edit it; for one machine, write site.toml beside it",
             example.display()
         ),
-        ErrorKind::InvalidData => "save it as UTF-8".to_owned(),
+        ErrorKind::InvalidData => NotText::REMEDY.to_owned(),
         ErrorKind::PermissionDenied => "the user that Cygnet runs as must be able to read it".to_owned(),
         _ => "name the node's file with --config, or serve a cluster file with `cygnet run FILE`".to_owned(),
     }

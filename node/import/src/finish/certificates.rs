@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
+use cygnet_traffic::tls::pem::blocks;
 use openssl::asn1::Asn1Time;
 use openssl::x509::X509;
 
@@ -24,7 +25,7 @@ pub(crate) fn check(draft: &mut Draft, files: &Files, notes: &mut Notes) {
         for path in tls.texts("certificate") {
             let certificate = certificates.entry(path).or_insert_with(|| {
                 let pem = files.read_uncounted(&files.resolve(path, Path::new("")));
-                let certificate = pem.ok().and_then(|pem| X509::from_pem(&pem).ok());
+                let certificate = pem.ok().and_then(|pem| X509::from_pem(blocks(&pem).as_bytes()).ok());
                 unreadable.extend(certificate.is_none().then(|| path.to_owned()));
                 certificate
             });

@@ -5,6 +5,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cygnet_config::lossy_text_of;
+
 use super::{Error, Position};
 use crate::syntax::wildcard;
 
@@ -29,16 +31,18 @@ pub struct File {
 }
 
 impl File {
-    /// Decodes UTF-8, UTF-16 with a byte-order mark, or Latin-1.
+    /// Decodes a file. Its comments may be in any encoding, as the programs allow.
     ///
     /// # Errors
     /// The bytes are not text.
     pub fn decode(name: &str, bytes: &[u8]) -> Result<Self, Error> {
-        let text = cygnet_config::text_of(bytes.to_vec()).unwrap_or_else(|_| latin1_where_invalid(bytes));
-        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        let text = lossy_text_of(bytes).replace("\r\n", "\n").replace('\r', "\n");
         let file = Self { name: name.into(), path: name.into(), text };
         if file.text.contains('\0') {
             return Err(Error::at(&file.at(0), "not a text file", "pass the configuration file, in UTF-8"));
+        }
+        if let Some((at, _)) = file.lines().find(|(_, line)| has_undecoded_word(line)) {
+            return Err(Error::at(&at, "this line is not UTF-8 text", "save the file as UTF-8"));
         }
         Ok(file)
     }
@@ -76,13 +80,12 @@ impl File {
     }
 }
 
-fn latin1_where_invalid(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(chunk.invalid().iter().copied().map(char::from));
-    }
-    text
+/// Whether a line has bytes outside its comment that could not be decoded.
+fn has_undecoded_word(line: &str) -> bool {
+    let is_undecoded = |text: &str| text.contains(char::REPLACEMENT_CHARACTER);
+    // These begin a comment of keepalived and of systemd.
+    let is_comment = line.trim_start().starts_with(['!', ';']);
+    is_undecoded(line) && !is_comment && shlex::split(line).is_none_or(|words| is_undecoded(&words.concat()))
 }
 
 fn template_markup(line: &str) -> Option<&'static str> {

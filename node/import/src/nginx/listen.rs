@@ -67,7 +67,7 @@ pub(super) fn ranges(listen: &Statement, context: &mut Context) -> Vec<Endpoint>
 /// Whether nginx finds `::1` for `localhost` too. It listens on all addresses of a name.
 fn has_ipv6_localhost(context: &Context) -> bool {
     let hosts = context.files.read_uncounted(&context.files.resolve("/etc/hosts", Path::new("")));
-    String::from_utf8_lossy(&hosts.unwrap_or_default()).lines().any(|line| {
+    cygnet_config::lossy_text_of(&hosts.unwrap_or_default()).lines().any(|line| {
         let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
         words.next() == Some("::1") && words.any(|name| name == "localhost")
     })

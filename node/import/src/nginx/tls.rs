@@ -137,8 +137,8 @@ fn judge_depth(scope: &Scope<'_>, verify: &Statement, authorities: &Statement, c
     let given = scope.get("ssl_verify_depth");
     let depth = given.and_then(|it| it.arg(0).parse().ok()).unwrap_or(DEFAULT_DEPTH);
     let path = context.files.resolve(scope.path(authorities.arg(0)), Path::new(""));
-    let certificates =
-        context.files.read_uncounted(&path).ok().and_then(|pem| X509::stack_from_pem(&pem).ok());
+    let blocks = context.files.read_uncounted(&path).map(|file| cygnet_traffic::tls::pem::blocks(&file));
+    let certificates = blocks.ok().and_then(|blocks| X509::stack_from_pem(blocks.as_bytes()).ok());
     let is_limited = |certificate: &X509| certificate.pathlen().is_some_and(|length| length <= depth);
     let source = given.unwrap_or(verify).directive;
     if certificates.is_some_and(|all| all.iter().all(is_limited)) {

@@ -10,13 +10,20 @@ const TEXT: &str = "# für\nvrrp_instance a {\n  interface eth0\n}\n";
 #[test]
 fn encodings_and_line_endings_do_not_change_a_file() {
     let utf16: Vec<u8> = format!("\u{feff}{TEXT}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let latin1: Vec<u8> = TEXT.chars().map(|character| character as u8).collect();
-    let saved =
-        [format!("\u{feff}{TEXT}").into_bytes(), TEXT.replace('\n', "\r\n").into_bytes(), utf16, latin1];
+    let saved = [format!("\u{feff}{TEXT}").into_bytes(), TEXT.replace('\n', "\r\n").into_bytes(), utf16];
     for bytes in saved {
         assert_eq!(File::decode("f", &bytes).unwrap().text, TEXT);
     }
     assert_eq!(File::decode("f", b"\x7fELF\0").unwrap_err().what, "not a text file");
+}
+
+#[test]
+fn another_encoding_is_read_only_in_comments() {
+    assert!(File::decode("f", b"# f\xfcr\n ! f\xfcr\nbind :80 # it's f\xfcr\n").is_ok());
+    for line in [&b"path /f\xfcr"[..], b"realm \"#1 # f\xfcr\"", b"realm \"f\xfcr"] {
+        let error = File::decode("f", &[b"\n", line].concat()).unwrap_err().to_string();
+        assert_eq!(error, "f:2: this line is not UTF-8 text; save the file as UTF-8");
+    }
 }
 
 #[test]

@@ -69,7 +69,7 @@ impl Run<'_> {
             return refuse(format!("include: files are nested deeper than {INCLUDES_DEPTH_MAX}"));
         }
         let text = match self.environment.files.read(file) {
-            Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+            Ok(bytes) => cygnet_config::lossy_text_of(&bytes),
             Err(error) => {
                 let why = format!("Can't read config file '{}'", file.display());
                 self.effects.push(Effect::Message(format!("{why}: {error}")));

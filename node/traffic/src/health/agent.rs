@@ -38,8 +38,7 @@ impl Default for AgentReport {
 impl AgentReport {
     /// Applies the words of a line. Returns the first one that it does not know.
     pub fn apply<'l>(&mut self, line: &'l str) -> Option<&'l str> {
-        let words =
-            line.trim_start_matches('\u{feff}').split([' ', '\t', ',']).filter(|word| !word.is_empty());
+        let words = line.split([' ', '\t', ',']).filter(|word| !word.is_empty());
         let mut unknown = None;
         for word in words.take_while(|word| !word.starts_with('#')) {
             let (word, comment) =
@@ -104,7 +103,7 @@ mod tests {
             ("ready 100%#up", 100, Some((Admin::Away, "down"))),
             ("", 100, Some((Admin::Away, "down"))),
             ("up maint", 100, Some((Admin::Away, "maint"))),
-            ("\u{feff}ready", 100, None),
+            ("ready", 100, None),
         ] {
             assert_eq!(report.apply(line), None, "{line}");
             assert_eq!((report.percent, report.withdrawal()), (percent, withdrawal), "{line}");

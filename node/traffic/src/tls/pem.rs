@@ -1,5 +1,7 @@
 //! Normalizes PEM files: people save them in UTF-16, indented, with all blocks on one line, or with the
-//! escaped line ends of a JSON text. The library accepts none of these.
+//! escaped line ends of a JSON text. The TLS library's parser accepts none of these.
+
+use cygnet_config::lossy_text_of;
 
 /// The characters in a line of base64, as `openssl` writes them.
 const LINE: usize = 64;
@@ -8,7 +10,8 @@ const DASHES: &str = "-----";
 /// The blocks of `file` in the form that the library reads. Text around them is dropped; a block without an
 /// end is kept.
 pub fn blocks(file: &[u8]) -> String {
-    let text = text(file);
+    // A block is ASCII, so without its zeros, UTF-16 needs no byte-order mark.
+    let text = lossy_text_of(file).replace('\0', "");
     let (mut rest, mut tidy) = (text.as_str(), String::with_capacity(text.len()));
     while let Some((label, after)) = begin(rest) {
         let end = format!("{DASHES}END {label}{DASHES}");
@@ -24,17 +27,6 @@ pub fn blocks(file: &[u8]) -> String {
         rest = next;
     }
     tidy
-}
-
-/// Decodes a file. UTF-16 is recognized by its byte order mark, or by the zeros beside each ASCII letter.
-fn text(file: &[u8]) -> String {
-    let unit: fn([u8; 2]) -> u16 = match file {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, 1..=0xff, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, 1..=0xff, 0, 1..=0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8_lossy(file).into_owned(),
-    };
-    let (units, _) = file.as_chunks();
-    String::from_utf16_lossy(&units.iter().map(|pair| unit(*pair)).collect::<Vec<_>>())
 }
 
 /// The label of the next block, and the text after its first line.
@@ -54,7 +46,7 @@ fn write_body(body: &str, tidy: &mut String) {
         }
         return;
     }
-    let marks = |letter: &char| letter.is_whitespace() || matches!(letter, '\u{200b}' | '\u{feff}');
+    let marks = |letter: &char| letter.is_whitespace() || *letter == '\u{200b}';
     let mut column = 0;
     for letter in body.chars().filter(|letter| !marks(letter)) {
         if column == LINE {
@@ -96,6 +88,7 @@ mod tests {
         for copy in copies {
             assert_eq!(blocks(copy.as_bytes()), TWO, "{copy}");
         }
+        assert_eq!(blocks(&[b"friendlyName: M\xfcller\n", TWO.as_bytes()].concat()), TWO);
     }
 
     #[test]

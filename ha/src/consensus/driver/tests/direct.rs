@@ -61,7 +61,7 @@ fn snapshot_with_only_a_drain_is_published_despite_the_same_version() {
     state.apply(9, &drain("web", "s1")).unwrap();
     driver.take(Input::Raft { from: 2, message: Box::new(snapshot_of(&state)), epoch: 0 });
     driver.turn();
-    assert_eq!(seen.0.lock().unwrap().drained, 1);
+    assert_eq!(seen.0.lock().drained, 1);
     assert_eq!(driver.shared.published.load().servers.get("web", "s1"), Admin::Drain);
 }
 

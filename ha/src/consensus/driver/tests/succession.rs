@@ -55,7 +55,7 @@ async fn log_resumes_after_a_failed_upgrade() {
     let committed = cluster.handle(1).put_config(config("two")).await.unwrap();
     assert_eq!(committed.version, 2);
     wait("what was learnt meanwhile", || cluster.seen(2).clients() == 10).await;
-    assert_eq!(cluster.seen(1).0.lock().unwrap().restored, 2);
+    assert_eq!(cluster.seen(1).0.lock().restored, 2);
     cluster.stop_all().await;
 }
 

@@ -102,8 +102,7 @@ where
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Seek};
-
-    use parking_lot::Mutex;
+    use std::sync::Mutex;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use cygnet_base::events::{EventLog, Fault};
 use cygnet_base::secrets::CertificateSet;
 use cygnet_config::model::{Check, ClusterConfig, SecretSource};
-use cygnet_config::{CLUSTER_FILE, Problem};
+use cygnet_config::{CLUSTER_FILE, Problem, text_of};
 use cygnet_traffic::health::{PASSWORD_BYTES_MAX, Password};
 use cygnet_traffic::tls::KeptCertificates;
 use parking_lot::Mutex;
@@ -34,8 +34,10 @@ pub(crate) fn read(source: &SecretSource, kept: &CertificateSet) -> Result<Passw
 }
 
 fn read_file(path: &Path) -> Result<Password, String> {
-    // Two more bytes for the line ending.
-    Password::of_file(&keys::read_up_to(path, PASSWORD_BYTES_MAX + 2)?)
+    // UTF-16 has two bytes for each character, for the byte-order mark, and for CR and LF.
+    let bytes = keys::read_up_to(path, 2 * (PASSWORD_BYTES_MAX + 3))?;
+    // A secret need not be text.
+    Password::of_file(&text_of(&bytes).map_or(bytes, String::into_bytes))
 }
 
 /// The passwords of a configuration that this node cannot read.

@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use base64::alphabet::{STANDARD, URL_SAFE};
+use base64::engine::general_purpose::NO_PAD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use cygnet_config::model::{ExternalAccount, KeyType};
 use cygnet_ha::consensus::Handle;
@@ -387,12 +390,18 @@ pub(super) fn external_key(
 ) -> Result<ExternalAccountKey, String> {
     let stored = kept.watch().borrow().clone();
     let secret = passwords::read(&eab.key, &stored)?;
-    let text = String::from_utf8_lossy(secret.as_bytes());
-    let text =
-        text.trim_start_matches('\u{feff}').trim().trim_end_matches('=').replace('-', "+").replace('_', "/");
-    let padded = format!("{text}{}", "=".repeat(text.len().next_multiple_of(4) - text.len()));
-    let key = decode_block(&padded).map_err(|_| format!("{} is not a key in base64url", eab.key))?;
+    let key =
+        decode_mac_key(secret.as_bytes()).ok_or_else(|| format!("{} is not a key in base64url", eab.key))?;
     Ok(ExternalAccountKey::new(eab.id.clone(), &key))
+}
+
+/// Some CAs pad the key, or give it in the standard alphabet.
+fn decode_mac_key(text: &[u8]) -> Option<Vec<u8>> {
+    let config =
+        NO_PAD.with_decode_padding_mode(DecodePaddingMode::Indifferent).with_decode_allow_trailing_bits(true);
+    [URL_SAFE, STANDARD]
+        .iter()
+        .find_map(|alphabet| GeneralPurpose::new(alphabet, config).decode(text.trim_ascii()).ok())
 }
 
 fn kind_of(challenge: &ChallengeType) -> Option<ChallengeKind> {

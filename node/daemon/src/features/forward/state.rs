@@ -50,7 +50,7 @@ pub(crate) struct ForwardState {
     pub(super) ban_result: watch::Sender<BanResult>,
     /// The generation of the last plan whose rules were installed, or have failed.
     pub(super) generation: watch::Sender<u64>,
-    shared: Mutex<Shared>,
+    pub(super) shared: Mutex<Shared>,
     is_upgrade: bool,
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use cygnet_config::directory::{self, Part};
-use cygnet_config::{Problem, TEXT_BYTES_MAX, text_of, with_absolute_paths};
+use cygnet_config::{NotText, Problem, TEXT_BYTES_MAX, text_of, with_absolute_paths};
 
 use crate::shared::parsed;
 use crate::types::configuration::ConfigText;
@@ -170,7 +170,8 @@ fn read_file(file: &Path) -> io::Result<String> {
     }
     let mut bytes = Vec::new();
     File::open(file)?.take(BYTES_MAX as u64).read_to_end(&mut bytes)?;
-    text_of(bytes).map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason))
+    text_of(&bytes)
+        .map_err(|why| io::Error::new(ErrorKind::InvalidData, format!("{why}; {}", NotText::REMEDY)))
 }
 
 #[cfg(test)]

@@ -5,17 +5,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use cygnet_netlink::process::atomic_file::{self, Durability};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 const NAME: &str = "stats.json";
 
 pub(super) struct StatsFile {
     path: PathBuf,
+    /// Keeps a write from overtaking a slow one.
+    writing: Mutex<()>,
 }
 
 impl StatsFile {
     pub(super) fn new(state_dir: &Path) -> Self {
-        Self { path: state_dir.join(NAME) }
+        Self { path: state_dir.join(NAME), writing: Mutex::default() }
     }
 
     /// The content; the default if the file is missing or damaged, because no node may fail to start for its graphs.
@@ -31,6 +34,7 @@ impl StatsFile {
 
     /// Replaces the file. Unlike `state_files`, this does not wait for the disk, which would delay an upgrade and the log.
     pub(super) fn write(&self, content: &[u8]) {
+        let _writing = self.writing.lock();
         if let Err(error) = atomic_file::replace(&self.path, content, 0o600, Durability::Cached) {
             tracing::warn!(%error, "cannot write {}", self.path.display());
         }

@@ -156,7 +156,8 @@ fn listed(
 fn index(cx: &mut Translation<'_>, paths: &[String], source: Directive) -> BTreeMap<String, String> {
     let mut by_name = BTreeMap::new();
     for path in paths {
-        let Ok(certificate) = X509::from_pem(&cx.read_bytes(path).unwrap_or_default()) else {
+        let blocks = cygnet_traffic::tls::pem::blocks(&cx.read_bytes(path).unwrap_or_default());
+        let Ok(certificate) = X509::from_pem(blocks.as_bytes()) else {
             cx.notes.lost(
                 source,
                 format!("{path} cannot be read here, so its clients get the default certificate"),

@@ -37,7 +37,7 @@ async fn read_line(address: SocketAddr, source: SourceAddress) -> io::Result<Str
             count => filled += count,
         }
         if let Some(end) = memchr::memchr2(b'\r', b'\n', &line[..filled]) {
-            return Ok(String::from_utf8_lossy(&line[..end]).into_owned());
+            return Ok(cygnet_config::lossy_text_of(&line[..end]));
         }
     }
     Err(io::Error::other(format!("its line has more than {LINE_BYTES_MAX} bytes")))

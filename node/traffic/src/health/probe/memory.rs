@@ -39,7 +39,7 @@ pub(super) struct OverrunPermit(CheckMemory);
 
 impl Drop for OverrunPermit {
     fn drop(&mut self) {
-        self.0.lock().has_overrun = false;
+        self.0.0.lock().has_overrun = false;
     }
 }
 

@@ -1,4 +1,4 @@
-//! The media type and the charset of a file.
+//! The media type and the charset of a file. A served file is labelled and never decoded, so no decoder is involved.
 
 /// Browsers look for the declaration of a charset in this many bytes.
 const DECLARATION_BYTES_MAX: usize = 1024;

@@ -7,7 +7,7 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use cygnet_config::host_patterns::HostMap;
 use cygnet_config::model::{Acl, AclEntry, AclMatch, HttpFile, ListOf};
-use cygnet_config::{list_entry, text_of};
+use cygnet_config::{NotText, list_entry, lossy_text_of, text_of};
 use ipnet::IpNet;
 
 use crate::access::acl::AccessList;
@@ -45,7 +45,7 @@ impl Content {
         if kind == HttpFile::Page {
             return Ok(Self::Page(Page { content_type: content_type(path, &bytes), body: bytes.into() }));
         }
-        let text = text_of(bytes).map_err(|why| format!("{why}; save it as UTF-8"))?;
+        let text = text_of(&bytes).map_err(|why| format!("{why}; {}", NotText::REMEDY))?;
         let lines = cygnet_config::entries_of(&text);
         let HttpFile::List(of) = kind else {
             return Passwords::parse(lines).map(|passwords| Self::Passwords(Arc::new(passwords)));
@@ -103,7 +103,7 @@ pub(super) fn page_in(file: &SharedContent) -> Option<Page> {
 fn content_type(path: &Path, bytes: &[u8]) -> &'static str {
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
     let extension = extension.to_ascii_lowercase();
-    let has_tag = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).trim_ascii_start().starts_with(b"<");
+    let has_tag = || lossy_text_of(bytes).trim_ascii_start().starts_with('<');
     let html = ("text/html", "text/html; charset=utf-8");
     let (media_type, with_charset) = match media_types::of_extension(&extension) {
         Some("text/css") => ("text/css", "text/css; charset=utf-8"),
@@ -111,7 +111,7 @@ fn content_type(path: &Path, bytes: &[u8]) -> &'static str {
         Some("text/html") => html,
         Some("text/xml") => return "application/xml",
         Some(known) if is_type_of_page(known) => return known,
-        _ if has_tag && extension != "txt" => html,
+        _ if extension != "txt" && has_tag() => html,
         _ => ("text/plain", PLAIN_TEXT),
     };
     if media_types::is_utf8(media_type, bytes, bytes.len() as u64) { with_charset } else { media_type }

@@ -271,7 +271,7 @@ fn digest(kind: HttpFile, bytes: &[u8]) -> [u8; 32] {
     if kind == HttpFile::Page {
         return digest_of_set(vec![bytes]);
     }
-    let text = text_of(bytes.to_vec()).unwrap_or_default();
+    let text = text_of(bytes).unwrap_or_default();
     digest_of_set(entries_of(&text).map(|(_, entry)| entry).collect())
 }
 

@@ -15,7 +15,7 @@ impl Hosts {
     /// Parses the file, and skips lines that are malformed or not UTF-8.
     pub(super) fn parse(file: &[u8]) -> Self {
         let mut hosts = Self::default();
-        for line in String::from_utf8_lossy(file).lines() {
+        for line in cygnet_config::lossy_text_of(file).lines() {
             let mut words = line.split('#').next().unwrap_or_default().split_ascii_whitespace();
             let Some(Ok(address)) = words.next().map(str::parse::<IpAddr>) else { continue };
             for name in words {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use cygnet_base::names::FirstNames;
 use cygnet_config::model::{ClusterConfig, HttpFile, Service, SharedFile};
-use cygnet_config::{entries_of, shared_files, text_of};
+use cygnet_config::{entries_of, lossy_text_of, shared_files};
 use cygnet_ha::state::{Configuration, FileContents, StoredFile};
 use cygnet_traffic::access::passwords::user_and_hash;
 
@@ -242,7 +242,7 @@ impl Edit<'_> {
         }
         let current = entries(self.current);
         let earlier: BTreeSet<String> = formers.iter().flat_map(|former| entries(former)).collect();
-        let text = text(self.edited);
+        let text = lossy_text_of(self.edited);
         let (number, line) =
             entries_of(&text).find(|(_, line)| earlier.contains(*line) && !current.contains(*line))?;
         let user =
@@ -259,9 +259,5 @@ fn users(content: &[u8]) -> BTreeSet<String> {
 }
 
 fn entries(content: &[u8]) -> BTreeSet<String> {
-    entries_of(&text(content)).map(|(_, line)| line.to_owned()).collect()
-}
-
-fn text(content: &[u8]) -> String {
-    text_of(content.to_vec()).unwrap_or_else(|_| String::from_utf8_lossy(content).into_owned())
+    entries_of(&lossy_text_of(content)).map(|(_, line)| line.to_owned()).collect()
 }

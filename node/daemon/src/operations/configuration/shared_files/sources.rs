@@ -189,7 +189,7 @@ impl Reader<'_> {
 
 /// The effect of a `content` without entries, if `running` uses this file as a list or for passwords.
 fn effect_if_empty(running: &ClusterConfig, name: &str, content: &[u8]) -> Option<&'static str> {
-    let text = text_of(content.to_vec()).ok()?;
+    let text = text_of(content).ok()?;
     if entries_of(&text).next().is_some() {
         return None;
     }
