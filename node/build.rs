@@ -1,4 +1,4 @@
-//! Sets `CYGNET_VERSION`: the package's version, and the commit where it is known, as in `0.2.0+1a2b3c4d`.
+//! Sets `CYGNET_VERSION`: the package's version, and the commit where it is known, as in `1.2.3+1a2b3c4d`.
 //!
 //! This crate does it because it is compiled last, so a commit rebuilds nothing else.
 

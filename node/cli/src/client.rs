@@ -198,7 +198,9 @@ impl Client {
         // A change that was made must be reported as made.
         if !response.headers().contains_key(RELEASE_HEADER) && (changes_nothing || !is_done) {
             let work = exchange(&self.node, Method::GET, compat::VERSION_PATH, Bytes::new());
-            if let Some(Ok(status)) = with_timeout(time, work).await {
+            if let Some(Ok(status)) = with_timeout(time, work).await
+                && !status.headers().contains_key(RELEASE_HEADER)
+            {
                 compat::check_release(status.body())?;
             }
         }

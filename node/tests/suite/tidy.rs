@@ -330,7 +330,10 @@ fn only_boundaries_search_messages() {
 /// Whether the line has a version such as 0.4.0. An address has four parts.
 fn names_a_release(line: &str) -> bool {
     let mut words = line.split(|letter: char| !letter.is_ascii_digit() && letter != '.');
-    words.any(|word| matches!(word.trim_end_matches('.').split('.').collect::<Vec<_>>()[..], ["0", _, "0"]))
+    words.any(|word| {
+        let parts: Vec<&str> = word.trim_end_matches('.').split('.').collect();
+        matches!(parts[..], ["0", minor, "0"] if !minor.is_empty())
+    })
 }
 
 #[test]

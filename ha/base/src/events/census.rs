@@ -1,7 +1,7 @@
 //! Fair eviction for bounded histories: the most frequent kind of event gives way, so that a flood of one kind cannot
 //! push out commands or moves.
 //!
-//! The replicated history uses it too, so a change of the rule needs a new feature level.
+//! The replicated history uses it too, so a change of the rule needs a new kind of log entry.
 
 use std::collections::BTreeMap;
 

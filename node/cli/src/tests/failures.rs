@@ -44,7 +44,7 @@ fn a_closed_connection_or_an_invalid_response_is_an_error() {
     let listener = UnixListener::bind(&path).unwrap();
     let answers: [&[u8]; 3] = [
         b"",
-        b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}",
+        b"HTTP/1.1 200 OK\r\ncygnet-release: 20\r\ncontent-length: 2\r\n\r\n{}",
         b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{}",
     ];
     let server = std::thread::spawn(move || {

@@ -287,6 +287,7 @@ fn a_failing_server_is_shown_with_the_reason_and_the_other_nodes_results() {
     {
         let mut world = served.node.world();
         world.servers[0].check = Some(check.clone());
+        world.servers[0].health = Health::Down;
         world.servers[1].check = Some(up);
         world.facts.services[0].servers_usable = 1;
         world.facts.services[0].troubles = vec![Trouble {

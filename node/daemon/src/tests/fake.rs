@@ -61,6 +61,7 @@ use cygnet_daemon::types::switchover::{SwitchOver, SwitchedOver};
 use cygnet_daemon::types::upgrade::{Program, Upgrade, Upgraded};
 use cygnet_ha::vip::Role;
 use cygnet_ha::vip::driver::{Moved, NotMoved};
+use cygnet_traffic::health::Health;
 use cygnet_traffic::proxy::OpenConnection;
 use cygnet_traffic::tls::Stage;
 use openssl::pkey::PKey;
@@ -369,7 +370,7 @@ impl ServersApi for FakeNode {
         let is_meant =
             |server: &&mut ServerView| server.service == change.service && server.name == change.server;
         for server in world.servers.iter_mut().filter(is_meant) {
-            server.admin = change.admin;
+            set_admin(server, change.admin);
         }
         Ok(())
     }
@@ -395,10 +396,15 @@ impl ServersApi for FakeNode {
             let is_there =
                 |machine: &&MachineFacts| server.address.starts_with(&format!("{}:", machine.address));
             server.machine = drained.iter().find(is_there).map(|machine| machine.drain.clone());
-            server.admin = if server.machine.is_some() { Admin::Drain } else { Admin::Ready };
+            set_admin(server, if server.machine.is_some() { Admin::Drain } else { Admin::Ready });
         }
         Ok(())
     }
+}
+
+fn set_admin(server: &mut ServerView, admin: Admin) {
+    server.admin = admin;
+    server.health = if admin == Admin::Drain { Health::Drained } else { Health::Up };
 }
 
 impl SwitchoverApi for FakeNode {

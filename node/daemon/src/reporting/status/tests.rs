@@ -693,8 +693,7 @@ fn a_missing_standby_is_explained() {
     let drained = remedies("vip www", |facts| {
         let report = facts.members[1].report.as_mut().unwrap();
         (report.ready, report.ready_reason) = (false, "drained by anna: new disk".into());
-        // An older version sends only the text.
-        *report = NodeReport::decode(&report.encode()).unwrap();
+        report.drained = true;
     });
     let reported = "lb2 is not ready: drained by anna: new disk; `cygnet node ready` there";
     assert_eq!(drained, [("vip www (192.0.2.100) has no standby that is ready".into(), reported.into())]);
