@@ -8,6 +8,7 @@ use cygnet_daemon::types::facts::{ServiceFacts, Trouble};
 use cygnet_daemon::types::health::{CheckState, CheckView, Elsewhere};
 use cygnet_daemon::types::servers::{ServerView, Silence};
 use cygnet_ha::consensus::{OwnKeys, TicketKeyAge, TicketStatus};
+use cygnet_traffic::health::Health;
 use serde_json::Value;
 
 use super::{Closed, Served, Terminal, run, run_into, run_on};
@@ -71,8 +72,6 @@ fn large(served: &Served) {
 
 #[test]
 fn a_healthy_replica_is_no_failure_and_a_full_server_and_a_second_primary_are() {
-    use cygnet_traffic::health::Health;
-
     let served = Served::start();
     let one = served.node.world().servers[0].clone();
     let server = |(name, health, state): (&str, Health, CheckState)| ServerView {
