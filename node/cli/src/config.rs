@@ -22,13 +22,14 @@ use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::{FileKind, Problem, TEXT_BYTES_MAX};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::operations::configuration::lint;
 use cygnet_daemon::operations::configuration::preflight::unusable_files;
 use cygnet_daemon::operations::configuration::source::{Source, resolve_paths, skipped_files};
 use cygnet_daemon::types::configuration::{
     ConfigDiff, ConfigEntry, ConfigHistory, ConfigText, ConfigVersion, Confirmation,
 };
 use cygnet_traffic::access::geo::Countries;
-use cygnet_traffic::plan::{certificate_warnings, guard_warnings, warnings};
+use cygnet_traffic::plan::certificate_warnings;
 use serde::Serialize;
 
 use super::client::with_query;
@@ -207,15 +208,7 @@ pub(super) fn read_text(path: &Path) -> Result<String, ApiError> {
 
 /// Notes about settings that are valid but probably mistakes.
 pub(super) fn lint_notes(cluster: &ClusterConfig) -> Vec<String> {
-    warnings(cluster)
-        .into_iter()
-        .chain(guard_warnings(cluster))
-        .chain(cygnet_daemon::operations::configuration::guard::roots::warnings(cluster))
-        .chain(cygnet_config::ineffective_settings(cluster))
-        .chain(cygnet_config::spread_warnings(cluster))
-        .chain(cygnet_daemon::features::acme::preflight::warnings(cluster))
-        .map(|doubt| note(&doubt))
-        .collect()
+    lint::findings(cluster).iter().map(ToString::to_string).collect()
 }
 
 fn note(doubt: &Problem) -> String {
@@ -269,7 +262,6 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> CommandResult {
                 let notes = empty
                     .into_iter()
                     .chain(lint_notes(&cluster))
-                    .chain(cygnet_config::data_port_warnings(&cluster).iter().map(note))
                     .chain(refused.iter().map(note))
                     .chain(skipped_files(path))
                     .chain(shared_files::notes(&read, path, session))

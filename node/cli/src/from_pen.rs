@@ -11,6 +11,7 @@ use cygnet_config::{CONNECTIONS_MAX, IDLERS_MAX, WEIGHT_MAX, parse_cluster, to_t
 use cygnet_pen::options::{Parsed, Stop, parse};
 use cygnet_pen::service::Translation;
 use cygnet_pen::{COUNTRIES, Effect, Environment, Files, Pen, StartupStatistics, System};
+use cygnet_traffic::access::leaks::spell_out;
 
 use super::Session;
 use super::exit::{CommandResult, Exit};
@@ -66,6 +67,12 @@ fn render_cluster_file(pen: &Pen, messages: &[String]) -> String {
     let Translation { mut config, mut untranslated } = pen.to_config();
     for list in &mut config.acls {
         remove_unmatchable_entries(list);
+        for entry in spell_out(list) {
+            untranslated.push(format!(
+                "\"{entry}\" is left out of {}: an earlier entry admits its clients",
+                list.name
+            ));
+        }
     }
     for service in &mut config.services {
         // Pen's other settings only concern connections.

@@ -24,8 +24,54 @@ pub enum Kind {
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
     // What the files alone prove.
+    /// Clients can download a private key or a password file.
+    ServedSecret,
+    /// A password file or a list is empty.
+    EmptyFile,
+    /// A file of CAs has a revocation list, which is not read from there.
+    IgnoredRevocations,
+    /// An access list looks like an allow list, and admits all clients that it does not name.
+    OpenAccessList,
+    /// An entry of an access list admits the clients that a later one denies.
+    OverruledDenial,
+    /// A rule or policy looks like a restriction, and keeps nobody out.
+    VoidRestriction,
+    /// A rule serves what another one restricts.
+    BypassedRestriction,
+    /// A rule for a limit or a header takes requests from a later route.
+    DivertedRequests,
+    /// A link can extend the host of a redirect.
+    OpenRedirect,
+    /// A value has the syntax of another proxy.
+    ForeignSyntax,
+    /// A script never runs, or the check of its servers cannot pass.
+    UnusableScript,
+    /// A setting of PHP reaches the requests of other rules.
+    LastingPhpSetting,
+    /// The services of one `cookie_scope` cannot follow each other's cookies.
+    SplitCookieScope,
+    /// A hook is about a virtual address or a service that does not exist.
+    UnknownSubject,
     /// An address that is probably a typo.
     MistypedAddress,
+    /// A link names the whole host of a redirect.
+    RedirectToAnyHost,
+    /// A setting has no effect, or not for all its requests.
+    NoEffect,
+    /// A value looks like a pattern or a variable, outside of a restriction.
+    LiteralText,
+    /// One client can get different servers.
+    SplitClients,
+    /// A single port counts as a data port.
+    UndeclaredDataPort,
+    /// A listener cannot fail over, or competes with outgoing connections.
+    FragileListener,
+    /// The page or a secret is less protected than it could be.
+    Exposure,
+    /// Clients that use TLS would use it within TLS.
+    NestedTls,
+    /// The order of a certificate will fail, or give one that no client trusts.
+    DoubtfulOrder,
 
     // What the sources of the files show.
     /// A copy of a file has missed someone else's change.
@@ -47,7 +93,30 @@ impl Cause {
         use Kind::{Harm, Mistake};
         match self {
             // What the files alone prove.
-            Self::MistypedAddress => Mistake,
+            Self::ServedSecret
+            | Self::EmptyFile
+            | Self::IgnoredRevocations
+            | Self::OpenAccessList
+            | Self::OverruledDenial
+            | Self::VoidRestriction
+            | Self::BypassedRestriction
+            | Self::DivertedRequests
+            | Self::OpenRedirect
+            | Self::ForeignSyntax
+            | Self::UnusableScript
+            | Self::LastingPhpSetting
+            | Self::SplitCookieScope
+            | Self::UnknownSubject
+            | Self::MistypedAddress => Mistake,
+            Self::RedirectToAnyHost => Harm,
+            Self::NoEffect
+            | Self::LiteralText
+            | Self::SplitClients
+            | Self::UndeclaredDataPort
+            | Self::FragileListener
+            | Self::Exposure
+            | Self::NestedTls
+            | Self::DoubtfulOrder => Kind::Fact,
 
             // What the sources of the files show.
             Self::OutdatedCopy => Mistake,

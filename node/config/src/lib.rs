@@ -32,7 +32,7 @@ pub use edit::print::to_toml;
 pub use edit::resolved::{AddressLookup, numbered_name, resolved};
 pub use edit::secrets::{lacks_secrets, without_secrets};
 pub use edit::standalone::{certain_kind, standalone_node, with_absolute_paths};
-pub use keys::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, policy_line};
+pub use keys::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, conditions_line, policy_line};
 pub use limits::{
     ACL_ENTRIES_MAX, ACLS_MAX, ACME_NAMES_MAX, CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN,
     CHECK_PATH_MAX, CONNECTIONS_MAX, DIRECT_SERVERS_MAX, HOOKS_MAX, IDLERS_MAX, KERNEL_SERVERS_MAX,
@@ -40,10 +40,9 @@ pub use limits::{
     RANGES_MAX, RISE_FALL_MAX, ROUTE_NAMES_MAX, ROUTES_MAX, SERVERS_IN_ALL_MAX, SERVERS_MAX, SERVICES_MAX,
     SITE_NAMES_MAX, UNPROXIED_SERVICES_MAX, VIPS_MAX, WEIGHT_MAX, WORKERS_MAX,
 };
-pub use lint::ineffective::ineffective_settings;
 pub use lint::kernel::could_forward;
 pub use lint::mistyped_addresses::mistyped_addresses;
-pub use lint::port_ranges::data_port_warnings;
+pub use lint::{Place, findings};
 pub use load::cluster::{parse_cluster, parse_cluster_for};
 pub use model::{all_servers, host_names};
 pub use parse::acme::AUTHORITIES_MAX;
@@ -61,7 +60,7 @@ pub use text::encoding::{NotText, entries_of, lines_of, lossy_text_of, text_of};
 pub use text::problem::{CLUSTER_FILE, NODE_FILE, PROBLEMS_MAX, Problem, shortened};
 pub use text::programs::Program;
 pub use validate::combined::{check_against_node, obstacles, unused_sections, vip_settings, virtual_source};
-pub use validate::spread::{divide_limits, spread_warnings};
+pub use validate::spread::divide_limits;
 pub use values::http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, compile_regex, list_entry};
 pub use values::patterns::regex_patterns;
 pub use values::static_files::{LINK_TARGETS_MAX, TRY_FILES_MAX};

@@ -44,7 +44,7 @@ pub(crate) use node::{CLUSTER, MEMBER, NODE, NODE_VIP, REMOTE, ROLES, STORAGE, d
 pub use node::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR};
 pub(crate) use page::PAGE;
 pub(crate) use policy::POLICY;
-pub use policy::policy_line;
+pub use policy::{conditions_line, policy_line};
 pub(crate) use rule::{CONDITIONS, RULE};
 pub(crate) use server::{POOL_ONLY, SERVER, default_server};
 pub(crate) use service::{ACL, ROUTE, SERVICE, default_service};

@@ -8,7 +8,7 @@ use super::check::statuses;
 use super::rule::{EXCEPTIONS, exceptions};
 use super::{Mask, Shape, edits, forward_auth, keys, put};
 use crate::keys::{CONDITIONS, Key};
-use crate::model::Policy;
+use crate::model::{Conditions, Policy};
 use crate::text::problem::Fault;
 use crate::values::http_values::{LIST_ENTRIES_MAX, list};
 use crate::values::{boolean, duration, http_values as http, name, request_rate};
@@ -156,6 +156,12 @@ fn not_false<'v, 'd>(value: &'v DeValue<'d>) -> Result<&'v DeValue<'d>, Fault> {
 pub fn policy_line(policy: &Policy) -> String {
     let pairs = [masked_pairs(CONDITIONS, &policy.when), masked_pairs(POLICY, policy)].concat();
     format!("policy = [{{ {} }}]", pairs.join(", "))
+}
+
+/// Prints conditions as an inline table, without their secrets.
+#[must_use]
+pub fn conditions_line(conditions: &Conditions) -> String {
+    format!("{{ {} }}", masked_pairs(CONDITIONS, conditions).join(", "))
 }
 
 fn masked_pairs<M: Default>(keys: &[Key<M>], model: &M) -> Vec<String> {

@@ -2,30 +2,36 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use super::Place;
+use crate::finding::{Cause, Finding};
 use crate::model::{ClusterConfig, Service};
-use crate::text::problem::{CLUSTER_FILE, Problem};
 
 /// Compares each service with the first one of its scope.
-pub(super) fn mismatches(cluster: &ClusterConfig) -> Vec<Problem> {
+pub(super) fn findings(cluster: &ClusterConfig) -> Vec<Finding> {
     let mut firsts = HashMap::new();
-    let mut problems = Vec::new();
+    let mut found = Vec::new();
     for service in cluster.services.iter().filter(|it| cookie(it).is_some() && !it.servers.is_empty()) {
         let first = *firsts.entry(service.cookie_scope()).or_insert(service);
-        let difference = if cookie(first) != cookie(service) {
-            "another `cookie` or `cookie_domain`"
-        } else if server_names(first) != server_names(service) {
-            "other names for its servers"
+        let own_servers = server_names(service);
+        let other_servers = server_names(first);
+        let (cause, difference) = if cookie(first) != cookie(service) {
+            (Cause::SplitCookieScope, "another `cookie` or `cookie_domain`")
+        } else if own_servers.is_disjoint(&other_servers) {
+            (Cause::SplitCookieScope, "other names for its servers")
+        } else if own_servers != other_servers {
+            // A service may run on only some of the machines, and a dead server may have left only one of the lists.
+            (Cause::SplitClients, "not all the same servers")
         } else {
             continue;
         };
-        problems.push(Problem::new(
-            CLUSTER_FILE,
-            format!("{}[{}].http.cookie_scope", service.table(), service.name),
-            format!("{} has the same scope but {difference}, so clients can change their server", first.name),
-            "write the same in both, or give each its own scope",
-        ));
+        let what =
+            format!("{} has the same scope but {difference}, so clients can change their server", first.name);
+        let remedy = "write the same in both, or remove `cookie_scope`, so that each has its own";
+        let finding = Place::service(service).key("http.cookie_scope").finding(cause, what, remedy);
+        // The order of the services decides which of the two gets the message.
+        found.push(finding.about(format!("cookie_scope {}", service.cookie_scope())));
     }
-    problems
+    found
 }
 
 /// The name and the domain, by which a browser identifies the cookie.

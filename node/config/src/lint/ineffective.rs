@@ -1,12 +1,13 @@
-//! Finds settings that have no effect where they stand. Released versions accept them, so they only get a warning.
+//! Finds settings that have no effect where they stand.
 
 use std::collections::HashSet;
 
-use super::foreign_syntax;
+use super::Place;
+use crate::finding::{Cause, Finding};
 use crate::model::{
     Algorithm, Clients, ClusterConfig, Http, Listed, LogFormat, Selector, Service, TlsListen, TlsVersion,
 };
-use crate::text::problem::{CLUSTER_FILE, PROBLEMS_MAX, Problem};
+use crate::text::problem::{CLUSTER_FILE, Problem};
 use crate::values::inline_acl;
 
 /// A key whose effect depends on other settings of its service.
@@ -18,7 +19,7 @@ struct Dependency {
     is_inheritable: bool,
 }
 
-/// Whether a need is met, and the end of the warning otherwise.
+/// Whether a need is met, and the end of the message otherwise.
 type Need = (bool, &'static str);
 
 fn own(key: &'static str, is_set: bool, need: Need) -> Dependency {
@@ -29,15 +30,13 @@ fn inheritable(key: &'static str, is_set: bool, need: Need) -> Dependency {
     Dependency { key, is_set, need, is_inheritable: true }
 }
 
-/// The warnings for a configuration, including those for the syntax of other proxies.
-#[must_use]
-pub fn ineffective_settings(cluster: &ClusterConfig) -> Vec<Problem> {
+pub(super) fn findings(cluster: &ClusterConfig) -> Vec<Finding> {
     let routed: HashSet<&str> =
         cluster.services.iter().flat_map(|it| &it.routes).map(|route| route.service.as_str()).collect();
     let (mut effective, mut unmet) = (HashSet::new(), Vec::new());
     let parents: HashSet<&String> = cluster.services.iter().flat_map(|it| &it.parent).collect();
     let written = cluster.services.iter().filter(|service| service.parent.is_none());
-    for service in written.clone() {
+    for service in written {
         let has_servers = service.all_servers().next().is_some() || parents.contains(&service.name);
         let servers = (has_servers, "without servers of its own");
         let accepts = (
@@ -56,27 +55,16 @@ pub fn ineffective_settings(cluster: &ClusterConfig) -> Vec<Problem> {
         }
     }
     unmet.retain(|(_, it)| !(it.is_inheritable && effective.contains(it.key)));
-    let warnings = unmet.into_iter().map(|(service, Dependency { key, need: (_, why), .. })| {
-        let key = format!("{}[{}].{key}", service.table(), service.name);
-        Problem::new(
-            CLUSTER_FILE,
-            key,
-            format!("this has no effect {why}"),
+    let unmet = unmet.into_iter().map(|(service, Dependency { key, need: (_, why), .. })| {
+        let what = format!("this has no effect {why}");
+        Place::service(service).key(key).finding(
+            Cause::NoEffect,
+            what,
             "remove it, or move it to where it applies",
         )
     });
-    let foreign = written.flat_map(foreign_syntax::warnings);
-    foreign
-        .chain(unused_lists(cluster))
-        .chain(of_local_checks(cluster))
-        .chain(super::cookie_scopes::mismatches(cluster))
-        .chain(super::policies::without_effect(cluster))
-        .chain(super::rules::without_effect(cluster))
-        .chain(super::port_ranges::warnings(cluster))
-        .chain(super::scripts::warnings(cluster))
-        .chain(warnings)
-        .take(PROBLEMS_MAX)
-        .collect()
+    let others = unused_lists(cluster).chain(of_local_checks(cluster));
+    others.map(|problem| Finding::new(Cause::NoEffect, problem)).chain(unmet).collect()
 }
 
 fn of_service(service: &Service, servers: Need) -> Vec<Dependency> {
@@ -248,7 +236,7 @@ mod tests {
     use super::*;
 
     fn keys(text: &str) -> Vec<String> {
-        ineffective_settings(&crate::parse_cluster(text, "c").unwrap()).into_iter().map(|it| it.key).collect()
+        findings(&crate::parse_cluster(text, "c").unwrap()).into_iter().map(|it| it.problem.key).collect()
     }
 
     fn service(name: &str, lines: &str) -> String {
@@ -258,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_gets_a_warning_until_its_need_is_met() {
+    fn a_setting_is_reported_until_its_need_is_met() {
         for (setting, need, key) in [
             ("fail_timeout = '1m'", "max_fails = 3", "service[a].fail_timeout"),
             (
@@ -275,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_standby_interval_of_a_local_check_gets_a_warning() {
+    fn the_standby_interval_of_a_local_check_is_reported() {
         let text = "[[vip]]\nname = 'www'\naddress = '192.0.2.1'\nid = 1\n\
                     check = { type = 'tcp', address = '127.0.0.1:53', standby_interval = '9s' }";
         assert_eq!(keys(text), ["vip[www].check.standby_interval"]);

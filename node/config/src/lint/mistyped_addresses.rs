@@ -1,26 +1,34 @@
 //! Finds host names of servers that are mistyped addresses.
 
+use super::Place;
 use crate::document::locate::locate_all;
+use crate::finding::{Cause, Finding};
 use crate::model::ClusterConfig;
 use crate::text::problem::{CLUSTER_FILE, PROBLEMS_MAX, Problem};
 use crate::values::quoted;
 
-/// Host names that are IPv4 addresses with a typo, such as `10.0.0.1l`. Only new files are checked for them: a stored one must still run.
+/// The [`findings`] as problems with their lines.
 #[must_use]
 pub fn mistyped_addresses(cluster: &ClusterConfig, text: &str, file: &str) -> Vec<Problem> {
+    let mut problems: Vec<Problem> =
+        findings(cluster).into_iter().map(|it| it.problem).take(PROBLEMS_MAX).collect();
+    locate_all(&mut problems, CLUSTER_FILE, file, text);
+    problems
+}
+
+/// Host names that are IPv4 addresses with a typo, such as `10.0.0.1l`.
+pub(super) fn findings(cluster: &ClusterConfig) -> Vec<Finding> {
     let servers = cluster
         .services
         .iter()
         .flat_map(|service| service.all_servers().map(move |server| (service, server)));
-    let problems = servers.filter_map(|(service, server)| {
+    let found = servers.filter_map(|(service, server)| {
         let host = server.address.named().filter(|host| resembles_address(&host.name))?;
-        let key = format!("service[{}].server[{}].address", service.name, server.name);
+        let place = Place::service(service).key(&format!("server[{}].address", server.name));
         let what = format!("{} is neither an address nor a host name", quoted(&host.name));
-        Some(Problem::new(CLUSTER_FILE, key, what, "correct the address: four numbers from 0 to 255"))
+        Some(place.finding(Cause::MistypedAddress, what, "correct the address: four numbers from 0 to 255"))
     });
-    let mut problems: Vec<Problem> = problems.take(PROBLEMS_MAX).collect();
-    locate_all(&mut problems, CLUSTER_FILE, file, text);
-    problems
+    found.collect()
 }
 
 /// Whether a name has only numbers before its last label, and that label cannot be a top-level domain.

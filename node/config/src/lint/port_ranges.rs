@@ -2,26 +2,23 @@
 
 use std::ops::RangeInclusive;
 
+use super::Place;
+use crate::finding::{Cause, Finding};
 use crate::model::{Algorithm, ClusterConfig, DataPath, Endpoint, PortRange, Role, Service};
 use crate::parse::hostname::expands_to_many;
-use crate::text::problem::{CLUSTER_FILE, PROBLEMS_MAX, Problem};
 use crate::values::ports::show_data_ports;
 
 /// The source ports of outgoing connections, by Linux's default.
 const EPHEMERAL: RangeInclusive<u16> = 32768..=60999;
 
-pub(super) fn warnings(cluster: &ClusterConfig) -> impl Iterator<Item = Problem> {
-    split_clients(cluster).chain(cluster.services.iter().filter_map(ephemeral_ports))
-}
-
-/// The warnings for services whose single ports are data ports only because the file does not declare any.
-#[must_use]
-pub fn data_port_warnings(cluster: &ClusterConfig) -> Vec<Problem> {
-    cluster.services.iter().filter_map(undeclared_data_ports).take(PROBLEMS_MAX).collect()
+pub(super) fn findings(cluster: &ClusterConfig) -> impl Iterator<Item = Finding> {
+    let of_service =
+        |service| [undeclared_data_ports(service), split_clients(service), ephemeral_ports(service)];
+    cluster.services.iter().flat_map(of_service).flatten()
 }
 
 /// Without the key, a second single port is a data port, although it is more likely an ordinary one.
-fn undeclared_data_ports(service: &Service) -> Option<Problem> {
+fn undeclared_data_ports(service: &Service) -> Option<Finding> {
     if service.data_ports.is_some() {
         return None;
     }
@@ -35,11 +32,11 @@ fn undeclared_data_ports(service: &Service) -> Option<Problem> {
         single.last_port()
     );
     let remedy = format!("if the servers always listen there, add data_ports = {}", show_data_ports(&ranges));
-    Some(Problem::new(CLUSTER_FILE, format!("service[{}].listen", service.name), what, remedy))
+    Some(Place::service(service).key("listen").finding(Cause::UndeclaredDataPort, what, remedy))
 }
 
 /// No outgoing connection starts from a virtual address, so only a wildcard competes with them.
-fn ephemeral_ports(service: &Service) -> Option<Problem> {
+fn ephemeral_ports(service: &Service) -> Option<Finding> {
     let mut ranges = service.listen.iter().filter_map(Endpoint::range);
     let range = ranges.find(|range| {
         let is_ephemeral =
@@ -52,17 +49,17 @@ fn ephemeral_ports(service: &Service) -> Option<Problem> {
     );
     let remedy =
         "write a virtual address or lower ports, or reserve them with net.ipv4.ip_local_reserved_ports";
-    Some(Problem::new(CLUSTER_FILE, format!("service[{}].listen", service.name), what, remedy))
+    Some(Place::service(service).key("listen").finding(Cause::FragileListener, what, remedy))
 }
 
-fn split_clients(cluster: &ClusterConfig) -> impl Iterator<Item = Problem> {
-    cluster.services.iter().filter(|service| lacks_affinity(service)).map(|service| {
+fn split_clients(service: &Service) -> Option<Finding> {
+    lacks_affinity(service).then(|| {
         let remedy = match service.data_path() {
             DataPath::Proxy => "write algorithm = \"source-hash\", or add `sticky`",
             DataPath::Kernel | DataPath::Direct => "write algorithm = \"source-hash\"",
         };
         let what = "a client can get another server on each port, which breaks protocols such as FTP";
-        Problem::new(CLUSTER_FILE, format!("service[{}].algorithm", service.name), what, remedy)
+        Place::service(service).key("algorithm").finding(Cause::SplitClients, what, remedy)
     })
 }
 

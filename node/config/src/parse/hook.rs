@@ -47,7 +47,7 @@ pub(crate) fn hook(
         let remedy = "add latest_only = true, and \"active\" to `events`";
         section.fault(report, "verify", Fault::new("the hook does not follow an address", remedy));
     }
-    // Without `verify` this is only a warning, because released versions accept it.
+    // Without `verify`, a stored version can have this, so `lint` reports it.
     if let Some(about) = vips.and_then(|vips| hook.missing_vip(vips)).filter(|_| !hook.verify.is_empty()) {
         let what = format!("{about:?} names no [[vip]], so no failover would run the hook for it");
         section.fault(report, "about", Fault::new(what, "after a rename, write the new name here too"));

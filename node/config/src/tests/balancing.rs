@@ -30,7 +30,7 @@ fn each_key_is_printed() {
         let text = site(&keys);
         let config = parsed(&text);
         assert_eq!(parsed(&to_toml(&config)), config, "{keys}");
-        assert_eq!(ineffective_settings(&config), [], "{keys}");
+        assert_eq!(reported(&config), [], "{keys}");
     }
 }
 

@@ -9,7 +9,7 @@ fn site(lines: &str) -> String {
 }
 
 fn warnings(text: &str) -> String {
-    printed(&ineffective_settings(&parse_cluster(text, "c").unwrap()))
+    printed(&reported(&parse_cluster(text, "c").unwrap()))
 }
 
 #[test]
@@ -20,7 +20,7 @@ fn foreign_syntax_gets_a_warning_with_our_spelling() {
         ("redirect = '/a$is_args$args'", "write {query} for $is_args$args"),
         ("redirect = 'https://${host}/'", "write {host} for ${host}"),
         ("redirect = '/a?{query}'", "remove the `?`"),
-        ("redirect = '/new/$1'", "write {rest}"),
+        ("redirect = '/new/$1'", "{rest} for what follows"),
         ("path = '/a'\nrewrite = '/b/\\1'", "only the new prefix"),
         ("path = '/a'\nrewrite = '/b$uri'", "$uri is literal text"),
         ("respond = 200\ntext = 'You are {remote_host}'", "{remote_host} is literal text"),
@@ -29,7 +29,7 @@ fn foreign_syntax_gets_a_warning_with_our_spelling() {
         ("response_headers.-Server = false", "write the exact name"),
         ("request_headers.A = '$cookie_sid'", "write {cookie.NAME}"),
         ("response_headers.A = { regex = '(a)', to = '$1' }", "write {1}"),
-        ("path_ends = '.php$'", "write `path_regex`"),
+        ("path_ends = '.php$'", "write path_regex = "),
         ("unless.method = 'GET|HEAD'", "write a list"),
         ("header.User-Agent = '*bot*'", "{ regex"),
         (

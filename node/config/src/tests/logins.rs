@@ -24,17 +24,6 @@ fn redirect(url: &str) -> String {
 }
 
 #[test]
-fn an_unencoded_parameter_gets_a_warning() {
-    let plain = redirect("https://b.test{path}?next={uri}");
-    let warnings = printed(&ineffective_settings(&parse_cluster(&plain, "c").unwrap()));
-    assert!(warnings.contains("write {uri:encoded}"), "{warnings}");
-
-    let encoded = plain.replace("{uri}", "{uri:encoded}");
-    let config = parse_cluster(&encoded, "c").unwrap();
-    assert_eq!(ineffective_settings(&config), []);
-}
-
-#[test]
 fn a_wrong_suffix_is_refused_with_the_right_one() {
     for (url, remedy) in
         [("/?a={header.A:url}", "write {header.A:encoded}"), ("/?a={1:encoded}", "write {1},")]

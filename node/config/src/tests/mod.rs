@@ -5,6 +5,7 @@ mod addresses;
 mod balancing;
 mod combined;
 mod defaults;
+mod findings;
 mod forward;
 mod good;
 mod habits;
@@ -68,4 +69,9 @@ pub(super) fn with(sample: &str, line: &str, replacement: &str) -> String {
 /// The problems as printed, one a line.
 pub(super) fn printed(problems: &[Problem]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}
+
+/// The problems of all findings, whatever their kinds are.
+pub(super) fn reported(cluster: &model::ClusterConfig) -> Vec<Problem> {
+    findings(cluster).into_iter().map(|finding| finding.problem).collect()
 }

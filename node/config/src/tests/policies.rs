@@ -22,7 +22,7 @@ fn policies_are_printed_compared_and_masked() {
     ));
     let config = parsed(&text);
     assert_eq!(parsed(&to_toml(&config)), config);
-    assert_eq!(ineffective_settings(&config), []);
+    assert_eq!(reported(&config), []);
     assert!(!without_secrets(&text).contains("sesame"));
     assert!(config.services.iter().flat_map(|it| &it.policies).all(|it| !policy_line(it).contains("sesame")));
     let changes = diff(&config, &parsed(&text.replace("'2s'", "'3s'")));
@@ -35,11 +35,8 @@ fn a_policy_that_cannot_apply_gets_a_warning() {
         ("{ unless.path = ['/api', '/'], deny = true }", Some("policy[#1].unless")),
         ("{ unless.path_is = '/', deny = true }", None),
         ("{ unless = { path = '/', method = 'GET' }, deny = true }", None),
-        ("{ max_body = 10 }, { path = '/upload', max_body = 99 }", Some("policy[#2].max_body")),
-        ("{ max_body = 10, unless.path = '/upload' }, { path = '/upload', max_body = 99 }", None),
-        ("{ max_body = 99 }, { path = '/login', max_body = 10 }", None),
     ] {
-        let warnings = ineffective_settings(&parsed(&site(&format!("policy = [{policies}]"))));
+        let warnings = reported(&parsed(&site(&format!("policy = [{policies}]"))));
         let keys: Vec<_> = warnings.iter().map(|it| it.key.trim_start_matches("site[www.test].")).collect();
         assert_eq!(keys, Vec::from_iter(expected), "{policies}");
     }

@@ -1,9 +1,10 @@
 //! Ranges in `listen`, and servers with the port `*`.
 
-use super::printed;
+use super::{printed, reported};
+use crate::finding::Cause;
 use crate::losses::losses;
 use crate::model::ClusterConfig;
-use crate::{diff, ineffective_settings, parse_cluster, to_toml};
+use crate::{diff, parse_cluster, to_toml};
 
 const VIP: &str = "[[vip]]\nname = 'www'\nid = 1\naddress = '10.0.0.100'\n";
 const FTP: &str = "'10.0.0.100:21', '10.0.0.100:30000-30999'";
@@ -75,8 +76,8 @@ fn wrong_data_ports_are_refused_with_the_cause() {
 #[test]
 fn a_single_port_that_has_become_a_data_port_gets_a_warning_with_the_line_to_add() {
     let remedies = |listen: &str, keys: &str| -> Vec<String> {
-        let warnings = crate::data_port_warnings(&with_data_ports(listen, keys).unwrap());
-        warnings.into_iter().map(|warning| warning.remedy).collect()
+        let found = crate::findings(&with_data_ports(listen, keys).unwrap()).into_iter();
+        found.filter(|it| it.cause == Cause::UndeclaredDataPort).map(|it| it.problem.remedy).collect()
     };
     let mail = "'10.0.0.100:25', '10.0.0.100:993'";
     let ftps = format!("{FTP}, '10.0.0.100:990'");
@@ -167,7 +168,7 @@ fn a_service_that_may_split_a_client_gets_a_warning() {
         ("servers = ['10.1.0.11:*']", false),
         ("servers = ['10.1.0.11:21', '10.1.0.12:21']", false),
     ] {
-        let warnings = printed(&ineffective_settings(&parsed(&ftp(FTP, keys))));
+        let warnings = printed(&reported(&parsed(&ftp(FTP, keys))));
         assert_eq!(warnings.contains("another server on each port"), warns, "{keys}: {warnings}");
     }
 }
@@ -177,7 +178,7 @@ fn a_wildcard_among_the_ephemeral_ports_gets_a_warning() {
     for (listen, warns) in
         [("0.0.0.0:32000-32768", true), ("0.0.0.0:32000-32767", false), ("10.0.0.100:40000-40999", false)]
     {
-        let warnings = printed(&ineffective_settings(&parsed(&ftp(&format!("'{listen}'"), ""))));
+        let warnings = printed(&reported(&parsed(&ftp(&format!("'{listen}'"), ""))));
         assert_eq!(warnings.contains("ip_local_reserved_ports"), warns, "{listen}");
     }
 }

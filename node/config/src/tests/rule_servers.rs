@@ -19,7 +19,7 @@ fn the_service_has_the_settings_for_servers_and_no_guards_or_edits() {
     let others = "servers = ['10.1.0.1:80']\ncheck.type = 'http'\nclients = '10.0.0.0/8'\nhttp.cookie = 'id'\nhttp.basic_auth = '/users'\n\
                   [defaults.http]\nrequest_rate = '5/1s'\nresponse_headers.A.add = 'b'";
     let mut config = parsed(&site(&format!("{inherited}\n{others}"), "{ path = '/api', @ }"));
-    assert_eq!(ineffective_settings(&config), []);
+    assert_eq!(reported(&config), []);
     let written = format!(
         "[[service]]\nname = 'a.test-api'\nservers = ['10.1.0.2:80']\nhttp.balance = 'request'\nhttp.cookie = 'id-api'\n{inherited}"
     );

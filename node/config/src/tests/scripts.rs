@@ -34,7 +34,7 @@ fn the_settings_are_printed_as_they_were_read_and_the_parameters_are_secrets() {
     );
     let config = parse_cluster(&text, "c").unwrap();
     assert_eq!(parse_cluster(&to_toml(&config), "c").unwrap(), config);
-    assert_eq!(printed(&ineffective_settings(&config)), "");
+    assert_eq!(printed(&reported(&config)), "");
     let masked = without_secrets(&text);
     assert!(masked.contains("/app") && !masked.contains("top-secret"), "{masked}");
 }
@@ -72,11 +72,10 @@ fn unsafe_and_contradictory_settings_are_refused() {
 #[test]
 fn misleading_settings_get_a_warning() {
     for (lines, expected) in [
-        (format!("rule = [{{ {PHP}, fastcgi.params.PHP_VALUE = 'a=1' }}]"), "keeps PHP_VALUE in its worker"),
         (format!("rule = [{{ {PHP} }}]\ncheck.type = 'http'"), "type = \"fastcgi\""),
-        ("rule = [{ files = '/srv', scripts = '/a.php', fallback = '/b.php' }]".to_owned(), "in `scripts`"),
+        ("rule = [{ files = '/srv', scripts = '/a.php', fallback = '/b.php' }]".to_owned(), "to `scripts`"),
     ] {
-        let warnings = printed(&ineffective_settings(&parse_cluster(&site(&lines), "c").unwrap()));
+        let warnings = printed(&reported(&parse_cluster(&site(&lines), "c").unwrap()));
         assert!(warnings.contains(expected), "{lines}: {warnings}");
     }
 }

@@ -47,7 +47,7 @@ fn services_of_one_cookie_scope_get_a_warning_if_they_differ() {
             site("http.cookie = 'lb'"),
             API.replace("10.1.0.31:9000", server)
         );
-        printed(&ineffective_settings(&parsed(&text)))
+        printed(&reported(&parsed(&text)))
     };
     assert_eq!(warnings("lb", "10.1.0.11:8080"), "");
     assert!(warnings("id", "10.1.0.11:8080").contains("another `cookie`"));
@@ -301,7 +301,7 @@ fn a_file_name_that_cannot_be_served_gets_a_warning() {
         ("try_files = '{path}/index.php'", "php.md"),
     ] {
         let text = format!("[[site]]\nnames = ['a.test']\ntls = false\nrule = [{{ files = '/srv', {key} }}]");
-        let warnings = printed(&ineffective_settings(&parse_cluster(&text, "c").unwrap()));
+        let warnings = printed(&reported(&parse_cluster(&text, "c").unwrap()));
         assert!(warnings.contains(remedy), "{key}: {warnings}");
     }
 }

@@ -35,7 +35,7 @@ fn the_examples_are_valid() {
         include_str!("../../../../examples/routed/cluster.toml"),
     ] {
         let cluster = parse_cluster(text, "c").map_err(|problems| printed(&problems)).unwrap();
-        assert!(cluster.vips[0].spread.is_some() && spread_warnings(&cluster).is_empty());
+        assert!(cluster.vips[0].spread.is_some() && validate::spread::split_clients(&cluster).is_empty());
     }
 }
 
@@ -55,7 +55,7 @@ fn features_that_need_the_address_on_one_node_are_refused() {
 #[test]
 fn sticky_clients_that_reach_several_nodes_cause_a_warning() {
     let by_port = "mode = 'hold'\nspread = 'source-port-hash'";
-    let count = |vip, service| spread_warnings(&parsed(vip, service)).len();
+    let count = |vip, service| validate::spread::split_clients(&parsed(vip, service)).len();
     assert_eq!(
         (count(by_port, "sticky = '1h'"), count(SPREAD, "sticky = '1h'"), count(by_port, "")),
         (1, 0, 0)

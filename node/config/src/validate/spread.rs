@@ -8,6 +8,7 @@ use cygnet_base::vip::{Mode, PeerNode};
 use cygnet_netlink::netfilter::conntrack;
 
 use crate::document::section::Section;
+use crate::finding::{Cause, Finding};
 use crate::model::{
     Algorithm, ClusterConfig, DataPath, Endpoint, NodeConfig, PortRange, Referrers, Service, StickyBy,
     Transport, Vip,
@@ -65,29 +66,24 @@ pub(crate) fn refuse_unfit_services(
 }
 
 /// Finds services whose clients lose their server because they reach several nodes.
-#[must_use]
-pub fn spread_warnings(cluster: &ClusterConfig) -> Vec<Problem> {
+pub(crate) fn split_clients(cluster: &ClusterConfig) -> Vec<Finding> {
     let referrers = cluster.referrers();
-    let warning = |service: &Service| {
+    let finding = |service: &Service| {
         let vip = proxying_vips(cluster, &referrers, service)
             .find(|vip| vip.spread == Some(SpreadHash::SourcePort))?;
         let what = format!(
             "vip {} spreads the connections of one client over the nodes, which may choose different servers for a new client",
             vip.name
         );
+        let remedy = "write spread = \"source-hash\", or algorithm = \"source-hash\"";
         let key = format!("{}[{}].sticky", service.table(), service.name);
-        Some(Problem::new(
-            CLUSTER_FILE,
-            key,
-            what,
-            "write spread = \"source-hash\", or algorithm = \"source-hash\"",
-        ))
+        Some(Finding::new(Cause::SplitClients, Problem::new(CLUSTER_FILE, key, what, remedy)))
     };
     let is_at_risk = |service: &&Service| {
         let is_hashed = service.algorithm == Algorithm::SourceHash { with_port: false };
         service.sticky.is_some() && service.sticky_by == StickyBy::Address && !is_hashed
     };
-    cluster.services.iter().filter(is_at_risk).filter_map(warning).collect()
+    cluster.services.iter().filter(is_at_risk).filter_map(finding).collect()
 }
 
 /// This node's settings, if the address is on all nodes.

@@ -50,9 +50,12 @@ static CANDIDATE: LazyLock<Regex> =
 /// Variables without an equivalent. Other words after a `$` are common in URLs, such as OData's `$filter`.
 static UNSUPPORTED: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
-        r"^\$[a-zA-Z_]+$|://\$[a-zA-Z]|\$(proxy|remote|request|sent|server|ssl|time|upstream)_[a-z]|\$(hostname|msec)|%\[[a-z]",
+        r"://\$[a-zA-Z]|\$(proxy|remote|request|sent|server|ssl|time|upstream)_[a-z]|\$(hostname|msec)|%\[[a-z]",
     )
 });
+
+/// A variable of the user's own, or a password.
+static LONE_WORD: LazyLock<Regex> = LazyLock::new(|| pattern(r"^\$[a-zA-Z_]+$"));
 
 static CAPTURE: LazyLock<Regex> = LazyLock::new(|| pattern(r"[$\\][1-9]"));
 
@@ -105,6 +108,14 @@ pub(crate) fn in_template(template: &Template) -> Option<Fault> {
         return None;
     };
     Some(Fault::new("another program's variable is sent as literal text", remedy))
+}
+
+/// Checks a value in which [`in_template`] has found nothing for a variable that may just as well be text.
+pub(crate) fn lone_word(template: &Template) -> Option<Fault> {
+    let remedy = "if it is meant as one, docs/reference/rules.md lists those that Cygnet has";
+    LONE_WORD
+        .is_match(template.as_text()?)
+        .then(|| Fault::new("this looks like a variable, but is sent as text", remedy))
 }
 
 /// Checks a value that cannot have variables.

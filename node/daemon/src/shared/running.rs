@@ -41,8 +41,8 @@ pub(crate) struct Running {
     pub(crate) configured: Arc<ClusterConfig>,
     /// Why the committed version does not run here.
     pub(crate) problem: Option<String>,
-    /// The access lists and rules that admit more than they seem to.
-    pub(crate) guard_warnings: Arc<[Problem]>,
+    /// The mistakes in the text, for the status.
+    pub(crate) mistakes: Arc<[Problem]>,
     /// The source addresses towards the servers.
     pub(crate) sources: Arc<Sources>,
     /// Addresses that cannot be listened on.

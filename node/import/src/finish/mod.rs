@@ -2,6 +2,7 @@
 
 mod certificates;
 mod hashed_names;
+mod mistakes;
 pub(crate) mod outcome;
 pub(crate) mod summary;
 
@@ -47,6 +48,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<ImportRes
         node.table.for_each_source(&mut |directive| notes.translated(directive));
     }
     draft.cluster.for_each_source(&mut |directive| notes.translated(directive));
+    mistakes::check(&mut draft.cluster, &files, &mut notes)?;
     certificates::check(&mut draft, &files, &mut notes);
     add_socket_steps(&mut draft);
     let sites = summary::summarize(&planned, &draft.cluster, &notes);

@@ -79,7 +79,9 @@ pub(super) fn password_file(cx: &mut Translation<'_>, login: &Login) -> String {
         return path.clone();
     }
     let lines: Vec<_> = accounts(cx, login).iter().map(|(name, hash)| format!("{name}:{hash}\n")).collect();
-    let path = cx.draft.private_file(&format!("{}.htpasswd", login.list), lines.concat());
+    // Cygnet takes a file without even a comment for an accident.
+    let text = if lines.is_empty() { "# no users\n".to_owned() } else { lines.concat() };
+    let path = cx.draft.private_file(&format!("{}.htpasswd", login.list), text);
     cx.password_files.insert(login.clone(), path.clone());
     path
 }

@@ -134,6 +134,11 @@ impl Files {
         Self { root: root.to_owned(), count: 0, bytes: 0, excess: None }
     }
 
+    /// Whether the paths in a configuration lead to its files as they are written.
+    pub(crate) fn are_of_this_machine(&self) -> bool {
+        self.root == Path::new("/")
+    }
+
     /// Where a path that a configuration names is on this machine. A relative path starts at `directory`.
     #[must_use]
     pub fn resolve(&self, named: impl AsRef<Path>, directory: &Path) -> PathBuf {

@@ -177,7 +177,7 @@ fn cause(problem: &Problem, is_secret: bool) -> String {
     format!("{}: {}", problem.key, without_queries(what))
 }
 
-fn blame(sources: &[Directive], key: &str, severity: Severity, message: &str, notes: &mut Notes) {
+pub(crate) fn blame(sources: &[Directive], key: &str, severity: Severity, message: &str, notes: &mut Notes) {
     if sources.is_empty() {
         let whole_file = crate::input::Position { file: "cluster.toml".into(), line: 0 };
         let directive = notes.directive(&whole_file, key);
@@ -187,7 +187,7 @@ fn blame(sources: &[Directive], key: &str, severity: Severity, message: &str, no
 }
 
 /// The sources of the innermost table along a path that has any.
-fn enclosing_sources(root: &Table, path: &Path) -> Vec<Directive> {
+pub(crate) fn enclosing_sources(root: &Table, path: &Path) -> Vec<Directive> {
     let enclosing = tables_along(root, path).into_iter().rev().find(|table| !table.sources.is_empty());
     enclosing.map(|table| table.sources.clone()).unwrap_or_default()
 }

@@ -5,6 +5,7 @@ mod discover;
 mod files;
 mod keepalived;
 mod large;
+mod mistakes;
 mod protection;
 mod prune;
 mod scripts;

@@ -1,8 +1,11 @@
-//! Every block of TOML in the documents passes the real parser and the JSON Schema, as a whole file or as a part of one.
+//! Every block of TOML in the documents passes the real parser, the search for mistakes and the JSON Schema,
+//! as a whole file or as a part of one.
 
 use std::process::Command;
 
+use cygnet_config::finding::Kind;
 use cygnet_config::{Problem, parse_cluster, parse_node};
+use cygnet_traffic::plan::findings_in_text;
 
 use super::markdown::Page;
 use super::validator;
@@ -39,9 +42,30 @@ fn cluster_files(block: &str) -> Vec<String> {
 
 /// The problems of a block in the file into which it fits best.
 fn problems(block: &str) -> Vec<Problem> {
-    let in_cluster = cluster_files(block).into_iter().map(|file| parse_cluster(&file, "cluster.toml").err());
-    let in_node = node_files(block).into_iter().map(|file| parse_node(&file, "node.toml").err());
-    in_cluster.chain(in_node).map(Option::unwrap_or_default).min_by_key(Vec::len).unwrap_or_default()
+    let in_cluster = cluster_files(block).into_iter().map(|file| refusals(&file));
+    let in_node =
+        node_files(block).into_iter().map(|file| parse_node(&file, "node.toml").err().unwrap_or_default());
+    in_cluster.chain(in_node).min_by_key(Vec::len).unwrap_or_default()
+}
+
+/// The errors of a cluster file, or else the findings for which a change is refused.
+fn refusals(text: &str) -> Vec<Problem> {
+    let found = match parse_cluster(text, "cluster.toml") {
+        Ok(cluster) => findings_in_text(&cluster),
+        Err(problems) => return problems,
+    };
+    found.into_iter().filter(|finding| finding.kind != Kind::Fact).map(|finding| finding.problem).collect()
+}
+
+#[test]
+fn no_cluster_file_in_the_repository_has_a_mistake() {
+    let mut texts = files(".toml");
+    texts.retain(|(_, text)| parse_cluster(text, "").is_ok());
+    assert!(texts.len() > 15, "{}", texts.len());
+    let lines = |(path, text): &(String, String)| {
+        Vec::from_iter(refusals(text).iter().map(|it| format!("{path}: {it}")))
+    };
+    report("mistakes", &Vec::from_iter(texts.iter().flat_map(lines)));
 }
 
 #[test]
@@ -73,8 +97,13 @@ fn every_configuration_in_the_documents_is_valid() {
 #[test]
 fn no_surrounding_file_hides_a_mistake() {
     assert_eq!(problems("sticky = '30m'\n"), []);
-    for block in ["stiky = '30m'\n", "sticky = 'long'\n", "clients = 'unknown'\n", "[[site]]\ntls = false\n"]
-    {
+    for block in [
+        "stiky = '30m'\n",
+        "sticky = 'long'\n",
+        "clients = 'unknown'\n",
+        "[[site]]\ntls = false\n",
+        "policy = [{ path = '/a, /b', deny = true }]\n",
+    ] {
         assert_ne!(problems(block), [], "{block}");
     }
 }

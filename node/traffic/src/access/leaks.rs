@@ -2,7 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use cygnet_config::finding::{Cause, Finding};
 use cygnet_config::model::{Acl, AclEntry, AclMatch};
+use cygnet_config::{CLUSTER_FILE, Problem};
 
 /// Addresses for documentation, as examples of clients from anywhere.
 pub(crate) const STRANGERS: [IpAddr; 4] = [
@@ -12,13 +14,41 @@ pub(crate) const STRANGERS: [IpAddr; 4] = [
     IpAddr::V6(Ipv6Addr::new(0x3fff, 0, 0, 0, 0, 0, 0, 9)),
 ];
 
-/// The leak of a list, with its remedy.
-pub(crate) fn leak(acl: &Acl) -> Option<(String, &'static str)> {
-    let open_end = open_end(acl)
-        .map(|what| (what, "end the list with \"deny all\", or with \"permit all\" if that is meant"));
-    open_end.or_else(|| {
-        Some((overruled_denial(&acl.entries)?, "move that entry up, because the first match wins"))
-    })
+pub(crate) fn findings(acl: &Acl) -> Vec<Finding> {
+    let key = format!("acl[{}].entries", acl.name);
+    let mut found = Vec::new();
+    if let Some(what) = open_end(acl) {
+        let remedy = "end the list with \"deny all\", or with \"permit all\" if that is meant";
+        found.push(Finding::new(Cause::OpenAccessList, Problem::new(CLUSTER_FILE, &key, what, remedy)));
+    }
+    // A long list of denials needs no comparisons.
+    for (at, denial) in acl.entries.iter().enumerate().skip_while(|(_, entry)| !entry.permit) {
+        let Some(earlier) = overruling_permit(&acl.entries, at) else { continue };
+        let what = format!("\"{earlier}\" admits the clients of \"{denial}\", because the first match wins");
+        let remedy = "to refuse them, move the denial above that entry; to admit them, remove it";
+        let problem = Problem::new(CLUSTER_FILE, &key, what, remedy);
+        found.push(Finding::new(Cause::OverruledDenial, problem).about(format!("{key} {denial}")));
+    }
+    found
+}
+
+/// Makes a list of another program say what it does, so that it has no findings, and admits the same clients.
+/// Returns the entries that had no effect, and are removed.
+pub fn spell_out(acl: &mut Acl) -> Vec<AclEntry> {
+    if findings(acl).is_empty() {
+        return Vec::new();
+    }
+    // Without an entry for all clients, the last one decides about the others, even if it is removed here.
+    if !acl.entries.iter().any(|entry| entry.who == AclMatch::All) {
+        acl.entries.push(AclEntry { permit: acl.effective().1, who: AclMatch::All });
+    }
+    let mut removed = Vec::new();
+    for at in (0..acl.entries.len()).rev() {
+        if overruling_permit(&acl.entries, at).is_some() {
+            removed.push(acl.entries.remove(at));
+        }
+    }
+    removed
 }
 
 /// Finds a list that looks like an allow list, and admits all clients that it does not name.
@@ -47,18 +77,13 @@ fn is_exception(permitted: &AclMatch, denied: &AclMatch) -> bool {
     }
 }
 
-/// Finds an entry that denies clients whom an earlier one has permitted already.
-fn overruled_denial(entries: &[AclEntry]) -> Option<String> {
-    let first_permit = entries.iter().position(|entry| entry.permit)?;
-    let mut denials = entries.iter().enumerate().skip(first_permit).filter(|(_, entry)| !entry.permit);
-    denials.find_map(|(at, denial)| {
-        let denied = Network::of(&denial.who)?;
-        let covers = |earlier: &&AclEntry| {
-            earlier.who == AclMatch::All || Network::of(&earlier.who).is_some_and(|it| it.contains(denied))
-        };
-        let earlier = entries[..at].iter().find(covers).filter(|earlier| earlier.permit)?;
-        Some(format!("\"{earlier}\" admits {} before \"{denial}\" can refuse it", denied.address))
-    })
+/// If the entry at this position denies clients whom an earlier one has permitted already, that earlier one.
+fn overruling_permit(entries: &[AclEntry], at: usize) -> Option<&AclEntry> {
+    let denied = Network::of(&entries[at].who).filter(|_| !entries[at].permit)?;
+    let covers = |earlier: &&AclEntry| {
+        earlier.who == AclMatch::All || Network::of(&earlier.who).is_some_and(|it| it.contains(denied))
+    };
+    entries[..at].iter().find(covers).filter(|earlier| earlier.permit)
 }
 
 /// Addresses under any mask, which for IPv4 need not be a prefix.

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 pub mod acl;
 pub mod bans;
 pub mod geo;
-pub(crate) mod leaks;
+pub mod leaks;
 pub mod passwords;
 
 /// An access list.

@@ -2,7 +2,7 @@
 //!
 //! Each CA's lists are judged alone, so one bad list delays neither the revocations of another CA nor the removal of one.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cygnet_base::clock::unix_s;
@@ -63,6 +63,11 @@ impl TrustFiles<'_> {
         let load =
             |files: Self| Authorities::load(files.authorities, files.directory, files.revocations).ok();
         replace(&load(former)?, load(self)?).ok()?.1
+    }
+
+    /// A file among the CAs with a revocation list that is not used; `None` also if they cannot be loaded. Blocks on them.
+    pub(crate) fn ignored_list(self) -> Option<PathBuf> {
+        Authorities::load(self.authorities, self.directory, self.revocations).ok()?.ignored_list
     }
 }
 

@@ -67,8 +67,7 @@ fn key_of(user: &str) -> String {
 }
 
 /// The settings that are valid, but with which an order fails, or is not what it seems.
-#[must_use]
-pub fn warnings(cluster: &ClusterConfig) -> Vec<Problem> {
+pub(crate) fn doubts(cluster: &ClusterConfig) -> Vec<Problem> {
     let mut warnings = Vec::from_iter(unreachable_ports(cluster));
     let (authorities, certificates) = (cluster.authorities(), cluster.acme_certificates());
     if certificates.is_empty() {
@@ -189,7 +188,7 @@ mod tests {
             let site = |n: usize| format!("[[site]]\nnames = ['s{n}{name}']\nservers = ['10.1.0.1:80']\n");
             let cluster =
                 cygnet_config::parse_cluster(&(0..count).map(site).collect::<String>(), "c").unwrap();
-            warnings(&cluster).iter().any(|warning| warning.remedy.contains("acme:*."))
+            doubts(&cluster).iter().any(|warning| warning.remedy.contains("acme:*."))
         };
         assert_eq!(
             [advice(51, ".example.org"), advice(50, ".example.org"), advice(51, ".org")],

@@ -11,14 +11,15 @@ use std::collections::{BTreeSet, HashSet};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use cygnet_config::model::{
-    Certificate, Check, ClusterConfig, Endpoint, HttpFile, KeySource, LogTo, NodeConfig, SecretSource,
-    Service, SharedFile, TlsConnect, TlsListen, Vip,
+    Certificate, Check, ClusterConfig, Endpoint, HttpFile, LogTo, NodeConfig, SecretSource, Service,
+    SharedFile, TlsConnect, TlsListen,
 };
 use cygnet_config::{CLUSTER_FILE, Problem, all_servers, host_names};
+use cygnet_traffic::plan::roots::real_path;
 
 use crate::base::api::types::{ApiError, ErrorCode};
 
@@ -28,8 +29,6 @@ const LOG_DIRECTORY: &str = "/var/log/cygnet";
 const CONFIG_DIRECTORY: &str = "/etc/cygnet";
 /// The directory in which they may name pages and lists, whose content responses and error messages reveal.
 const PUBLIC_DIRECTORY: &str = "/etc/cygnet/public";
-/// Maximum number of symbolic links that are followed in a path, as in Linux.
-const LINKS_MAX: u32 = 40;
 
 /// The settings that lead to the node's API socket, or write or reveal a file below its `state_dir`. Blocks on the file system,
 /// but not on the directories of `files`: [`roots`] follows their links.
@@ -204,31 +203,10 @@ enum Resource<'c> {
     HostName(&'c str, &'c [SocketAddr]),
 }
 
-/// The files with the passwords of checks, and the keys of hooks, ACME accounts and advertisements.
-fn secret_files(cluster: &ClusterConfig) -> impl Iterator<Item = &Path> {
-    cluster
-        .checks()
-        .flat_map(|(_, check)| check.passwords().map(|(_, source)| source))
-        .chain(cluster.hooks.iter().flat_map(|hook| &hook.secret))
-        .chain(cluster.acme.iter().filter_map(|authority| Some(&authority.eab.as_ref()?.key)))
-        .filter_map(|secret| match secret {
-            SecretSource::File(path) => Some(path.as_path()),
-            SecretSource::Cluster(_) => None,
-        })
-        .chain(cluster.vips.iter().flat_map(key_files))
-}
-
-/// The TLS settings of all connections that a node opens.
-fn outgoing_tls(cluster: &ClusterConfig) -> impl Iterator<Item = &TlsConnect> {
-    (cluster.hooks.iter().flat_map(|hook| &hook.tls))
-        .chain(cluster.acme.iter().flat_map(|authority| &authority.tls))
-        .chain(cluster.checks().flat_map(|(_, check)| &check.tls))
-        .chain(cluster.services.iter().flat_map(all_servers).filter_map(|server| server.tls.as_deref()))
-}
-
 fn resources(cluster: &ClusterConfig) -> Vec<Resource<'_>> {
-    let files = secret_files(cluster)
-        .chain(outgoing_tls(cluster).flat_map(tls_files))
+    let files = cluster
+        .secret_files()
+        .chain(cluster.outgoing_tls().flat_map(tls_files))
         .chain(cluster.tls_listeners().flat_map(|(_, tls)| listener_files(tls)))
         .chain(cluster.services.iter().filter_map(log_file));
     let http_files = cluster.services.iter().flat_map(Service::http_files);
@@ -242,13 +220,6 @@ fn resources(cluster: &ClusterConfig) -> Vec<Resource<'_>> {
         .chain(cluster.checks().filter_map(|(_, check)| Some(Resource::Program(check.command()?.first()?))))
         .chain(names.map(|host| Resource::HostName(&host.name, &cluster.dns.nameservers)))
         .collect()
-}
-
-fn key_files(vip: &Vip) -> impl Iterator<Item = &Path> {
-    vip.auth.iter().flat_map(|auth| &auth.keys).filter_map(|key| match &key.source {
-        KeySource::File(path) => Some(path.as_path()),
-        KeySource::Inline(_) => None,
-    })
 }
 
 /// The privileges of a configuration, each with the object that has it.
@@ -295,7 +266,7 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
     }
     for vip in &cluster.vips {
         let passwords = vip.check.iter().flat_map(|local| password(&local.check, &local.address, None, None));
-        let files = key_files(vip).chain(vip.check.iter().flat_map(|local| tls_files(&local.check.tls)));
+        let files = vip.key_files().chain(vip.check.iter().flat_map(|local| tls_files(&local.check.tls)));
         let command = vip.check.as_ref().and_then(|local| local.check.command()).map(Privilege::CheckCommand);
         add(format!("vip {}", vip.name), passwords.chain(command).collect(), files.collect());
     }
@@ -395,29 +366,6 @@ fn is_below(path: &Path, directory: &Path) -> bool {
 fn is_same_file(one: &Path, other: &Path) -> bool {
     let identity = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
     identity(one).is_some_and(|one| identity(other) == Some(one))
-}
-
-/// Resolves links and `..`. Unlike `canonicalize` it accepts a file that does not exist yet, and a link to one.
-fn real_path(path: &Path) -> PathBuf {
-    fn walk(real: &mut PathBuf, path: &Path, links: &mut u32) {
-        for part in path.components() {
-            if part == Component::ParentDir {
-                real.pop();
-                continue;
-            }
-            real.push(part);
-            if *links < LINKS_MAX
-                && let Ok(target) = fs::read_link(&real)
-            {
-                *links += 1;
-                real.pop();
-                walk(real, &target, links);
-            }
-        }
-    }
-    let mut real = PathBuf::new();
-    walk(&mut real, path, &mut 0);
-    real
 }
 
 #[cfg(test)]
@@ -595,21 +543,20 @@ mod tests {
     }
 
     #[test]
-    fn a_root_with_secrets_gets_a_warning_and_remote_operators_are_confined() {
+    fn remote_operators_are_confined_to_public_roots_without_secrets() {
         let directory = tempfile::tempdir().unwrap();
         let node = node(directory.path());
-        for (root, more, warnings, is_open) in [
-            ("/var/www/a", "", 0, true),
-            ("/etc/cygnet", "", 0, false),
-            ("/srv/../etc", "", 0, false),
-            ("/srv/a", "http.basic_auth = '/srv/a/users'", 1, false),
-            ("/srv/a", "http.basic_auth = '/srv/a/.htpasswd'", 0, true),
-            ("/srv", "tls.certificate = '/srv/a/www.pem'", 1, false),
-            ("/srv", "tls = { certificate = '/srv/www.crt', key = '/etc/www.key' }", 0, true),
+        for (root, more, is_open) in [
+            ("/var/www/a", "", true),
+            ("/etc/cygnet", "", false),
+            ("/srv/../etc", "", false),
+            ("/srv/a", "http.basic_auth = '/srv/a/users'", false),
+            ("/srv/a", "http.basic_auth = '/srv/a/.htpasswd'", true),
+            ("/srv", "tls.certificate = '/srv/a/www.pem'", false),
+            ("/srv", "tls = { certificate = '/srv/www.crt', key = '/etc/www.key' }", true),
         ] {
             let old = with_root(directory.path(), "/opt/www", more);
             let new = with_root(directory.path(), root, more);
-            assert_eq!(roots::warnings(&new).len(), warnings, "{root} {more}");
             assert_eq!(check_remote_change(&node, &old, &new).is_ok(), is_open, "{root} {more}");
             assert!(check_remote_change(&node, &new, &new).is_ok());
         }

@@ -15,6 +15,7 @@ pub(crate) mod cluster_file;
 mod drains;
 pub(crate) mod file_reload;
 pub mod guard;
+pub mod lint;
 mod lockouts;
 mod network_needs;
 pub(crate) mod network_review;
@@ -97,8 +98,6 @@ impl ConfigApi for ConfigManager {
     fn warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
         let replicated = Arc::clone(&self.node.replicated.borrow());
         let mut warnings = cygnet_config::interruptions::warnings(&self.node.config, old, new);
-        let of_ports = cygnet_config::data_port_warnings(new);
-        warnings.extend(of_ports.iter().map(|it| format!("{}: {}; {}", it.key, it.what, it.remedy)));
         warnings.extend(drains::returning(old, new, &replicated.servers));
         if !self.node.log.encrypts_files() {
             warnings.extend(contents::unencrypted_passwords(old, new));

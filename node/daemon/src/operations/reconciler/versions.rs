@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use cygnet_base::events::{Fault, Severity};
 use cygnet_base::vip::VipSettings;
+use cygnet_config::finding::{Cause, Kind};
 use cygnet_config::model::Service;
 use cygnet_config::shared_files::with_copies;
-use cygnet_config::{data_port_warnings, host_names, ineffective_settings, unused_sections};
+use cygnet_config::{PROBLEMS_MAX, host_names, unused_sections};
 use cygnet_ha::state::Version;
-use cygnet_traffic::plan::guard_warnings;
+use cygnet_traffic::plan::findings_in_text;
 
 use super::last_run;
 use crate::features::dns::HostNames;
@@ -115,7 +116,7 @@ impl Versions {
         running.configured = with_copies(checked.cluster, &self.node.config.state_dir);
         self.apply_names(running);
         self.warn_of_unused_sections(running);
-        warn_of_guards(running);
+        record_mistakes(running);
         checked.vips
     }
 
@@ -152,17 +153,16 @@ impl Versions {
     }
 }
 
-/// These warnings are logged, and no events: a public page shows events, and must not show how to get in.
-fn warn_of_guards(running: &mut Running) {
-    let cluster = &running.configured;
-    running.guard_warnings = guard_warnings(cluster)
-        .into_iter()
-        .chain(guard::roots::warnings(cluster))
-        .chain(data_port_warnings(cluster))
-        .collect();
-    for warning in running.guard_warnings.iter().chain(&ineffective_settings(cluster)) {
-        tracing::warn!("{}: {}; {}", warning.key, warning.what, warning.remedy);
+/// A stored version runs with its mistakes. They are logged, and no events: a public page shows events, and must not show
+/// how to get in.
+fn record_mistakes(running: &mut Running) {
+    let mut found = findings_in_text(&running.configured);
+    found.retain(|finding| finding.kind != Kind::Fact || finding.cause == Cause::UndeclaredDataPort);
+    found.truncate(PROBLEMS_MAX);
+    for finding in &found {
+        tracing::warn!("{finding}");
     }
+    running.mistakes = found.into_iter().map(|finding| finding.problem).collect();
 }
 
 fn author(replicated: &Replicated) -> String {

@@ -50,7 +50,7 @@ fn unverified_note(collector: &StatusCollector, version: u64) -> Option<Reason> 
 
 /// The notes on guards, logins and TLS files. They are not among the facts, because a public page must not show how to get in.
 fn private_notes(collector: &StatusCollector) -> Vec<Reason> {
-    let guards = Arc::clone(&collector.node.running.borrow().guard_warnings);
+    let guards = Arc::clone(&collector.node.running.borrow().mistakes);
     let mut notes: Vec<Reason> =
         guards.iter().map(|it| note(format!("{}: {}", it.key, it.what), &it.remedy)).collect();
     notes.extend(collector.health.open_logins());

@@ -276,8 +276,13 @@ fn decode(path: &[u8]) -> Option<Cow<'_, [u8]>> {
 /// `None` for a hidden file.
 fn relative(path: &[u8]) -> Option<PathBuf> {
     let segments = path.split(|byte| *byte == b'/').filter(|segment| !segment.is_empty());
-    let is_public = |segment: &[u8]| !segment.starts_with(b".") || segment == b".well-known";
     segments.map(|segment| is_public(segment).then(|| OsStr::from_bytes(segment))).collect()
+}
+
+/// Whether a file or directory of this name can be served.
+#[must_use]
+pub fn is_public(name: &[u8]) -> bool {
+    !name.starts_with(b".") || name == b".well-known"
 }
 
 /// Whether a path looks like a route of a single-page application. Programs that probe `/.well-known` rely on status 404.

@@ -6,7 +6,7 @@ mod response;
 mod script_list;
 pub mod scripts;
 
-pub use directory::{Candidate, Directory, Role, Usage, Wanted};
+pub use directory::{Candidate, Directory, Role, Usage, Wanted, is_public};
 pub use response::{Representation, Selected};
 pub use script_list::{PathInfo, Script};
 

@@ -25,6 +25,7 @@ mod edits;
 mod guards;
 mod handling;
 mod history;
+pub(crate) mod lint;
 mod login;
 pub mod path;
 mod policies;
@@ -36,7 +37,6 @@ mod rewrite;
 mod script_call;
 mod server_counts;
 mod variables;
-pub(crate) mod warnings;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ pub trait Target: Sized {
 pub trait Resources {
     fn file(&mut self, kind: HttpFile, path: &Path) -> SharedContent;
     fn acl(&self, name: &str) -> Arc<dyn Permits>;
-    /// The servers of the named service, or of the own one. `None` if there are none to count, as for warnings.
+    /// The servers of the named service, or of the own one. `None` if there are none to count, as for findings.
     fn servers(&self, service: Option<&str>) -> Option<Box<dyn ServerGroup>>;
     /// The counters for the `request_rate` of a rule, or of the service itself.
     fn rates(&mut self, rule: Option<&Rule>, rate: ClientRate) -> Arc<Rates>;

@@ -43,8 +43,7 @@ impl<'a> Variables<'a> {
         template.0.iter().all(|piece| self.write_piece(piece, out))
     }
 
-    /// Appends a URL. In its query, a value is encoded so that it stays one parameter. The parts of the request's own URL,
-    /// such as `{uri}`, are copied as they are, unless they have `:encoded`.
+    /// Appends a URL. In its query, each value is encoded so that it stays one parameter.
     pub(super) fn expand_url(&self, template: &Template, out: &mut Vec<u8>) {
         let start = out.len();
         for piece in &template.0 {
@@ -55,6 +54,7 @@ impl<'a> Variables<'a> {
                 Piece::Named(Lookup::Query, _) => continue,
                 Piece::Capture(_) if is_in_query() => PATH_IN_QUERY,
                 Piece::Named(..) | Piece::Variable(Variable::Url) if is_in_query() => IN_QUERY,
+                Piece::Variable(_) if is_in_query() && !out[start..value].contains(&b'#') => IN_QUERY,
                 Piece::Named(..) => IN_URL,
                 _ => continue,
             };

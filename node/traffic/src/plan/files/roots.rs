@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -30,6 +30,8 @@ const THREADS_MAX: usize = 32;
 const INDEX_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of entries that the search for a readable file visits.
 const ENTRIES_MAX: usize = 2000;
+/// Maximum number of symbolic links that are followed in a path, as in Linux.
+const LINKS_MAX: u32 = 40;
 /// The directories that `ProtectHome` and `PrivateTmp` of the systemd unit hide.
 const HIDDEN_BY_UNIT: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
@@ -41,6 +43,30 @@ pub fn with_timeout<T: Send + 'static>(
     let (sender, result) = mpsc::sync_channel(1);
     thread::Builder::new().name("roots".into()).spawn(move || drop(sender.send(work()))).ok()?;
     result.recv_timeout(timeout).ok()
+}
+
+/// Resolves links and `..`. Unlike `canonicalize` it accepts a file that does not exist yet, and a link to one.
+#[must_use]
+pub fn real_path(path: &Path) -> PathBuf {
+    fn walk(real: &mut PathBuf, path: &Path, links: &mut u32) {
+        for part in path.components() {
+            if part == Component::ParentDir {
+                real.pop();
+                continue;
+            }
+            real.push(part);
+            if *links < LINKS_MAX
+                && let Ok(target) = fs::read_link(&real)
+            {
+                *links += 1;
+                real.pop();
+                walk(real, &target, links);
+            }
+        }
+    }
+    let mut real = PathBuf::new();
+    walk(&mut real, path, &mut 0);
+    real
 }
 
 /// The roots of a configuration, by the services that have them.

@@ -279,7 +279,7 @@ fn load(kind: HttpFile, path: &Path) -> Result<Content, String> {
     parse(kind, path, read(kind, path)?)
 }
 
-fn read(kind: HttpFile, path: &Path) -> Result<Vec<u8>, String> {
+pub(in crate::plan) fn read(kind: HttpFile, path: &Path) -> Result<Vec<u8>, String> {
     let mib_max = if kind == HttpFile::Page { PAGE_MIB_MAX } else { LIST_MIB_MAX };
     let unreadable =
         |error| format!("cannot read {}: {error}; each node needs it, readable by Cygnet", path.display());

@@ -41,7 +41,7 @@ pub fn replaced_revocations<'c>(
 }
 
 /// The files that verify the clients and servers of a service, by the keys of their tables.
-fn trust_files(service: &Service) -> Vec<(String, TrustFiles<'_>)> {
+pub(super) fn trust_files(service: &Service) -> Vec<(String, TrustFiles<'_>)> {
     let name = &service.name;
     let mut all = Vec::new();
     if let Some(tls) = service.tls.as_ref().filter(|tls| tls.verifies_clients()) {

@@ -5,11 +5,12 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use cygnet_config::model::{Certificate, ClusterConfig, HttpFile, NodeConfig, Service};
-use cygnet_config::{CLUSTER_FILE, PROBLEMS_MAX, Problem};
-use cygnet_traffic::plan::roots::{CHECK_TIMEOUT, added, with_timeout};
+use cygnet_config::model::{ClusterConfig, NodeConfig};
+use cygnet_config::{CLUSTER_FILE, Problem};
+use cygnet_traffic::http::files::is_public;
+use cygnet_traffic::plan::roots::{CHECK_TIMEOUT, added, real_path, with_timeout};
 
-use super::{PUBLIC_DIRECTORY, is_below, outgoing_tls, real_path, secret_files};
+use super::{PUBLIC_DIRECTORY, is_below};
 
 /// The directories whose files operators on other machines may serve.
 const OPEN_DIRECTORIES: [&str; 3] = ["/srv", "/var/www", PUBLIC_DIRECTORY];
@@ -50,7 +51,8 @@ fn publishes_state(key: String, root: &Path) -> Problem {
 
 /// Describes the first new root that an operator on another machine may not set.
 pub(super) fn unconfined(running: &ClusterConfig, new: &ClusterConfig) -> Option<String> {
-    let secrets: Vec<PathBuf> = [running, new].into_iter().flat_map(secrets).map(Path::to_owned).collect();
+    let secrets: Vec<PathBuf> =
+        [running, new].into_iter().flat_map(ClusterConfig::private_files).map(Path::to_owned).collect();
     let found = inspect(added(new, running), move |roots| {
         let open = OPEN_DIRECTORIES.map(|directory| real_path(Path::new(directory)));
         let secrets: Vec<PathBuf> = secrets.iter().map(|path| real_path(path)).collect();
@@ -87,42 +89,16 @@ fn inspect<T: Default + Send + 'static>(
     })
 }
 
-/// Warns of the roots that contain a key or password file of the configuration. Compares the paths as written.
-#[must_use]
-pub fn warnings(cluster: &ClusterConfig) -> Vec<Problem> {
-    let exposed = by_serving_root(secrets(cluster));
-    let warning = |(key, root): (String, &Path)| {
-        let what = format!("clients can download the keys or passwords in {}", exposed.get(root)?.display());
-        Some(Problem::new(CLUSTER_FILE, key, what, format!("move them out of {}", root.display())))
-    };
-    all(cluster).into_iter().filter_map(warning).take(PROBLEMS_MAX).collect()
-}
-
 /// The files by each directory that would serve them as a root. Dot files are never served.
 fn by_serving_root<'p>(files: impl Iterator<Item = &'p Path>) -> HashMap<&'p Path, &'p Path> {
     let mut found = HashMap::new();
     for file in files {
         for path in file.ancestors() {
             found.insert(path, file);
-            if path
-                .file_name()
-                .is_some_and(|name| name.as_encoded_bytes().starts_with(b".") && name != ".well-known")
-            {
+            if path.file_name().is_some_and(|name| !is_public(name.as_encoded_bytes())) {
                 break;
             }
         }
     }
     found
-}
-
-/// The files and directories with private keys or passwords.
-fn secrets(cluster: &ClusterConfig) -> impl Iterator<Item = &Path> {
-    let of_listeners = cluster.tls_listeners().flat_map(|(_, tls)| {
-        let certificate = if let Certificate::File(path) = &tls.certificate { Some(path) } else { None };
-        tls.key.as_ref().or(certificate).into_iter().chain(&tls.names)
-    });
-    let keys = of_listeners.chain(outgoing_tls(cluster).flat_map(|tls| &tls.certificate));
-    let files = cluster.services.iter().flat_map(Service::http_files);
-    let passwords = files.filter(|(_, kind, _)| *kind == HttpFile::Passwords).map(|(.., path)| path);
-    keys.map(PathBuf::as_path).chain(passwords).chain(secret_files(cluster))
 }

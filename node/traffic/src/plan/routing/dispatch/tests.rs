@@ -566,6 +566,7 @@ fn captures_keep_their_bytes_and_cannot_leave_their_prefix() {
             { path_regex = '^/go/(.*)', redirect = '{1}' },
             { path = '/in', redirect = '/sso?next={uri:encoded}&u={cookie.u:encoded}' },
             { path = '/login', redirect = '/sso?rd={url}&u={cookie.u}&q={query.q}' },
+            { path = '/out', redirect = 'https://b.test{path}?next={uri}&host={host}#{path}' },
             { path = '/same', redirect = '/?q={query.q:encoded}' },
             { path_regex = '^/assets/\w+/(.*)', rewrite = '/{1}', files = '/srv' },
             { path = '/static', files = '/srv' },
@@ -580,6 +581,7 @@ fn captures_keep_their_bytes_and_cannot_leave_their_prefix() {
         ("GET /find/a%20b&admin=1?page=2", "www.test /?q=a%20b%26admin%3D1&page=2"),
         ("GET /go/https://evil.test", "301 /https://evil.test"),
         ("GET /in/%20?a=1+2&b|Cookie: u=a&b", "301 /sso?next=%2Fin%2F%2520%3Fa%3D1%2B2%26b&u=a%26b"),
+        ("GET /out?a=1+2&b", "301 https://b.test/out?next=%2Fout%3Fa%3D1%2B2%26b&host=www.test#/out"),
         ("GET /go//evil.test", "301 /evil.test"),
         (
             "GET /login?a&q=%26|Cookie: xu=1; u=a b",

@@ -1,16 +1,18 @@
 //! Makes example requests from the conditions of rules, and tries them.
 
+use std::cell::OnceCell;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use cygnet_config::model::{Clients, Conditions, HeaderCondition, HeaderTest, Listed, Service};
+use cygnet_config::model::{Clients, Conditions, HeaderCondition, HeaderTest, Listed, Policy, Service};
+use cygnet_config::{Place, conditions_line};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Class, Hir, HirKind};
 
 use crate::access::leaks::STRANGERS;
 use crate::http::rules::conditions::{Matcher, Subject};
 use crate::http::rules::variables::Variables;
-use crate::http::rules::{History, Origin, Request, path};
+use crate::http::rules::{History, Origin, Request, Resources, path};
 
 /// How many entries of a condition are tried.
 const ENTRIES_TRIED: usize = 3;
@@ -67,10 +69,39 @@ impl Example {
 /// A service with the matchers of its rules, which the methods name by their positions.
 pub(super) struct Site<'s> {
     pub(super) service: &'s Service,
-    pub(super) matchers: Vec<Matcher>,
+    matchers: Vec<Matcher>,
+    policies: Vec<Matcher>,
+    /// For each rule, the policy to write instead. Many findings can name the same one.
+    pub(super) advice: Vec<OnceCell<String>>,
 }
 
-impl Site<'_> {
+impl<'s> Site<'s> {
+    pub(super) fn new(service: &'s Service, resources: &mut impl Resources) -> Self {
+        Self {
+            service,
+            matchers: service.rules.iter().map(|rule| Matcher::new(rule.selector(), resources)).collect(),
+            policies: service
+                .policies
+                .iter()
+                .map(|policy| Matcher::new(policy.selector(), resources))
+                .collect(),
+            advice: vec![OnceCell::new(); service.rules.len()],
+        }
+    }
+
+    /// The place of a finding about a rule and its effect on another one.
+    pub(super) fn place(&self, rule: usize, other: usize) -> Place {
+        Place::rule(self.service, rule).about(&conditions_line(&self.service.rules[other].when))
+    }
+
+    /// The policies that may apply to a request.
+    pub(super) fn policies_of(&self, example: &Example) -> impl Iterator<Item = &'s Policy> {
+        let all = self.service.policies.iter().zip(&self.policies);
+        let matching =
+            all.filter(|(_, matcher)| example.with_subject(|subject| matcher.find(subject) != Ok(None)));
+        matching.map(|(policy, _)| policy)
+    }
+
     pub(super) fn matches(&self, rule: usize, example: &Example) -> bool {
         example.with_subject(|subject| matches!(self.matchers[rule].find(subject), Ok(Some(_))))
     }
@@ -78,6 +109,18 @@ impl Site<'_> {
     /// Whether the rule is the first that matches.
     pub(super) fn selects(&self, rule: usize, example: &Example) -> bool {
         self.matches(rule, example) && !(0..rule).any(|earlier| self.matches(earlier, example))
+    }
+
+    /// Whether the rule `wide` matches all sample paths of the rule `narrow`, in a request that both match.
+    pub(super) fn covers_paths(&self, wide: usize, narrow: usize, common: &Example) -> bool {
+        let when = &self.service.rules[narrow].when;
+        let mut paths = own_paths(when);
+        for path in common_paths(&[when]) {
+            paths.extend([below(&path), path]);
+        }
+        let samples = paths.into_iter().map(|path| Example { path, ..common.clone() });
+        let mut samples = samples.filter(|sample| self.matches(narrow, sample)).peekable();
+        samples.peek().is_some() && samples.all(|sample| self.matches(wide, &sample))
     }
 
     /// The text that `write` makes of the rule's variables; `None` if the rule does not match.
@@ -150,6 +193,20 @@ fn common_paths(both: &[&Conditions]) -> Vec<String> {
     }
     paths.extend(values(both, |when| &when.path_is));
     paths
+}
+
+/// One path for each entry of `path` and `path_is`.
+pub(super) fn own_paths(when: &Conditions) -> Vec<String> {
+    let whole: Vec<String> = when.path_is.iter().filter_map(Listed::value).cloned().collect();
+    if !whole.is_empty() {
+        return whole;
+    }
+    when.path.iter().filter_map(Listed::value).map(|prefix| below(prefix)).collect()
+}
+
+/// A path in this directory that no rule is likely to name.
+fn below(prefix: &str) -> String {
+    format!("{}/0-a", prefix.trim_end_matches('/'))
 }
 
 /// Paths for these conditions in which `text` follows the prefix, or is a group of the regular expression.

@@ -1,8 +1,9 @@
 //! Finds a redirect whose host a link can choose.
 
-use cygnet_config::model::{Lookup, Piece, Rule, Variable};
+use cygnet_config::Place;
+use cygnet_config::finding::{Cause, Finding};
+use cygnet_config::model::{Lookup, Piece, Rule, Template, Variable};
 
-use super::Warning;
 use super::examples::{Example, Site, paths_with};
 
 const FOREIGN_HOST: &str = "other.invalid";
@@ -18,7 +19,7 @@ pub(super) fn may_be_open(rule: &Rule) -> bool {
     }
 }
 
-pub(super) fn open_redirect(site: &Site<'_>, rule: usize) -> Option<Warning> {
+pub(super) fn open_redirect(site: &Site<'_>, rule: usize) -> Option<Finding> {
     let Rule { when, redirect, .. } = &site.service.rules[rule];
     let location = redirect.as_ref()?;
     let mut usual = site.examples(rule, rule).find(|example| site.matches(rule, example))?;
@@ -38,17 +39,35 @@ pub(super) fn open_redirect(site: &Site<'_>, rule: usize) -> Option<Warning> {
                 && host.ends_with(FOREIGN_HOST)
                 && site.selects(rule, &example)
             {
-                return Some(Warning {
-                    rule,
-                    what: format!(
-                        "a link can choose the host of this redirect: {example} would lead to {host}"
-                    ),
-                    remedy: "write a `/` between the host and the variable".to_owned(),
-                });
+                let what =
+                    format!("a link can choose the host of this redirect: {example} would lead to {host}");
+                let (cause, remedy) = if has_only_variable_host(location) {
+                    (
+                        Cause::RedirectToAnyHost,
+                        "list the hosts in a group of `path_regex`, such as '^/go/(a[.]test|b[.]test)$'",
+                    )
+                } else {
+                    (
+                        Cause::OpenRedirect,
+                        "write a `/` between the host and the variable; for a part of the host, match only ([a-z0-9-]+)",
+                    )
+                };
+                return Some(Place::rule(site.service, rule).key("redirect").finding(cause, what, remedy));
             }
         }
     }
     None
+}
+
+/// Whether one value of the link is the whole host, as in a redirect that is meant to lead anywhere.
+fn has_only_variable_host(location: &Template) -> bool {
+    let text = location.to_string();
+    let Some((_, rest)) = text.split_once("//") else { return false };
+    let Some((name, after)) = rest.strip_prefix('{').and_then(|rest| rest.split_once('}')) else {
+        return false;
+    };
+    let is_own_host = name == "host" || name.starts_with("header.");
+    !is_own_host && (after.is_empty() || after.starts_with(['/', '?', '{']))
 }
 
 /// The host of a URL as browsers read it, which skip further slashes.

@@ -1,10 +1,11 @@
 //! Finds a rule whose `rewrite` or `files` reaches a guarded resource under another path.
 
+use cygnet_config::finding::Finding;
+use cygnet_config::is_narrower;
 use cygnet_config::model::{ClusterConfig, Listed, Rule, Server, Service};
 
-use super::Warning;
 use super::examples::{Example, Site, paths_with};
-use super::order::{as_policy, lacks_guard};
+use super::order::{bypass_finding, is_enforced, lacks_guard};
 use crate::http::rules::rewrite::Rewrite;
 
 /// How many guarded requests are tried, and how many ends of each one's path.
@@ -15,6 +16,7 @@ pub(super) fn may_bypass(rule: &Rule, guard: &Rule) -> bool {
         && guard.when.has_path()
         && lacks_guard(rule, guard)
         && !is_internal(rule, guard)
+        && !guard.unless.iter().any(|exception| *exception == rule.when || is_narrower(&rule.when, exception))
 }
 
 /// Whether `guard` closes a path for everybody that `rule` names, so that it is reachable only through that rule.
@@ -26,7 +28,7 @@ fn is_internal(rule: &Rule, guard: &Rule) -> bool {
         && paths.any(|path| rewrite.starts_with(path))
 }
 
-pub(super) fn bypass(config: &ClusterConfig, site: &Site<'_>, rule: usize, guard: usize) -> Option<Warning> {
+pub(super) fn bypass(config: &ClusterConfig, site: &Site<'_>, rule: usize, guard: usize) -> Option<Finding> {
     let rules = &site.service.rules;
     site.examples(guard, rule).filter(|guarded| site.selects(guard, guarded)).take(TRIED).find_map(
         |guarded| {
@@ -46,22 +48,30 @@ pub(super) fn bypass(config: &ClusterConfig, site: &Site<'_>, rule: usize, guard
             if !share_destination(config, site.service, &rules[rule], route.map(|at| &rules[at])) {
                 return None;
             }
-            let number = guard + 1;
-            let mut remedy = format!("write the restriction of rule {number} as {}", as_policy(site, guard));
-            if rules[rule].files.is_none() && resource != guarded.path {
-                remedy += &format!(", and add {resource} to its paths");
+            // Policies also see the rewritten path, and the path of a file.
+            let has_other_path = rules[rule].files.is_none() && resource != guarded.path;
+            let reached = if has_other_path {
+                Example { path: resource.clone(), ..guarded.clone() }
+            } else {
+                guarded.clone()
+            };
+            if is_enforced(site, guard, &example) || is_enforced(site, guard, &reached) {
+                return None;
             }
+            let number = guard + 1;
+            let more =
+                if has_other_path { format!(", and add {resource} to its paths") } else { String::new() };
             let what = format!(
                 "it rewrites {example} to the same resource as {}, which rule {number} restricts",
                 guarded.path
             );
-            Some(Warning { rule, what, remedy })
+            Some(bypass_finding(site, (rule, guard), what, &more))
         },
     )
 }
 
 /// The path that a server gets, or the file, by the rule at a position or by none.
-fn resource_of(site: &Site<'_>, position: Option<usize>, example: &Example) -> Option<String> {
+pub(super) fn resource_of(site: &Site<'_>, position: Option<usize>, example: &Example) -> Option<String> {
     let Some(position) = position else { return Some(example.path.clone()) };
     let rule = &site.service.rules[position];
     let path = site.expand(position, example, |variables, out| match Rewrite::of(rule) {

@@ -1,32 +1,17 @@
-//! Warnings about a configuration that is valid and runs, but is probably a mistake.
+//! Finds the listeners that may not give clients what the operator expects. These are only facts.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use cygnet_config::model::{ClusterConfig, Endpoint, Hook, Page, Service, Transport};
+use cygnet_config::finding::{Cause, Finding};
+use cygnet_config::model::{ClusterConfig, Endpoint, Page, Service, Transport};
 use cygnet_config::{CLUSTER_FILE, Problem};
 
 /// Ports at which clients use TLS from the first byte: HTTPS, submission, LDAP, DNS, IMAP, POP, SIP, AMQP,
 /// Kubernetes, HTTPS again, MQTT.
 const TLS_PORTS: [u16; 11] = [443, 465, 636, 853, 993, 995, 5061, 5671, 6443, 8443, 8883];
-/// The subjects of events, other than virtual addresses and services.
-const SUBJECTS: [&str; 11] = [
-    "vip",
-    "cluster",
-    "node",
-    "config",
-    "command",
-    "names",
-    "log",
-    "guard",
-    "page",
-    "kernel forwarding",
-    "direct server return",
-];
 
-/// Finds settings that are valid, but probably mistakes.
-#[must_use]
-pub fn warnings(config: &ClusterConfig) -> Vec<Problem> {
+pub(super) fn findings(config: &ClusterConfig) -> Vec<Finding> {
     let routed: BTreeSet<&str> =
         config.services.iter().flat_map(|service| &service.routes).map(|route| &*route.service).collect();
     let doubled = |service: &&Service| {
@@ -35,11 +20,10 @@ pub fn warnings(config: &ClusterConfig) -> Vec<Problem> {
         is_plain && !service.dummy && (by_name || is_passed_through(service))
     };
     let doubled = config.services.iter().filter(doubled);
-    let warnings =
-        doubled.filter_map(tls_within_tls).chain(config.services.iter().filter_map(link_local_servers));
-    let warnings =
-        warnings.chain(config.services.iter().filter_map(|service| fixed_listener(config, service)));
-    warnings.chain(hooks_without_events(config)).chain(config.page.iter().filter_map(exposed_page)).collect()
+    let nested = doubled.filter_map(tls_within_tls).map(|it| Finding::new(Cause::NestedTls, it));
+    let fixed = config.services.iter().filter_map(|service| fixed_listener(config, service));
+    let exposed = config.page.iter().filter_map(exposed_page).map(|it| Finding::new(Cause::Exposure, it));
+    nested.chain(fixed.map(|it| Finding::new(Cause::FragileListener, it))).chain(exposed).collect()
 }
 
 /// Finds an address in `listen` that stays on its node. A file without virtual addresses expects no failover.
@@ -51,7 +35,7 @@ fn fixed_listener(config: &ClusterConfig, service: &Service) -> Option<Problem> 
         !is_everywhere && !config.vips.iter().any(|vip| vip.has_address(ip))
     };
     let at = service.listeners().filter_map(Endpoint::inet).find(is_fixed)?;
-    let table = if service.site.is_some() { "site" } else { "service" };
+    let table = service.table();
     let what = format!("{at} is no virtual address, so it cannot fail over: its clients fail with its node");
     let example = SocketAddr::new(*example, at.port());
     let remedy = if service.listeners().any(|other| other.inet() == Some(example)) {
@@ -74,39 +58,6 @@ fn exposed_page(page: &Page) -> Option<Problem> {
         (false, _, None) => ("page.tls", "passwords cross the network in clear text", "name a certificate"),
         _ => return None,
     };
-    Some(Problem::new(CLUSTER_FILE, key, what, remedy))
-}
-
-/// Finds hooks whose `about` names a subject that does not exist.
-fn hooks_without_events(config: &ClusterConfig) -> Vec<Problem> {
-    let vips = config.vips.iter().map(|vip| format!("vip {}", vip.name));
-    let services = config.services.iter().map(|service| format!("service {}", service.name));
-    let known: Vec<String> = vips.chain(services).collect();
-    let warning = |hook: &Hook| {
-        let is_known = |about: &String| known.contains(about) || SUBJECTS.contains(&about.as_str());
-        let about = hook.about.iter().find(|about| !is_known(about))?;
-        let alike = known.iter().find(|known| known.split_once(' ').is_some_and(|(_, name)| name == about));
-        let example = alike.or(known.first()).map_or("cluster", String::as_str);
-        let key = format!("hook[{}].about", hook.name);
-        let effect = if hook.follows_holder(about) { ", and assigns no address at a failover" } else { "" };
-        let what = format!("no event is about \"{about}\", so the hook never runs for it{effect}");
-        let remedy = format!("write it as `cygnet events` does, such as \"{example}\"");
-        Some(Problem::new(CLUSTER_FILE, key, what, remedy))
-    };
-    config.hooks.iter().filter_map(warning).collect()
-}
-
-/// Finds a server with a link-local address. It needs the name of the link, which a file for all nodes cannot
-/// have.
-fn link_local_servers(service: &Service) -> Option<Problem> {
-    let lost = |address: SocketAddr| match address {
-        SocketAddr::V6(address) => address.ip().is_unicast_link_local() && address.scope_id() == 0,
-        SocketAddr::V4(_) => false,
-    };
-    let server = service.servers.iter().find(|server| server.address.inet().is_some_and(lost))?;
-    let key = format!("service[{}].server[{}].address", service.name, server.name);
-    let what = format!("{} is a link-local address, and cannot be reached", server.address);
-    let remedy = "write a global or a unique local address (fd00::/8)";
     Some(Problem::new(CLUSTER_FILE, key, what, remedy))
 }
 
@@ -136,20 +87,12 @@ mod tests {
     use crate::plan::tests::one_service;
 
     #[test]
-    fn a_link_local_server_without_a_scope_gets_a_warning() {
-        let doubted = |address: &str| {
-            warnings(&one_service(([127, 0, 0, 1], 80).into(), &[address.parse().unwrap()])).len()
-        };
-        assert_eq!(["[fe80::5]:80", "[fe80::5%2]:80", "[fd00::5]:80"].map(doubted), [1, 0, 0]);
-    }
-
-    #[test]
-    fn a_listener_that_cannot_fail_over_gets_a_warning_if_the_file_has_a_virtual_address() {
+    fn a_listener_that_cannot_fail_over_is_reported_if_the_file_has_a_virtual_address() {
         let count = |vip: &str, listen: &str| {
             let text = format!(
                 "{vip}[[service]]\nname = 'web'\nlisten = ['{listen}']\nservers = ['10.1.0.11:8080']\n"
             );
-            warnings(&cygnet_config::parse_cluster(&text, "c.toml").unwrap()).len()
+            findings(&cygnet_config::parse_cluster(&text, "c.toml").unwrap()).len()
         };
         let vip = "[[vip]]\nname = 'www'\naddress = '192.0.2.100'\nid = 51\n";
         let listeners = ["192.0.2.1:80", "192.0.2.100:80", "0.0.0.0:80", "127.0.0.1:80"];
@@ -158,32 +101,13 @@ mod tests {
     }
 
     #[test]
-    fn a_hook_with_an_unknown_subject_gets_a_warning() {
-        let mut config = one_service(([127, 0, 0, 1], 80).into(), &[]);
-        let mut told = |about: &str| {
-            config.hooks = vec![Hook { about: vec![about.to_owned()], ..Hook::new("chat") }];
-            warnings(&config)
-                .pop()
-                .map(|warning| format!("{}: {}; {}", warning.key, warning.what, warning.remedy))
-        };
-        let expected = |about: &str| {
-            format!(
-                "hook[chat].about: no event is about \"{about}\", so the hook never runs for it; \
-                 write it as `cygnet events` does, such as \"service web\""
-            )
-        };
-        assert_eq!(["service web", "cluster"].map(&mut told), [None, None]);
-        assert_eq!(["web", "service wbe"].map(|about| told(about) == Some(expected(about))), [true; 2]);
-    }
-
-    #[test]
-    fn server_tls_gets_a_warning_where_clients_may_use_passthrough() {
+    fn server_tls_is_reported_where_clients_may_use_passthrough() {
         let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let of = |listen, server, change: &dyn Fn(&mut ClusterConfig)| {
             let mut config = one_service(at(listen), &[at(server)]);
             config.services[0].servers[0].tls = Some(Box::new(TlsConnect::default()));
             change(&mut config);
-            warnings(&config).into_iter().map(|warning| warning.key).collect::<Vec<_>>()
+            findings(&config).into_iter().map(|finding| finding.problem.key).collect::<Vec<_>>()
         };
         let told = ["service[web].server[s0].tls"];
         assert_eq!(of(6443, 6443, &|_| {}), told);
