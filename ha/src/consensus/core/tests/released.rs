@@ -10,7 +10,7 @@ use crate::consensus::store::redb::{FILE_NAME, RedbStore};
 use crate::consensus::store::{Identity, Stored};
 use crate::state::{Admin, State};
 
-const RELEASES: [&str; 6] = ["3b59fad", "c129c41", "9434252", "754d506", "816c27a", "251f8fd"];
+const RELEASES: [&str; 7] = ["3b59fad", "c129c41", "9434252", "754d506", "816c27a", "251f8fd", "3d69b17"];
 
 fn folder(release: &str, node: u64) -> PathBuf {
     crate::repository().join(format!("ha/fixtures/released/{release}/lb{node}"))
@@ -98,27 +98,11 @@ fn a_pair_of_the_second_release_has_its_names_machines_and_passwords_too() {
 }
 
 #[test]
-fn a_pair_of_the_third_release_has_its_acme_records_too() {
-    let state = opened_with_machines("9434252", "10.77.0.51");
-    assert!(state.acme().iter().count() >= 2, "an account and a certificate");
-}
-
-#[test]
-fn a_pair_of_the_fourth_release_is_opened_whole_and_goes_on() {
-    let state = opened_with_machines("754d506", "10.77.0.51");
-    assert!(state.acme().iter().count() >= 2, "an account and a certificate");
-}
-
-#[test]
-fn a_pair_of_the_fifth_release_is_opened_whole_and_goes_on() {
-    let state = opened_with_machines("816c27a", "10.77.0.51");
-    assert!(state.acme().iter().count() >= 2, "an account and a certificate");
-}
-
-#[test]
-fn a_pair_of_the_sixth_release_is_opened_whole_and_goes_on() {
-    let state = opened_with_machines("251f8fd", "10.77.0.51");
-    assert!(state.acme().iter().count() >= 2, "an account and a certificate");
+fn a_pair_of_each_later_release_has_its_acme_records_too() {
+    for release in &RELEASES[2..] {
+        let state = opened_with_machines(release, "10.77.0.51");
+        assert!(state.acme().iter().count() >= 2, "{release} has an account and a certificate");
+    }
 }
 
 #[test]
