@@ -4,8 +4,8 @@ set -eu
 . "$(dirname -- "$0")/../common.sh"
 cd "$ROOT"
 
-# 0.4.0
-COMMIT=251f8fd
+# 0.5.0
+COMMIT=3d69b17
 FOLDER=$(realpath -m "$TARGET/previous-release/$COMMIT")
 
 if [ ! -x "$FOLDER/cygnet" ]; then

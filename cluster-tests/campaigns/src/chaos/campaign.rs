@@ -50,7 +50,7 @@ pub struct ChaosArguments {
     /// Which nodes serve the public address [default: chosen by the seed]
     #[arg(long, value_enum, conflicts_with = "replay")]
     mode: Option<Mode>,
-    /// A mixed pair: lb1 runs this program until its first upgrade
+    /// A mixed pair: lb1 runs this program of the previous release until its first upgrade
     #[arg(long, value_name = "PROGRAM")]
     older: Option<PathBuf>,
     /// The time for shortening the first failure of each promise; 0 switches that off

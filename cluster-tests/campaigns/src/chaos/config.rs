@@ -25,30 +25,6 @@ pub(super) const UNPROBED: Name = "unprobed";
 /// The variant with a check that no web server passes.
 pub(super) const TYPO: Name = "typo";
 
-/// Keys that released versions lack. They are used if all programs of the run have them.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Features {
-    pub backup: bool,
-    pub local_hooks: bool,
-    /// Prefix lengths, routes, unadvertised addresses and tracked interfaces.
-    pub routes: bool,
-    pub page: bool,
-    /// Passive checks, and the switch for probes.
-    pub newest: bool,
-    pub http3: bool,
-    /// Ranges of ports, and bans, which came with the same release.
-    pub ranges: bool,
-    /// The schedule chooses this one.
-    pub mode: Mode,
-}
-
-impl Features {
-    /// The part of [`SERVICES`] that a run with these features has.
-    pub(super) fn services(self) -> impl Iterator<Item = &'static Service> {
-        SERVICES.into_iter().filter(move |service| self.ranges || !service.has_range())
-    }
-}
-
 /// The path to which a rule of the site responds with the name of the variant.
 pub(super) const FIXED_PATH: &str = "/fixed";
 /// The path whose service depends on the variant.
@@ -68,18 +44,8 @@ pub(super) fn variant_in(text: &str) -> Option<Name> {
     VARIANTS.iter().copied().chain([TYPO]).find(|variant| rest.starts_with(variant))
 }
 
-/// The smallest file with a site. It is separate from [`text`], so that a refusal of that is an error and not a missing feature.
-pub(super) fn minimal_site() -> String {
-    let site = format!(
-        "[[site]]\nnames = [\"{PORTAL_HOST}\"]\nlisten = [\"{}:80\"]\ntls = false\nservers = [\"{}:80\"]\n",
-        PUBLIC.address,
-        address(PORTAL.machines[0])
-    );
-    text("plain", Features::default(), None) + &site
-}
-
-/// The file of a variant. It has the site only with an `authority`.
-pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>) -> String {
+/// The file of a variant.
+pub(super) fn text(variant: Name, mode: Mode, authority: &Pebble) -> String {
     let mut text = format!("[dns]\nnameservers = [\"{}\"]\n", address(NAME_SERVER));
     for (id, vip) in (51..).zip(VIPS) {
         let _ = write!(
@@ -90,12 +56,12 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
             vip.address,
             ADVERT_INTERVAL.as_millis()
         );
-        if features.mode != Mode::Plain && vip.name == PUBLIC.name {
+        if mode != Mode::Plain && vip.name == PUBLIC.name {
             text += "spread = \"source-hash\"\n";
-            text.extend((features.mode == Mode::Routed).then_some("routed = true\n"));
+            text.extend((mode == Mode::Routed).then_some("routed = true\n"));
         }
-        text.extend((features.newest && variant == UNPROBED).then_some("probes = false\n"));
-        if features.routes && vip.name == PUBLIC.name {
+        text.extend((variant == UNPROBED).then_some("probes = false\n"));
+        if mode.has_routes() && vip.name == PUBLIC.name {
             let metric = if variant == "weights" { 10 } else { 0 };
             let _ = write!(
                 text,
@@ -104,26 +70,20 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
             );
         }
     }
-    for service in features.services() {
+    for service in SERVICES {
         text += &service_table(service, variant);
         text += &check_table(service, variant);
-        text += &server_tables(service, variant, features);
+        text += &server_tables(service, variant);
     }
-    if let Some(authority) = authority {
-        text += &site_tables(variant, features);
-        text += &authority.table();
-        text.extend((features.newest && features.mode == Mode::Plain).then(|| crowd(variant)));
-    }
-    if features.http3 {
-        text += "[defaults.http]\nhttp3 = true\n";
-    }
-    if features.page {
-        text += &page_port::table();
-    }
-    text + &hooks::tables(features)
+    text += &site_tables(variant);
+    text += &authority.table();
+    text.extend((mode == Mode::Plain).then(|| crowd(variant)));
+    text += "[defaults.http]\nhttp3 = true\n";
+    text += &page_port::table();
+    text + &hooks::tables()
 }
 
-/// More sites than released versions take. One variant also needs the log's limits for a long text.
+/// Many sites. One variant also needs the log's limits for a long text.
 fn crowd(variant: Name) -> String {
     let site = |number| {
         format!(
@@ -153,12 +113,11 @@ pub(super) fn with_other_names(text: &str) -> String {
 }
 
 /// The site and the service behind its rule. They share a cookie, and each response names the variant.
-fn site_tables(variant: Name, features: Features) -> String {
+fn site_tables(variant: Name) -> String {
     let common = "when_none = \"refuse\"\nconnect_timeout = \"1s\"\nhttp.cookie = \"lb\"\n";
-    let servers = |service| check_table(service, variant) + &server_tables(service, variant, features);
+    let servers = |service| check_table(service, variant) + &server_tables(service, variant);
     let routed = if *route(variant) == ASSETS { ROUTED_PATH } else { UPLOAD_PATH };
-    let passive =
-        if features.newest && variant == PASSIVE { "max_fails = 3\nfail_timeout = \"1s\"\n" } else { "" };
+    let passive = if variant == PASSIVE { "max_fails = 3\nfail_timeout = \"1s\"\n" } else { "" };
     let queue = if variant == QUEUED { "queue = 100\n" } else { "" };
     format!(
         r#"[[site]]
@@ -237,7 +196,7 @@ fn check_table(service: &Service, variant: Name) -> String {
     )
 }
 
-fn server_tables(service: &Service, variant: Name, features: Features) -> String {
+fn server_tables(service: &Service, variant: Name) -> String {
     let kind = kind(service);
     let port = if service.has_range() { "*".to_owned() } else { service.server_port().to_string() };
     let table = |name: &str, host: String, more: &str| {
@@ -258,7 +217,7 @@ fn server_tables(service: &Service, variant: Name, features: Features) -> String
         }
         tables.push(table(machine, address(machine).to_string(), &more));
     }
-    if let Some(backup) = service.backup.filter(|_| features.backup) {
+    if let Some(backup) = service.backup {
         tables.push(table(backup, address(backup).to_string(), "backup = true\n"));
     }
     if variant == "order" {

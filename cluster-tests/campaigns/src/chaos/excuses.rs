@@ -116,10 +116,6 @@ excuses! {
         KnownLimit("an-old-process-does-not-follow-every-change");
     YoungProcess "young-process" "A new process could not know yet that a drained server was idle.",
         KnownLimit("a-drain-waits-longer-after-a-restart");
-    OlderProgram "older-program" "A node ran a program that lacks the promise.",
-        Expected("Each process behaves as its own version does.");
-    UpgradeAfterMove "upgrade-after-move" "Connections of a move still went through a former holder.",
-        KnownLimit("an-upgrade-can-wait-for-remaining-connections");
     CheckUntried "check-untried" "A wrong check met only servers that were down.",
         KnownLimit("a-wrong-health-check-can-pass-its-test-run");
     Partitioned "partitioned" "A link was broken, so the nodes' views were not compared.",

@@ -29,10 +29,8 @@ pub(super) enum Fact {
     Upgrading(Name),
     /// An upgrade has succeeded. The span is that of its command.
     Upgraded(Name),
-    /// The node of a mixed pair still runs the older program.
+    /// The node of a mixed pair still runs the previous release.
     Older(Name),
-    /// As [`Fact::Older`], for a program from before sites, which lacks many promises.
-    Outdated(Name),
     /// The node's state directory is full or read-only.
     DiskFault(Name),
     /// The node runs, and certainly cannot write its log.
@@ -112,8 +110,8 @@ impl Fact {
     /// Whether this is a reason for a verdict other than OK.
     pub(super) fn may_degrade(self) -> bool {
         use Fact::{
-            Banned, Banning, Committed, Holds, NameServerDown, Older, Outdated, Primary, Renamed, Slow,
-            Spread, Unlisted,
+            Banned, Banning, Committed, Holds, NameServerDown, Older, Primary, Renamed, Slow, Spread,
+            Unlisted,
         };
         !matches!(
             self,
@@ -123,7 +121,6 @@ impl Fact {
                 | Holds(_)
                 | Primary(_)
                 | Older(_)
-                | Outdated(_)
                 | Slow(_)
                 | Renamed
                 | Spread
@@ -372,11 +369,6 @@ impl Timeline {
     /// The database that is meant to get the writes now.
     pub(super) fn primary(&self) -> Name {
         DATABASES[usize::from(self.is(Fact::Primary(DATABASES[1])))]
-    }
-
-    /// Whether a node was [`Fact::Outdated`] at `time`.
-    pub(super) fn was_mixed(&self, time: Time) -> bool {
-        self.around(time, time, Duration::ZERO).any(|span| matches!(span.fact, Fact::Outdated(_)))
     }
 }
 

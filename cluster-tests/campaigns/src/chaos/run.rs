@@ -295,11 +295,8 @@ impl<'a> Judge<'a> {
 
     fn first_broken(&mut self, class: Class) -> Option<(&'static Promise, anyhow::Error)> {
         let scene = Scene::of(self.world);
-        let is_mixed = scene.timeline.was_mixed(scene.timeline.now);
         for &promise in self.promises.iter().filter(|promise| promise.class == class) {
-            if !scene.excuses(Excuse::OlderProgram.when(is_mixed && !promise.mixed))
-                && let Err(evidence) = (promise.check)(&scene)
-            {
+            if let Err(evidence) = (promise.check)(&scene) {
                 return Some((promise, evidence));
             }
             self.excuses.insert(promise.name, scene.take_excuses());

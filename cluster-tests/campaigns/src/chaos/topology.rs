@@ -64,6 +64,14 @@ pub(super) enum Mode {
     Routed,
 }
 
+impl Mode {
+    /// Whether [`PUBLIC`] has routes, an unadvertised address and a tracked interface. A routed address has no network of
+    /// its own, so nothing moves with it.
+    pub(super) fn has_routes(self) -> bool {
+        self != Self::Routed
+    }
+}
+
 /// The network that the action `ban` bans. No other client has an address in it.
 pub(super) const BANNABLE: Ipv4Addr = Ipv4Addr::new(10, 128, 128, 0);
 pub(super) const BANNABLE_PREFIX: u32 = 17;
@@ -165,6 +173,11 @@ pub(super) const SERVICES: [&Service; 10] =
     [&CACHE, &STORE, &REPORTS, &LOOKUPS, &SHOP, &API, &WIKI, &FILES, &MIRROR, &CALLS];
 /// The services that also have clients in [`BANNABLE`]: one for each path on which a ban is enforced.
 pub(super) const BANNING: [&Service; 3] = [&FILES, &MIRROR, &CALLS];
+
+/// The services that have a listener.
+pub(super) fn listening_services() -> impl Iterator<Item = &'static Service> {
+    SERVICES.into_iter().chain([&PORTAL])
+}
 
 /// The `[[site]]`.
 pub(super) const PORTAL: Service =

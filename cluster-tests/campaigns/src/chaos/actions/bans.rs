@@ -2,14 +2,13 @@
 
 use anyhow::Result;
 
-use super::{Action, BALANCER, Lasts, Turn, require};
+use super::{Action, BALANCER, Lasts, Turn};
 use crate::chaos::history::Fact;
 use crate::chaos::topology::{BANNABLE, BANNABLE_PREFIX};
 
 pub(super) const ACTIONS: &[Action] = &[Action::new("ban", 4, BALANCER, Lasts::Freely, ban)];
 
 fn ban(turn: &Turn<'_>) -> Result<()> {
-    require(turn.world.features.ranges, "a program has no bans")?;
     let node = turn.target()?;
     let network = format!("{BANNABLE}/{BANNABLE_PREFIX}");
     let _bans = turn.claim("bans", "the cluster")?;

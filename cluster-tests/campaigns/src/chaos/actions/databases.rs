@@ -50,7 +50,6 @@ fn promote(turn: &Turn<'_>) -> Result<()> {
 
 /// The replica is promoted by mistake, while the primary serves.
 fn second_primary(turn: &Turn<'_>) -> Result<()> {
-    turn.require_current()?;
     let _databases = claim_both(turn)?;
     let primary = turn.primary();
     require(serves_soon(turn, primary), "the primary does not serve")?;
@@ -63,7 +62,6 @@ fn second_primary(turn: &Turn<'_>) -> Result<()> {
 
 /// The primary dies, the replica is promoted, and the old primary returns in its old role. `meanwhile` gets the new one.
 fn fail_over(turn: &Turn<'_>, meanwhile: impl FnOnce(Name) -> Result<()>) -> Result<()> {
-    turn.require_current()?;
     let _databases = claim_both(turn)?;
     let (old, servers) = (turn.primary(), &turn.world.servers);
     let new = other_database(old);
@@ -85,7 +83,6 @@ fn fail_over(turn: &Turn<'_>, meanwhile: impl FnOnce(Name) -> Result<()>) -> Res
 
 /// After a failover the new primary fails too, while the former one still reports its old role.
 fn lose_successor(turn: &Turn<'_>) -> Result<()> {
-    turn.require_newest(&BALANCERS)?;
     fail_over(turn, |new| {
         let _frozen = turn.during(Fact::Frozen(new));
         turn.world.servers.signal(new, Signal::Stop)?;
@@ -133,7 +130,6 @@ pub(in crate::chaos) fn readmit_primary(world: &World) -> Result<()> {
 /// The target and the primary are cut off from the other node, the replica and the clients. The replica is promoted, and
 /// the former primary is demoted only after the split has ended. `before_repair` gets the other node.
 fn split_sites(turn: &Turn<'_>, before_repair: fn(&Turn<'_>, Name) -> Result<()>) -> Result<()> {
-    turn.require_current()?;
     let _databases = claim_both(turn)?;
     let old = turn.primary();
     let new = other_database(old);
@@ -145,7 +141,7 @@ fn split_sites(turn: &Turn<'_>, before_repair: fn(&Turn<'_>, Name) -> Result<()>
     let hidden = [(near, CLIENT), (near, new), (far, old)];
     let split =
         (turn.during(Fact::Split), hidden.map(|(node, host)| turn.during(Fact::Unreachable(node, host))));
-    let gateway = if turn.world.features.mode == Mode::Routed { ROUTER } else { CLIENT };
+    let gateway = if turn.world.mode == Mode::Routed { ROUTER } else { CLIENT };
     let paths = [[near, gateway], [near, new], [far, old], BALANCERS];
     let interfaces: [&[Name]; 4] = [&[FRONT], &[BACK], &[BACK], &[FRONT, BACK]];
     paths.iter().zip(interfaces).try_for_each(|(hosts, interfaces)| block(*hosts, interfaces, ""))?;
@@ -193,7 +189,6 @@ fn wait_for_report(turn: &Turn<'_>, node: Name, other: Name) {
 }
 
 fn fill(turn: &Turn<'_>) -> Result<()> {
-    turn.require_current()?;
     let machine = turn.target()?;
     let _process = turn.claim("process", machine)?;
     // A full server does not reveal its role, so the nodes must have seen a new one before (docs/reference/known-limits.md).

@@ -24,7 +24,6 @@ pub(super) const ACTIONS: &[Action] = &[
 
 fn fill(turn: &Turn<'_>, restarts: bool) -> Result<()> {
     let node = turn.target()?;
-    turn.require_newest(&[node])?;
     let _process = turn.claim("process", node)?;
     let configuration = turn.claim("configuration", "the cluster")?;
     let _fault = turn.during(Fact::DiskFault(node));
@@ -65,7 +64,6 @@ fn outgrow(turn: &Turn<'_>, node: Name, allocated: u64) -> Result<bool> {
 /// The node returns with a read-only file system, as after disk errors. With a witness it has also missed a change.
 fn read_only(turn: &Turn<'_>) -> Result<()> {
     let node = turn.target()?;
-    turn.require_newest(&[node])?;
     let _process = turn.claim("process", node)?;
     let _fault = turn.during(Fact::DiskFault(node));
     restart(turn, node, || {

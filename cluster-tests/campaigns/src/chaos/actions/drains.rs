@@ -41,7 +41,6 @@ fn drain_move(turn: &Turn<'_>) -> Result<()> {
 
 /// Waits for a drain, while the machine's clients stay for a time and then leave.
 fn drain_wait(turn: &Turn<'_>) -> Result<()> {
-    turn.require_current()?;
     let World { browsers, clients, history, nodes, .. } = turn.world;
     let (machine, node) = (turn.target()?, other_balancer(turn.holder()));
     let _drain = turn.claim("drain", machine)?;
@@ -61,9 +60,8 @@ fn drain_wait(turn: &Turn<'_>) -> Result<()> {
     sleep(SLACK / 2);
     let timeline = history.timeline();
     let traffic = clients.traffic();
-    let survivor = traffic.sessions_and_flows().find(|session| {
-        session.machine == machine && session.worked > returned && !timeline.was_mixed(session.opened)
-    });
+    let survivor =
+        traffic.sessions_and_flows().find(|session| session.machine == machine && session.worked > returned);
     let was = |grace, which: &dyn Fn(Fact) -> bool| {
         timeline.around(start, returned, grace).any(|span| which(span.fact))
     };
@@ -106,19 +104,12 @@ fn check_cookie_clients(turn: &Turn<'_>, machine: Name, start: Time, returned: T
             && origin.is_some_and(|origin| origin.machine == machine)
     });
     if let Some(exchange) = recent {
-        let timeline = turn.world.history.timeline();
-        let was_mixed =
-            timeline.around(start, returned, Time::ZERO).any(|span| matches!(span.fact, Fact::Older(_)));
-        turn.wrong_result_unless(
-            Excuse::OlderProgram.when(was_mixed),
-            &format!("it succeeded just after {exchange}"),
-        );
+        turn.wrong_result(&format!("it succeeded just after {exchange}"));
     }
 }
 
 /// Drains a server from DNS by its numbered name, while other machines may leave and join the pool.
 fn drain_in_pool(turn: &Turn<'_>) -> Result<()> {
-    turn.require_current()?;
     let machine = turn.target()?;
     let _claims = (turn.claim("drain", machine)?, turn.claim("record", machine)?);
     let timeline = turn.world.history.timeline();
@@ -153,10 +144,9 @@ fn drain_node(turn: &Turn<'_>) -> Result<()> {
     take_node_out(turn, &["drain"])
 }
 
-/// The drain comes first because it is refused without a standby. `watch` alone would resign and wait for another router.
+/// The drain comes first because it is refused without a standby. `coexist` alone would resign and wait for another router.
 fn watch_node(turn: &Turn<'_>) -> Result<()> {
-    turn.require_current()?;
-    take_node_out(turn, &["drain", "watch"])
+    take_node_out(turn, &["drain", "coexist"])
 }
 
 fn take_node_out(turn: &Turn<'_>, verbs: &[&str]) -> Result<()> {

@@ -33,7 +33,6 @@ fn reload(turn: &Turn<'_>) -> Result<()> {
 
 /// Saves the ruleset with Cygnet's tables in it, and loads it when they may be outdated.
 fn restore(turn: &Turn<'_>) -> Result<()> {
-    turn.require_current()?;
     let node = turn.target()?;
     let saved = {
         let _firewall = turn.claim("firewall", node)?;
@@ -55,7 +54,6 @@ fn replace_ruleset(turn: &Turn<'_>, node: Name, ruleset: &str) {
 
 /// Drops all forwarded packets, as the installation of Docker does.
 fn block(turn: &Turn<'_>) -> Result<()> {
-    turn.require_current()?;
     let node = turn.target()?;
     let _firewall = turn.claim("firewall", node)?;
     let _firewalled = turn.during(Fact::Firewalled(node));

@@ -161,19 +161,6 @@ impl Turn<'_> {
         Ok(Claim { world: self.world, key })
     }
 
-    /// Skips the step while a node is [`Fact::Outdated`]: for actions that such a program is known to get wrong.
-    fn require_current(&self) -> Result<()> {
-        let timeline = self.world.history.timeline();
-        require(!timeline.was_mixed(timeline.now), "a node runs the older program")
-    }
-
-    /// Skips the step if one of `nodes` runs the older program: for actions whose promises no release has kept.
-    fn require_newest(&self, nodes: &[Name]) -> Result<()> {
-        self.require_current()?;
-        let timeline = self.world.history.timeline();
-        require(!nodes.iter().any(|node| timeline.is(Fact::Older(node))), "the node runs the older program")
-    }
-
     /// Records `fact` as true until the result is dropped.
     #[must_use]
     fn during(&self, fact: Fact) -> During<'_> {

@@ -18,7 +18,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action::new("unplug-front", 1, BALANCER, Lasts::Exclusively, |turn| unplug(turn, FRONT)),
     Action::new("unplug-back", 1, BALANCER, Lasts::Exclusively, |turn| unplug(turn, BACK)),
     Action::new("unplug-tracked", 1, BALANCER, Lasts::Exclusively, |turn| {
-        require(turn.world.features.routes, "a program tracks no interfaces")?;
+        require(turn.world.mode.has_routes(), "a routed address tracks no interface")?;
         unplug(turn, TRACKED)
     }),
     Action::new("flush-routes", 1, &[], Lasts::No, flush_routes),

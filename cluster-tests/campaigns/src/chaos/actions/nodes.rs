@@ -55,7 +55,6 @@ pub(super) fn restart(turn: &Turn<'_>, node: Name, meanwhile: impl FnOnce() -> R
 /// Stops a node under clients that only read. They send no packet to which the next holder could respond with a reset.
 fn stop_with_readers(turn: &Turn<'_>) -> Result<()> {
     let node = turn.target()?;
-    turn.require_newest(&[node])?;
     let _process = turn.claim("process", node)?;
     let opened = turn.world.history.now();
     let mut readers = turn.world.clients.open_waiting(node);

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::Result;
 use cygnet_lab::pair::BALANCERS;
 
-use super::{Action, BALANCER, Lasts, Turn, require};
+use super::{Action, BALANCER, Lasts, Turn};
 use crate::chaos::config;
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::Fact;
-use crate::chaos::topology::{Name, PORTAL, REACTION, VIPS, WEB_SERVERS, other_balancer};
+use crate::chaos::topology::{Name, PORTAL, REACTION, WEB_SERVERS, other_balancer};
 use crate::chaos::world::{World, hooks};
 
 pub(super) const ACTIONS: &[Action] = &[
@@ -38,9 +38,9 @@ pub(super) fn commit(turn: &Turn<'_>, node: Name, variant: Name) -> Result<bool>
 }
 
 pub(super) fn commit_with_comment(turn: &Turn<'_>, node: Name, variant: Name, comment: &str) -> Result<bool> {
-    let World { nodes, history, features, authority, .. } = turn.world;
+    let World { nodes, history, mode, authority, .. } = turn.world;
     forget_variant(turn);
-    let text = config::text(variant, *features, authority.as_ref()) + comment;
+    let text = config::text(variant, *mode, authority) + comment;
     let succeeded = nodes.apply(node, &text)?.status.success();
     history.set(Fact::Committed(variant), succeeded);
     Ok(succeeded)
@@ -56,7 +56,6 @@ fn forget_variant(turn: &Turn<'_>) {
 
 /// Applies a check that fails on healthy servers. The node must try it, and refuse the file.
 fn apply_typo(turn: &Turn<'_>) -> Result<()> {
-    turn.require_current()?;
     let _config = turn.claim("configuration", "the cluster")?;
     let history = &turn.world.history;
     let start = history.now();
@@ -75,15 +74,11 @@ fn apply_typo(turn: &Turn<'_>) -> Result<()> {
 }
 
 fn rename_services(turn: &Turn<'_>) -> Result<()> {
-    turn.require_current()?;
-    let World { nodes, features, authority, .. } = turn.world;
+    let World { nodes, mode, authority, .. } = turn.world;
     let _config = turn.claim("configuration", "the cluster")?;
     let _renamed = turn.during(Fact::Renamed);
     forget_variant(turn);
-    nodes.apply(
-        turn.holder(),
-        &config::with_other_names(&config::text("plain", *features, authority.as_ref())),
-    )?;
+    nodes.apply(turn.holder(), &config::with_other_names(&config::text("plain", *mode, authority)))?;
     turn.hold();
     restore(turn)
 }
@@ -103,7 +98,6 @@ fn rollback(turn: &Turn<'_>) -> Result<()> {
 }
 
 fn renew(turn: &Turn<'_>) -> Result<()> {
-    require(turn.world.authority.is_some(), "there is no site")?;
     let start = turn.world.history.now();
     let succeeded = turn.command(turn.target()?, &["certificate", "renew", PORTAL.name])?;
     turn.world.history.since(start, Fact::RenewCommand { succeeded });
@@ -115,33 +109,20 @@ fn upgrade(turn: &Turn<'_>) -> Result<()> {
     let _process = turn.claim("process", node)?;
     let _upgrading = turn.during(Fact::Upgrading(node));
     let program = turn.world.nodes.programs.current.display().to_string();
-    let (mut refusal, mut has_leftovers) = (String::new(), false);
+    let mut refusal = String::new();
     for _ in 0..5 {
         let start = turn.world.history.now();
         let output = turn.world.nodes.command(node, &["upgrade", "--binary", &program])?;
         if output.status.success() {
             turn.world.history.since(start, Fact::Upgraded(node));
             turn.world.history.set(Fact::Older(node), false);
-            turn.world.history.set(Fact::Outdated(node), false);
             return Ok(());
         }
         refusal = String::from_utf8_lossy(&output.stderr).into_owned();
-        has_leftovers |= BALANCERS.into_iter().any(|node| keeps_moved_address(turn, node));
-        // An older version refuses while sessions go through a former holder, so their clients leave. Those of the site take seconds.
-        let standby = other_balancer(turn.holder());
-        turn.world.clients.close(|session| session.proxy() == Some(standby));
         sleep(Duration::from_millis(1_500));
     }
-    let excuse = Excuse::UpgradeAfterMove.when(has_leftovers && refusal.contains("connections of a move"));
-    turn.wrong_result_unless(excuse, &format!("it was refused: {refusal}"));
+    turn.wrong_result(&format!("it was refused: {refusal}"));
     Ok(())
-}
-
-/// Whether a node has a virtual address on its loopback, as a former holder does for the connections that it keeps.
-fn keeps_moved_address(turn: &Turn<'_>, node: Name) -> bool {
-    // A node without power has no kernel to query.
-    let addresses = turn.world.network.lab().ip(node, "address show lo").unwrap_or_default();
-    VIPS.iter().any(|vip| addresses.contains(&format!(" {}/", vip.address)))
 }
 
 fn switchover(turn: &Turn<'_>) -> Result<()> {
@@ -165,7 +146,6 @@ fn fail_cloud(turn: &Turn<'_>) -> Result<()> {
 
 /// One node cannot reach the chat, so the other one must deliver its alerts.
 fn fail_chat(turn: &Turn<'_>) -> Result<()> {
-    turn.require_newest(&BALANCERS)?;
     let node = turn.target()?;
     let _chat = turn.claim("API", "the chat")?;
     let _down = turn.during(Fact::ChatDown(node));

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 
 use anyhow::Result;
-use cygnet_lab::pair::{BALANCERS, CLIENT};
+use cygnet_lab::pair::CLIENT;
 
 use super::operator::commit;
 use super::{Action, Lasts, Turn, require};
@@ -61,8 +61,6 @@ fn queue_uploads(turn: &Turn<'_>) -> Result<()> {
 
 /// Commits a variant, and gives the nodes time to run it. Returns the time of the commit.
 fn prepare(turn: &Turn<'_>, variant: Name) -> Result<Time> {
-    turn.require_newest(&BALANCERS)?;
-    require(turn.world.features.newest && turn.world.authority.is_some(), "a program lacks the keys")?;
     require(commit(turn, turn.holder(), variant)?, "the variant was refused")?;
     let committed = turn.world.history.now();
     sleep(SLACK);

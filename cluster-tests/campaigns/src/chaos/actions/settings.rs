@@ -30,18 +30,13 @@ fn harmless(turn: &Turn<'_>) -> Result<()> {
 /// Tries a setting on the cluster that the rounds have left, after all other promises about clients were judged.
 pub(in crate::chaos) fn try_setting(world: &World, case: Case) -> Result<()> {
     let timeline = world.history.timeline();
-    let is_in_the_way = |fact: &Fact| fact.may_degrade() || matches!(fact, Fact::Older(_));
-    if let Some(fact) = timeline.facts().find(is_in_the_way) {
+    if let Some(fact) = timeline.facts().find(|fact| fact.may_degrade()) {
         lock(&world.skipped).push(format!("{case}: {fact:?}"));
         return Ok(());
     }
     // The rows describe a cluster with probes. After a rollback or a failed apply, the variant is unknown.
     if !timeline.facts().any(|fact| matches!(fact, Fact::Committed(variant) if variant != config::UNPROBED)) {
-        world.nodes.apply_until_committed(&config::text(
-            "plain",
-            world.features,
-            world.authority.as_ref(),
-        ))?;
+        world.nodes.apply_until_committed(&config::text("plain", world.mode, &world.authority))?;
     }
     let listeners = [
         Listener::on_all_nodes(PUBLIC.address, API.port, timeline.is_spread()),

@@ -13,7 +13,6 @@ pub(super) const ONE_HOLDER: Promise = Promise {
     name: "one-holder",
     text: "One node holds each address.",
     class: Class::Liveness,
-    mixed: true,
     check: one_holder,
 };
 
@@ -21,7 +20,6 @@ pub(super) const ADDRESS_HOOK: Promise = Promise {
     name: "address-hook",
     text: "The last run of the address hook names the holder.",
     class: Class::Liveness,
-    mixed: false,
     check: address_hook,
 };
 
@@ -29,7 +27,6 @@ pub(super) const LOCAL_HOOK: Promise = Promise {
     name: "local-hook",
     text: "The last run of a node's local hook has the node's role, also after a stop.",
     class: Class::Liveness,
-    mixed: false,
     check: local_hook,
 };
 
@@ -73,9 +70,6 @@ fn address_hook(scene: &Scene<'_>) -> Result<()> {
 }
 
 fn local_hook(scene: &Scene<'_>) -> Result<()> {
-    if !scene.world.features.local_hooks {
-        return Ok(());
-    }
     let (runs, holders) = (hooks::local()?, public_holders(scene));
     for node in BALANCERS {
         let last = runs.iter().rfind(|run| run.node == node).map_or("missing", |run| &run.kind);

@@ -9,14 +9,15 @@ use super::service::{has_outage, has_server, members};
 use super::{Class, Names, Promise, Scene};
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
-use crate::chaos::topology::{DATABASES, DNS_REACTION, Name, Protocol, REACTION, SERVICES, Service};
+use crate::chaos::topology::{
+    DATABASES, DNS_REACTION, Name, Protocol, REACTION, SERVICES, Service, listening_services,
+};
 use crate::chaos::world::hooks::{self, Event};
 
 pub(super) const ALERTS_FOLLOW: Promise = Promise {
     name: "alerts-follow",
     text: "Each outage has given an alert, and each outage that is over an all-clear.",
     class: Class::Liveness,
-    mixed: false,
     check: alerts_follow,
 };
 
@@ -24,7 +25,6 @@ pub(super) const ALERTS_ONCE: Promise = Promise {
     name: "alerts-once",
     text: "No alert and no all-clear comes twice, or without a cause.",
     class: Class::Safety,
-    mixed: false,
     check: alerts_once,
 };
 
@@ -45,9 +45,7 @@ impl Condition {
     fn all(scene: &Scene<'_>) -> Vec<Self> {
         let databases = SERVICES.into_iter().filter(|service| service.protocol == Protocol::Redis);
         let nodes = scene.world.nodes.members.iter().map(|node| Self::NodeLost(node));
-        scene
-            .world
-            .services()
+        listening_services()
             .map(Self::NoServer)
             .chain(databases.map(Self::TwoPrimaries))
             .chain(nodes)
@@ -84,14 +82,10 @@ impl Condition {
 
     /// The number of faults that can explain an alert between `from` and `until`.
     fn causes(self, scene: &Scene<'_>, from: Time, until: Time) -> usize {
-        scene
-            .timeline
-            .around(from, until, DNS_REACTION)
-            .filter(|span| self.is_caused_by(scene, span, from))
-            .count()
+        scene.timeline.around(from, until, DNS_REACTION).filter(|span| self.is_caused_by(span, from)).count()
     }
 
-    fn is_caused_by(self, scene: &Scene<'_>, span: &Span, since: Time) -> bool {
+    fn is_caused_by(self, span: &Span, since: Time) -> bool {
         // A node may see the new role of one database before that of the other.
         let is_promotion = matches!(span.fact, Fact::Primary(_)) && span.from + DNS_REACTION >= since;
         match self {
@@ -100,7 +94,7 @@ impl Condition {
             Self::NoServer(service) => {
                 let takes =
                     |machine| span.fact.fails_checks_of(machine) || span.fact == Fact::Draining(machine);
-                members(scene, service).into_iter().any(takes)
+                members(service).into_iter().any(takes)
                     || (is_promotion || span.fact == Fact::WritersRefused) && service.machines == DATABASES
             }
             Self::TwoPrimaries(_) => is_promotion || matches!(span.fact, Fact::SecondPrimary(_)),
@@ -214,10 +208,7 @@ fn alerts_once(scene: &Scene<'_>) -> Result<()> {
         // Nodes that are out of contact each report what they see.
         let was_separated = |one: Time, other: Time| {
             let mut spans = timeline.around(one.min(other), one.max(other), DNS_REACTION);
-            scene.excuses(spans.find_map(|span| match span.fact {
-                Fact::Outdated(_) => Some(Excuse::OlderProgram),
-                fact => Excuse::AnnouncedApart.when(fact.separates_nodes()),
-            }))
+            scene.excuses(Excuse::AnnouncedApart.when(spans.any(|span| span.fact.separates_nodes())))
         };
         let messages = condition.messages(scene, Names::Usual, &chat);
         let alerts: Vec<_> = messages.iter().filter(|message| message.is_alert).collect();

@@ -14,7 +14,6 @@ pub(super) const DRAIN: Promise = Promise {
     name: "drain",
     text: "A drained machine got no new client.",
     class: Class::Safety,
-    mixed: true,
     check: drain,
 };
 
@@ -22,7 +21,6 @@ pub(super) const STICKY: Promise = Promise {
     name: "sticky",
     text: "A sticky client kept its machine.",
     class: Class::Safety,
-    mixed: true,
     check: sticky,
 };
 
@@ -30,7 +28,6 @@ pub(super) const BACKUP: Promise = Promise {
     name: "backup",
     text: "A backup server got clients only while all other servers were out.",
     class: Class::Safety,
-    mixed: true,
     check: backup,
 };
 
@@ -38,7 +35,6 @@ pub(super) const SAME_PORT: Promise = Promise {
     name: "same-port",
     text: "A client of a range of ports reached its server at the port that it had used.",
     class: Class::Safety,
-    mixed: true,
     check: same_port,
 };
 

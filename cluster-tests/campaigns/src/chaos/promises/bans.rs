@@ -7,14 +7,13 @@ use super::service::{has_server, serves};
 use super::{Class, Promise, Scene};
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
-use crate::chaos::topology::{BANNING, SLACK, Service, is_bannable};
+use crate::chaos::topology::{BANNING, SLACK, Service, is_bannable, listening_services};
 use crate::chaos::world::clients::Sender;
 
 pub(super) const ENFORCED: Promise = Promise {
     name: "ban",
     text: "A banned client was not served, and its sessions ended.",
     class: Class::Safety,
-    mixed: true,
     check: enforced,
 };
 
@@ -22,7 +21,6 @@ pub(super) const LIFTED: Promise = Promise {
     name: "ban-ends",
     text: "Clients are served again when their ban has been removed.",
     class: Class::Liveness,
-    mixed: true,
     check: lifted,
 };
 
@@ -73,7 +71,7 @@ fn lifted(scene: &Scene<'_>) -> Result<()> {
     if scene.timeline.is(Fact::Banning) {
         return Ok(());
     }
-    let services = scene.world.services().filter(|service| BANNING.contains(service));
+    let services = listening_services().filter(|service| BANNING.contains(service));
     for service in services.filter(|service| has_server(scene, service)) {
         if let Err(evidence) = serves(scene, service, Sender::Bannable)
             && !scene.excuses(Excuse::NotReplicated.when(may_lack_removal(&scene.timeline)))

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::pair::{BALANCERS, front_address};
-use cygnet_lab::pebble::Pebble;
 
 use super::{Class, Promise, Scene};
 use crate::chaos::excuses::{Excuse, Finding, excused_by};
@@ -19,15 +18,13 @@ pub(super) const PRESENTED: Promise = Promise {
     name: "certificate",
     text: "All nodes present the same valid certificate, and a new one after `cygnet certificate renew`.",
     class: Class::Liveness,
-    mixed: true,
-    check: |scene| scene.world.authority.iter().try_for_each(|authority| presented(scene, authority)),
+    check: presented,
 };
 
 pub(super) const UNEXPIRED: Promise = Promise {
     name: "no-expiry",
     text: "No client was presented an expired certificate.",
     class: Class::Safety,
-    mixed: true,
     check: |scene| scene.accept(scene.browsing.idle.iter().map(|idle| was_valid(&scene.timeline, idle))),
 };
 
@@ -35,15 +32,15 @@ pub(super) const ONE_EACH: Promise = Promise {
     name: "renew-once",
     text: "Each renewal yielded one certificate.",
     class: Class::Safety,
-    mixed: true,
     check: |scene| {
-        let issued = scene.world.authority.iter().flat_map(Pebble::issue_times);
+        let issued = scene.world.authority.issue_times().into_iter();
         let issued: Vec<_> = issued.map(|time| scene.world.history.time_of(time)).collect();
         scene.accept(one_each(&scene.timeline, &issued))
     },
 };
 
-fn presented(scene: &Scene<'_>, authority: &Pebble) -> Result<()> {
+fn presented(scene: &Scene<'_>) -> Result<()> {
+    let authority = &scene.world.authority;
     let at = |address| authority.verified(address, PORTAL_HOST).with_context(|| format!("at {address}"));
     let certificate = at(SocketAddr::new(PUBLIC.address, PORTAL.port))?;
     if scene.skips_views() {

@@ -19,7 +19,6 @@ pub(super) const LISTED: Promise = Promise {
     name: "connections",
     text: "`cygnet connections` lists what the servers see.",
     class: Class::Liveness,
-    mixed: false,
     check: listed,
 };
 
@@ -27,7 +26,6 @@ pub(super) const ENDED: Promise = Promise {
     name: "sessions-end",
     text: "A session that was reset or closed is gone at its server too.",
     class: Class::Liveness,
-    mixed: false,
     check: ended,
 };
 
@@ -35,7 +33,6 @@ pub(super) const STOP_ENDS: Promise = Promise {
     name: "stop-ends",
     text: "A node that is stopped leaves no client waiting: each gets a FIN or a reset.",
     class: Class::Safety,
-    mixed: true,
     check: |scene| lock(&scene.world.abandoned).first().map_or(Ok(()), |first| bail!("{first}")),
 };
 
@@ -84,9 +81,6 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
     for (before, session) in scene.traffic.sessions.iter().zip(&after.traffic.sessions) {
         let rows: Vec<_> = rows.iter().filter(|row| row.client == session.client).collect();
         if works(&after.timeline, session) && session.worked > scene.timeline.now {
-            if scene.excuses(Excuse::OlderProgram.when(scene.timeline.was_mixed(session.opened))) {
-                continue;
-            }
             let [row] = rows[..] else { bail!("{session} works, and {node} lists it {} times", rows.len()) };
             let server = servers.iter().find(|server| {
                 server.service == names.of(session.service) && server.machine() == Some(session.machine)
@@ -118,7 +112,7 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
 }
 
 fn ended(scene: &Scene<'_>) -> Result<()> {
-    let (sessions, timeline) = (&scene.traffic.sessions, &scene.timeline);
+    let sessions = &scene.traffic.sessions;
     for machine in machines() {
         let established = servers::established(machine)?;
         for (index, session) in sessions.iter().enumerate().filter(|(_, session)| session.machine == machine)
@@ -130,11 +124,7 @@ fn ended(scene: &Scene<'_>) -> Result<()> {
             };
             let is_left =
                 established.contains(&session.at_server()) && !is_reused() && is_gone(scene, session);
-            ensure!(
-                !is_left || scene.excuses(Excuse::OlderProgram.when(timeline.was_mixed(session.opened))),
-                "{machine} still has {session}: {:?}",
-                session.state
-            );
+            ensure!(!is_left, "{machine} still has {session}: {:?}", session.state);
         }
     }
     Ok(())
@@ -145,7 +135,6 @@ fn ended(scene: &Scene<'_>) -> Result<()> {
 fn is_reset_behind_holder(timeline: &Timeline, session: &Session) -> bool {
     matches!(session.state, State::Broken(..))
         && session.proxy().is_some_and(|node| timeline.is(Fact::Holds(node)))
-        && !timeline.was_mixed(session.opened)
 }
 
 /// Whether the session ended a while ago, and in a way that the nodes could see.

@@ -11,7 +11,6 @@ pub(super) const UNFIT: Promise = Promise {
     name: "unfit-node",
     text: "A node that cannot write its log holds no address and no share while the other node can.",
     class: Class::Liveness,
-    mixed: false,
     check: unfit,
 };
 

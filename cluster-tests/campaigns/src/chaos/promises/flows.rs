@@ -15,7 +15,6 @@ pub(super) const SURVIVE: Promise = Promise {
     name: "flows-survive",
     text: "A UDP flow kept its server and its source address and port, unless an action was entitled to end it.",
     class: Class::Safety,
-    mixed: true,
     check: survive,
 };
 
@@ -23,7 +22,6 @@ pub(super) const RESPOND: Promise = Promise {
     name: "flows-respond",
     text: "Each client of a long UDP flow gets responses, in that flow or in a new one.",
     class: Class::Liveness,
-    mixed: true,
     check: respond,
 };
 
@@ -58,8 +56,6 @@ fn may_restart(timeline: &Timeline, flow: &Session, time: Time) -> Option<Excuse
     let recent = || timeline.around(flow.worked, time, REACTION).map(|span| span.fact);
     let has_expired =
         flow.worked + FLOW_TIMEOUT <= time && recent().any(|fact| fact.drops_packets_of(flow.machine));
-    // The older program passes no flow on, neither in its own upgrade nor in a move from it or to it.
-    let met_older = recent().any(|fact| matches!(fact, Fact::Older(_)));
     let has_left_fault = flow.proxy().is_some_and(|node| {
         recent().any(|fact| fact == Fact::Holds(other_balancer(node)))
             && recent().any(|fact| impairs(fact, node))
@@ -71,7 +67,6 @@ fn may_restart(timeline: &Timeline, flow: &Session, time: Time) -> Option<Excuse
             (Excuse::LinkDown, has_expired),
             (Excuse::ShareMoved, timeline.is_spread() && shares_may_have_moved(timeline, flow.opened, time)),
             (Excuse::FaultyHolder, has_left_fault && !timeline.is_spread()),
-            (Excuse::OlderProgram, met_older),
             (Excuse::OneExchange, flow.worked == flow.opened),
         ])
     })
@@ -131,7 +126,6 @@ mod tests {
         assert_eq!(excuse_at(51, &[(Fact::NodeDown("lb1"), 50, 52)]), Some(Excuse::NodeDown));
         assert_eq!(excuse_at(51, &[(Fact::Dead("web1"), 50, 52)]), Some(Excuse::ServerFailed));
         assert_eq!(excuse_at(51, &[MOVED, (Fact::Firewalled("lb1"), 48, 60)]), Some(Excuse::FaultyHolder));
-        assert_eq!(excuse_at(51, &[MOVED, (Fact::Older("lb2"), 0, 99)]), Some(Excuse::OlderProgram));
         assert_eq!(excuse_at(51, &[SPREAD, (Fact::NodeDrained("lb1"), 50, 52)]), Some(Excuse::ShareMoved));
     }
 

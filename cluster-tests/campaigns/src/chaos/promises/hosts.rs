@@ -10,7 +10,6 @@ pub(super) const NO_ROUTER: Promise = Promise {
     name: "no-router",
     text: "No node routed foreign traffic between its networks.",
     class: Class::Safety,
-    mixed: false,
     check: no_router,
 };
 
@@ -18,7 +17,6 @@ pub(in crate::chaos) const RESTORED: Promise = Promise {
     name: "hosts-restored",
     text: "After a stop and `cygnet forward clean`, the hosts' rules, sysctls and addresses are as before.",
     class: Class::Final,
-    mixed: false,
     check: restored,
 };
 
@@ -26,10 +24,7 @@ fn no_router(scene: &Scene<'_>) -> Result<()> {
     let timeline = &scene.timeline;
     let mut leaks = scene.world.transit.leaks();
     leaks.retain(|leak| {
-        let excuse = Excuse::first([
-            (Excuse::OlderProgram, timeline.was_mixed(leak.at)),
-            (Excuse::Flush, timeline.had_foreign_rules(leak.node, leak.at, leak.at)),
-        ]);
+        let excuse = Excuse::Flush.when(timeline.had_foreign_rules(leak.node, leak.at, leak.at));
         leak.at <= timeline.now && !scene.excuses(excuse)
     });
     let Some(first) = leaks.first() else { return Ok(()) };
@@ -43,10 +38,6 @@ fn no_router(scene: &Scene<'_>) -> Result<()> {
 }
 
 fn restored(scene: &Scene<'_>) -> Result<()> {
-    // The older program of a mixed pair has not recorded its changes.
-    if scene.excuses(Excuse::OlderProgram.when(scene.timeline.was_mixed(scene.traffic.since))) {
-        return Ok(());
-    }
     for node in &scene.world.nodes.members {
         let clean = scene.world.nodes.clean(node)?;
         ensure!(

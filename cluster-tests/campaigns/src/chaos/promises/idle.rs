@@ -10,7 +10,6 @@ pub(super) const LEAVE: Promise = Promise {
     name: "idle-clients",
     text: "An idle HTTP client was closed within seconds of a move or an upgrade, and otherwise after `keep_alive`.",
     class: Class::Safety,
-    mixed: true,
     check: |scene| scene.accept(scene.browsing.idle.iter().map(|idle| ended_in_time(&scene.timeline, idle))),
 };
 

@@ -51,8 +51,6 @@ pub(super) struct Promise {
     pub name: Name,
     pub text: &'static str,
     pub class: Class,
-    /// Whether the promise is judged while a node is [`Fact::Outdated`].
-    pub mixed: bool,
     pub check: fn(&Scene<'_>) -> Result<()>,
 }
 
@@ -115,7 +113,6 @@ pub(super) const SETTING: Promise = Promise {
     name: "setting",
     text: "Under a wrong or harmless setting of a machine, the verdict is OK exactly if clients are served and a takeover would work.",
     class: Class::Final,
-    mixed: true,
     check: |scene| lock(&scene.world.setting_breach).as_ref().map_or(Ok(()), |evidence| bail!("{evidence}")),
 };
 
@@ -123,7 +120,6 @@ const COMMANDS: Promise = Promise {
     name: "commands",
     text: "Commands succeed and fail as the manual says.",
     class: Class::Safety,
-    mixed: true,
     check: |scene| {
         let wrong = lock(&scene.world.wrong_results);
         ensure!(wrong.is_empty(), "{}", wrong.join("\n"));

@@ -11,20 +11,17 @@ use super::service::{has_outage, has_server, is_served};
 use super::{Class, Promise, Scene};
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Time};
-use crate::chaos::topology::{API, Name, PUBLIC, SLACK};
+use crate::chaos::topology::{API, Name, PUBLIC, SLACK, listening_services};
 use crate::chaos::world::clients::{ARRIVAL, SESSION_ARRIVAL, Sender};
 
 pub(super) const PORT: Promise = Promise {
     name: "page-port",
     text: "Each living node serves the page with the password, and refuses without.",
     class: Class::Liveness,
-    mixed: false,
     check: |scene| {
         let at_holder =
             (!scene.skips_views()).then_some((CLIENT, SocketAddr::new(PUBLIC.address, page_port::PORT)));
-        let paths = nodes(scene)
-            .map(|node| path_to(scene, node))
-            .chain(at_holder.filter(|_| scene.world.features.page));
+        let paths = scene.running().map(|node| path_to(scene, node)).chain(at_holder);
         for (from, to) in paths {
             for (login, expected) in [(Some(LOGIN), 200), (Some("anna:wrong"), 401), (None, 401)] {
                 let (status, _) = page_port::request(from, to, "GET /", login)
@@ -40,9 +37,8 @@ pub(super) const STATES: Promise = Promise {
     name: "page-states",
     text: "The page shows the holder, and a service as down if, and only if, its clients are not served.",
     class: Class::Liveness,
-    mixed: false,
     check: |scene| {
-        nodes(scene).filter(|_| !scene.skips_views()).try_for_each(|node| {
+        scene.running().filter(|_| !scene.skips_views()).try_for_each(|node| {
             let (stats, status) = (fetch(scene, node, "/v1/stats")?, fetch(scene, node, "/v1/status")?);
             let holders = &named(&stats["addresses"], PUBLIC.name)["holders"];
             ensure!(*holders == Value::from_iter(scene.world.holder()), "{node} shows the holders {holders}");
@@ -50,7 +46,7 @@ pub(super) const STATES: Promise = Promise {
                 return Ok(());
             }
             let names = scene.names_on(node);
-            for service in scene.world.services() {
+            for service in listening_services() {
                 let name = names.of(service);
                 let state = &named(&stats["services"], name)["state"];
                 ensure!(
@@ -75,9 +71,8 @@ pub(super) const FIGURES: Promise = Promise {
     name: "page-figures",
     text: "Each node counts the clients of all nodes, invents none, and marks exactly the dead nodes as stale.",
     class: Class::Liveness,
-    mixed: false,
     check: |scene| {
-        nodes(scene).filter(|_| !scene.skips_views()).try_for_each(|node| {
+        scene.running().filter(|_| !scene.skips_views()).try_for_each(|node| {
             let stats = fetch(scene, node, "/v1/stats")?;
             for other in BALANCERS {
                 let stale = &named(&stats["nodes"], other)["stale"];
@@ -106,11 +101,6 @@ pub(super) const FIGURES: Promise = Promise {
         })
     },
 };
-
-/// The living nodes, if the run has a page.
-fn nodes<'s>(scene: &'s Scene<'_>) -> impl Iterator<Item = Name> + 's {
-    scene.running().filter(|_| scene.world.features.page)
-}
 
 /// A client that can reach a node's page, and the address.
 fn path_to(scene: &Scene<'_>, node: Name) -> (Name, SocketAddr) {

@@ -17,7 +17,6 @@ pub(super) const PREFER_REPLICA: Promise = Promise {
     name: "readers-replica",
     text: "Readers used the primary only while there was no replica.",
     class: Class::Safety,
-    mixed: false,
     check: |scene| no_read_from(scene, "the primary, beside a healthy replica", is_fallback, may_fall_back),
 };
 
@@ -25,7 +24,6 @@ pub(super) const NO_SECOND_PRIMARY: Promise = Promise {
     name: "readers-one-primary",
     text: "Readers stayed away from a primary that the writers do not use.",
     class: Class::Safety,
-    mixed: false,
     check: |scene| no_read_from(scene, "a second primary", is_second, may_use_second),
 };
 
@@ -39,16 +37,14 @@ fn no_read_from(
     let reads = scene.traffic.requests.iter().filter(|it| it.service.protocol == Protocol::RedisReplica);
     for request in reads {
         let Some(machine) = request.served_by() else { continue };
-        let (began, sender) = match request.sender {
-            Sender::Session(opened) => (opened, format!("a session that was opened at {}", At(opened))),
-            _ => (request.sent, "a new client".to_owned()),
+        let sender = match request.sender {
+            Sender::Session(opened) => format!("a session that was opened at {}", At(opened)),
+            _ => "a new client".to_owned(),
         };
         let excuse = || {
-            Excuse::first([
-                (Excuse::OlderProgram, timeline.was_mixed(began)),
-                (Excuse::Flush, met_foreign_rules(timeline, request)),
-            ])
-            .or_else(|| excuse(timeline, machine, request))
+            Excuse::Flush
+                .when(met_foreign_rules(timeline, request))
+                .or_else(|| excuse(timeline, machine, request))
         };
         if is_wrong(timeline, machine, request) && !scene.excuses(excuse()) {
             bail!(

@@ -16,7 +16,6 @@ pub(super) const SUCCEED: Promise = Promise {
     name: "requests-succeed",
     text: "No request failed without an action that was entitled to fail it.",
     class: Class::Safety,
-    mixed: true,
     check: succeed,
 };
 
@@ -24,7 +23,6 @@ pub(super) const OWN_RESPONSE: Promise = Promise {
     name: "own-response",
     text: "No client got the response to another request.",
     class: Class::Safety,
-    mixed: true,
     check: |scene| scene.browsing.exchanges.iter().try_for_each(has_own_response),
 };
 
@@ -32,7 +30,6 @@ pub(super) const POST_ONCE: Promise = Promise {
     name: "post-once",
     text: "No POST reached the servers twice.",
     class: Class::Safety,
-    mixed: true,
     check: post_once,
 };
 
@@ -40,7 +37,6 @@ pub(super) const COOKIE: Promise = Promise {
     name: "cookie",
     text: "A client with a cookie kept its server, and one without got a cookie.",
     class: Class::Safety,
-    mixed: true,
     check: |scene| {
         scene.accept(scene.browsing.exchanges.iter().map(|it| follows_cookie(&scene.timeline, it)))
     },

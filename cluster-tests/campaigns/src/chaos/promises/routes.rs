@@ -19,7 +19,6 @@ pub(super) const TRACKED_LINK: Promise = Promise {
     name: "tracked-link",
     text: "A node whose tracked interface is unplugged holds no address.",
     class: Class::Liveness,
-    mixed: true,
     check: |scene| {
         let mut unplugged = BALANCERS.into_iter().filter(|node| scene.timeline.is(Fact::Cut(node, TRACKED)));
         let holder = unplugged.find(|node| scene.world.network.has(node, PUBLIC.address));
@@ -31,7 +30,6 @@ pub(super) const FOLLOW: Promise = Promise {
     name: "routes-follow",
     text: "The unadvertised address is on the holder, and the routes are on the nodes that have this address.",
     class: Class::Liveness,
-    mixed: true,
     check: routes_follow,
 };
 
@@ -39,13 +37,12 @@ pub(super) const REACHABLE: Promise = Promise {
     name: "island-reachable",
     text: "Clients in the network of a prefix length, and behind a route, reach the address.",
     class: Class::Liveness,
-    mixed: true,
     check: reachable,
 };
 
 fn routes_follow(scene: &Scene<'_>) -> Result<()> {
     let network = &scene.world.network;
-    for node in BALANCERS.into_iter().filter(|_| scene.world.features.routes) {
+    for node in BALANCERS.into_iter().filter(|_| scene.world.mode.has_routes()) {
         let holds = network.has(node, PUBLIC.address);
         ensure!(network.has(node, ISLAND_VIP.into()) == holds, "{node} has only one of the two addresses");
         // A node without power has no kernel to query.
@@ -53,7 +50,7 @@ fn routes_follow(scene: &Scene<'_>) -> Result<()> {
         // A former holder keeps the address on its loopback for the connections that remain there.
         let has_address = show("-4 address").contains(&format!("{ISLAND_VIP}/"));
         let mut routes = show("-4 route show proto 199");
-        // Since 0.4.0, a former holder has them in a table of their own.
+        // A former holder has them in a table of their own.
         if routes.is_empty() && !holds {
             routes = show("-4 route show proto 199 table 1989999");
         }
@@ -67,7 +64,7 @@ fn routes_follow(scene: &Scene<'_>) -> Result<()> {
 }
 
 fn reachable(scene: &Scene<'_>) -> Result<()> {
-    for source in [ISLAND_GATEWAY, ISLAND_FAR].into_iter().filter(|_| scene.world.features.routes) {
+    for source in [ISLAND_GATEWAY, ISLAND_FAR].into_iter().filter(|_| scene.world.mode.has_routes()) {
         inside::call(ISLAND, || {
             let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
             socket.bind(&SocketAddr::new(IpAddr::V4(source), 0).into())?;

@@ -14,7 +14,6 @@ pub(super) const RUNNING: Promise = Promise {
     name: "rules-running",
     text: "Requests follow the rules that `cygnet config show` prints on their node.",
     class: Class::Liveness,
-    mixed: true,
     check: running,
 };
 
@@ -22,16 +21,12 @@ pub(super) const COMMITTED: Promise = Promise {
     name: "rules-committed",
     text: "Each request followed the rules of one configuration, and soon after an `apply` those of the new one.",
     class: Class::Safety,
-    mixed: true,
     check: |scene| {
         scene.accept(scene.browsing.exchanges.iter().map(|it| follows_committed(&scene.timeline, it)))
     },
 };
 
 fn running(scene: &Scene<'_>) -> Result<()> {
-    if scene.world.authority.is_none() {
-        return Ok(());
-    }
     let recent =
         scene.browsing.exchanges.iter().filter(|exchange| exchange.sent + SLACK > scene.timeline.now);
     let recent: Vec<_> = recent.filter_map(|it| Some((it, it.outcome.as_ref().ok()?.variant))).collect();

@@ -4,7 +4,7 @@ use anyhow::{Result, bail, ensure};
 
 use super::{Class, Promise, Scene, readers};
 use crate::chaos::history::{At, Fact};
-use crate::chaos::topology::{Name, Protocol, Service};
+use crate::chaos::topology::{Name, Protocol, Service, listening_services};
 use crate::chaos::world::clients::Sender;
 
 /// A service is served if so many of its latest new clients were.
@@ -14,16 +14,15 @@ pub(super) const SERVED: Promise = Promise {
     name: "served",
     text: "New clients are served by every service that has a working server.",
     class: Class::Liveness,
-    mixed: true,
     check: |scene| {
-        let mut services = scene.world.services().filter(|service| has_server(scene, service));
+        let mut services = listening_services().filter(|service| has_server(scene, service));
         services.try_for_each(|service| is_served(scene, service))
     },
 };
 
 /// The machines that may be configured as servers of `service`.
-pub(super) fn members(scene: &Scene<'_>, service: &Service) -> Vec<Name> {
-    service.machines.iter().copied().chain(service.backup.filter(|_| scene.world.features.backup)).collect()
+pub(super) fn members(service: &Service) -> Vec<Name> {
+    service.machines.iter().copied().chain(service.backup).collect()
 }
 
 /// Whether the nodes may have a set of servers for `service` that differs from the records in DNS.
@@ -34,7 +33,7 @@ fn is_stale(scene: &Scene<'_>, service: &Service) -> bool {
 /// Whether the nodes must have `machine` as a server of `service` now.
 pub(super) fn is_member(scene: &Scene<'_>, service: &Service, machine: Name) -> bool {
     let is_unlisted = service.pooled && scene.timeline.is(Fact::Unlisted(machine));
-    members(scene, service).contains(&machine) && !is_unlisted && !is_stale(scene, service)
+    members(service).contains(&machine) && !is_unlisted && !is_stale(scene, service)
 }
 
 /// Whether the machine's server is dead or does not respond.
@@ -51,7 +50,7 @@ pub(super) fn has_server(scene: &Scene<'_>, service: &Service) -> bool {
     if service.protocol == Protocol::RedisReplica {
         return readers::have_server(scene);
     }
-    members(scene, service).into_iter().any(|machine| {
+    members(service).into_iter().any(|machine| {
         let doubts = [Fact::Full(machine), Fact::Draining(machine), Fact::Misconfigured];
         is_member(scene, service, machine)
             && has_role(scene, service, machine)
@@ -66,7 +65,7 @@ pub(super) fn has_outage(scene: &Scene<'_>, service: &Service) -> bool {
         let has_left = !is_member(scene, service, machine) && !is_stale(scene, service);
         is_down(scene, machine) || has_left || !has_role(scene, service, machine)
     };
-    members(scene, service).into_iter().all(is_gone)
+    members(service).into_iter().all(is_gone)
 }
 
 /// Succeeds if the latest new clients of `service` were served.

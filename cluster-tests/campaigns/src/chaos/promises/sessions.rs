@@ -18,7 +18,6 @@ pub(super) const SURVIVE: Promise = Promise {
     name: "sessions-survive",
     text: "No session was ended without an action that was entitled to end it.",
     class: Class::Safety,
-    mixed: true,
     check: survive,
 };
 
@@ -26,7 +25,6 @@ pub(super) const RESPOND: Promise = Promise {
     name: "sessions-respond",
     text: "A session that no action was entitled to end still works.",
     class: Class::Liveness,
-    mixed: true,
     check: respond,
 };
 
@@ -89,17 +87,6 @@ fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> Option<Excuse
     Excuse::Retransmission
         .when(timeline.around(session.worked, time, REACTION).any(delays))
         .or_else(|| may_end(timeline, session, time))
-        .or_else(|| Excuse::OlderProgram.when(expires_in_older_program(timeline, session, time)))
-}
-
-/// The older program of a mixed pair may let the entry of a quiet session expire, if it has taken that session over.
-fn expires_in_older_program(timeline: &Timeline, session: &Session, time: Time) -> bool {
-    let spans = || timeline.around(session.opened, time, Time::ZERO);
-    let is_outdated = |node| spans().any(|span| span.fact == Fact::Outdated(node));
-    session.is_quiet
-        && spans().any(
-            |span| matches!(span.fact, Fact::Holds(node) if span.from > session.opened && is_outdated(node)),
-        )
 }
 
 /// The excuse, if any, for the end of a session that worked last at `session.worked` and failed by `time`.
@@ -137,8 +124,6 @@ fn lost_server(spans: &[&Span], session: &Session, time: Time) -> Option<Excuse>
     };
     // With one node out of contact, the other one's checks are all the evidence that there is.
     let is_alone = spans.iter().any(|span| span.fact.separates_nodes());
-    // The older program of a mixed pair acts on its own checks.
-    let is_outdated = |node| spans.iter().any(|span| span.fact == Fact::Outdated(node));
     Excuse::RoleChanged.when(has_other_role).or_else(|| {
         spans.iter().find_map(|span| match span.fact {
             Fact::Dead(name) => Excuse::ServerFailed.when(name == machine),
@@ -146,10 +131,9 @@ fn lost_server(spans: &[&Span], session: &Session, time: Time) -> Option<Excuse>
             Fact::Frozen(name) if name == machine && service.closes => {
                 Excuse::ServerFailed.when(span.until - span.from >= SHORTEST_OUTAGE)
             }
-            Fact::Unreachable(node, name) if name == machine && service.closes => {
-                Excuse::first([(Excuse::OwnChecks, is_alone), (Excuse::OlderProgram, is_outdated(node))])
+            Fact::Unreachable(_, name) if name == machine && service.closes => {
+                Excuse::OwnChecks.when(is_alone)
             }
-            Fact::Cut(node, BACK) => Excuse::OlderProgram.when(service.closes && is_outdated(node)),
             Fact::Misconfigured => {
                 Excuse::ServerFailed.when(service.closes && service.protocol == Protocol::Http)
             }
@@ -173,9 +157,7 @@ fn breaks_proxy(spans: &[&Span], node: Name) -> Option<Excuse> {
 fn breaks_spread(spans: &[&Span], node: Name) -> Option<Excuse> {
     spans.iter().find_map(|span| match span.fact {
         Fact::NodeDown(down) => Excuse::NodeDown.when(down == node),
-        Fact::Cut(cut, BACK) if cut != node => {
-            Excuse::OlderProgram.when(spans.iter().any(|span| matches!(span.fact, Fact::Older(_))))
-        }
+        Fact::Cut(cut, BACK) if cut != node => None,
         fact => Excuse::SpreadApart.when(fact.separates_nodes()),
     })
 }

@@ -15,7 +15,6 @@ pub(super) const SHARED: Promise = Promise {
     name: "spread",
     text: "With `spread`, both nodes get new clients while nothing is broken, and a drained node gets none.",
     class: Class::Liveness,
-    mixed: false,
     check: shared,
 };
 

@@ -7,7 +7,7 @@ use super::service::{has_server, is_down, is_member, is_served};
 use super::{Class, Promise, Scene, readers};
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::Fact;
-use crate::chaos::topology::{ASSETS, DATABASES, Name, address, machines};
+use crate::chaos::topology::{ASSETS, DATABASES, Name, address, listening_services, machines};
 use crate::chaos::world::hooks;
 use crate::chaos::world::nodes::ListedServer;
 
@@ -15,7 +15,6 @@ pub(super) const VERDICT: Promise = Promise {
     name: "verdict",
     text: "The verdict is OK only if every service is served. Whatever is broken is named, and nothing else.",
     class: Class::Liveness,
-    mixed: false,
     check: |scene| {
         scene.running().try_for_each(|node| {
             let status = Status::of(scene, node)?;
@@ -86,10 +85,7 @@ fn check_disks(scene: &Scene<'_>, reporter: Name, status: &Status) -> Result<()>
     let timeline = &scene.timeline;
     for &node in scene.world.nodes.members.iter().filter(|node| timeline.is(Fact::Unwritable(node))) {
         let is_reported = if node == reporter { status.verdict != "OK" } else { status.mentions(node) };
-        let excuse = Excuse::first([
-            (Excuse::Partitioned, scene.is_partitioned()),
-            (Excuse::OlderProgram, timeline.is(Fact::Older(reporter))),
-        ]);
+        let excuse = Excuse::Partitioned.when(scene.is_partitioned());
         ensure!(
             is_reported || scene.excuses(excuse),
             "{node} cannot write its log, and that is not reported"
@@ -101,11 +97,11 @@ fn check_disks(scene: &Scene<'_>, reporter: Name, status: &Status) -> Result<()>
 fn check_verdict(scene: &Scene<'_>, status: &Status) -> Result<()> {
     if status.verdict == "OK" {
         ensure!(!scene.is_partitioned(), "a link is broken");
-        return scene.world.services().try_for_each(|service| is_served(scene, service));
+        return listening_services().try_for_each(|service| is_served(scene, service));
     }
     ensure!(scene.timeline.facts().any(Fact::may_degrade), "nothing is broken");
     let is_all_served =
-        !scene.is_partitioned() && scene.world.services().all(|service| has_server(scene, service));
+        !scene.is_partitioned() && listening_services().all(|service| has_server(scene, service));
     ensure!(status.verdict != "DOWN" || !is_all_served, "every service has a working server");
     Ok(())
 }
@@ -125,7 +121,7 @@ fn check_names(scene: &Scene<'_>, status: &Status) -> Result<()> {
         ensure!(!is_blocked || names_firewall, "a firewall on {node} blocks forwarding, and is not named");
     }
     let has_two_primaries = timeline.facts().any(|fact| matches!(fact, Fact::SecondPrimary(_)));
-    let services = || scene.world.services().chain(scene.world.authority.is_some().then_some(&ASSETS));
+    let services = || listening_services().chain([&ASSETS]);
     for machine in machines() {
         let is_named = status.names_machine(machine);
         let is_drained = timeline.is(Fact::Draining(machine));

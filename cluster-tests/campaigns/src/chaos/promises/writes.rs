@@ -12,7 +12,6 @@ pub(super) const ONE_PRIMARY: Promise = Promise {
     name: "one-primary",
     text: "No write was acknowledged by a second primary.",
     class: Class::Safety,
-    mixed: true,
     check: |scene| no_stray_write(scene, "second primary", true),
 };
 
@@ -20,7 +19,6 @@ pub(super) const NO_REPLICA: Promise = Promise {
     name: "no-replica-write",
     text: "No write was acknowledged by a replica.",
     class: Class::Safety,
-    mixed: true,
     check: |scene| no_stray_write(scene, "replica", false),
 };
 
@@ -28,7 +26,6 @@ pub(super) const NO_RETURN: Promise = Promise {
     name: "no-return",
     text: "At the end of a split, no new writer returned to the former primary.",
     class: Class::Safety,
-    mixed: false,
     check: no_return,
 };
 
@@ -36,7 +33,6 @@ pub(super) const NO_DEPOSED: Promise = Promise {
     name: "no-deposed-write",
     text: "After a failover no write went to the former primary, whatever happened to its successor.",
     class: Class::Safety,
-    mixed: false,
     check: no_deposed_write,
 };
 
@@ -71,7 +67,6 @@ fn may_not_know(timeline: &Timeline, deposed: Time, write: &Request) -> Option<E
         && had(deposed, write.sent, Fact::separates_nodes);
     Excuse::first([
         (Excuse::Flush, met_foreign_rules(timeline, write)),
-        (Excuse::OlderProgram, had(deposed, deposed, |fact| matches!(fact, Fact::Older(_)))),
         (Excuse::ChoseAlone, had(deposed, deposed, Fact::separates_nodes) || has_forgotten),
     ])
 }
@@ -115,12 +110,9 @@ fn no_stray_write(scene: &Scene<'_>, role: &str, by_second_primary: bool) -> Res
         let Some(machine) = request.served_by() else { return false };
         let mut spans = timeline.around(request.sent, request.finished, REACTION);
         let was_second = spans.any(|span| span.fact == Fact::SecondPrimary(machine));
-        // The older program of a mixed pair keeps sessions out of its successor's reach.
-        let is_outdated = matches!(request.sender, Sender::Session(opened) if timeline.was_mixed(opened));
         let excuse = || {
             may_be_former(timeline, machine, request).or_else(|| {
                 Excuse::first([
-                    (Excuse::OlderProgram, is_outdated),
                     (Excuse::Flush, met_foreign_rules(timeline, request)),
                     (Excuse::ChoseAlone, may_be_successor(timeline, machine, request)),
                 ])

@@ -167,7 +167,7 @@ pub(in crate::chaos) struct Browsing {
 
 pub(in crate::chaos) struct Browsers {
     runtime: Runtime,
-    connector: Option<Connector>,
+    connector: Connector,
     shared: Arc<Shared>,
 }
 
@@ -181,8 +181,7 @@ struct Shared {
 }
 
 impl Browsers {
-    /// Without a `connector` there is no site, and the record stays empty.
-    pub(super) fn new(history: Arc<History>, connector: Option<Connector>) -> Result<Self> {
+    pub(super) fn new(history: Arc<History>, connector: Connector) -> Result<Self> {
         let shared = Shared {
             history,
             browsing: Mutex::default(),
@@ -194,8 +193,8 @@ impl Browsers {
     }
 
     pub(super) fn begin(&self) {
-        let Some(connector) = self.connector.clone() else { return };
-        for (version, seconds) in BROWSERS.into_iter().filter(|(version, _)| connector.supports(*version)) {
+        let connector = self.connector.clone();
+        for (version, seconds) in BROWSERS {
             let (shared, connector) = (Arc::clone(&self.shared), connector.clone());
             self.runtime.spawn(async move {
                 loop {
@@ -206,7 +205,7 @@ impl Browsers {
         let shared = Arc::clone(&self.shared);
         self.runtime.spawn(async move {
             let versions = [Version::Http1, Version::Http2, Version::Http3].into_iter();
-            for version in versions.filter(|version| connector.supports(*version)).cycle() {
+            for version in versions.cycle() {
                 tokio::spawn(Arc::clone(&shared).idle(connector.clone(), version));
                 sleep(IDLE_ARRIVAL).await;
             }
@@ -219,7 +218,7 @@ impl Browsers {
 
     /// Sends [`UPLOADS`] on one HTTP/2 connection, and waits for their responses.
     pub(in crate::chaos) fn upload(&self) -> Result<()> {
-        let connector = self.connector.clone().context("there is no site")?;
+        let connector = self.connector.clone();
         let client = self.shared.new_link(Version::Http2).client;
         let request = Request { method: Method::POST, body: UPLOAD.as_str(), ..Request::get(UPLOAD_PATH) };
         let uploads = async move {

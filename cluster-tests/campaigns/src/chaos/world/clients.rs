@@ -21,10 +21,10 @@ use super::datagrams::Datagrams;
 use super::https::{self, Connector, Version};
 use super::lock;
 use super::servers::Socket;
-use crate::chaos::config::Features;
 use crate::chaos::history::{At, History, Time};
 use crate::chaos::topology::{
-    BANNABLE, BANNING, Name, PORTAL, PUBLIC, Protocol, SILENCE, STORE, Service, WIKI, is_bannable, machine_at,
+    BANNABLE, BANNING, Name, PORTAL, PUBLIC, Protocol, SERVICES, SILENCE, STORE, Service, WIKI, is_bannable,
+    machine_at,
 };
 
 /// The pause between the new clients of a service.
@@ -195,7 +195,6 @@ pub(in crate::chaos) struct Clients {
     runtime: Runtime,
     /// Runs the clients behind NAT.
     home: Runtime,
-    features: Features,
     shared: Arc<Shared>,
 }
 
@@ -207,12 +206,8 @@ struct Shared {
 }
 
 impl Clients {
-    /// Starts the new clients of all services, and with a `connector` those of the site.
-    pub(super) fn start(
-        history: Arc<History>,
-        features: Features,
-        connector: Option<Connector>,
-    ) -> Result<Self> {
+    /// Starts the new clients of all services and of the site.
+    pub(super) fn start(history: Arc<History>, connector: Connector) -> Result<Self> {
         let shared = Shared {
             history,
             traffic: Mutex::default(),
@@ -222,32 +217,29 @@ impl Clients {
         let clients = Self {
             runtime: inside::runtime(CLIENT)?,
             home: inside::runtime(BEHIND_NAT.client)?,
-            features,
             shared: Arc::new(shared),
         };
-        for service in features.services() {
+        for service in SERVICES {
             clients.runtime.spawn(Arc::clone(&clients.shared).arrive(service, Sender::New, ARRIVAL));
         }
-        if let Some(connector) = connector {
-            let shared = Arc::clone(&clients.shared);
-            clients.runtime.spawn(async move {
-                loop {
-                    tokio::spawn(Arc::clone(&shared).site_request(connector.clone()));
-                    sleep(TLS_ARRIVAL).await;
-                }
-            });
-        }
+        let shared = Arc::clone(&clients.shared);
+        clients.runtime.spawn(async move {
+            loop {
+                tokio::spawn(Arc::clone(&shared).site_request(connector.clone()));
+                sleep(TLS_ARRIVAL).await;
+            }
+        });
         Ok(clients)
     }
 
     /// Discards the requests of the start-up, and starts the other clients.
     pub(super) fn begin(&self) {
         *lock(&self.shared.traffic) = Traffic { since: self.shared.history.now(), ..Traffic::default() };
-        let sticky = self.features.services().filter(|service| service.is_sticky());
+        let sticky = SERVICES.into_iter().filter(|service| service.is_sticky());
         for (host, service) in (1..).zip(sticky.flat_map(|service| [service; STICKY_CLIENTS])) {
             self.runtime.spawn(Arc::clone(&self.shared).come_back(service, Ipv4Addr::new(10, 128, 0, host)));
         }
-        for service in self.features.services() {
+        for service in SERVICES {
             self.runtime.spawn(Arc::clone(&self.shared).open_sessions(service));
             if BANNING.contains(&service) {
                 self.runtime.spawn(Arc::clone(&self.shared).arrive(service, Sender::Bannable, THINK_TIME));

@@ -7,7 +7,6 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 
 use super::file;
-use crate::chaos::config::Features;
 use crate::chaos::topology::{Name, PUBLIC};
 
 /// The name of the hook that moves the public address.
@@ -41,7 +40,7 @@ pub(super) fn install() -> Result<()> {
 }
 
 /// The hooks' part of the cluster file.
-pub(in crate::chaos) fn tables(features: Features) -> String {
+pub(in crate::chaos) fn tables() -> String {
     let table = |name: &str, keys: &str| {
         format!(
             "[[hook]]\nname = \"{name}\"\ncommand = [\"{}\", \"{name}\"]\n{keys}\n",
@@ -53,8 +52,7 @@ pub(in crate::chaos) fn tables(features: Features) -> String {
         "events = [\"active\", \"standby\", \"down\"]\nabout = [\"vip {}\"]\nlocal = true",
         PUBLIC.name
     );
-    let local = if features.local_hooks { table(LOCAL, &local) } else { String::new() };
-    table(CLOUD, &cloud) + &table(CHAT, "events = [\"alert\"]") + &local
+    table(CLOUD, &cloud) + &table(CHAT, "events = [\"alert\"]") + &table(LOCAL, &local)
 }
 
 /// Assigns the address to its first holder, as an administrator does when setting up the cloud.

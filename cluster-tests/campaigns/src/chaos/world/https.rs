@@ -54,23 +54,18 @@ pub(super) struct Response {
 #[derive(Clone)]
 pub(super) struct Connector {
     tls: SslContext,
-    /// `None` if the site has no HTTP/3.
-    quic: Option<http3::Connector>,
+    quic: http3::Connector,
 }
 
 impl Connector {
-    pub(super) fn new(root: X509, has_http3: bool) -> Result<Self> {
+    pub(super) fn new(root: X509) -> Result<Self> {
         let mut context = SslContext::builder(SslMethod::tls_client())?;
         context.cert_store_mut().add_cert(root)?;
         context.set_verify(SslVerifyMode::PEER);
         context.verify_param_mut().set_host(PORTAL_HOST)?;
         // An expired certificate breaks a promise of its own, and not all those about requests.
         context.verify_param_mut().set_flags(X509VerifyFlags::NO_CHECK_TIME)?;
-        Ok(Self { tls: context.build(), quic: has_http3.then(http3::Connector::new).transpose()? })
-    }
-
-    pub(super) fn supports(&self, version: Version) -> bool {
-        version != Version::Http3 || self.quic.is_some()
+        Ok(Self { tls: context.build(), quic: http3::Connector::new()? })
     }
 
     pub(super) async fn connect(&self, from: Ipv4Addr, version: Version) -> Result<Connection> {
@@ -100,7 +95,7 @@ impl Connector {
 
     async fn connect_quic(&self, from: Ipv4Addr) -> Result<Connection> {
         let to = SocketAddr::new(PUBLIC.address, PORTAL.port);
-        let mut quic = self.quic.as_ref().context("no HTTP/3")?.start(from.into(), to, PORTAL_HOST)?;
+        let mut quic = self.quic.start(from.into(), to, PORTAL_HOST)?;
         quic.until(http3::Connection::established).await?;
         let not_after = unix_ms(X509::from_der(&quic.certificate().context("no certificate")?)?.not_after())?;
         let port = quic.socket().local_addr()?.port();

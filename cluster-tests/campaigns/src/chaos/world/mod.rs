@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use cygnet_lab::enter;
 use cygnet_lab::nameserver::NameServer;
 use cygnet_lab::pair::BALANCERS;
@@ -31,13 +31,13 @@ use self::network::Network;
 use self::nodes::Nodes;
 use self::servers::Servers;
 use self::transit::Transit;
-use super::config::{self, Features};
+use super::config;
 use super::excuses::Tally;
 use super::history::{Fact, History};
 use super::run::Programs;
 use super::topology::{
-    CERTIFICATE_LIFETIME, DATABASES, Mode, NAME_SERVER, Name, POOL, PORTAL, PUBLIC, SPARE, Service, VIPS,
-    Vip, WEB_SERVERS, address,
+    CERTIFICATE_LIFETIME, DATABASES, Mode, NAME_SERVER, Name, POOL, PUBLIC, SPARE, VIPS, Vip, WEB_SERVERS,
+    address,
 };
 
 /// The interval at which the kernels are queried for the virtual addresses.
@@ -53,9 +53,9 @@ pub(super) struct World {
     pub nodes: Nodes,
     pub servers: Servers,
     pub name_server: Mutex<NameServer>,
-    /// The authority of the site. There is neither if a program of the run lacks sites.
-    pub authority: Option<Pebble>,
-    pub features: Features,
+    /// The authority of the site.
+    pub authority: Pebble,
+    pub mode: Mode,
     /// The resources that running steps have reserved.
     pub claims: Mutex<BTreeSet<(Name, Name)>>,
     /// The promises about single commands that actions found broken.
@@ -79,13 +79,6 @@ impl World {
         programs: &Programs,
         history: Arc<History>,
     ) -> Result<Self> {
-        let oldest = programs.older.as_ref().unwrap_or(&programs.current);
-        let with_mode = config::text("plain", Features { mode, ..Features::default() }, None);
-        let (has_mode, has_sites) =
-            (nodes::accepts(oldest, &with_mode)?, nodes::accepts(oldest, &config::minimal_site())?);
-        // The first two releases lack both.
-        ensure!(has_mode || !has_sites, "{} refuses {mode:?}", oldest.display());
-        let mode = if has_mode { mode } else { Mode::Plain };
         let network = Network::build(witness, mode)?;
         history.set(Fact::Spread, mode != Mode::Plain);
         let transit = Transit::start(&mut network.lab(), &history)?;
@@ -93,25 +86,18 @@ impl World {
         history.set(Fact::Primary(DATABASES[0]), true);
         history.set(Fact::Unlisted(SPARE), true);
         history.set(Fact::Older(BALANCERS[0]), programs.older.is_some());
-        history.set(Fact::Outdated(BALANCERS[0]), programs.older.is_some() && !has_sites);
         let name_server = NameServer::start(NAME_SERVER, &address(NAME_SERVER).to_string(), &zone(&history))?;
         hooks::install()?;
-        let features = nodes::features(oldest)?;
-        // A routed address has no network of its own, and no routes that move with it.
-        let features = Features { mode, routes: features.routes && mode != Mode::Routed, ..features };
-        let authority = has_sites.then(|| Pebble::start(CERTIFICATE_LIFETIME, false)).transpose()?;
-        let connector = authority
-            .as_ref()
-            .map(|authority| Connector::new(authority.root(), features.http3))
-            .transpose()?;
-        let nodes = Nodes::start_all(witness, programs, features, Arc::clone(&history))?;
+        let authority = Pebble::start(CERTIFICATE_LIFETIME, false)?;
+        let connector = Connector::new(authority.root())?;
+        let nodes = Nodes::start_all(witness, programs, mode, Arc::clone(&history))?;
         // Two versions, so that the first rollback has one to return to.
         for variant in ["timeouts", "plain"] {
-            nodes.apply_until_committed(&config::text(variant, features, authority.as_ref()))?;
+            nodes.apply_until_committed(&config::text(variant, mode, &authority))?;
         }
         history.set(Fact::Committed("plain"), true);
         Ok(Self {
-            clients: Clients::start(Arc::clone(&history), features, connector.clone())?,
+            clients: Clients::start(Arc::clone(&history), connector.clone())?,
             browsers: Browsers::new(Arc::clone(&history), connector)?,
             name_server: Mutex::new(name_server),
             claims: Mutex::default(),
@@ -127,7 +113,7 @@ impl World {
             nodes,
             servers,
             authority,
-            features,
+            mode,
         })
     }
 
@@ -139,14 +125,9 @@ impl World {
         Ok(())
     }
 
-    /// The services that have a listener.
-    pub(super) fn services(&self) -> impl Iterator<Item = &'static Service> {
-        self.features.services().chain(self.authority.is_some().then_some(&PORTAL))
-    }
-
     /// The addresses that only their holder has on a link. All belong to one sync group.
     pub(super) fn held_addresses(&self) -> impl Iterator<Item = &'static Vip> {
-        VIPS.iter().filter(|vip| self.features.mode != Mode::Routed || vip.name != PUBLIC.name)
+        VIPS.iter().filter(|vip| self.mode != Mode::Routed || vip.name != PUBLIC.name)
     }
 
     /// The first node that holds the public address.

@@ -15,15 +15,14 @@ use cygnet_lab::wait;
 use serde_json::Value;
 
 use super::{disks, file, lock};
-use crate::chaos::config::{self, Features};
 use crate::chaos::history::{Fact, History};
 use crate::chaos::run::Programs;
-use crate::chaos::topology::{INSIDE, Name, PUBLIC, TRACKED};
+use crate::chaos::topology::{INSIDE, Mode, Name, PUBLIC, TRACKED};
 
 pub(in crate::chaos) struct Nodes {
     pub members: Vec<Name>,
     pub programs: Programs,
-    features: Features,
+    mode: Mode,
     history: Arc<History>,
     /// The first process of each node. After an upgrade the node runs in another one.
     /// All that were started, because an earlier one may live on as the old process of an upgrade.
@@ -34,14 +33,14 @@ impl Nodes {
     pub(super) fn start_all(
         witness: bool,
         programs: &Programs,
-        features: Features,
+        mode: Mode,
         history: Arc<History>,
     ) -> Result<Self> {
         let members = BALANCERS.into_iter().chain(witness.then_some(WITNESS)).collect();
         let older =
             programs.older.as_deref().map(|older| cygnet::install(older, "cygnet-older")).transpose()?;
         let programs = Programs { current: cygnet::install(&programs.current, "cygnet")?, older };
-        let nodes = Self { members, programs, features, history, processes: Mutex::default() };
+        let nodes = Self { members, programs, mode, history, processes: Mutex::default() };
         nodes.members.iter().copied().try_for_each(disks::create)?;
         nodes.form_cluster()?;
         Ok(nodes)
@@ -84,7 +83,7 @@ impl Nodes {
         let mut settings = NodeSettings { encrypted: true, ..NodeSettings::new(node, &self.members) };
         if node != WITNESS {
             settings.more = format!("[vip.{}]\ninterface = \"{}\"\n", INSIDE.name, INSIDE.interface);
-            if self.features.routes {
+            if self.mode.has_routes() {
                 settings.more += &format!("[vip.{}]\ntrack_interfaces = [\"{TRACKED}\"]\n", PUBLIC.name);
             }
         }
@@ -206,28 +205,6 @@ impl ListedServer {
     pub(in crate::chaos) fn machine(&self) -> Option<Name> {
         crate::chaos::topology::machine_at(self.address.parse::<std::net::SocketAddr>().ok()?.ip())
     }
-}
-
-/// Finds out which of the newer keys `program` accepts.
-pub(super) fn features(program: &Path) -> Result<Features> {
-    let has = |features| accepts(program, &config::text(config::UNPROBED, features, None));
-    Ok(Features {
-        backup: has(Features { backup: true, ..Features::default() })?,
-        local_hooks: has(Features { local_hooks: true, ..Features::default() })?,
-        routes: has(Features { routes: true, ..Features::default() })?,
-        page: has(Features { page: true, ..Features::default() })?,
-        newest: has(Features { newest: true, ..Features::default() })?,
-        http3: has(Features { http3: true, ..Features::default() })?,
-        ranges: has(Features { ranges: true, ..Features::default() })?,
-        ..Features::default()
-    })
-}
-
-/// Whether `program` accepts the cluster file `text`.
-pub(super) fn accepts(program: &Path, text: &str) -> Result<bool> {
-    let mut check = Command::new(program);
-    check.args(["config", "check"]).arg(cluster_file(text)?);
-    Ok(check.output().with_context(|| format!("cannot run {}", program.display()))?.status.success())
 }
 
 /// Runs a command of `cygnet` that must succeed, and returns its output.
