@@ -224,13 +224,7 @@ fn a_wildcard_and_an_address_get_both_key_types_with_an_external_account_and_sur
     enter::lab(|| {
         let (all, pebble) = start(LONG, true)?;
         std::fs::write(file("eab"), format!("{}\r\n", EXTERNAL_ACCOUNT.1))?;
-        all.node("lb1")?.json(&[
-            "certificate",
-            "add",
-            "eab",
-            "--password",
-            &file("eab").display().to_string(),
-        ])?;
+        all.node("lb1")?.json(&["password", "add", "eab", "--file", &file("eab").display().to_string()])?;
         let script = format!(
             r#"echo "$1 $2" >> {calls}
             case $1 in add) path=set-txt ;; *) path=clear-txt ;; esac

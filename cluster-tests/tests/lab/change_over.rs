@@ -149,7 +149,7 @@ fn change_over_on_the_same_machines(daemon: Daemon) -> Result<()> {
     let [lb1, lb2] = [&nodes[0], &nodes[1]];
     for node in &nodes {
         ensure_refused(&node.try_apply(&daemon.cluster())?, "cygnet node coexist")?;
-        node.json(&["node", "watch"])?;
+        node.json(&["node", "coexist"])?;
     }
     lb1.apply(&daemon.cluster())?;
     wait_until_watching(lb1, "active")?;
@@ -168,7 +168,7 @@ fn change_over_on_the_same_machines(daemon: Daemon) -> Result<()> {
     let through_cygnet = start_load()?;
 
     old1.start_daemon()?;
-    lb2.json(&["node", "watch", "--yes"])?;
+    lb2.json(&["node", "coexist", "--yes"])?;
     wait_for_holder(&pair, "lb1")?;
     wait_until_watching(lb2, "standby")?;
     wait_until_kept(lb2)?;
@@ -176,7 +176,7 @@ fn change_over_on_the_same_machines(daemon: Daemon) -> Result<()> {
     take_over(&mut old1, OldMachine::start("lb2", daemon)?).context("over again")?;
     ensure_nothing_failed("over, back and over, sessions through HAProxy", through_haproxy)?;
     until(LIMIT, "HAProxy's connections to end", || {
-        Ok(lb1.command(&["drain", "status"])?.status.success().then_some(()))
+        Ok(lb1.command(&["connections", "remaining"])?.status.success().then_some(()))
     })?;
     old1.stop()?;
     lb1.json(&["node", "ready"])?;
@@ -207,7 +207,7 @@ fn haproxy_with_keepalived_changes_over_and_back_to_new_machines() -> Result<()>
             |(name, priority)| NodeSettings { priority, encrypted: true, ..NodeSettings::new(name, &[]) };
         let nodes = Cygnet::start_encrypted(&[("new1", 150), ("lb1", 150), ("new2", 100)].map(settings))?;
         let [new1, lb1, new2] = [&nodes[0], &nodes[1], &nodes[2]];
-        nodes.iter().try_for_each(|node| node.json(&["node", "watch"]).map(drop))?;
+        nodes.iter().try_for_each(|node| node.json(&["node", "coexist"]).map(drop))?;
         new1.apply(&Daemon::Keepalived.cluster())?;
         wait_until_watching(lb1, "active")?;
 
@@ -220,8 +220,8 @@ fn haproxy_with_keepalived_changes_over_and_back_to_new_machines() -> Result<()>
         let through_cygnet = start_load()?;
 
         old1.start_daemon()?;
-        new2.json(&["node", "watch", "--yes"])?;
-        new1.json(&["node", "watch", "--yes"])?;
+        new2.json(&["node", "coexist", "--yes"])?;
+        new1.json(&["node", "coexist", "--yes"])?;
         wait_for_holder(&pair, "lb1")?;
         wait_until_kept(new1)?;
         ensure_nothing_failed("new machines, sessions through HAProxy", through_haproxy)?;
@@ -235,7 +235,7 @@ fn an_address_that_no_other_router_takes_comes_back_and_watching_outlasts_a_rest
         let pair = Pair::build()?;
         let settings = NodeSettings::encrypted_pair();
         let mut nodes = Cygnet::start_encrypted(&settings)?;
-        nodes[1].json(&["node", "watch"])?;
+        nodes[1].json(&["node", "coexist"])?;
         nodes[0].apply(&ClusterSettings::default().text())?;
         wait_for_holder(&pair, BALANCERS[0])?;
         nodes[1].stop()?;
@@ -247,7 +247,7 @@ fn an_address_that_no_other_router_takes_comes_back_and_watching_outlasts_a_rest
         })?;
 
         let load = start_load()?;
-        ensure_refused(&nodes[0].command(&["node", "watch", "--yes"])?, "no other router has taken www")?;
+        ensure_refused(&nodes[0].command(&["node", "coexist", "--yes"])?, "no other router has taken www")?;
         wait_for_holder(&pair, BALANCERS[0])?;
         ensure_nothing_failed("no other router", load)
     })

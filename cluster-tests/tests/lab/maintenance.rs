@@ -28,7 +28,7 @@ fn a_drained_node_yields_and_stays_drained_across_a_restart_until_set_ready() ->
         ensure!(refused.status.code() == Some(6), "without --yes: {refused:?}");
         all.holder_is("lb1")?;
         let may_be_stopped = |all: &CygnetPair| -> Result<bool> {
-            Ok(all.node("lb1")?.command(&["drain", "status"])?.status.success())
+            Ok(all.node("lb1")?.command(&["connections", "remaining"])?.status.success())
         };
         ensure!(!may_be_stopped(&all)?, "lb1 has the address");
         let drained = all.node("lb1")?.command(&["node", "drain", "--yes", "--comment", "new disk"])?;

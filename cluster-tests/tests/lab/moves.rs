@@ -88,7 +88,7 @@ fn what_is_left() -> String {
 
 /// The output of `connections remaining` for the address; `None` if no connection is left.
 fn drain(all: &CygnetPair, node: &str) -> Result<Option<Value>> {
-    let done = all.node(node)?.command(&["drain", "status", "-o", "json"])?;
+    let done = all.node(node)?.command(&["connections", "remaining", "-o", "json"])?;
     let said: Value = serde_json::from_slice(&done.stdout)?;
     let drain = said["drains"].get(0).cloned();
     let left = drain.as_ref().is_some_and(|drain| drain["left"] != 0);

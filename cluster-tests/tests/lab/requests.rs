@@ -253,7 +253,7 @@ fn no_request_is_lost_repeated_or_mixed_up_while_servers_and_nodes_change() -> R
         let (_forgotten, _) = fetch(&clients)?;
         run(&all, "lb1", &["switchover", "--to", "lb2", "--yes"])?;
         wait::until(LIMIT, "all clients but the tunnel to leave lb1", || {
-            let done = all.node("lb1")?.command(&["drain", "status", "-o", "json"])?;
+            let done = all.node("lb1")?.command(&["connections", "remaining", "-o", "json"])?;
             Ok((serde_json::from_slice::<Value>(&done.stdout)?["drains"][0]["left"] == 1).then_some(()))
         })?;
         tunnel.finish(&clients)?;

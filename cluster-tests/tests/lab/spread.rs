@@ -307,7 +307,9 @@ fn a_draining_node_keeps_its_route_until_it_is_empty() -> Result<()> {
         Event::Drain.play(&mut cluster, &load)?;
         let routes = || next_hops(&cluster.lab, ROUTER, VIPS[0]).map(|hops| hops.len());
         let is_empty = || {
-            Ok::<_, anyhow::Error>(cluster.node(NODES[1])?.command(&["drain", "status"])?.status.success())
+            Ok::<_, anyhow::Error>(
+                cluster.node(NODES[1])?.command(&["connections", "remaining"])?.status.success(),
+            )
         };
         ensure!(routes()? == 3 && !is_empty()?, "the node has connections");
         ensure_nothing_failed("a drain behind a strict router", &load.finish(&NODES)?)?;

@@ -66,11 +66,8 @@ struct PutArgs {
     /// The name under which the cluster stores it
     name: String,
     /// The certificate (PEM), best with its whole chain
-    #[arg(long, value_name = "FILE", required_unless_present = "password")]
-    certificate: Option<PathBuf>,
-    /// The former spelling of `cygnet password add NAME --file FILE`
-    #[arg(long, hide = true, value_name = "FILE", conflicts_with_all = ["certificate", "key", "chain"])]
-    password: Option<PathBuf>,
+    #[arg(long, value_name = "FILE")]
+    certificate: PathBuf,
     /// The private key (PEM), if it is not in the certificate's file
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
@@ -116,14 +113,19 @@ fn read_pem(path: &Path) -> Result<PemText, ApiError> {
 fn put(args: &PutArgs, replace: bool, session: &mut Session<'_>) -> CommandResult {
     let new = PutCertificate {
         name: args.name.clone(),
-        certificate: args.certificate.as_deref().map(read_pem).transpose()?.unwrap_or_default(),
-        password: args.password.as_deref().map(read_pem).transpose()?,
+        certificate: read_pem(&args.certificate)?,
+        password: None,
         key: args.key.as_deref().map(read_pem).transpose()?,
         chain: args.chain.as_deref().map(read_pem).transpose()?,
         replace,
         author: session.author.to_owned(),
     };
-    let kept: StoredCertificate = session.client.post("/v1/certificates", &new)?;
+    store(&new, session)
+}
+
+/// Stores a certificate or a password, and says what uses it.
+fn store(new: &PutCertificate, session: &mut Session<'_>) -> CommandResult {
+    let kept: StoredCertificate = session.client.post("/v1/certificates", new)?;
     if session.screen.write_if_json(&kept)? {
         return Ok(Exit::Ok);
     }

@@ -1,6 +1,6 @@
-//! `cygnet connections remaining`, and its former name `cygnet drain status`.
+//! `cygnet connections remaining`, and the hint for `cygnet drain`.
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use cygnet_base::vip::{AtDeadline, LeftView};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
@@ -17,17 +17,9 @@ const DEFAULT_LISTED: usize = 20;
 /// `cygnet drain`.
 #[derive(Debug, Args)]
 pub(super) struct DrainArgs {
-    #[command(subcommand)]
-    verb: Option<Verb>,
     // Accepted so that an attempt to drain something gets a hint.
     #[arg(hide = true, allow_hyphen_values = true)]
     words: Vec<String>,
-}
-
-#[derive(Debug, Subcommand)]
-enum Verb {
-    /// The same as `cygnet connections remaining`
-    Status(RemainingArgs),
 }
 
 #[derive(Debug, Args)]
@@ -45,10 +37,7 @@ fn parse_limit(text: &str) -> Result<usize, String> {
     limit.ok_or_else(|| format!("write 0 to {DRAIN_LISTED_MAX}"))
 }
 
-pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> CommandResult {
-    if let (Some(Verb::Status(args)), []) = (&args.verb, &args.words[..]) {
-        return list_remaining(args, session);
-    }
+pub(super) fn hint() -> CommandResult {
     let remedy = "`cygnet server drain` drains a server, and `cygnet node drain` this node; `cygnet connections remaining` \
                   lists the connections that are left here after a move";
     Err(ApiError::new(ErrorCode::Usage, "`cygnet drain` drains nothing", remedy).into())

@@ -157,7 +157,7 @@ enum Command {
     Switchover(switchover::SwitchoverArgs),
     /// Test a failover: move virtual addresses to another node and back, and report the effect on clients
     Drill(drill::DrillArgs),
-    /// The former name of `connections remaining`. To drain, use `server drain` or `node drain`
+    /// To drain, use `server drain` or `node drain`
     #[command(hide = true)]
     Drain(drain::DrainArgs),
     /// Replace the running program without losing a connection
@@ -417,7 +417,7 @@ fn dispatch(command: &Command, session: &mut Session<'_>) -> CommandResult {
         Command::Why(args) => why::run(args, session),
         Command::Node(args) => node::run(args, session),
         Command::Upgrade(args) => upgrade::run(args, session),
-        Command::Drain(args) => drain::run(args, session),
+        Command::Drain(_) => drain::hint(),
         Command::Drill(args) => drill::run(args, session),
         Command::Hook(args) => hook::run(args, session),
         Command::Switchover(args) => switchover::run(args, session),

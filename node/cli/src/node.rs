@@ -37,7 +37,6 @@ enum Verb {
                             until `cygnet node ready`. An address for which no other node is ready is left to the other \
                             daemons. If none takes it within four advertisement intervals and a second, this node takes it \
                             back, unless --force is given.")]
-    #[command(alias = "watch")]
     Coexist(DrainArgs),
     /// Return this node to service, so that it may hold addresses again
     #[command(after_help = "Example: cygnet node ready")]

@@ -93,7 +93,7 @@ fn nothing_goes_on(node: &str, holds: bool) -> Result<()> {
 /// the address.
 fn never_free_to_stop(all: &CygnetPair, from: &str) -> Result<()> {
     wait::until(LIMIT, &format!("connections to go on through {from}"), || {
-        let done = all.node(from)?.command(&["drain", "status", "-o", "json"])?;
+        let done = all.node(from)?.command(&["connections", "remaining", "-o", "json"])?;
         ensure!(done.status.code() == Some(3), "{done:?}");
         let said: Value = serde_json::from_slice(&done.stdout)?;
         Ok(said["drains"].get(0).map(drop))

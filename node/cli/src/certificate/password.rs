@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use cygnet_config::shortened;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::types::certificates::{StoredCertificate, StoredCertificates};
+use cygnet_daemon::types::certificates::{PemText, PutCertificate, StoredCertificate, StoredCertificates};
 
-use super::{PutArgs, delete, put};
+use super::{delete, read_pem, store};
 use crate::Session;
 use crate::exit::{CommandResult, Exit};
 use crate::output::{Cell, ColumnSpec, Table, moment, or_dash};
@@ -52,19 +52,25 @@ struct FileArgs {
 }
 
 pub(crate) fn run(args: &PasswordArgs, session: &mut Session<'_>) -> CommandResult {
-    let parts = |FileArgs { name, file }: &FileArgs| PutArgs {
-        name: name.clone(),
-        password: Some(file.clone()),
-        certificate: None,
-        key: None,
-        chain: None,
-    };
     match args.verb.as_ref().unwrap_or(&Verb::List) {
-        Verb::Add(args) => put(&parts(args), false, session),
-        Verb::Replace(args) => put(&parts(args), true, session),
+        Verb::Add(args) => put(args, false, session),
+        Verb::Replace(args) => put(args, true, session),
         Verb::List => list(session),
         Verb::Remove { name, yes } => remove(name, *yes, session),
     }
+}
+
+fn put(args: &FileArgs, replace: bool, session: &mut Session<'_>) -> CommandResult {
+    let new = PutCertificate {
+        name: args.name.clone(),
+        certificate: PemText::default(),
+        password: Some(read_pem(&args.file)?),
+        key: None,
+        chain: None,
+        replace,
+        author: session.author.to_owned(),
+    };
+    store(&new, session)
 }
 
 /// The stored passwords, and the number of entries that this node cannot decrypt, which may be passwords too.

@@ -53,7 +53,7 @@ fn watched(more: &[&str]) -> Ran {
     let terminal = Terminal { answer: None, colour: false };
     std::thread::scope(|scope| {
         let watch =
-            scope.spawn(|| run_on(&socket, &[&["vip", "watch", "--for", "4s"], more].concat(), &terminal));
+            scope.spawn(|| run_on(&socket, &[&["vip", "follow", "--for", "4s"], more].concat(), &terminal));
         // By the time it requests the events after 2, it has its first response.
         while !served.node.world().polled_after.contains(&2) && !watch.is_finished() {
             std::thread::sleep(Duration::from_millis(5));
@@ -290,11 +290,11 @@ fn remaining_udp_flows_are_listed_but_affect_the_exit_status_only_on_request() {
 fn drain_status_lists_the_remaining_connections_and_their_deadline() {
     let served = Served::start();
     served.node.world().facts.vips[0].role = Role::Standby;
-    let none = run(&served, &["drain", "status"]);
+    let none = run(&served, &["connections", "remaining"]);
     let nobody = "no connection goes on through lb1 after a move\n";
     assert_eq!((none.exit, none.out.as_str()), (Exit::Ok, nobody));
     served.node.world().drains = vec![drain()];
-    let ran = run(&served, &["drain", "status"]);
+    let ran = run(&served, &["connections", "remaining"]);
     let lines: Vec<&str> = ran.out.lines().collect();
     assert_eq!(ran.exit, Exit::Differs);
     let first =
@@ -303,9 +303,9 @@ fn drain_status_lists_the_remaining_connections_and_their_deadline() {
     assert_eq!(lines[3], "www  198.51.100.7:40000  192.0.2.100:80  -        -          -");
     assert_eq!(lines[4], "www  198.51.100.7:40001  192.0.2.100:80  web      s1      1m3s");
     assert_eq!((lines.len(), lines[23]), (24, "20 of 21; more: --limit 21"));
-    assert_eq!(run(&served, &["drain", "status", "--limit", "0"]).out.lines().count(), 1);
-    assert_eq!(run(&served, &["drain", "status", "--limit", "50001"]).exit, Exit::Usage);
-    let json = run(&served, &["drain", "status", "-o", "json"]);
+    assert_eq!(run(&served, &["connections", "remaining", "--limit", "0"]).out.lines().count(), 1);
+    assert_eq!(run(&served, &["connections", "remaining", "--limit", "50001"]).exit, Exit::Usage);
+    let json = run(&served, &["connections", "remaining", "-o", "json"]);
     let whole: Value = serde_json::from_str(&json.out).unwrap();
     let drain = &whole["drains"][0];
     assert_eq!((drain["left"].clone(), drain["since_ms"].clone()), (21.into(), 240_000.into()));
@@ -314,7 +314,7 @@ fn drain_status_lists_the_remaining_connections_and_their_deadline() {
     let mut over = drain_over();
     over.left.closed = 2;
     served.node.world().drains = vec![over];
-    let ran = run(&served, &["drain", "status"]);
+    let ran = run(&served, &["connections", "remaining"]);
     assert!(ran.out.ends_with("; the deadline is over, 2 were closed\n"), "{}", ran.out);
 }
 

@@ -1,4 +1,4 @@
-//! The layout of the help, short forms, hints, and the former names of commands.
+//! The layout of the help, short forms and hints.
 
 use std::path::Path;
 
@@ -111,8 +111,6 @@ fn short_and_former_spellings_print_what_the_full_ones_do() {
         ("version", "--version"),
         ("server --json", "server list -o json"),
         ("--json node list", "node list -o json"),
-        ("drain status --limit 1", "connections remaining --limit 1"),
-        ("node watch --dry-run", "node coexist --dry-run"),
     ] {
         let [short, full] = [one, other].map(|line| run(&served, &line.split(' ').collect::<Vec<_>>()));
         assert!(!full.out.is_empty(), "{other}: {}", full.err);
@@ -125,6 +123,7 @@ fn a_command_from_another_program_gets_a_hint() {
     for (line, hints) in [
         ("config reload", &["cygnet config apply"][..]),
         ("drain", &["server drain", "node drain", "connections remaining"]),
+        ("drain status", &["connections remaining"]),
         ("drain web s1 --wait", &["server drain"]),
         ("status -y", &["confirmation"]),
     ] {
@@ -158,7 +157,7 @@ fn passwords_have_their_own_command_which_removes_no_certificate() {
     let file = served.file("secret", "hunter2\n");
     for command in [
         ["password", "add", "db", "--file", &file],
-        ["certificate", "add", "chat", "--password", &file],
+        ["password", "add", "chat", "--file", &file],
         ["certificate", "add", "shop", "--certificate", &file],
     ] {
         assert_eq!(run(&served, &command).exit, Exit::Ok);

@@ -536,7 +536,7 @@ fn the_exit_code_does_not_depend_on_the_reader_of_stdout() {
 #[test]
 fn following_commands_end_when_stdout_closes() {
     let served = Served::start();
-    for arguments in [&["events", "--follow"][..], &["vip", "watch"]] {
+    for arguments in [&["events", "--follow"][..], &["vip", "follow"]] {
         let (terminal, mut err) = (Terminal { answer: None, colour: false }, Vec::new());
         let exit = run_into(&served.socket(), arguments, &terminal, &mut Closed(1), &mut err);
         assert_eq!((exit, err.len()), (Exit::Ok, 0), "{arguments:?}");

@@ -41,7 +41,6 @@ enum Verb {
     /// Exit with 0 if this node may hold an address; for the scripts of keepalived and ucarp
     Check(CheckArgs),
     /// Print a line whenever a role, the active node or a rival changes, and for each event
-    #[command(alias = "watch")]
     Follow(FollowArgs),
     /// Analyse the advertisements in a packet capture; needs no running node
     Replay(ReplayArgs),
