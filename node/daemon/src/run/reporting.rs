@@ -48,7 +48,6 @@ impl Reporting {
             hooks: hooks.clone(),
             forward: servers.forward.clone(),
             connections: features.connections.clone(),
-            responses: responses.clone(),
             old: servers.old.clone(),
             cluster_file,
             page: page.subscribe(),

@@ -23,7 +23,6 @@ use crate::types::hooks::FailingHook;
 use crate::types::machines::MachineFacts;
 use crate::types::obstacle::Obstacle;
 use crate::types::report::{NodeReport, Unable, Unfit, is_zero};
-use crate::types::responses::{ErringServer, Outage};
 use crate::types::trouble_state::TroubleState;
 use crate::types::upgrade::OldProcessView;
 use crate::types::verdict::{Alarm, BanFacts, Evidence};
@@ -526,12 +525,6 @@ pub struct TrafficFaults {
     /// The services and servers whose clients fail, by service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<Alarm>,
-    /// The servers among `alarms`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub erring_servers: Vec<ErringServer>,
-    /// The services among `alarms` that have the condition `requests-fail`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub outages: Vec<Outage>,
     /// The services in which a quarter of the clients fail without an alarm.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed_errors: Vec<String>,

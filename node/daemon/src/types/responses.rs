@@ -1,4 +1,4 @@
-//! The JSON types of `GET /v1/responses`, and of the findings from responses.
+//! The JSON types of `GET /v1/responses`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -55,41 +55,4 @@ pub(crate) fn sum(counts: impl IntoIterator<Item = ResponseCount>) -> Vec<Respon
     let mut sums: Vec<ResponseCount> = sums.into_iter().map(count).collect();
     sums.sort_by_key(|count| Reverse((count.errors(), count.total())));
     sums
-}
-
-/// A server that responds to many requests with an error, or not at all.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ErringServer {
-    pub service: String,
-    pub server: String,
-    /// How many of its recent responses had a status of 500 or more, or were cut off; 0 if it has stopped responding.
-    pub errors: u64,
-    /// Whether all its recent clients fail.
-    #[serde(default)]
-    pub fails_all: bool,
-    /// The requests in flight, if it has stopped responding; otherwise 0.
-    #[serde(default)]
-    pub waiting: u64,
-}
-
-/// A service none of whose requests through this node has succeeded lately.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outage {
-    pub service: String,
-    /// The addresses of the servers that get its clients.
-    pub servers: Vec<String>,
-    /// The number of recent clients that fail.
-    pub failures: u64,
-    /// The commonest cause.
-    pub cause: String,
-    /// The evidence that does not come from clients alone.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub proof: Option<String>,
-    /// Whether the requests are those for static files.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub only_files: bool,
-    pub remedy: String,
-    /// The time since the latest one, if that is too long to know whether the service still fails.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub quiet_ms: Option<u64>,
 }

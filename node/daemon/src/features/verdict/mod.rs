@@ -19,7 +19,7 @@
 //! | `record`, `records` | the state of one service, and of all |
 //! | `sampler`, `tester`, `exchange`, `saved` | the drivers: workers, tests, other nodes, the disk |
 //! | `evidence` | the recent clients through all nodes |
-//! | `status`, `remedy`, `released_fields` | the conditions and their texts |
+//! | `status`, `remedy` | the conditions and their texts |
 //!
 //! Votes only report. Nothing that a client sends is repeated or stored, and no vote moves an address.
 
@@ -29,7 +29,6 @@ pub mod judge;
 mod record;
 mod records;
 pub mod regulars;
-pub(crate) mod released_fields;
 mod remedy;
 pub(crate) mod sampler;
 mod saved;

@@ -34,11 +34,9 @@ use crate::features::hooks::Hooks;
 use crate::features::local_files::LocalFiles;
 use crate::features::old_processes::OldProcesses;
 use crate::features::probes::Closed;
-use crate::features::responses::ResponseMonitor;
 use crate::features::servers::Servers;
 use crate::features::servers::status::{services, suspect_services};
 use crate::features::spread::limits;
-use crate::features::verdict::released_fields::{erring_server, outage};
 use crate::features::{countries, events, machines};
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::reporting::page::PortFacts;
@@ -89,7 +87,6 @@ pub(crate) struct StatusCollector {
     pub(crate) hooks: Arc<Hooks>,
     pub(crate) forward: Arc<ForwardState>,
     pub(crate) connections: Arc<OpenConnections>,
-    pub(crate) responses: Arc<ResponseMonitor>,
     pub(crate) old: Arc<OldProcesses>,
     pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) page: watch::Receiver<PortFacts>,
@@ -356,19 +353,12 @@ impl StatusCollector {
         }
         let mut logs = traffic.workers.log_faults();
         logs.retain(|(to, _)| plan.services.iter().any(|service| service.settings.log.as_ref() == Some(to)));
-        let alarms = self.servers.verdicts.alarms();
-        let recent = if alarms.is_empty() { Vec::new() } else { self.responses.recent_here() };
-        let with_services = || alarms.iter().filter_map(|alarm| Some((alarm, plan.service(&alarm.service)?)));
         TrafficFaults {
             full: refusing(|state| &state.refused_full),
             cannot_connect: refusing(|state| &state.refused_locally),
             logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
-            erring_servers: with_services()
-                .filter_map(|(alarm, it)| erring_server(alarm, it, &recent))
-                .collect(),
-            outages: with_services().filter_map(|(alarm, it)| outage(alarm, it)).collect(),
             unconfirmed_errors: self.servers.verdicts.unconfirmed(),
-            alarms,
+            alarms: self.servers.verdicts.alarms(),
             requests_without_site: plan.requests_without_site().try_into().ok(),
             unknown_hosts: plan.unknown_hosts(traffic.workers.now()),
             connection_limit: traffic.workers.reached_limit(),
