@@ -44,7 +44,6 @@ if [ -e "$ROOT/README.md" ]; then
     (cd "$ROOT" && find docs -path docs/develop -prune -o \( -name '*.md' -o -name '*.png' -o -name '*.svg' \) -print) | while read -r page; do
         install -D -m 0644 "$ROOT/$page" "$DESTDIR$doc/$page"
     done
-    "$ROOT/scripts/package/moved-pages.sh" "$DESTDIR$doc/docs"
     cp -r "$ROOT/examples" "$DESTDIR$doc/"
     find "$DESTDIR$doc" -name '*.md' | while read -r page; do
         # shellcheck disable=SC2016 # Perl's own

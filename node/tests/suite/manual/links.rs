@@ -1,53 +1,10 @@
 //! Links between pages, and the pages that programs name.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use super::markdown::{Page, anchor};
 use crate::tidy::{files, report, root};
-
-/// The pages and sections below `docs/` that released versions name in messages, help, units and alert rules. When a release
-/// names another one, add it.
-const RELEASED: &[&str] = &[
-    "acme.md",
-    "api.md",
-    "change-over.md",
-    "databases.md",
-    "drills.md",
-    "forward.md#kernel-requirements",
-    "forward.md#limits",
-    "forward.md#what-servers-see",
-    "health-checks.md",
-    "hooks.md",
-    "kubernetes.md",
-    "logging.md",
-    "metrics.md",
-    "migrate/change-over.md",
-    "moves.md",
-    "one-machine.md",
-    "operate/hooks.md",
-    "operate/logging.md",
-    "operate/monitoring.md",
-    "operate/upgrade.md",
-    "pen-compatibility.md",
-    "recovery.md",
-    "reference/api.md",
-    "reference/drills.md",
-    "reference/kernel-forwarding.md",
-    "reference/rules.md",
-    "reference/tls.md",
-    "services/databases.md",
-    "services/forward.md",
-    "services/health-checks.md",
-    "sites.md",
-    "start/to-a-pair.md",
-    "start/tutorial.md",
-    "tls.md#old-clients",
-    "upgrade.md",
-    "web/acme.md",
-];
 
 /// The endings of the files, other than pages, that may name a page.
 const SOURCES: &[&str] =
@@ -55,20 +12,6 @@ const SOURCES: &[&str] =
 
 fn read(page: &Path) -> Page {
     Page::parse(&fs::read_to_string(page).expect("a readable page"))
-}
-
-/// The pages that the installation generates at former paths, by file name.
-fn moved_pages() -> BTreeMap<String, Page> {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let script = root().join("scripts/package/moved-pages.sh");
-    let status = Command::new(script).arg(folder.path()).status().expect("an executable script");
-    assert!(status.success(), "moved-pages.sh: {status}");
-
-    let mut pages = BTreeMap::new();
-    for entry in fs::read_dir(folder.path()).expect("a readable folder").flatten() {
-        pages.insert(entry.file_name().to_string_lossy().into_owned(), read(&entry.path()));
-    }
-    pages
 }
 
 /// Whether a link on the page `from` leads to a file, and to a heading if it has an anchor.
@@ -125,34 +68,6 @@ fn pages_named_in_the_source_exist() {
     }
     assert!(count > 100, "pages are named in another way now: {count}");
     report("missing pages or sections", &broken);
-}
-
-#[test]
-fn pages_named_by_released_versions_exist() {
-    let moved = moved_pages();
-    for link in RELEASED {
-        let (file, section) = link.split_once('#').unwrap_or((link, ""));
-        let is_installed = match moved.get(file) {
-            Some(page) => section.is_empty() || page.anchors.iter().any(|anchor| anchor == section),
-            None => resolves("docs/README.md", link),
-        };
-        assert!(is_installed, "an installation lacks docs/{link}: see packaging/moved-pages.txt");
-    }
-}
-
-#[test]
-fn moved_pages_link_to_their_successors() {
-    let mut broken = Vec::new();
-    for (name, page) in moved_pages() {
-        assert!(!page.links.is_empty(), "{name} has no successor");
-        assert!(!root().join("docs").join(&name).exists(), "the installation would overwrite {name}");
-        for link in page.links {
-            if !resolves("docs/README.md", &link) {
-                broken.push(format!("{name}: {link}"));
-            }
-        }
-    }
-    report("dead links in packaging/moved-pages.txt", &broken);
 }
 
 #[test]
