@@ -168,12 +168,9 @@ pub(super) fn fetch<T>(
         ("server", server),
         ("limit", Some(limit.to_string())),
         ("over_ms", Some(over.as_millis().to_string())),
+        ("cluster", Some("true".to_owned())),
     ];
-    let own = with_query("/v1/connections", &query);
-    match get(&with_query(&own, &[("cluster", Some("true".to_owned()))])) {
-        Err(error) if error.rejects_field("cluster") => get(&own),
-        response => response,
-    }
+    get(&with_query("/v1/connections", &query))
 }
 
 /// The nodes and old processes whose connections are missing.
@@ -271,14 +268,8 @@ pub(super) fn format_size(bytes: u64) -> String {
     if unit.is_empty() || value >= 9.95 { format!("{value:.0}{unit}") } else { format!("{value:.1}{unit}") }
 }
 
-fn close(mut request: EndConnections, yes: bool, dry_run: bool, session: &mut Session<'_>) -> CommandResult {
-    let first: ConnectionsEnded = match session.client.post("/v1/connections", &request) {
-        Err(error) if error.rejects_field("cluster") => {
-            request.cluster = false;
-            session.client.post("/v1/connections", &request)?
-        }
-        first => first?,
-    };
+fn close(request: EndConnections, yes: bool, dry_run: bool, session: &mut Session<'_>) -> CommandResult {
+    let first: ConnectionsEnded = session.client.post("/v1/connections", &request)?;
     let nodes = |wanted: &dyn Fn(u64) -> bool, word: &str| {
         let nodes = first.nodes.iter().filter(|(_, ended)| wanted(**ended)).map(|(node, _)| node.as_str());
         let nodes: Vec<&str> = nodes.collect();

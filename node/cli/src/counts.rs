@@ -27,45 +27,32 @@ pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(5);
 pub(super) struct WithCounts<'w, T> {
     #[serde(flatten)]
     pub(super) body: &'w T,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) counts: Option<&'w Counts>,
+    pub(super) counts: &'w Counts,
 }
 
-/// `None`: the node runs a version that only counts its own connections.
-pub(super) fn get(query: &CountsQuery, client: &Client) -> Result<Option<Counts>, ApiError> {
+pub(super) fn get(query: &CountsQuery, client: &Client) -> Result<Counts, ApiError> {
     let CountsQuery { service, server, machine } = query.clone();
     let query = [("service", service), ("server", server), ("machine", machine.map(|at| at.to_string()))];
-    match client.get(&with_query("/v1/connections/counts", &query)) {
-        Err(error) if error.code == ErrorCode::NotFound => Ok(None),
-        counts => counts.map(Some),
-    }
+    client.get(&with_query("/v1/connections/counts", &query))
 }
 
 /// The counts of several queries together.
-fn get_all(queries: &[CountsQuery], client: &Client) -> Result<Option<Counts>, ApiError> {
+fn get_all(queries: &[CountsQuery], client: &Client) -> Result<Counts, ApiError> {
     let mut all = Counts::default();
     for query in queries {
-        let Some(Counts { nodes, servers, mut silent, absent }) = get(query, client)? else {
-            return Ok(None);
-        };
+        let Counts { nodes, servers, mut silent, absent } = get(query, client)?;
         silent.retain(|node| !all.silent.contains(node));
-        (all.nodes, all.absent) = (nodes, absent);
+        all.nodes = nodes;
+        all.absent = absent;
         all.servers.extend(servers);
         all.silent.extend(silent);
     }
-    Ok(Some(all))
+    Ok(all)
 }
 
-/// One line for each node or old process that could not be counted.
-fn describe_gaps(counts: Option<&Counts>) -> Vec<String> {
-    match counts {
-        Some(counts) => counts.silent.iter().map(SilentNode::describe).collect(),
-        None => vec!["only this node's connections are counted: it runs an older version".to_owned()],
-    }
-}
-
-pub(super) fn print_gaps(counts: Option<&Counts>, screen: &mut Screen<'_>) -> io::Result<()> {
-    describe_gaps(counts).iter().try_for_each(|line| screen.print_advice("", 2, line, ""))
+/// Prints a line for each node or old process that could not be counted.
+pub(super) fn print_gaps(counts: &Counts, screen: &mut Screen<'_>) -> io::Result<()> {
+    counts.silent.iter().try_for_each(|silent| screen.print_advice("", 2, &silent.describe(), ""))
 }
 
 /// Adds the connections of all nodes to the services of a status, and a note about those that could not be counted.
@@ -74,14 +61,12 @@ pub(super) fn complete(status: &mut Status, session: &Session<'_>) -> Result<(),
         return Ok(());
     }
     let counts = get(&CountsQuery::default(), &session.client)?;
-    if let Some(counts) = &counts {
-        let sums = counts.sums(|count| count.upstream.service.as_str());
-        for service in &mut status.facts.services {
-            service.connections = sums.get(service.name.as_str()).copied().unwrap_or(0);
-        }
+    let sums = counts.sums(|count| count.upstream.service.as_str());
+    for service in &mut status.facts.services {
+        service.connections = sums.get(service.name.as_str()).copied().unwrap_or(0);
     }
     let note = |what| Reason { verdict: Verdict::Ok, what, remedy: String::new() };
-    status.reasons.extend(describe_gaps(counts.as_ref()).into_iter().map(note));
+    status.reasons.extend(counts.silent.iter().map(SilentNode::describe).map(note));
     Ok(())
 }
 
@@ -109,22 +94,18 @@ impl Drain<'_> {
         let screen = &mut session.screen;
         if !screen.is_json() {
             screen.line(line)?;
-            if let Some(counts) = counts.as_ref().filter(|counts| counts.total() > 0) {
+            if counts.total() > 0 {
                 let fate =
                     if self.moves { "being ended, so that clients go elsewhere" } else { "still open" };
                 screen.line(&format!("{} {fate}", counts.describe()))?;
             }
-            print_gaps(counts.as_ref(), screen)?;
-            for silent in
-                counts.iter().flat_map(|counts| &counts.silent).filter(|it| it.gap == Gap::Disconnected)
-            {
+            print_gaps(&counts, screen)?;
+            for silent in counts.silent.iter().filter(|it| it.gap == Gap::Disconnected) {
                 let what =
                     format!("if {} is alive, it may send new clients there until it reconnects", silent.node);
                 screen.print_advice("", 2, &what, "")?;
             }
-            for (machine, connections) in
-                counts.iter().zip(&all).flat_map(|(own, all)| former_machines(own, all))
-            {
+            for (machine, connections) in former_machines(&counts, &all) {
                 let what = format!(
                     "not included: {} to {machine}, a former server of the same service",
                     plural(connections)
@@ -134,18 +115,17 @@ impl Drain<'_> {
             screen.out.flush()?;
         }
         if let Some(timeout) = self.wait {
-            counts = Some(wait_until_idle(self.name, &self.queries, timeout, session)?);
+            counts = wait_until_idle(self.name, &self.queries, timeout, session)?;
         }
-        if !session.screen.write_if_json(&WithCounts { body, counts: counts.as_ref() })?
-            && self.wait.is_some()
-        {
-            let nodes = match counts.as_ref().filter(|counts| !counts.absent.is_empty()) {
-                Some(it) => format!(
+        if !session.screen.write_if_json(&WithCounts { body, counts: &counts })? && self.wait.is_some() {
+            let nodes = if counts.absent.is_empty() {
+                "any node".to_owned()
+            } else {
+                format!(
                     "{}; {} is lost, and holds no address",
-                    it.nodes.join(" or "),
-                    it.absent.join(", ")
-                ),
-                None => "any node".to_owned(),
+                    counts.nodes.join(" or "),
+                    counts.absent.join(", ")
+                )
             };
             session.screen.line(&format!("{} is idle: no connection is left on {nodes}", self.name))?;
         }
@@ -198,11 +178,7 @@ fn wait_until_idle(
     let (mut responded, mut was_idle) = (started, false);
     loop {
         let counts = match get_all(queries, &session.client) {
-            Ok(Some(counts)) => counts,
-            Ok(None) => {
-                let error = format!("{name} is drained, but this node's version is too old for --wait");
-                return Err(ApiError::new(ErrorCode::Error, error, "run `cygnet upgrade` first"));
-            }
+            Ok(counts) => counts,
             Err(_) if responded.elapsed() < OUTAGE_MAX && started.elapsed() < timeout => {
                 std::thread::sleep(POLL_INTERVAL);
                 continue;

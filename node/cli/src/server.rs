@@ -158,14 +158,13 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Comma
         &session.client,
     )?;
     let screen = &mut session.screen;
-    if screen.write_if_json(&WithCounts { body: &response, counts: counts.as_ref() })? {
+    if screen.write_if_json(&WithCounts { body: &response, counts: &counts })? {
         return Ok(Exit::Ok);
     }
-    if let Some(sums) = counts.as_ref().map(|counts| counts.sums(|count| &count.upstream)) {
-        for server in &mut response.servers {
-            let upstream = Upstream::new(&server.service, &server.name, &server.address);
-            server.connections = sums.get(&upstream).copied().unwrap_or(0);
-        }
+    let sums = counts.sums(|count| &count.upstream);
+    for server in &mut response.servers {
+        let upstream = Upstream::new(&server.service, &server.name, &server.address);
+        server.connections = sums.get(&upstream).copied().unwrap_or(0);
     }
     if failed && response.servers.is_empty() {
         screen.line(&format!("none of {total} servers has failed"))?;
@@ -189,7 +188,7 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Comma
             "and {more} more, {usable} of {total} are usable: --service, --failed, -o wide"
         ))?;
     }
-    counts::print_gaps(counts.as_ref(), screen)?;
+    counts::print_gaps(&counts, screen)?;
     print_notes(&response, screen)
 }
 

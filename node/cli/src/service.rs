@@ -35,7 +35,7 @@ pub(super) fn run(args: &ServiceArgs, session: &mut Session<'_>) -> CommandResul
     if session.screen.is_json() {
         let counts = counts::get(&CountsQuery::default(), &session.client)?;
         let body = serde_json::json!({ "services": status.facts.services });
-        session.screen.json(&WithCounts { body: &body, counts: counts.as_ref() })?;
+        session.screen.json(&WithCounts { body: &body, counts: &counts })?;
         return Ok(Exit::Ok);
     }
     if status.facts.services.is_empty() {

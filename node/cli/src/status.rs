@@ -42,7 +42,7 @@ pub(super) fn run(args: &StatusArgs, session: &mut Session<'_>) -> CommandResult
     let mut status: Status = session.client.get("/v1/status")?;
     if session.screen.is_json() {
         let counts = counts::get(&Default::default(), &session.client)?;
-        session.screen.json(&WithCounts { body: &status, counts: counts.as_ref() })?;
+        session.screen.json(&WithCounts { body: &status, counts: &counts })?;
     } else {
         counts::complete(&mut status, session)?;
         let Screen { format, colour, folds, .. } = session.screen;
@@ -324,7 +324,6 @@ pub(super) fn services(
     (Table::of(&services, &columns), status.facts.services.len() - services.len())
 }
 
-/// Older versions report no evidence.
 fn evidence_cell(evidence: &Evidence, has_causes: bool) -> Cell {
     let text = if has_causes { evidence.with_causes() } else { evidence.summary.clone() };
     match evidence.causes[..] {

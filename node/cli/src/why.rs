@@ -107,9 +107,8 @@ fn describe_ranking(here: &str, ranking: &RankingView) -> Vec<String> {
 }
 
 fn print_result(story: &Story, ranking: &[String], screen: &mut Screen<'_>) -> io::Result<()> {
-    let Story { vip, address, addresses, holder, last_move, course, silent, spread } = story;
-    // An older node only reports the first address.
-    let address = if addresses.is_empty() { address.to_string() } else { shown(addresses) };
+    let Story { vip, address: _, addresses, holder, last_move, course, silent, spread } = story;
+    let address = shown(addresses);
     let holder = or_dash(*holder);
     let Some(last) = last_move else {
         screen.line(&format!("vip {vip} ({address}), held by {holder}: no move is remembered"))?;

@@ -183,7 +183,6 @@ const PURE: &[&str] = &[
 
 /// The files that may search a message, because its sender has only text: another node or version, a server, or a library.
 const TEXT_BOUNDARIES: &[&str] = &[
-    "node/daemon/src/base/api/types.rs",
     "node/daemon/src/reporting/alerts/core.rs",
     "node/daemon/src/types/report.rs",
     "node/daemon/src/types/servers.rs",

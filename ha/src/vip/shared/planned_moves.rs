@@ -65,9 +65,8 @@ pub struct Moved {
     /// The connections that break are reset at the move already.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reset: bool,
-    /// Proxied UDP flows of the address at that moment; `None` if they were not counted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub flows: Option<usize>,
+    /// Proxied UDP flows of the address at that moment.
+    pub flows: usize,
     /// Why those flows start again, from another source; `None`: they continue until they end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flows_break: Option<String>,
@@ -236,7 +235,7 @@ impl PlannedMove {
             uncounted,
             breaks: self.fate.reason().cloned(),
             reset: matches!(self.fate, ConnectionFate::Reset(_)),
-            flows: Some(counts.udp),
+            flows: counts.udp,
             flows_break: flows_break.cloned(),
         }
     }

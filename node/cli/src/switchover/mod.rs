@@ -125,13 +125,7 @@ impl Requests<'_> {
 }
 
 fn post(request: &SwitchOver, session: &Session<'_>) -> Result<SwitchedOver, ApiError> {
-    session.client.post("/v1/switchover", request).map_err(|error| match &request.from {
-        Some(holder) if error.rejects_field("from") => {
-            let error = format!("this node runs an older version, which passes no switchover on to {holder}");
-            ApiError::new(ErrorCode::Refused, error, format!("run the command on {holder}"))
-        }
-        _ => error,
-    })
+    session.client.post("/v1/switchover", request)
 }
 
 /// All addresses in a result.
@@ -225,22 +219,18 @@ pub(super) fn connection_effect(one: &Moved, node: &str, dry: bool) -> String {
     }
 }
 
-/// The UDP flows that a move does not keep, if there may be any.
+/// The UDP flows that a move does not keep, if there are any.
 pub(super) fn broken_flows(one: &Moved) -> Option<String> {
-    match (one.flows, &one.flows_break) {
-        (Some(count), Some(why)) => Some(format!("{count} UDP flows break, and start again: {why}")),
-        (Some(_), None) => None,
-        (None, _) => {
-            Some("any UDP flows break, and start again: the active node is of an older version".to_owned())
-        }
-    }
+    let why = one.flows_break.as_ref()?;
+    Some(format!("{} UDP flows break, and start again: {why}", one.flows))
 }
 
 /// "3 connections", with the UDP flows that go on too.
 fn describe_kept(one: &Moved) -> String {
-    match one.flows.filter(|flows| *flows > 0 && one.flows_break.is_none()) {
-        Some(flows) => format!("{} connections and {flows} UDP flows", one.connections),
-        None => format!("{} connections", one.connections),
+    if one.flows > 0 && one.flows_break.is_none() {
+        format!("{} connections and {} UDP flows", one.connections, one.flows)
+    } else {
+        format!("{} connections", one.connections)
     }
 }
 

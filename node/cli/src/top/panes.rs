@@ -146,7 +146,7 @@ fn traffic_pane<T>(
     pane
 }
 
-/// The worst verdict of each service, as on the page. Older versions report no incidents, only conditions.
+/// The worst verdict of each service, as on the page.
 pub(super) fn service_verdicts(status: &Status) -> BTreeMap<&str, Verdict> {
     let worst = status.service_verdicts();
     // The incidents also name the services that a selection leaves out.
@@ -160,7 +160,7 @@ pub(super) fn service_verdicts(status: &Status) -> BTreeMap<&str, Verdict> {
 pub(super) fn services(overview: &Overview, only: Option<&str>, order: Order) -> Pane {
     let verdicts = service_verdicts(&overview.status);
     let counts = overview.counts.as_ref().map(|all| all.sums(|count| count.upstream.service.as_str()));
-    let stats = overview.stats.iter().flat_map(|stats| &stats.services);
+    let stats = overview.stats.services.iter();
     let traffic: BTreeMap<&str, _> = stats.map(|it| (it.name.as_str(), (&it.figures, &it.graph))).collect();
     let totals = overview.responses.iter().filter(|count| count.server.is_none());
     let responses: BTreeMap<&str, _> = totals.map(|count| (count.service.as_str(), count)).collect();
@@ -197,7 +197,7 @@ pub(super) fn services(overview: &Overview, only: Option<&str>, order: Order) ->
     let note = |service: &ServiceFacts| service_note(service, only.is_some());
     let own: [&[_]; 2] = [&[servers, clients], &[listen]];
     let mut pane = traffic_pane((Kind::Services, "SERVICE"), items.collect(), order, own, note);
-    let stats = overview.stats.iter().flat_map(|stats| &stats.services);
+    let stats = overview.stats.services.iter();
     let servers: BTreeMap<&str, _> = stats.map(|it| (it.name.as_str(), &it.servers)).collect();
     for row in &mut pane.rows {
         let servers = servers.get(row.key.as_str()).copied().into_iter().flatten();
@@ -230,7 +230,7 @@ fn service_note(service: &ServiceFacts, is_open: bool) -> String {
 
 pub(super) fn servers(overview: &Overview, service: &str, order: Order) -> Pane {
     let counts = overview.counts.as_ref().map(|all| all.sums(|count| &count.upstream));
-    let stats = overview.stats.iter().flat_map(|stats| &stats.services).filter(|it| it.name == service);
+    let stats = overview.stats.services.iter().filter(|it| it.name == service);
     let stats: BTreeMap<&str, _> =
         stats.flat_map(|it| &it.servers).map(|it| (it.name.as_str(), it)).collect();
     let responses = overview.responses.iter().filter(|count| count.service == service);

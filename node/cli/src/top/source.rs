@@ -12,7 +12,6 @@ use cygnet_daemon::types::responses::{RecentResponses, ResponseCount};
 use cygnet_daemon::types::servers::{ServerList, ServerView};
 use cygnet_daemon::types::stats::{Selection, Stats};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
 use super::panes::Order;
 use crate::client::{Client, with_query};
@@ -26,12 +25,13 @@ const ROWS_READ: usize = 200;
 /// The number of services that are fetched of a large configuration.
 const SERVICES_READ: usize = 100;
 
-/// Everything but the connections. A part that the node's version lacks is `None` or empty.
+/// Everything but the connections.
 #[derive(Debug)]
 pub(super) struct Overview {
     pub(super) status: Status,
+    /// `None` in a large configuration, unless a service is open.
     pub(super) counts: Option<Counts>,
-    pub(super) stats: Option<Stats>,
+    pub(super) stats: Stats,
     pub(super) responses: Vec<ResponseCount>,
     /// The service whose servers were requested.
     pub(super) service: Option<String>,
@@ -43,7 +43,7 @@ pub(super) struct Overview {
 impl Overview {
     /// The numbers of the whole configuration, if the node has sent only some of its services.
     pub(super) fn selection(&self) -> Option<&Selection> {
-        self.stats.as_ref()?.selection.as_ref()
+        self.stats.selection.as_ref()
     }
 }
 
@@ -67,9 +67,9 @@ pub(super) fn overview(
     service: Option<String>,
     search: &Search,
 ) -> Result<Overview, ApiError> {
-    let servers: Option<ServerList> = match &service {
-        Some(_) => get_if_known(client, &with_query("/v1/servers", &[("service", service.clone())]))?,
-        None => None,
+    let servers = match &service {
+        Some(service) => servers(client, service)?,
+        None => Vec::new(),
     };
     let query = [
         ("limit", Some(SERVICES_READ.to_string())),
@@ -77,32 +77,21 @@ pub(super) fn overview(
         ("search", Some(search.text.clone())),
         ("sort", Some(search.order.word().to_owned())),
     ];
-    let response: Option<StatsResponse> = match get_if_known(client, &with_query("/v1/stats", &query)) {
-        // Released versions do not know the parameters.
-        Err(error) if error.code == ErrorCode::Usage => get_if_known(client, "/v1/stats"),
-        response => response,
-    }?;
-    let (stats, status) = response.map(|it| (it.stats, it.status)).unzip();
-    let (status, counts, responses) = match status.flatten() {
+    let StatsResponse { stats, status } = client.get(&with_query("/v1/stats", &query))?;
+    let (status, counts, responses) = match status {
         // The counts and responses of all services are too large to poll. Only an open service gets its counts.
         Some(status) if service.is_none() => (status, None, Vec::new()),
         Some(status) => {
             let query = CountsQuery { service: service.clone(), ..CountsQuery::default() };
-            (status, counts::get(&query, client).ok().flatten(), Vec::new())
+            (status, counts::get(&query, client).ok(), Vec::new())
         }
-        None => {
-            (client.get("/v1/status")?, counts::get(&CountsQuery::default(), client)?, responses(client)?)
-        }
+        None => (
+            client.get("/v1/status")?,
+            Some(counts::get(&CountsQuery::default(), client)?),
+            responses(client)?,
+        ),
     };
-    Ok(Overview {
-        status,
-        counts,
-        stats,
-        responses,
-        service,
-        servers: servers.map(|list| list.servers).unwrap_or_default(),
-        events: events(client)?,
-    })
+    Ok(Overview { status, counts, stats, responses, service, servers, events: events(client)? })
 }
 
 /// Lists connections, with their rates during `over`. `None` if `cancel` completes first.
@@ -116,30 +105,21 @@ pub(super) fn connections<C: Future<Output = ()>>(
 }
 
 pub(super) fn responses(client: &Client) -> Result<Vec<ResponseCount>, ApiError> {
-    let recent: Option<RecentResponses> = get_if_known(client, "/v1/responses")?;
-    Ok(recent.unwrap_or_default().counts)
+    Ok(client.get::<RecentResponses>("/v1/responses")?.counts)
 }
 
 /// The latest events of the node, without repeats, and without the successful runs of hooks, which only echo other
 /// events.
 pub(super) fn events(client: &Client) -> Result<Vec<Event>, ApiError> {
-    let after = |after: u64| client.get::<Events>(&format!("/v1/events?after={after}"));
-    let Events { mut events, .. } = match client.get(&format!("/v1/events?distinct=true&limit={EVENTS_READ}"))
-    {
-        // Version 0.1.0 does not know the parameter.
-        Err(error) if error.code == ErrorCode::Usage => {
-            after(after(u64::MAX)?.last.saturating_sub(EVENTS_READ))
-        }
-        response => response,
-    }?;
+    let Events { mut events, .. } = client.get(&format!("/v1/events?distinct=true&limit={EVENTS_READ}"))?;
     events.retain(|event| event.kind != "hook-ran");
     Ok(events)
 }
 
-/// `None` if the node runs a version without this route, or the service has been removed.
-fn get_if_known<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<T>, ApiError> {
-    match client.get(path) {
-        Err(error) if error.code == ErrorCode::NotFound => Ok(None),
-        response => response.map(Some),
+/// The servers of a service; none if it has been removed since it was opened.
+fn servers(client: &Client, service: &str) -> Result<Vec<ServerView>, ApiError> {
+    match client.get::<ServerList>(&with_query("/v1/servers", &[("service", Some(service.to_owned()))])) {
+        Err(error) if error.code == ErrorCode::NotFound => Ok(Vec::new()),
+        response => Ok(response?.servers),
     }
 }

@@ -48,7 +48,7 @@ fn overview(down: &[&str]) -> Overview {
     Overview {
         status: Status::of(Facts { services: (0..21).map(service).collect(), ..facts() }),
         counts: None,
-        stats: Some(Stats { services: (0..21).map(stats).collect(), ..Stats::default() }),
+        stats: Stats { services: (0..21).map(stats).collect(), ..Stats::default() },
         responses: Vec::new(),
         service: None,
         servers: Vec::new(),
@@ -269,9 +269,8 @@ fn the_verdict_of_a_silent_node_is_unknown_until_it_responds_again() {
     state.tick(Duration::from_secs(9), 24);
     assert_shows(&state, &["UNKNOWN  lb1 has not responded for 9s: connection refused", "app-20"]);
     assert!(draw(&state, (80, 24), true).content.iter().all(|cell| cell.fg != Color::Green));
-    state.update(Update::Overview(Ok(Box::new(Overview { stats: None, ..overview(&[]) }))));
+    state.update(Update::Overview(Ok(Box::new(overview(&[])))));
     assert_shows(&state, &[" OK "]);
-    assert!(!screen(&state).contains("RATE/S"), "an older version has no rates");
 }
 
 #[test]

@@ -44,8 +44,7 @@ const HELP: [(&str, &str); 12] = [
 pub(super) fn draw(frame: &mut Frame<'_>, state: &State, has_colours: bool) {
     let palette = Palette { has_colours };
     let room = usize::from(frame.area().width);
-    let mut summary = vec![nodes(&state.overview.status, palette)];
-    summary.extend(totals(state, room, palette));
+    let mut summary = vec![nodes(&state.overview.status, palette), totals(state, room, palette)];
     // On a very low screen, the rows are worth more.
     summary.truncate(usize::from(frame.area().height / 6));
     let heights = [1, summary.len() as u16].map(Constraint::Length);
@@ -159,9 +158,9 @@ fn nodes(status: &Status, palette: Palette) -> Line<'static> {
     joined(parts.into_iter())
 }
 
-/// The traffic of the whole cluster; `None` if the node's version does not report it.
-fn totals(state: &State, room: usize, palette: Palette) -> Option<Line<'static>> {
-    let stats = state.overview.stats.as_ref()?;
+/// The traffic of the whole cluster.
+fn totals(state: &State, room: usize, palette: Palette) -> Line<'static> {
+    let stats = &state.overview.stats;
     let figures = &stats.figures;
     let figure = |label: &'static str, value: String, colour: Option<Colour>| {
         [Span::raw(label), Span::styled(value, palette.style(colour).bold())]
@@ -181,7 +180,7 @@ fn totals(state: &State, room: usize, palette: Palette) -> Option<Line<'static>>
     let left = room.saturating_sub(line.width() + 2);
     let graph = sparkline(&stats.graph, left.saturating_sub(2).min(TREND_STEPS));
     line.push_span(format!("{graph:>left$}"));
-    Some(line)
+    line
 }
 
 fn joined(parts: impl Iterator<Item = [Span<'static>; 2]>) -> Line<'static> {

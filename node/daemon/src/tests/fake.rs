@@ -426,7 +426,7 @@ impl SwitchoverApi for FakeNode {
             uncounted,
             breaks,
             reset: false,
-            flows: Some(0),
+            flows: 0,
             flows_break: None,
         }];
         let refused = world.refused.clone();
@@ -456,7 +456,7 @@ impl SwitchoverApi for FakeNode {
             **role == Role::Active && (request.vips.is_empty() || request.vips.contains(vip))
         };
         let moved = from.report.as_ref()?.roles.iter().filter(is_moved).map(|(vip, _)| Moved {
-            flows: Some(0),
+            flows: 0,
             flows_break: None,
             reset: false,
             vip: vip.clone(),

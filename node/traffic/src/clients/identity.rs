@@ -40,7 +40,7 @@ pub fn identify(by: StickyBy, bytes: &[u8]) -> Identity {
     }
 }
 
-/// Hashes a name to a pseudo address, which even older nodes replicate like any other address.
+/// Hashes a name to a pseudo address, which the log replicates like any other address.
 #[must_use]
 pub fn address_of(by: StickyBy, name: &str) -> IpAddr {
     // Two hashes of 64 bits; the first octet is replaced.

@@ -17,7 +17,7 @@ use super::kept::Kept;
 use super::parsed;
 use super::revocations::Revocations;
 
-/// Some fifty certificates. With the rest of an upgrade's state, they fit into a message of any released version.
+/// Some fifty certificates. With the rest of an upgrade's state, they fit into one message.
 const BYTES_MAX: usize = 192 * 1024;
 
 #[derive(Default, Serialize, Deserialize)]

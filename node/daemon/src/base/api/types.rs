@@ -82,12 +82,6 @@ impl ApiError {
         };
         Self { error, remedy: String::new(), code: ErrorCode::Invalid, problems }
     }
-
-    /// Whether an older node has refused a request for this field. Released versions name it only in the text.
-    #[must_use]
-    pub fn rejects_field(&self, field: &str) -> bool {
-        self.code == ErrorCode::Usage && self.error.contains(&format!("`{field}`"))
-    }
 }
 
 impl fmt::Display for ApiError {

@@ -136,7 +136,7 @@ pub(crate) fn record_move(set: &mut NodeSet, mut done: SwitchedOver, force: bool
     set.refused = done.refused;
     set.warnings = done.warnings;
     // The move has kept these UDP flows, but the rest of the drain does not.
-    for moved in set.moved.iter_mut().filter(|moved| moved.flows > Some(0) && moved.flows_break.is_none()) {
+    for moved in set.moved.iter_mut().filter(|moved| moved.flows > 0 && moved.flows_break.is_none()) {
         if set.watch {
             moved.flows_break = Some("this node releases its ports".to_owned());
         } else if set.shares.contains(&moved.vip) {

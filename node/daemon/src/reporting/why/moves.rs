@@ -38,7 +38,6 @@ pub struct Story {
     /// The first address of the virtual router.
     pub address: IpAddr,
     /// All addresses of the virtual router, in the order of the configuration.
-    #[serde(default)]
     pub addresses: Vec<IpAddr>,
     /// The current holder, according to its advertisements.
     pub holder: Option<IpAddr>,

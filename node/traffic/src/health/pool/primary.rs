@@ -25,10 +25,10 @@ pub struct Claim {
     pub server: String,
     /// When the server's term began, in ms since 1970; 0 if the choice begins no term.
     pub since_ms: u64,
-    /// The server's address. Released versions do not store it.
+    /// The server's address. A claim stored by 0.1.0 has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// The terms that the node knows. Released versions have none.
+    /// The terms that the node knows. A claim stored by 0.1.0 has none.
     #[serde(default, skip_serializing_if = "Terms::is_empty")]
     pub terms: Terms,
 }
