@@ -128,6 +128,14 @@ impl NodeSettings {
         Self::pair().map(|node| Self { encrypted: true, ..node })
     }
 
+    /// The program with which the node starts.
+    ///
+    /// # Errors
+    /// As [`program`].
+    pub fn program(&self) -> Result<PathBuf> {
+        self.program.clone().map_or_else(program, Ok)
+    }
+
     /// The file's text.
     #[must_use]
     pub fn text(&self) -> String {
@@ -361,7 +369,8 @@ impl Cygnet {
     /// If the command fails.
     pub fn init(settings: &NodeSettings) -> Result<String> {
         let file = Self::write_files(settings)?;
-        let output = command_against(&settings.name, &["cluster", "init", "--config", &file, "-o", "json"])?;
+        let init = ["cluster", "init", "--config", &file, "-o", "json"];
+        let output = command_of(&settings.program()?, &settings.name, &init)?;
         ensure!(output.status.success(), "init: {}", String::from_utf8_lossy(&output.stderr));
         let said: Value = serde_json::from_slice(&output.stdout)?;
         Ok(said["token"].as_str().context("no token")?.to_owned())
@@ -373,7 +382,8 @@ impl Cygnet {
     /// If the program is missing.
     pub fn join(settings: &NodeSettings, to: &str, token: &str) -> Result<Output> {
         let (file, address) = (Self::write_files(settings)?, format!("{}:{PEER_PORT}", back_address(to)));
-        command_against(&settings.name, &["cluster", "join", &address, "--token", token, "--config", &file])
+        let join = ["cluster", "join", &address, "--token", token, "--config", &file];
+        command_of(&settings.program()?, &settings.name, &join)
     }
 
     /// A token from this node.
@@ -393,7 +403,7 @@ impl Cygnet {
     pub fn start(settings: &NodeSettings) -> Result<Self> {
         let name = settings.name.clone();
         let config = Self::write_files(settings)?;
-        let mut command = in_node(&name, settings.program.clone().map_or_else(program, Ok)?);
+        let mut command = in_node(&name, settings.program()?);
         command.args(["run", "--config"]).arg(config).envs(settings.environment.clone());
         let process = Process::start(&format!("cygnet-{name}"), command)?;
         Ok(Self { name, process })
@@ -645,7 +655,15 @@ pub fn get(node: &str, path: &str) -> Result<Value> {
 /// # Errors
 /// If the program is missing.
 pub fn command_against(node: &str, args: &[&str]) -> Result<Output> {
-    let mut all = vec![format!("--net=/run/netns/{node}"), "--".into(), program()?.display().to_string()];
+    command_of(&program()?, node, args)
+}
+
+/// As [`command_against`], with the command of this program.
+///
+/// # Errors
+/// If the program is missing.
+pub fn command_of(program: &Path, node: &str, args: &[&str]) -> Result<Output> {
+    let mut all = vec![format!("--net=/run/netns/{node}"), "--".into(), program.display().to_string()];
     all.extend(["--api".into(), api(node).display().to_string()]);
     all.extend(args.iter().map(|arg| (*arg).to_owned()));
     command::output("nsenter", &all)
