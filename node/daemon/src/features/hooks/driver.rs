@@ -42,8 +42,9 @@ pub(crate) async fn run(hooks: Arc<Hooks>, probes: Arc<Probes>, caught_up: watch
     loop {
         let has_hooks = !running.borrow_and_update().configured.hooks.is_empty();
         let is_caught_up = *caught_up.borrow();
-        let is_busy =
-            || hooks.core().as_ref().is_some_and(|core| core.is_busy(&node.log.chronicle(), &node.events));
+        let is_busy = || {
+            hooks.core.lock().as_ref().is_some_and(|core| core.is_busy(&node.log.chronicle(), &node.events))
+        };
         if stepped.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL) || is_busy() {
             stepped = is_caught_up.then(Instant::now);
             for action in hooks.with_inputs(is_caught_up, Core::step).unwrap_or_default() {
@@ -66,7 +67,7 @@ pub(crate) async fn run(hooks: Arc<Hooks>, probes: Arc<Probes>, caught_up: watch
             }
             Some(ended) = attempts.tasks.join_next() => {
                 if let Ok((run, result)) = ended {
-                    let action = hooks.core().as_mut().and_then(|core| core.ended(&run, result, node.now()));
+                    let action = hooks.core.lock().as_mut().and_then(|core| core.ended(&run, result, node.now()));
                     action.into_iter().for_each(|action| attempts.execute(&hooks, action));
                 }
                 stepped = None;
@@ -99,7 +100,7 @@ impl Hooks {
             watches: running.watches,
             unix_ms: unix_ms(),
         };
-        Some(work(self.core().as_mut()?, &inputs, node.now()))
+        Some(work(self.core.lock().as_mut()?, &inputs, node.now()))
     }
 }
 
@@ -111,7 +112,7 @@ impl Attempts {
             let hooks = Arc::clone(hooks);
             self.background.spawn(async move {
                 let result = hooks.query(&query.hook, &query.vip, query.hook.timeout).await;
-                if let Some(core) = hooks.core().as_mut() {
+                if let Some(core) = hooks.core.lock().as_mut() {
                     core.query_ended(&query, result, hooks.node.now());
                 }
             });

@@ -26,7 +26,7 @@ impl Lifecycle for Hooks {
         self.restore().await;
         self.with_inputs(true, Core::stop);
         let finished = async {
-            while self.core().as_ref().is_some_and(|core| !core.has_finished(self.node.now())) {
+            while self.core.lock().as_ref().is_some_and(|core| !core.has_finished(self.node.now())) {
                 sleep(POLL_INTERVAL).await;
             }
         };
@@ -51,14 +51,14 @@ impl Hooks {
         let (node, files) = (&self.node, Arc::clone(&self.node.files));
         let stored = task::spawn_blocking(move || files.read_json(FILE)).await.unwrap_or_default();
         let own = (node.log.status().id, node.events.life());
-        self.core().get_or_insert_with(|| Core::restore(own, stored, node.is_upgrade()));
+        self.core.lock().get_or_insert_with(|| Core::restore(own, stored, node.is_upgrade()));
     }
 
     /// The disk may be slow, and no hook waits for it.
     async fn save(self: Arc<Self>, end: Option<End>) {
         let saved = task::spawn_blocking(move || {
             let mut is_closed = self.is_file_closed.lock();
-            let stored = self.core().as_ref().and_then(|core| core.save(end)).filter(|_| !*is_closed);
+            let stored = self.core.lock().as_ref().and_then(|core| core.save(end)).filter(|_| !*is_closed);
             *is_closed |= end.is_some();
             let Some(stored) = stored else { return Ok(()) };
             self.node.files.write_json(FILE, &stored)

@@ -37,7 +37,7 @@ use cygnet_config::model::{ClusterConfig, Hook, HookKind};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::consensus::Status;
 use cygnet_traffic::tls::KeptCertificates;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::core::{Core, HookFailure, HookState, short_reason, subject_of_hook};
@@ -95,10 +95,6 @@ impl Hooks {
         }
     }
 
-    fn core(&self) -> MutexGuard<'_, Option<Core>> {
-        self.core.lock()
-    }
-
     /// Notifies when the hooks' part of the report has changed.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
@@ -106,7 +102,7 @@ impl Hooks {
 
     /// The hooks' part of the node's report; `None`: there are no hooks.
     pub(crate) fn report(&self) -> Option<HooksReport> {
-        self.core().as_ref().and_then(Core::report)
+        self.core.lock().as_ref().and_then(Core::report)
     }
 
     /// The hooks whose last run on this node has failed.
@@ -116,14 +112,14 @@ impl Hooks {
             let reason = short_reason(why).to_owned();
             Some(FailingHook { name: name.to_owned(), reason, for_ms: milliseconds(lasted) })
         };
-        self.core().iter().flat_map(|core| core.states(self.node.now())).filter_map(failing).collect()
+        self.core.lock().iter().flat_map(|core| core.states(self.node.now())).filter_map(failing).collect()
     }
 
     /// The hooks as the API shows them.
     pub(crate) fn list(&self) -> HookList {
         let (status, now) = (self.node.log.status(), self.node.now());
         let configured = Arc::clone(&self.node.running.borrow().configured);
-        let core = self.core();
+        let core = self.core.lock();
         let (states, idle): (BTreeMap<_, _>, _) =
             (core.iter().flat_map(|core| core.states(now)).collect(), HookState::default());
         let view = |hook: &Hook| {
@@ -178,14 +174,14 @@ impl Hooks {
         let (began, message) = (Instant::now(), Message::new(origin, &event, &configured));
         let Delivery { failed, output } = attempt(self, &hook, &message, pending()).await;
         let (took_ms, failed) = (milliseconds(began.elapsed()), failed.map(|failure| failure.why));
-        if let Some(core) = self.core().as_mut() {
+        if let Some(core) = self.core.lock().as_mut() {
             core.tested(&hook.name, failed.is_none(), self.node.now());
         }
         Ok(HookTested { node: self.node.config.name.clone(), hook: hook.name, took_ms, failed, output })
     }
 
     fn notify_changes(&self) {
-        let changes = self.core().as_ref().map_or(0, Core::changes);
+        let changes = self.core.lock().as_ref().map_or(0, Core::changes);
         self.changed.send_if_modified(|known| std::mem::replace(known, changes) != changes);
     }
 }

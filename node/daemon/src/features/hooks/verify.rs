@@ -64,7 +64,7 @@ impl Hooks {
         let was_failing =
             vips.iter().filter_map(|vip| report.assignment(vip)).any(|it| it.query_error.is_some());
         if error.is_some() != was_failing
-            && let Some(core) = self.core().as_mut()
+            && let Some(core) = self.core.lock().as_mut()
         {
             core.expedite_queries();
         }

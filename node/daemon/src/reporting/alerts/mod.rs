@@ -13,7 +13,7 @@ mod tracker;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -69,10 +69,6 @@ impl Alerts {
         Self { node, core: Mutex::default(), saved: Mutex::default(), report }
     }
 
-    fn core(&self) -> MutexGuard<'_, Option<Core>> {
-        self.core.lock()
-    }
-
     /// Announces conditions. `health` notifies of changes of servers. Runs until it is dropped.
     async fn announce(
         self: Arc<Self>,
@@ -95,7 +91,7 @@ impl Alerts {
             // Saved after the events: a crash in between repeats an announcement, and loses none.
             Arc::clone(&self).save().await;
             sleep(took.clamp(BUSY_INTERVAL, INTERVAL_MAX)).await;
-            let is_changing = self.core().as_ref().is_some_and(Core::is_changing);
+            let is_changing = self.core.lock().as_ref().is_some_and(Core::is_changing);
             if !is_changing {
                 let pause = running.borrow().size().pause();
                 let idle = (took * IDLE_FACTOR).max(pause).clamp(IDLE_INTERVAL, INTERVAL_MAX);
@@ -115,7 +111,7 @@ impl Alerts {
         let has_own_hook = |subject: &str| {
             running.cluster.hooks.iter().any(|hook| hook.about.iter().any(|it| it == subject))
         };
-        let marks = || self.core().as_ref().map(Core::marks).unwrap_or_default();
+        let marks = || self.core.lock().as_ref().map(Core::marks).unwrap_or_default();
         let conditions = crowds::sum_up(conditions, &facts.services, has_own_hook, marks);
         let inputs = Inputs {
             name: &node.config.name,
@@ -126,7 +122,7 @@ impl Alerts {
             is_caught_up,
             chronicle: &chronicle,
         };
-        if let Some(core) = self.core().as_mut() {
+        if let Some(core) = self.core.lock().as_mut() {
             core.step(&inputs, node.now())
                 .into_iter()
                 .for_each(|announcement| announcement.record(&node.events));
@@ -145,13 +141,14 @@ impl Alerts {
         let (node, files) = (&self.node, Arc::clone(&self.node.files));
         let stored: Stored = task::spawn_blocking(move || files.read_json(FILE)).await.unwrap_or_default();
         self.saved.lock().clone_from(&stored);
-        *self.core() = Some(Core::restore(stored, &node.log.chronicle(), node.now()));
+        *self.core.lock() = Some(Core::restore(stored, &node.log.chronicle(), node.now()));
     }
 
     async fn save(self: Arc<Self>) {
         let written = task::spawn_blocking(move || {
             let mut saved = self.saved.lock();
-            let Some(stored) = self.core().as_ref().map(Core::save).filter(|stored| *stored != *saved) else {
+            let Some(stored) = self.core.lock().as_ref().map(Core::save).filter(|stored| *stored != *saved)
+            else {
                 return Ok(());
             };
             *saved = stored;

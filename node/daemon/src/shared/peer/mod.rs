@@ -68,10 +68,10 @@ impl Peers {
     ) -> Result<PeerResponse, String> {
         let id = random_id();
         let (sender, result) = oneshot::channel();
-        lock(&self.waiting).insert(id, sender);
+        self.waiting.lock().insert(id, sender);
         let is_sent = self.send(to, &Envelope::Request { id, request });
         let result = if is_sent { tokio::time::timeout(limit, result).await.ok() } else { None };
-        lock(&self.waiting).remove(&id);
+        self.waiting.lock().remove(&id);
         match result {
             Some(Ok(result)) => result,
             _ if !is_sent => Err("it cannot be reached".to_owned()),
@@ -119,7 +119,7 @@ impl Peers {
 
     fn send(&self, to: u64, envelope: &Envelope) -> bool {
         let Some(frames) = serde_json::to_vec(envelope).ok().and_then(fragment::split) else { return false };
-        let _together = lock(&self.sending);
+        let _together = self.sending.lock();
         frames.iter().all(|frame| self.node.log.send_election(Some(to), frame))
     }
 
@@ -137,11 +137,11 @@ impl Peers {
         if bytes.first() != Some(&FIRST_BYTE) {
             return false;
         }
-        let Some(message) = lock(&self.incoming).entry(from).or_default().push(bytes) else { return true };
+        let Some(message) = self.incoming.lock().entry(from).or_default().push(bytes) else { return true };
         match serde_json::from_slice(&message) {
             Ok(Envelope::Response { id, result }) => {
                 // The caller may have timed out.
-                if let Some(caller) = lock(&self.waiting).remove(&id) {
+                if let Some(caller) = self.waiting.lock().remove(&id) {
                     let _ = caller.send(result);
                 }
             }
@@ -159,10 +159,6 @@ impl Peers {
         }
         true
     }
-}
-
-fn lock<T>(of: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
-    of.lock()
 }
 
 /// Cuts a list of connections to the rows that fit into a message.
