@@ -406,6 +406,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_column_is_as_wide_as_its_text_is_on_a_terminal() {
+        let mut table = Table::new(&["BY", ">N"]);
+        table.row(vec!["東京".into(), 1.into()]);
+        table.row(vec!["Zoe\u{308}".into(), 22.into()]);
+        let mut out = Vec::new();
+        let mut screen =
+            Screen { format: Format::Table, colour: false, folds: true, out: &mut out, err: &mut io::sink() };
+        screen.table(&table).unwrap();
+        assert_eq!(String::from_utf8(out).unwrap(), "BY     N\n東京   1\nZoe\u{308}   22\n");
+    }
+
+    #[test]
     fn a_long_text_is_broken_between_its_clauses_and_a_long_clause_between_its_words() {
         let text = "web s1: down from here, up from lb2: HTTP 503 instead of 200-399, for 12s, 3 of 3 failed";
         let lines = [

@@ -1,4 +1,4 @@
-//! Ages and durations as people read them. `jiff` and `humantime` print every unit, and cannot stop after two.
+//! Ages and durations as people read them. `jiff` and `humantime` have no format with only the two largest units.
 
 /// Formats an age with its two largest units.
 #[must_use]

@@ -46,9 +46,8 @@ fn write_body(body: &str, tidy: &mut String) {
         }
         return;
     }
-    let marks = |letter: &char| letter.is_whitespace() || *letter == '\u{200b}';
     let mut column = 0;
-    for letter in body.chars().filter(|letter| !marks(letter)) {
+    for letter in body.chars().filter(char::is_ascii_graphic) {
         if column == LINE {
             tidy.push('\n');
             column = 0;
@@ -82,6 +81,7 @@ mod tests {
             TWO.replace('\n', "\\n"),
             TWO.replace('\n', "\\r\\n"),
             TWO.replace('\n', "\r"),
+            TWO.replace("MI", "\u{feff}M\u{200b}\u{a0}I"),
             TWO.replace('\n', "\n\n"),
             format!("subject=CN = é\n{TWO}Bag Attributes\n"),
         ];

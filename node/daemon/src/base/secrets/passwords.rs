@@ -151,6 +151,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_password_is_the_same_however_it_was_saved() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let password_in = |bytes: &[u8]| {
+            write(&file, bytes).unwrap();
+            read_file(file.path()).unwrap().as_bytes().to_vec()
+        };
+        for password in ["für".to_owned(), "x".repeat(PASSWORD_BYTES_MAX)] {
+            let marked = format!("\u{feff}{password}\r\n");
+            let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            assert_eq!(password_in(marked.as_bytes()), password.as_bytes());
+            assert_eq!(password_in(&utf16), password.as_bytes());
+        }
+        assert_eq!(password_in(b"f\xfcr\n"), b"f\xfcr");
+    }
+
+    #[test]
     fn an_unreadable_password_keeps_its_last_value_and_is_reported_once() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("password");

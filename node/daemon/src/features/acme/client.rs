@@ -425,3 +425,14 @@ fn base64url(bytes: &[u8]) -> String {
 fn refused(reason: impl Display) -> StepError {
     StepError::new(Cause::Refused, reason.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_mac_key_is_read_in_both_alphabets_with_or_without_padding() {
+        for text in ["-_8", "-_8=", "+/8=", " +/8 "] {
+            assert_eq!(super::decode_mac_key(text.as_bytes()), Some(vec![0xfb, 0xff]), "{text}");
+        }
+        assert_eq!(super::decode_mac_key(b"not a key"), None);
+    }
+}
