@@ -254,6 +254,8 @@ class Lab(ExitStack):
             for note in json.loads(done.stdout)["notes"]
             if note["verdict"] in ("different", "lost")
         ]
+        if any(note.message.startswith("Cygnet refuses the file until") for note in notes):
+            return Imported("", [])
         cluster = (output / "cluster.toml").read_text()
         cluster = cluster.replace("shared:files", f"shared:{output}/files")
         return Imported(cluster.replace("/etc/cygnet/files", str(output / "files")), notes)

@@ -41,7 +41,7 @@ def compare(lab: Lab, generator: str, seed: int, tally: Tally) -> Iterator[Findi
         return Finding(kind, seed, case.configuration, details, imported)
 
     if not imported.cluster:
-        # The command has failed, and has written nothing.
+        # The command has written nothing, or has reported a mistake for which its file is refused.
         return
     states = lab.apply(imported.cluster)
     changed = [server for server, is_up in states.items() if old_states.get(server, is_up) != is_up]

@@ -165,6 +165,7 @@ pub(super) fn cluster_contexts(table: &str) -> Vec<String> {
         }
         "service.rule" => vec![
             format!("{by_request}[[service.rule]]\npath = '/x'\n@{api}"),
+            format!("{by_request}[[service.rule]]\npath = '/x'\nrespond = 403\n@"),
             format!("{by_request}[[service.rule]]\npath = '/x'\nservers = ['10.1.0.10:80']\n@"),
         ],
         "service.policy" => {
@@ -181,7 +182,11 @@ pub(super) fn cluster_contexts(table: &str) -> Vec<String> {
         "acme" => vec!["[[acme]]\n@".to_owned()],
         "acl" => vec![format!("{}@", acl("office"))],
         "dns" => vec![format!("{service}{}[dns]\n@", SERVER.replace("10.1.0.10", "app.example.org"))],
-        "hook" => vec![format!("{hook}url = 'https://example.org/'\n@"), format!("{hook}@")],
+        "hook" => vec![
+            format!("{hook}url = 'https://example.org/'\n@"),
+            format!("{hook}@"),
+            format!("{service}{SERVER}{hook}url = 'https://example.org/'\n@"),
+        ],
         _ => Vec::new(),
     }
 }
@@ -205,15 +210,23 @@ fn the_example_of_each_key_is_valid_in_its_table() {
         let (nodes, clusters) = (node_contexts(table.path), cluster_contexts(table.path));
         for Entry { path, example, .. } in &table.entries {
             let in_node = nodes.iter().map(|context| parse_node(&insert(context, example), "node").err());
-            let in_cluster = clusters
-                .iter()
-                .map(|context| parse_cluster_for(&node, &insert(context, example), "cluster").err());
+            let in_cluster = clusters.iter().map(|context| refusals(&node, &insert(context, example)));
             if let Some(problems) = in_node.chain(in_cluster).collect::<Option<Vec<_>>>() {
                 failures.push(format!("{path}:\n{}", printed(&problems.concat())));
             }
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// The errors of a cluster file, or else its mistakes; `None` if it is accepted.
+fn refusals(node: &model::NodeConfig, text: &str) -> Option<Vec<Problem>> {
+    let mut found = match parse_cluster_for(node, text, "cluster") {
+        Ok(cluster) => findings(&cluster),
+        Err(problems) => return Some(problems),
+    };
+    found.retain(|finding| finding.kind != finding::Kind::Fact);
+    (!found.is_empty()).then(|| found.into_iter().map(|finding| finding.problem).collect())
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn with_exceptions(cluster: &Table, model: &ClusterConfig) -> Option<Table> {
         for (table, (service, pairs)) in declared.tables_mut(kind).iter_mut().zip(&mut services) {
             let tables = table.tables_mut("rule");
             for (rule, later) in pairs {
-                if takes_all_requests(&service.rules[rule], &service.rules[later]) {
+                if opens_nothing(&service.rules, rule, later) {
                     let exception = conditions(&tables[rule]);
                     add_exception(&mut tables[later], exception);
                 }
@@ -69,9 +69,14 @@ fn with_exceptions(cluster: &Table, model: &ClusterConfig) -> Option<Table> {
     Some(declared)
 }
 
-/// Whether `rule` takes every request that its conditions would exempt from the `later` one, so that nothing is opened.
-fn takes_all_requests(rule: &Rule, later: &Rule) -> bool {
-    rule.unless.is_empty() && rule.unless_clients.is_empty() && (rule.ignore_case || !later.ignore_case)
+/// Whether the rules before the `later` one take every request that the conditions of `rule` would exempt from it.
+fn opens_nothing(rules: &[Rule], rule: usize, later: usize) -> bool {
+    rules[..later].iter().any(|earlier| {
+        earlier.when == rules[rule].when
+            && earlier.unless.is_empty()
+            && earlier.unless_clients.is_empty()
+            && (earlier.ignore_case || !rules[later].ignore_case)
+    })
 }
 
 fn conditions(rule: &Table) -> Value {

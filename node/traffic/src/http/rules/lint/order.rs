@@ -41,7 +41,11 @@ fn bypassing_request(site: &Site<'_>, rule: usize, guard: usize) -> Option<Examp
         return None;
     }
     let example = site.examples(guard, rule).find(|example| {
-        can_serve(serving, example) && site.matches(guard, example) && site.selects(rule, example)
+        can_serve(serving, example)
+            && site.matches(guard, example)
+            && site.selects(rule, example)
+            // An earlier refusal would get the request instead, and is compared with the rule by itself.
+            && !(rule + 1..guard).any(|at| site.service.rules[at].refuses() && site.matches(at, example))
     })?;
     // No comparison of conditions shows that `/.well-known` lies within the expression for all dot files.
     let lies_within = site.covers_paths(guard, rule, &example) && !site.covers_paths(rule, guard, &example);

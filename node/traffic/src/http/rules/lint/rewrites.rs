@@ -34,6 +34,9 @@ pub(super) fn bypass(config: &ClusterConfig, site: &Site<'_>, rule: usize, guard
         |guarded| {
             // The clients that a refusing rule exempts take the next route.
             let route = (guard..rules.len()).find(|at| !rules[*at].refuses() && site.matches(*at, &guarded));
+            if route.is_some_and(|at| has_one_target(&rules[at])) {
+                return None;
+            }
             let resource = resource_of(site, route, &guarded)?;
             let ends = resource
                 .rmatch_indices('/')
@@ -68,6 +71,11 @@ pub(super) fn bypass(config: &ClusterConfig, site: &Site<'_>, rule: usize, guard
             Some(bypass_finding(site, (rule, guard), what, &more))
         },
     )
+}
+
+/// Whether a rule rewrites all its paths to the same one, such as a front controller, which no path can stand for.
+fn has_one_target(rule: &Rule) -> bool {
+    rule.rewrites_whole_path() && rule.rewrite.as_ref().is_some_and(|path| path.last_capture() == 0)
 }
 
 /// The path that a server gets, or the file, by the rule at a position or by none.

@@ -211,6 +211,8 @@ fn ordinary_exceptions_and_routes_are_accepted() {
         r"{ path = '/.well-known/acme-challenge', servers = ['10.1.0.2:80'] }, { path_regex = '/\.', respond = 403 }",
         "{ path_is = '/index.php' }, { path_ends = '.php', respond = 403 }",
         "{ path_regex = '^/(index|api)[.]php$' }, { path_regex = '[.]php$', respond = 403 }",
+        "{ path = '/admin', unless_clients = '10.0.0.0/8', respond = 403 }, { path_regex = '.', rewrite = '/index.php' }",
+        "{ path = '/admin/login' }, { path = '/admin', respond = 403 }, { method = 'POST', respond = 405 }",
         "{ path_is = '/status/ping' }, { path_regex = '^/(admin|status)', respond = 403 }",
         r"{ path = '/static', files = '/srv' }, { path_regex = '/\.', respond = 403 }",
         "{ path = '/static', files = '/srv' }, { path_ends = '.php', respond = 404 }",
