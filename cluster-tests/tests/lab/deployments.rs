@@ -87,6 +87,30 @@ fn told(node: &str, program: impl AsRef<std::ffi::OsStr>, args: &[&str]) -> Resu
 }
 
 #[test]
+fn a_check_that_logs_in_without_a_password_needs_force() -> Result<()> {
+    enter::lab(|| {
+        let pair = Pair::build()?;
+        let _servers = Postgres::replicating()?;
+        let all = Deployed::start(pair, POSTGRESQL)?;
+        let lb1 = &all.nodes[0];
+        all.agree("primary", ["up", "down"])?;
+        let running = String::from_utf8(lb1.command(&["config", "show"])?.stdout)?;
+        // The network trusts every account but that of the example.
+        let text = format!(
+            "{running}\n[[service]]\nname = 'open'\nlisten = ['{VIP}:5499']\nservers = ['10.1.0.11:5432']\n\
+             check = {{ type = 'postgresql', user = 'postgres', role = 'primary' }}\n"
+        );
+        let refused = lb1.try_apply(&text)?;
+        let why = String::from_utf8_lossy(&refused.stderr);
+        ensure!(refused.status.code() == Some(6) && why.contains("from lb1 and lb2"), "{refused:?}");
+        ensure!(why.contains("without a password"), "{why}");
+        lb1.force_apply(&text)?;
+        // The next change makes nothing worse.
+        lb1.apply(&text.replace("user = 'postgres'", "user = 'postgres', timeout = '1500ms'"))
+    })
+}
+
+#[test]
 fn a_database_that_trusts_the_nodes_gets_a_warning_until_it_requires_the_password() -> Result<()> {
     enter::lab(|| {
         let pair = Pair::build()?;

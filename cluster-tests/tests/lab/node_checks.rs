@@ -91,14 +91,14 @@ fn a_join_warns_of_peers_that_lack_the_machine() -> Result<()> {
 fn apply_names_the_right_peers_for_those_of_another_interface() -> Result<()> {
     enter::once(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
-        let apply = |peers: [String; 2]| -> Result<String> {
+        let apply = |peers: [String; 2], code| -> Result<String> {
             let output = all.node("lb1")?.try_apply(&with_vip(&format!("peers = {peers:?}\n")))?;
-            ensure!(output.status.success(), "{output:?}");
+            ensure!(output.status.code() == Some(code), "{output:?}");
             Ok(format!("{output:?}"))
         };
-        let output = apply(BALANCERS.map(|node| front_address(node).to_string()))?;
-        ensure!(!output.contains("warning"), "{output}");
-        let output = apply(BALANCERS.map(|node| back_address(node).to_string()))?;
+        let output = apply(BALANCERS.map(|node| front_address(node).to_string()), 0)?;
+        ensure!(!output.contains("note"), "{output}");
+        let output = apply(BALANCERS.map(|node| back_address(node).to_string()), 6)?;
         for node in BALANCERS {
             let remedy = format!("write {} instead of {}", front_address(node), back_address(node));
             ensure!(output.contains(&remedy), "{output}");

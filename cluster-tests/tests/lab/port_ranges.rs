@@ -359,7 +359,7 @@ fn occupied_ports_of_a_range_are_one_problem() -> Result<()> {
         let (_pair, nodes) = start(&format!("{CLUSTER}{}", proxied()))?;
         let occupy = |port| Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?);
         let occupants = inside::call("lb2", || (9000..9050).map(occupy).collect::<Result<Vec<_>>>())?;
-        nodes[0].apply(&format!(
+        nodes[0].force_apply(&format!(
             "{CLUSTER}{}",
             proxied().replacen("30499'", "30499', '192.0.2.100:8900-9099'", 1)
         ))?;

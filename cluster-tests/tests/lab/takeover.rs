@@ -110,10 +110,14 @@ fn a_machine_that_only_responds_for_an_address_is_found_and_a_new_mac_is_announc
         let (lab, lb1) = (&all.pair.lab, all.node("lb1")?);
         lab.ip(OTHER, &format!("link set eth0 address {OTHER_MAC}"))?;
         lab.ip(OTHER, &format!("address add {VIP_6}/64 dev eth0 nodad"))?;
-        let applied = lb1.try_apply(&cluster("unadvertised = [\"2001:db8::100\"]\n").text())?;
-        let said =
-            [applied.stdout, applied.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
-        ensure!(said.contains(&format!("{VIP_6} is in use: {OTHER_MAC}")), "{said}");
+        let text = cluster("unadvertised = [\"2001:db8::100\"]\n").text();
+        let refused = lb1.try_apply(&text)?;
+        let said = String::from_utf8_lossy(&refused.stderr);
+        ensure!(
+            refused.status.code() == Some(6) && said.contains(&format!("{VIP_6} is in use: {OTHER_MAC}")),
+            "{said}"
+        );
+        lb1.force_apply(&text)?;
         let conflict = |address: &str| format!("another machine ({OTHER_MAC}) responds for {address}");
         all.nodes
             .iter()

@@ -40,7 +40,13 @@ enum Verb {
     Add(PutArgs),
     /// Replace a certificate on all nodes. New connections use it at once; existing ones continue
     #[command(after_help = "Example: cygnet certificate replace shop --certificate shop.crt --key shop.key")]
-    Replace(PutArgs),
+    Replace {
+        #[command(flatten)]
+        args: PutArgs,
+        /// Even if clients would refuse it, and accept the present one
+        #[arg(long)]
+        force: bool,
+    },
     /// List the stored certificates and those from ACME, with their expiry, their services and the next renewal (the default)
     #[command(after_help = "Example: cygnet certificate list")]
     List,
@@ -78,8 +84,10 @@ struct PutArgs {
 
 pub(super) fn run(args: &CertificateArgs, session: &mut Session<'_>) -> CommandResult {
     match args.verb.as_ref().unwrap_or(&Verb::List) {
-        Verb::Add(args) => put(args, false, session),
-        Verb::Replace(args) => put(args, true, session),
+        Verb::Add(args) => store(&request(args, session)?, session),
+        Verb::Replace { args, force } => {
+            store(&PutCertificate { replace: true, force: *force, ..request(args, session)? }, session)
+        }
         Verb::List => list(session),
         Verb::Renew { name } => renew(name, session),
         Verb::Remove { name, yes } => remove(name, *yes, session),
@@ -110,17 +118,17 @@ fn read_pem(path: &Path) -> Result<PemText, ApiError> {
     Ok(PemText { file, text })
 }
 
-fn put(args: &PutArgs, replace: bool, session: &mut Session<'_>) -> CommandResult {
-    let new = PutCertificate {
+fn request(args: &PutArgs, session: &Session<'_>) -> Result<PutCertificate, ApiError> {
+    Ok(PutCertificate {
         name: args.name.clone(),
         certificate: read_pem(&args.certificate)?,
         password: None,
         key: args.key.as_deref().map(read_pem).transpose()?,
         chain: args.chain.as_deref().map(read_pem).transpose()?,
-        replace,
+        replace: false,
+        force: false,
         author: session.author.to_owned(),
-    };
-    store(&new, session)
+    })
 }
 
 /// Stores a certificate or a password, and says what uses it.

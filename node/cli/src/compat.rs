@@ -1,9 +1,14 @@
 //! What the commands need for a running node of 0.5.0. Emptied after each release.
 
 use cygnet_base::release;
+use cygnet_config::finding::{Cause, Finding, Kind};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::compat::release_of;
+use cygnet_daemon::operations::configuration::change::of_preflight;
+use cygnet_daemon::types::configuration::{ConfigChecked, ConfigDiff, ConfigText};
 use serde::Deserialize;
+
+use crate::Session;
 
 /// The request for a node's version.
 pub(crate) const VERSION_PATH: &str = "/v1/status";
@@ -21,6 +26,34 @@ pub(crate) fn check_release(status: &[u8]) -> Result<(), ApiError> {
         let error = format!("the node runs {program}, which is {too_far} than this command");
         ApiError::new(ErrorCode::Refused, error, release::REMEDY)
     })
+}
+
+/// Turns the sentences of a node that sends no findings into such.
+pub(crate) fn add_findings(difference: &mut ConfigDiff) {
+    if difference.depth.is_some() {
+        return;
+    }
+    let removals = difference.excessive.iter().map(|what| format!("this change removes {what}"));
+    let resets =
+        difference.resets.iter().map(|service| format!("this change resets the connections of {service}"));
+    let harm = difference.side_effects.iter().cloned().chain(removals).chain(resets);
+    let mut findings: Vec<Finding> = harm.map(|what| Finding::general(Cause::Other, what, "")).collect();
+    let warnings = difference.warnings.iter().map(|what| Finding::general(Cause::Other, what, ""));
+    findings.extend(warnings.map(|finding| Finding { kind: Kind::Fact, ..finding }));
+    difference.findings = findings;
+}
+
+/// Such a node runs the preflight only on a request of its own.
+pub(crate) fn add_objections(
+    difference: &mut ConfigDiff,
+    config: &ConfigText,
+    session: &Session<'_>,
+) -> Result<(), ApiError> {
+    if difference.depth.is_none() && difference.changed {
+        let checked: ConfigChecked = session.client.post("/v1/config/check", config)?;
+        difference.findings.extend(of_preflight(&checked.peers, false));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod explain;
 mod import;
 mod next_start;
 pub(super) mod own_files;
+pub(super) mod review;
 mod schema;
 mod shared_files;
 mod stale;
@@ -18,23 +19,25 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use cygnet_base::names::FirstNames;
+use cygnet_config::finding::{Finding, Kind, locate_findings};
 use cygnet_config::model::{ClusterConfig, NodeConfig};
-use cygnet_config::{FileKind, Problem, TEXT_BYTES_MAX};
+use cygnet_config::{FileKind, PROBLEMS_MAX, Problem, TEXT_BYTES_MAX};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::operations::configuration::change::{Force, decide};
 use cygnet_daemon::operations::configuration::lint;
 use cygnet_daemon::operations::configuration::preflight::unusable_files;
 use cygnet_daemon::operations::configuration::source::{Source, resolve_paths, skipped_files};
 use cygnet_daemon::types::configuration::{
-    ConfigDiff, ConfigEntry, ConfigHistory, ConfigText, ConfigVersion, Confirmation,
+    ConfigDiff, ConfigEntry, ConfigHistory, ConfigText, ConfigVersion, Confirmation, Scope,
 };
 use cygnet_traffic::access::geo::Countries;
-use cygnet_traffic::plan::certificate_warnings;
+use cygnet_traffic::plan::certificate_findings;
 use serde::Serialize;
 
 use super::client::with_query;
 use super::cluster::without_address;
-use super::exit::{CommandResult, Exit, Stop};
+use super::exit::{CommandResult, Exit};
 use super::output::{Cell, ColumnSpec, Format, Table, moment, or_dash, printable};
 use super::{Session, from_pen, reload};
 
@@ -52,15 +55,15 @@ pub(super) struct ConfigArgs {
 enum Verb {
     /// Check node files, a cluster file or directory, or both against each other
     ///
-    /// With FILE, it needs no node. Notes name the files that this machine lacks, and whatever a running standalone node would refuse.
-    /// For the running node's own files, it fails if an apply or the next start would.
+    /// With FILE, it needs no node, and fails for the mistakes that the files alone prove. Notes name the files that this machine lacks.
+    /// For the running node's own files, it also runs the tests of an apply, and fails if that or the next start would refuse them.
     #[command(after_help = "Example: cygnet config check /etc/cygnet/node.toml cluster.toml")]
     Check {
         /// The node files and the cluster file to check [default: the cluster file or directory of this machine's node]
         #[arg(value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Show the changes in a cluster file, or between two versions; exits with 3 if there are any
+    /// Show the changes in a cluster file, or between two versions; exits with 3 if there are any, and fails if an apply would
     #[command(after_help = "Examples: cygnet config diff cluster.toml\n          \
                             cygnet config diff 3 5")]
     Diff {
@@ -81,7 +84,7 @@ enum Verb {
     #[command(after_help = "Examples: cygnet config apply\n          \
                             cygnet config apply cluster.toml --comment 'second web server'")]
     Apply(change::ApplyArgs),
-    /// Print the running configuration, or an older version
+    /// Print the running configuration, or an earlier version
     #[command(after_help = "Example: cygnet config show --version 40 > cluster.toml")]
     Show {
         /// The version [default: the newest]
@@ -206,13 +209,13 @@ pub(super) fn read_text(path: &Path) -> Result<String, ApiError> {
     cygnet_config::text_of(&bytes).map_err(|why| fail(&why.to_string(), cygnet_config::NotText::REMEDY))
 }
 
-/// Notes about settings that are valid but probably mistakes.
-pub(super) fn lint_notes(cluster: &ClusterConfig) -> Vec<String> {
-    lint::findings(cluster).iter().map(ToString::to_string).collect()
-}
-
-fn note(doubt: &Problem) -> String {
-    format!("{}: {}; {}", doubt.key, doubt.what, doubt.remedy)
+/// What a cluster file and the files that it names prove without a node.
+fn findings(path: &Path, read: &ConfigText, cluster: &ClusterConfig, session: &Session<'_>) -> Vec<Finding> {
+    let cluster = shared_files::on_this_machine(cluster, path, session);
+    let mut findings = lint::findings(&cluster);
+    findings.extend(certificate_findings(&cluster, &ClusterConfig::default(), &Arc::default()));
+    locate_findings(&mut findings, &read.file, &read.text);
+    findings
 }
 
 /// The result for a valid file.
@@ -254,15 +257,16 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> CommandResult {
                 nodes.push((read, node));
             }),
             FileKind::Cluster => parse_cluster(&read).map(|cluster| {
-                problems.extend(cygnet_config::mistyped_addresses(&cluster, &read.text, &read.file));
+                let (facts, mistakes): (Vec<_>, Vec<_>) = findings(path, &read, &cluster, session)
+                    .into_iter()
+                    .partition(|it| it.kind == Kind::Fact);
+                problems.extend(mistakes.into_iter().take(PROBLEMS_MAX).map(|mistake| mistake.problem));
                 let (vips, services) = (cluster.vips.len(), cluster.services.len());
                 let summary = format!("cluster file, virtual addresses: {vips}, services: {services}");
                 let empty = (vips + services == 0).then(|| "it configures nothing".to_owned());
-                let refused = certificate_warnings(&cluster, &ClusterConfig::default(), &Arc::default());
                 let notes = empty
                     .into_iter()
-                    .chain(lint_notes(&cluster))
-                    .chain(refused.iter().map(note))
+                    .chain(facts.iter().map(Finding::to_string))
                     .chain(skipped_files(path))
                     .chain(shared_files::notes(&read, path, session))
                     .chain(refusals_here(path, &read, &cluster, session))
@@ -293,7 +297,14 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> CommandResult {
     if !problems.is_empty() {
         return Err(ApiError::invalid(problems).into());
     }
-    next_start::check(paths, session)?;
+    let facts = next_start::check(paths, session)?;
+    let of_cluster =
+        files.iter_mut().find(|checked| clusters.iter().any(|(read, _)| read.file == checked.file));
+    if let Some(CheckedFile { notes, .. }) = of_cluster {
+        let unknown: Vec<String> =
+            facts.iter().map(Finding::to_string).filter(|it| !notes.contains(it)).collect();
+        notes.extend(unknown);
+    }
     if session.screen.is_json() {
         session.screen.json(&CheckedFiles { ok: true, files })?;
     } else {
@@ -348,7 +359,7 @@ fn describe_unusable(read: &ConfigText, cluster: &ClusterConfig, consequence: &s
 
 /// Parses a cluster file. A file with only comments and white space is valid, but has probably been truncated.
 fn parse_cluster(ConfigText { text, file, .. }: &ConfigText) -> Result<ClusterConfig, Vec<Problem>> {
-    if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
+    if cygnet_config::entries_of(text).next().is_none() {
         return Err(vec![Problem::new(
             file,
             "",
@@ -399,12 +410,17 @@ fn diff(from: &Path, to: Option<u64>, session: &mut Session<'_>) -> CommandResul
             let error = format!("{} is not the number of a version", from.display());
             return Err(ApiError::new(ErrorCode::Usage, error, "see `cygnet config history`").into());
         }
-        None => shared_files::read_and_compare(from, session)?.1,
+        None => review::request(&shared_files::read_with_sources(from, session)?, Scope::default(), session)?,
     };
-    if session.screen.is_json() {
-        session.screen.json(&difference)?;
+    let decision = decide(&difference.findings, Force::Elsewhere, &from.display().to_string());
+    if session.screen.write_if_json(&difference)? {
+        // The findings say why.
+        if let Err(refusal) = decision {
+            return Ok(refusal.code.into());
+        }
     } else {
-        print_difference(&difference, session)?;
+        review::print(&difference, Force::Elsewhere, session)?;
+        decision?;
     }
     Ok(if difference.changed { Exit::Differs } else { Exit::Ok })
 }
@@ -424,29 +440,8 @@ fn diff_versions(from: u64, to: Option<u64>, session: &mut Session<'_>) -> Resul
         version: from,
         changed: old.text != new.text,
         changes: cygnet_config::diff::diff(&model(&old)?, &model(&new)?),
-        excessive: Vec::new(),
-        resets: Vec::new(),
-        side_effects: Vec::new(),
-        warnings: Vec::new(),
-        losses: Vec::new(),
+        ..ConfigDiff::default()
     })
-}
-
-pub(super) fn print_difference(difference: &ConfigDiff, session: &mut Session<'_>) -> Result<(), Stop> {
-    if !difference.changed {
-        session.screen.line(&format!("no difference from v{}", difference.version))?;
-        session.screen.list("warning: ", &difference.warnings)?;
-        return Ok(());
-    }
-    if difference.changes.is_empty() {
-        session.screen.line(&format!("only comments or layout differ from v{}", difference.version))?;
-        session.screen.list("warning: ", &difference.warnings)?;
-        return Ok(());
-    }
-    session.screen.line(&format!("changes from v{}:", difference.version))?;
-    session.screen.list("  ", &difference.changes)?;
-    session.screen.list("warning: ", &difference.warnings)?;
-    Ok(())
 }
 
 fn show(version: Option<u64>, agreed: bool, session: &mut Session<'_>) -> CommandResult {

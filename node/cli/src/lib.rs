@@ -221,6 +221,12 @@ pub fn main() -> ExitCode {
     let (mut out, mut err, mut input) =
         (io::stdout().lock(), io::stderr().lock(), BufReader::new(io::stdin()));
     let cli = match parse(std::env::args_os()) {
+        Ok(Cli { command: Command::Run(_), api, node, .. }) if api.is_some() || node.is_some() => {
+            let message = "`cygnet run` takes neither --api nor --node; a member's socket is `api` in its node file, and that of \
+                           `cygnet run FILE` is in $XDG_STATE_HOME/cygnet\n";
+            let error = clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, message);
+            return print_usage(&error, std::env::args_os(), &mut out, &mut err).into();
+        }
         Ok(Cli { command: Command::Run(_), .. }) if daemon::is_init() => {
             drop((out, err, input));
             return run_below_init();

@@ -4,37 +4,35 @@ use clap::Args;
 use cygnet_base::events::ConditionKind;
 
 use super::config::own_files::{has_cluster_file, reload_local_files, unread_files};
-use super::config::{lint_notes, print_difference};
+use super::config::review;
 use super::exit::{CommandResult, Exit, Stop};
 use super::output::printable;
 use super::upgrade::UpgradeArgs;
-use super::{Session, upgrade};
-use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use super::{Session, compat, upgrade};
+use cygnet_daemon::base::api::types::ApiError;
+use cygnet_daemon::operations::configuration::change::Force;
 use cygnet_daemon::operations::configuration::source::skipped_files;
 use cygnet_daemon::reporting::status::Status;
-use cygnet_daemon::types::configuration::{ConfigVersion, Reload, ReloadFiles, Reloaded, Setup};
+use cygnet_daemon::types::configuration::{Reload, ReloadFiles, Reloaded, Setup};
 use cygnet_daemon::types::findings::Reason;
 use cygnet_daemon::types::upgrade::Upgrade;
 
 /// `cygnet reload`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet reload\n\n\
-    Prints the changes, and exits with 0 when they run. If a file has an error, it prints that, exits with 1, and changes nothing. \
+    Prints the changes, and exits with 0 when they run. It refuses what `cygnet config apply --yes` refuses, and then changes nothing. It exits with 3 if a changed certificate or other local file is unusable. \
     It works only on a standalone node, and never asks. `cygnet config apply` works there and in a cluster.")]
 pub(super) struct ReloadArgs {
-    /// For service managers: first upgrade, if the program or a library was replaced. On a member of a cluster, this applies no edit. It exits with 3 if an edit waits for `cygnet config apply`, or if a changed certificate or other local file is unusable
+    /// For service managers: first upgrade, if the program or a library was replaced. On a member of a cluster, this applies no edit. It exits with 3 if an edit waits for `cygnet config apply`
     #[arg(long)]
     upgrade: bool,
 }
 
 pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult {
-    let setup = setup(session);
-    let may_be_member =
-        setup.as_ref().map_or_else(|error| error.code == ErrorCode::NotFound, |it| !it.standalone);
-    if args.upgrade && may_be_member {
-        return run_on_member(setup.ok().as_ref(), session);
+    let setup = setup(session)?;
+    if args.upgrade && !setup.standalone {
+        return run_on_member(&setup, session);
     }
-    let setup = setup?;
     if args.upgrade && setup.outdated {
         if session.screen.is_json() {
             upgrade::send(&Upgrade { author: session.author.to_owned(), ..Upgrade::default() }, session)?;
@@ -42,48 +40,43 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
             upgrade::run(&UpgradeArgs::default(), session)?;
         }
     }
-    let reloaded: Reloaded =
+    let mut reloaded: Reloaded =
         session.client.post("/v1/reload", &Reload { author: session.author.to_owned() })?;
+    compat::add_findings(&mut reloaded.difference);
     if !session.screen.write_if_json(&reloaded)? {
         print_reloaded(&reloaded, &setup, session)?;
     }
     let unusable = reload_local_files(ReloadFiles::default(), session)?;
-    if args.upgrade {
-        return report_unapplied(&unusable, session);
-    }
-    for warning in &unusable {
-        writeln!(session.screen.err, "warning: {}", printable(warning))?;
-    }
-    Ok(Exit::Ok)
+    report_unapplied(&unusable, session)
 }
 
-/// Prints the edits that are not in use. They are errors, because a service manager shows only whether a reload has failed.
-fn report_unapplied(errors: &[String], session: &mut Session<'_>) -> CommandResult {
+/// Prints the edits that are not in use. They are errors, because a job or a service manager shows only whether a command has failed.
+pub(super) fn report_unapplied(errors: &[String], session: &mut Session<'_>) -> CommandResult {
     for error in errors {
         writeln!(session.screen.err, "error: {}", printable(error))?;
     }
     Ok(if errors.is_empty() { Exit::Ok } else { Exit::Differs })
 }
 
-/// `reload --upgrade` on a member. `setup` is `None` if the node runs an older version.
-fn run_on_member(setup: Option<&Setup>, session: &mut Session<'_>) -> CommandResult {
+/// `reload --upgrade` on a member.
+fn run_on_member(setup: &Setup, session: &mut Session<'_>) -> CommandResult {
     let waiting = unapplied_edit(session)
         .map(|Reason { what, remedy, .. }| (what, remedy))
-        .or_else(|| unapplied_first_file(setup?, session))
+        .or_else(|| unapplied_first_file(setup, session))
         .map(|(what, remedy)| {
             format!("{what}, and a reload does not change the configuration of a cluster; run: {remedy}")
         });
     let mut errors = Vec::from_iter(waiting);
     errors.extend(reload_local_files(ReloadFiles::default(), session)?);
     reload_member(setup, session)?;
-    if let Some(warning) = setup.filter(|_| !session.client.is_remote()).and_then(unread_files) {
+    if let Some(warning) = Some(setup).filter(|_| !session.client.is_remote()).and_then(unread_files) {
         writeln!(session.screen.err, "warning: {}", printable(&warning))?;
     }
     report_unapplied(&errors, session)
 }
 
 fn print_reloaded(reloaded: &Reloaded, setup: &Setup, session: &mut Session<'_>) -> Result<(), Stop> {
-    print_difference(&reloaded.difference, session)?;
+    review::print(&reloaded.difference, Force::Elsewhere, session)?;
     if !reloaded.difference.losses.is_empty() {
         session.screen.line(
             "note: a rollback lasts until the next reload or start, unless you restore the files too",
@@ -93,10 +86,6 @@ fn print_reloaded(reloaded: &Reloaded, setup: &Setup, session: &mut Session<'_>)
         session.screen.list("note: ", &skipped_files(&setup.source))?;
     }
     if reloaded.difference.changed {
-        session.screen.list("warning: ", &reloaded.difference.side_effects)?;
-        let running: ConfigVersion = session.client.get("/v1/config")?;
-        let cluster = cygnet_config::parse_cluster(&running.text, "").unwrap_or_default();
-        session.screen.list("note: ", &lint_notes(&cluster))?;
         session.screen.line(&format!("v{} runs", reloaded.version))?;
     }
     Ok(())
@@ -118,9 +107,8 @@ fn unapplied_first_file(setup: &Setup, session: &Session<'_>) -> Option<(String,
 }
 
 /// A move prevents the upgrade, but that is no failure if the new process would equal the running one.
-fn reload_member(setup: Option<&Setup>, session: &mut Session<'_>) -> CommandResult {
-    let Some(Setup { outdated: false, node_file_changed: false, blocking_move: Some(why), .. }) = setup
-    else {
+fn reload_member(setup: &Setup, session: &mut Session<'_>) -> CommandResult {
+    let Setup { outdated: false, node_file_changed: false, blocking_move: Some(why), .. } = setup else {
         return upgrade::run(&UpgradeArgs::default(), session);
     };
     let line = format!("the process was kept: its program and node file are unchanged, and {why}");
@@ -128,12 +116,6 @@ fn reload_member(setup: Option<&Setup>, session: &mut Session<'_>) -> CommandRes
     Ok(Exit::Ok)
 }
 
-/// The node's setup; [`ErrorCode::NotFound`] if it runs a version without that route.
 pub(super) fn setup(session: &Session<'_>) -> Result<Setup, ApiError> {
-    session.client.get("/v1/setup").map_err(|error| match error.code {
-        ErrorCode::NotFound => {
-            ApiError::new(error.code, "the node runs an older version", "run `cygnet upgrade` first")
-        }
-        _ => error,
-    })
+    session.client.get("/v1/setup")
 }

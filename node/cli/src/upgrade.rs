@@ -41,9 +41,9 @@ pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> CommandResul
         author: session.author.to_owned(),
     };
     let mut done = send(&request, session)?;
-    if !done.dry_run {
-        done.notes.extend(refused_edit(session));
-    }
+    let refused = if done.dry_run { None } else { refused_edit(session) };
+    let exit = if refused.is_some() { Exit::Differs } else { Exit::Ok };
+    done.notes.extend(refused);
     if session.screen.is_json() {
         session.screen.json(&done)?;
     } else {
@@ -52,7 +52,7 @@ pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> CommandResul
             session.screen.line(&format!("note: {note}"))?;
         }
     }
-    Ok(Exit::Ok)
+    Ok(exit)
 }
 
 /// Requests an upgrade, and waits for the new process.

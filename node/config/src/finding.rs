@@ -5,7 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Problem;
+use crate::document::locate::locate_all;
+use crate::text::problem::{CLUSTER_FILE, Problem};
 
 /// What a finding means for the change, from the mildest to the gravest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -78,8 +79,60 @@ pub enum Cause {
     OutdatedCopy,
 
     // What a comparison with the running version, or a test on the nodes shows.
-    /// Another program has a new port.
+    /// A node cannot run the file, for example because it lacks a certificate or an interface.
+    CannotRun,
+    /// The file keeps none of the former sites and services, and clients lose a name or a port.
+    KeepsNoService,
+    /// The change removes more than half of the virtual addresses, services or servers, and more than one.
+    RemovesMost,
+    /// A new first name renames a site, which ends its drains and cookies.
+    RenamesSite,
+    /// A drained server would get clients under a new name.
+    EndsDrain,
+    /// Direct server return is turned on or off, which resets open connections.
+    ResetsConnections,
+    /// Another CA would replace the certificates in use.
+    OtherAuthority,
+    /// Another program has a new port on one of the nodes.
     PortInUse,
+    /// A node may not open a new port.
+    PortNotAllowed,
+    /// Another machine has a new virtual address.
+    AddressInUse,
+    /// A node advertises from an address that `peers` lacks.
+    PeerMissing,
+    /// Clients would refuse the new certificate of a name, and accept the present one.
+    CertificateRefused,
+    /// A service that works would be left without a working server, or with only a backup.
+    NoServerLeft,
+    /// A new check fails on a server that works now.
+    CheckTakesOutServer,
+    /// A database lets a new check log in without a password, and so every client.
+    OpenLogin,
+    /// A member with an older release does not respond, so it cannot judge the change.
+    OlderMemberSilent,
+    /// Clients lose a host name, a port or a virtual address.
+    ClientsLose,
+    /// Many recent clients would be refused.
+    ShutsOutClients,
+    /// Connections to a virtual address can break, as when its election restarts.
+    InterruptsAddress,
+    /// A route overrides a node's route to the members, the servers or `peers`.
+    RouteDiverts,
+    /// A certificate has a flaw that costs no present client, as that of a new site.
+    CertificateFlaw,
+    /// A check fails on a server that is new or down, or on the program of a `[vip.check]`.
+    CheckFails,
+    /// A server that returns to the file is still drained.
+    StillDrained,
+    /// Password hashes are stored unencrypted, because of `insecure = true`.
+    UnencryptedHashes,
+    /// Local files take the place of shared ones.
+    NoLongerShared,
+    /// A rollback keeps a newer revocation list.
+    KeepsRevocations,
+    /// A node was not reached, or a test could not run.
+    NotTested,
 
     /// A cause of a newer release. Its finding states its kind.
     #[serde(other)]
@@ -122,7 +175,34 @@ impl Cause {
             Self::OutdatedCopy => Mistake,
 
             // What a comparison with the running version, or a test on the nodes shows.
-            Self::PortInUse | Self::Other => Harm,
+            Self::CannotRun => Mistake,
+            Self::KeepsNoService
+            | Self::RemovesMost
+            | Self::RenamesSite
+            | Self::EndsDrain
+            | Self::ResetsConnections
+            | Self::OtherAuthority
+            | Self::PortInUse
+            | Self::PortNotAllowed
+            | Self::AddressInUse
+            | Self::PeerMissing
+            | Self::CertificateRefused
+            | Self::NoServerLeft
+            | Self::CheckTakesOutServer
+            | Self::OpenLogin
+            | Self::OlderMemberSilent
+            | Self::Other => Harm,
+            Self::ClientsLose
+            | Self::ShutsOutClients
+            | Self::InterruptsAddress
+            | Self::RouteDiverts
+            | Self::CertificateFlaw
+            | Self::CheckFails
+            | Self::StillDrained
+            | Self::UnencryptedHashes
+            | Self::NoLongerShared
+            | Self::KeepsRevocations
+            | Self::NotTested => Kind::Fact,
         }
     }
 }
@@ -200,4 +280,42 @@ pub fn worsened(new: Vec<Finding>, running: &[Finding]) -> Vec<Finding> {
         Kind::Harm | Kind::Mistake => Some(Finding { kind: Kind::Fact, ..finding }),
     };
     new.into_iter().filter_map(judge).collect()
+}
+
+/// Gives the findings about keys their lines in the `text` of the cluster `file`.
+pub fn locate_findings(findings: &mut [Finding], file: &str, text: &str) {
+    let mut problems: Vec<Problem> = findings.iter().map(|finding| finding.problem.clone()).collect();
+    locate_all(&mut problems, CLUSTER_FILE, file, text);
+    for (finding, problem) in findings.iter_mut().zip(problems) {
+        finding.problem = problem;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_each_cause_with_its_kind() {
+        let mut documented = HashSet::new();
+        for row in
+            include_str!("../../../docs/reference/findings.md").lines().filter(|it| it.ends_with("` |"))
+        {
+            let cells: Vec<&str> = row.rsplit('|').map(|cell| cell.trim().trim_matches('`')).collect();
+            let cause: Cause = serde_json::from_value(cells[1].into()).unwrap();
+            assert_eq!(serde_json::to_value(cause.kind()).unwrap(), cells[2], "{row}");
+            assert_ne!(cause, Cause::Other, "{row}");
+            documented.insert(cause as usize);
+        }
+        assert_eq!(documented.len(), Cause::Other as usize, "a cause has no row");
+    }
+
+    #[test]
+    fn a_flaw_that_runs_already_stops_no_change() {
+        let port = |subject: &str| Finding::general(Cause::PortInUse, "in use", "").about(subject);
+        let fact = Finding::general(Cause::ClientsLose, "a name ends", "");
+        let judged = worsened(vec![port("80"), port("443"), fact.clone()], &[port("80"), fact]);
+        let kinds: Vec<Kind> = judged.iter().map(|finding| finding.kind).collect();
+        assert_eq!(kinds, [Kind::Fact, Kind::Harm]);
+    }
 }

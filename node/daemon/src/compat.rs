@@ -2,7 +2,17 @@
 //!
 //! 0.5.0 takes a missing field for a sign of an even older program, and then does less. So these are sent, but never read.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::finding::{Cause, Finding};
 use serde::{Deserialize, Serialize};
+
+use crate::base::costly::aside;
+use crate::operations::configuration::ConfigManager;
+use crate::operations::configuration::change::on_nodes;
+use crate::shared::parsed;
+use crate::shared::peer::message::{PeerRequest, PeerResponse};
 
 /// The number of 0.5.0.
 const RELEASE_0_5: u32 = 19;
@@ -48,6 +58,34 @@ impl Default for ProcessFields {
     fn default() -> Self {
         Self { level: 1, feature_level: RELEASE_0_5, queries: true }
     }
+}
+
+/// Longer than a node waits for its kernel.
+const REVIEW_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The findings about the ports and routes of a node whose trial lacks them. Its sentences have no kind, and most are harm.
+pub(crate) async fn review_network_of(manager: &ConfigManager, node: &str, text: &str) -> Vec<Finding> {
+    let unchecked = |why: &str| vec![on_nodes::not_tested(node, why)];
+    if text.len() > on_nodes::TEXT_SENT_MAX {
+        return unchecked("the configuration is too large");
+    }
+    let body = |done| if let PeerResponse::VipWarnings(warnings) = done { Some(warnings) } else { None };
+    let request = PeerRequest::ReviewVips(text.to_owned());
+    match manager.peers.broadcast(Some(node), request, REVIEW_TIMEOUT, body).await.pop() {
+        Some(Ok(response)) => {
+            response.body.into_iter().map(|what| Finding::general(Cause::Other, what, "").on(node)).collect()
+        }
+        Some(Err(silent)) => unchecked(&silent.why),
+        None => Vec::new(),
+    }
+}
+
+/// The response to such a node's own request.
+pub(crate) async fn review_network(manager: &ConfigManager, text: &str) -> Result<Vec<String>, String> {
+    let new = aside(|| parsed::peek(text)).ok_or("it cannot parse the configuration")?;
+    let old = Arc::clone(&manager.node.running.borrow().configured);
+    let findings = on_nodes::of_machine(manager, old, new).await;
+    Ok(findings.iter().filter(|finding| finding.node.is_some()).map(Finding::to_string).collect())
 }
 
 #[cfg(test)]

@@ -214,10 +214,13 @@ fn apply_without_a_path_sends_shared_files_and_warns_of_an_edited_node_file() {
 fn the_check_of_a_members_directory_fails_for_a_broken_shared_or_local_list() {
     let node = member_with_lists();
     let check = || node.cygnet(&["config", "check", node.path("").to_str().unwrap()]);
-    for list in ["own", "one"] {
+    for (list, code) in [("own", 1), ("one", 6)] {
         fs::write(node.path(list), "<html>\n").unwrap();
         let checked = check();
-        assert!(checked.code == Some(1) && checked.err.contains(&format!("{list}: line 1")), "{checked:?}");
+        assert!(
+            checked.code == Some(code) && checked.err.contains(&format!("{list}: line 1")),
+            "{checked:?}"
+        );
         fs::write(node.path(list), "10.0.0.1\n").unwrap();
         assert!(check().ok());
     }
@@ -262,7 +265,7 @@ fn a_member_reports_a_local_file_whose_edit_it_cannot_use() {
     let node = member_with_lists();
     fs::write(node.path("own"), "no address\n").unwrap();
     let applied = node.cygnet(&["config", "apply", "--yes"]);
-    assert!(applied.ok() && applied.err.contains("is unusable"), "{applied:?}");
+    assert!(applied.code == Some(3) && applied.err.contains("is unusable"), "{applied:?}");
     until("an upgrade would name it", || node.cygnet(&["upgrade", "--dry-run"]).out.contains("unusable"));
     fs::write(node.path("own"), "10.0.0.2\n").unwrap();
     let repaired = node.cygnet(&["reload", "--upgrade"]);
@@ -279,30 +282,34 @@ fn a_member_reports_a_local_file_whose_edit_it_cannot_use() {
 }
 
 #[test]
-fn a_member_names_a_new_port_that_is_in_use_before_and_after_the_change() {
+fn a_member_moves_a_service_to_a_port_in_use_only_by_force() {
     let mut node = Node::new("source = \"127.0.0.1\"");
     node.start();
     let text = node.service(&Servers::start(["s1"]));
     node.apply(&text);
     let dry_run = |text: &str| {
         fs::write(node.path("cluster.toml"), text).unwrap();
-        node.cygnet(&["config", "apply", "--dry-run"]).out
+        node.cygnet(&["config", "apply", "--dry-run"])
     };
-    // Ports are only checked if one is new.
     let free =
         format!("[[service]]\nname = 'more'\nlisten = ['{}:9009']\nservers = ['127.0.0.1:1']", own_address());
-    let printed = dry_run(&format!("{text}{free}"));
-    assert!(printed.contains("+ service more"), "{printed}");
-    assert!(!printed.contains("cannot listen"), "its own port is no obstacle: {printed}");
+    let beside = dry_run(&format!("{text}{free}"));
+    assert_eq!(beside.code, Some(3), "its own port is no obstacle: {beside:?}");
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let printed = dry_run(&text.replace(&node.listen().to_string(), &address));
-    assert!(printed.contains(&format!("cannot listen on {address}")), "{printed}");
-    // The second apply changes nothing.
-    for _ in 0..2 {
-        let applied = node.cygnet(&["config", "apply", "--yes"]);
-        assert!(applied.ok() && applied.out.contains("cannot serve web"), "{applied:?}");
+    let tried = dry_run(&text.replace(&node.listen().to_string(), &address));
+    for refused in [tried, node.cygnet(&["config", "diff"]), node.cygnet(&["config", "apply", "--yes"])] {
+        assert!(
+            refused.code == Some(6) && refused.err.contains(&format!("cannot listen on {address}")),
+            "{refused:?}"
+        );
     }
+    assert_eq!(node.ask().unwrap(), "s1");
+    let forced = node.cygnet(&["config", "apply", "--yes", "--force"]);
+    assert!(forced.ok() && forced.out.contains("overridden by --force"), "{forced:?}");
+    // The port is no worse now.
+    let again = node.cygnet(&["config", "apply", "--yes"]);
+    assert!(again.ok() && again.out.contains("cannot serve web"), "{again:?}");
 }
 
 #[test]
@@ -326,13 +333,13 @@ fn apply_reports_the_local_file_and_the_port_that_only_the_other_node_cannot_use
     lb1.apply(&text);
     fs::write(lb2.path("own"), "no address\n").unwrap();
     let applied = lb1.try_apply(&text);
-    assert!(applied.ok() && applied.err.contains("on lb2, a file"), "{applied:?}");
+    assert!(applied.code == Some(3) && applied.err.contains("on lb2, a file"), "{applied:?}");
     assert!(!applied.err.contains("on lb1"), "{applied:?}");
 
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     fs::write(lb1.path("cluster.toml"), site(address)).unwrap();
-    let printed = lb1.cygnet(&["config", "apply", "--dry-run"]).out;
+    let printed = lb1.cygnet(&["config", "apply", "--dry-run"]).err;
     assert!(printed.contains(&format!("lb2 cannot listen on {address}")), "{printed}");
 }
 

@@ -89,6 +89,7 @@ const CONFIG_LAYERS: &[&str] = &[
     "keys",
     "shared_files",
     "document",
+    "finding",
     "parse",
     "validate",
     "load",

@@ -203,6 +203,13 @@ impl Node {
         self.cygnet(&["config", "apply", "--yes", file.to_str().unwrap()])
     }
 
+    pub(crate) fn force_apply(&self, text: &str) {
+        let file = self.path("cluster.toml");
+        fs::write(&file, text).unwrap();
+        let applied = self.cygnet(&["config", "apply", "--yes", "--force", "--wait", file.to_str().unwrap()]);
+        assert!(applied.ok(), "{applied:?}");
+    }
+
     pub(crate) fn apply(&self, text: &str) {
         let applied = self.try_apply(text);
         assert!(applied.ok(), "{applied:?} {}", self.log());

@@ -78,7 +78,7 @@ fn a_port_in_use_is_reported_and_bound_when_it_is_free() {
     let mut node = Node::new("source = \"127.0.0.1\"");
     node.start();
     let taken = TcpListener::bind(node.listen()).unwrap();
-    node.apply(&node.service(&servers));
+    node.force_apply(&node.service(&servers));
     let status = node.cygnet(&["status"]).out;
     assert!(status.starts_with("DOWN"), "{status}");
     assert!(

@@ -25,7 +25,7 @@ pub use files::rule_state::check_rule_files;
 pub use files::tls::{Fault, Ready, Refreshed, check_files, check_tls_library, served_names, tls_of_check};
 pub use files::tls_stamps::TlsStamps;
 pub use files::{parallel, roots};
-pub use inspect::certificate_warnings::certificate_warnings;
+pub use inspect::certificates::certificate_findings;
 pub use inspect::explain::{ExplainedPolicy, Explanation, Query, explain};
 pub use inspect::findings::{emptied_lists, findings, findings_in_text, undeclared_exceptions};
 pub use inspect::shared_trust::{check_shared_trust, replaced_revocations};

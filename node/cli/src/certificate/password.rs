@@ -68,6 +68,7 @@ fn put(args: &FileArgs, replace: bool, session: &mut Session<'_>) -> CommandResu
         key: None,
         chain: None,
         replace,
+        force: false,
         author: session.author.to_owned(),
     };
     store(&new, session)

@@ -11,20 +11,19 @@ use cygnet_config::model::ClusterConfig;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::features::acme::preflight::{new_authorities, terms};
-use cygnet_daemon::operations::configuration::routes::{check_harm, nodes};
+use cygnet_daemon::operations::configuration::change::{Force, decide, same_version};
+use cygnet_daemon::operations::configuration::routes::nodes;
 use cygnet_daemon::operations::configuration::source::skipped_files;
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::configuration::{
-    Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion,
-    ConfirmConfig, NodeApplied, ReloadFiles, RollBack, RolledBack, SUPERVISION_MARGIN,
+    Applied, ApplyConfig, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion, ConfirmConfig, Depth,
+    NodeApplied, ReloadFiles, RollBack, RolledBack, SUPERVISION_MARGIN, Scope,
 };
 
-use super::super::Session;
 use super::super::exit::{CommandResult, Exit, Stop};
 use super::super::output::printable;
-use super::{
-    describe_pending_confirmation, lint_notes, own_files, print_difference, shared_files, supervision,
-};
+use super::super::{Session, compat, reload};
+use super::{describe_pending_confirmation, own_files, review, shared_files, supervision};
 
 /// Default of `--wait`. A node applies a version within milliseconds, and a starting node within
 /// some seconds.
@@ -41,7 +40,7 @@ const BACKOFF_FACTOR: u32 = 4;
 pub(super) struct ApplyArgs {
     /// The cluster file, or a directory of them [default: the files of this machine's node]
     file: Option<PathBuf>,
-    /// Only check and show the changes; exits with 3 if there are any
+    /// Only run the tests, and show the changes; exits with 3 if there are any, and fails if they would be refused
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -53,7 +52,7 @@ pub(super) struct ApplyArgs {
 pub(super) struct RollbackArgs {
     /// The version whose text is to run again
     version: Option<u64>,
-    /// Only check and show the changes; exits with 3 if there are any
+    /// Only run the tests, and show the changes; exits with 3 if there are any, and fails if they would be refused
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -78,8 +77,8 @@ struct ChangeOptions {
     /// With --confirm-within: undo the change as soon as a working service goes down, and otherwise confirm it at the end
     #[arg(long, requires = "confirm_within")]
     auto: bool,
-    /// Even if it removes more than half of the virtual addresses, services or servers, resets open connections, or has a
-    /// changed health check that fails on working servers
+    /// Even if the tests find harm, such as a port in use or a service left without a server. They still run, and what is
+    /// overridden is printed
     #[arg(long)]
     force: bool,
     /// Wait until all reachable nodes run the version, at most 30s or this time; exits with 7 and names those that do not
@@ -89,6 +88,16 @@ struct ChangeOptions {
 }
 
 impl ChangeOptions {
+    fn force(&self) -> Force {
+        Force::of_option(self.force)
+    }
+
+    /// How far the node tests a change before it is told to commit it. If nobody is asked, it need not test twice.
+    fn scope(&self, is_dry_run: bool) -> Scope {
+        let depth = if self.yes && !is_dry_run { Depth::Text } else { Depth::Full };
+        Scope { depth, trial: self.confirm_within.is_some() }
+    }
+
     fn confirm_within_ms(&self) -> Option<u64> {
         let margin = if self.auto { SUPERVISION_MARGIN } else { Duration::ZERO };
         self.confirm_within.map(|period| milliseconds(period.saturating_add(margin)))
@@ -113,34 +122,29 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
         Some(path) => path.clone(),
         None => own_files::source("apply", session)?,
     };
-    let (text, difference) = shared_files::read_and_compare(&path, session)?;
+    let text = shared_files::read_with_sources(&path, session)?;
+    let difference = review::request(&text, options.scope(args.dry_run), session)?;
     if args.file.is_none() {
         own_files::refuse_outdated(&path, &difference, session)?;
     }
     let warnings = own_files::review(&text, &path, &difference, session)?;
-    if let Some(expected) = options.if_version.filter(|expected| *expected != difference.version) {
-        let error = format!("version {} is running, not {expected}", difference.version);
-        let remedy = "check `cygnet config diff FILE` and apply again";
-        return Err(ApiError::new(ErrorCode::Refused, error, remedy).into());
-    }
+    same_version(options.if_version, difference.version)?;
+    review::print(&difference, options.force(), session)?;
     if !session.screen.is_json() {
-        print_difference(&difference, session)?;
         session.screen.list("note: ", &skipped_files(&path))?;
         let cluster = cygnet_config::parse_cluster(&text.text, &text.file).ok();
-        session.screen.list("note: ", &cluster.iter().flat_map(lint_notes).collect::<Vec<_>>())?;
         if let Some(cluster) = cluster.filter(|cluster| !cluster.acme_certificates().is_empty()) {
             name_authorities(&cluster, session)?;
         }
     }
-    warn_beside_json(&difference, session)?;
     for warning in warnings {
         writeln!(session.screen.err, "warning: {}", printable(&warning))?;
     }
-    if !options.force {
-        check_harm(&difference)?;
+    if options.scope(args.dry_run).depth == Depth::Full {
+        decide(&difference.findings, options.force(), &text.file)?;
     }
     if args.dry_run {
-        return dry_run(&text, &difference, session);
+        return end_dry_run(&difference, session);
     }
     if difference.changed {
         let count = difference.changes.len();
@@ -159,15 +163,12 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
         if_version: Some(difference.version),
         confirm_within_ms: options.confirm_within_ms(),
         force: options.force,
-        is_rollback: false,
     };
     let working = options.working_services(&difference, session)?;
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
-    let exit = finish(applied, working, options, session)?;
-    for warning in own_files::reload_local_files(ReloadFiles { all_nodes: true }, session)? {
-        writeln!(session.screen.err, "warning: {}", printable(&warning))?;
-    }
-    Ok(exit)
+    finish(applied, &difference, working, options, session)?;
+    let unusable = own_files::reload_local_files(ReloadFiles { all_nodes: true }, session)?;
+    reload::report_unapplied(&unusable, session)
 }
 
 fn question(action: &str, difference: &ConfigDiff) -> String {
@@ -175,16 +176,6 @@ fn question(action: &str, difference: &ConfigDiff) -> String {
         [] => format!("{action}?"),
         losses => format!("STOP SERVING {}, and {action}?", printable(&FirstNames(losses).to_string())),
     }
-}
-
-/// The JSON of a committed change has no differences, so its warnings go to standard error.
-fn warn_beside_json(difference: &ConfigDiff, session: &mut Session<'_>) -> Result<(), Stop> {
-    if session.screen.is_json() {
-        for warning in &difference.warnings {
-            writeln!(session.screen.err, "warning: {}", printable(warning))?;
-        }
-    }
-    Ok(())
 }
 
 /// Names the certificate authorities that a change starts to use, with their terms of service.
@@ -198,27 +189,8 @@ fn name_authorities(cluster: &ClusterConfig, session: &mut Session<'_>) -> Resul
     Ok(())
 }
 
-fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>) -> CommandResult {
-    let checked: ConfigChecked = session.client.post("/v1/config/check", text)?;
-    let objections = cygnet_daemon::operations::configuration::routes::objections(&checked.peers);
-    if !objections.is_empty() {
-        return Err(ApiError::new(ErrorCode::Refused, objections.join("; "), "").into());
-    }
-    let unchecked =
-        checked.unchecked.map(|why| format!("only the text was checked, and not the nodes: {why}"));
-    if session.screen.is_json() {
-        let mut difference = difference.clone();
-        difference.warnings.extend(unchecked);
-        session.screen.json(&difference)?;
-    } else {
-        if let Some(warning) = unchecked {
-            session.screen.line(&format!("warning: {warning}"))?;
-        }
-        for peer in checked.peers.iter().filter(|peer| !peer.reached) {
-            session.screen.line(&format!("{} could not be reached", peer.node))?;
-        }
-        session.screen.line("nothing was changed (dry run)")?;
-    }
+fn end_dry_run(difference: &ConfigDiff, session: &mut Session<'_>) -> CommandResult {
+    session.screen.json_or_line(difference, "nothing was changed (dry run)")?;
     Ok(if difference.changed { Exit::Differs } else { Exit::Ok })
 }
 
@@ -233,20 +205,26 @@ pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Comman
         force: options.force,
         dry_run: true,
     };
-    let RolledBack { back_to, text, difference, .. } =
-        session.client.post("/v1/config/rollback", &request)?;
-    if args.dry_run {
+    let scope = options.scope(args.dry_run);
+    let RolledBack { back_to, text, mut difference, .. } =
+        session.client.post(&review::scoped("/v1/config/rollback", scope), &request)?;
+    compat::add_findings(&mut difference);
+    let file = format!("v{back_to}");
+    if args.dry_run && difference.depth.is_none() {
         let stored: ConfigVersion = session.client.get(&format!("/v1/config?version={back_to}"))?;
-        let text = ConfigText::new(text.unwrap_or(stored.text), format!("v{back_to}"));
-        if !session.screen.is_json() {
-            print_difference(&difference, session)?;
-        }
-        return dry_run(&text, &difference, session);
+        compat::add_objections(
+            &mut difference,
+            &ConfigText::new(text.unwrap_or(stored.text), file.clone()),
+            session,
+        )?;
     }
-    if !session.screen.is_json() {
-        print_difference(&difference, session)?;
+    review::print(&difference, options.force(), session)?;
+    if scope.depth == Depth::Full {
+        decide(&difference.findings, options.force(), &file)?;
     }
-    warn_beside_json(&difference, session)?;
+    if args.dry_run {
+        return end_dry_run(&difference, session);
+    }
     let action = format!("go back to v{back_to}, as v{}", difference.version + 1);
     session.confirm(options.yes, &question(&action, &difference))?;
     // The rollback must have the effect that was shown and confirmed.
@@ -254,7 +232,7 @@ pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Comman
     let working = options.working_services(&difference, session)?;
     let rolled: RolledBack = session.client.post("/v1/config/rollback", &request)?;
     match rolled.applied {
-        Some(applied) => finish(applied, working, options, session),
+        Some(applied) => finish(applied, &difference, working, options, session),
         None => Err(ApiError::new(ErrorCode::Error, "the node only made a dry run", "").into()),
     }
 }
@@ -266,13 +244,16 @@ pub(super) fn confirm(version: Option<u64>, session: &mut Session<'_>) -> Comman
     Ok(Exit::Ok)
 }
 
-/// Waits if requested, and prints which nodes run the version.
+/// Prints the findings that were not `shown` before the commit, waits if requested, and prints which nodes run the version.
 fn finish(
     mut applied: Applied,
+    shown: &ConfigDiff,
     working: Option<BTreeSet<String>>,
     options: &ChangeOptions,
     session: &mut Session<'_>,
 ) -> CommandResult {
+    let unseen = applied.findings.iter().filter(|finding| !shown.findings.contains(finding));
+    review::print_findings(unseen, options.force(), session)?;
     let is_supervised = options.auto && applied.changed && applied.confirmation.is_some();
     if is_supervised && let Some(working) = working {
         supervision::begin(applied.version, working, session)?;
@@ -301,14 +282,9 @@ fn finish(
         let word = if applied.changed { "applied" } else { "runs" };
         session.screen.line(&format!("v{} {word}: {}", applied.version, nodes.join(", ")))?;
     }
+    applied.notes.retain(|note| applied.findings.iter().all(|finding| finding.to_string() != *note));
     session.screen.list("note: ", &applied.notes)?;
     session.screen.list("", &unable)?;
-    if !applied.unreached.is_empty() {
-        let names = applied.unreached.join(", ");
-        session.screen.line(&format!(
-            "not reached: {names}; a node gets the change when it returns, and its status says if it cannot run it"
-        ))?;
-    }
     if is_supervised {
         let version = applied.version;
         let period = humantime::format_duration(options.confirm_within.unwrap_or_default());

@@ -2,18 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use cygnet_config::model::{ClusterConfig, SharedFile};
+use cygnet_config::model::ClusterConfig;
 use cygnet_config::shared_files::{is_used, with_paths};
 
 use crate::exit::Stop;
 use crate::output::printable;
 use crate::{Session, reload};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::operations::configuration::routes::objections;
 use cygnet_daemon::operations::configuration::shared_files::sources;
-use cygnet_daemon::types::configuration::{
-    ConfigChecked, ConfigDiff, ConfigText, ConfigVersion, SourceBases,
-};
+use cygnet_daemon::types::configuration::{ConfigDiff, ConfigText, ConfigVersion, SourceBases};
 
 /// The directory at which the relative paths in a cluster file or directory start. For a pipe it is the working directory.
 fn directory_of(path: &Path) -> PathBuf {
@@ -59,46 +56,13 @@ pub(super) fn notes(config: &ConfigText, path: &Path, session: &Session<'_>) -> 
     attach(&mut config.clone(), path, session).unwrap_or_default()
 }
 
-/// Fails if an apply of `path` would refuse one of its shared files.
-pub(super) fn rehearse_apply(path: &Path, session: &Session<'_>) -> Result<(), ApiError> {
-    let mut config = super::read(path)?;
-    if !is_used(&config.text) {
-        return Ok(());
-    }
-    attach(&mut config, path, session)?;
-    let mut checked: ConfigChecked = match session.client.post("/v1/config/check", &config) {
-        Ok(checked) => checked,
-        Err(error) if error.code == ErrorCode::Invalid => return Err(error),
-        // The node cannot judge the files, for example because it is a witness.
-        Err(_) => return Ok(()),
-    };
-    // Other nodes send their objections as text.
-    checked.peers.retain(|peer| peer.objection.as_ref().is_some_and(|why| why.contains(SharedFile::PREFIX)));
-    if checked.peers.is_empty() {
-        return Ok(());
-    }
-    Err(ApiError::new(ErrorCode::Invalid, objections(&checked.peers).join("; "), "an apply would fail"))
-}
-
-/// Reads a cluster file with its shared files, and has the node compare it with the running version.
-pub(super) fn read_and_compare(
-    path: &Path,
-    session: &mut Session<'_>,
-) -> Result<(ConfigText, ConfigDiff), Stop> {
+/// Reads a cluster file with its shared files.
+pub(super) fn read_with_sources(path: &Path, session: &mut Session<'_>) -> Result<ConfigText, Stop> {
     let mut config = super::read(path)?;
     for warning in attach(&mut config, path, session)? {
         writeln!(session.screen.err, "warning: {}", printable(&warning))?;
     }
-    match session.client.post("/v1/config/diff", &config) {
-        Ok(difference) => Ok((config, difference)),
-        // Older versions name the field only in the text.
-        Err(error) if error.error.contains("unknown field `files`") => {
-            let remedy =
-                "copy the files to each node and name them without `shared:`, or upgrade all nodes first";
-            Err(ApiError::new(ErrorCode::Refused, "this node is too old for shared files", remedy).into())
-        }
-        Err(error) => Err(error.into()),
-    }
+    Ok(config)
 }
 
 /// Has a standalone node check a text from `path`, with its shared files, as a reload would.

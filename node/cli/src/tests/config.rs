@@ -168,7 +168,7 @@ fn an_unreachable_peer_is_named() {
     served.node.world().peers[0].reached = false;
     let ran = run(&served, &["config", "apply", &served.file("c.toml", &changed()), "--dry-run"]);
     assert_eq!(ran.exit, Exit::Differs);
-    assert!(ran.out.contains("lb2 could not be reached\n"), "{}", ran.out);
+    assert!(ran.out.contains("note: not reached: lb2; "), "{}", ran.out);
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn the_time_to_confirm_has_bounds() {
 fn a_rollback_is_a_new_version_with_the_old_text_and_passes_preflight() {
     let served = Served::start();
     let none = run(&served, &["config", "rollback"]);
-    assert!(none.err.starts_with("error: no older version is kept\n"), "{}", none.err);
+    assert!(none.err.starts_with("error: no earlier version is kept\n"), "{}", none.err);
     let file = served.file("c.toml", &changed());
     assert_eq!(run(&served, &["config", "apply", &file, "--yes"]).exit, Exit::Ok);
     let asked = run(&served, &["config", "rollback"]);
@@ -348,11 +348,19 @@ fn a_change_that_removes_most_objects_needs_force() {
     for arguments in [["config", "apply", &file, "--yes"], ["config", "apply", &file, "--dry-run"]] {
         let ran = run(&served, &arguments);
         assert_eq!(ran.exit, Exit::Refused);
-        let reported = "error: this change removes 2 of 2 servers\n  is it the right file, and whole? if so, add --force (needed above 50 %)\n";
+        let reported = "error: this change removes 2 of 2 servers\n  check that it is the right file, and whole; if that is intended, add --force\n";
         assert_eq!(ran.err, reported);
     }
     assert_eq!(served.node.world().versions.len(), 1);
-    assert_eq!(run(&served, &["config", "apply", &file, "--yes", "--force"]).exit, Exit::Ok);
+    assert_eq!(run(&served, &["config", "diff", &file]).exit, Exit::Refused);
+    let forced = run(&served, &["config", "apply", &file, "--yes", "--force"]);
+    assert_eq!(forced.exit, Exit::Ok);
+    assert_eq!(
+        forced.out.matches("overridden by --force: this change removes 2 of 2").count(),
+        1,
+        "{}",
+        forced.out
+    );
 }
 
 #[test]

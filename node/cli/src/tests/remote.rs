@@ -102,7 +102,8 @@ fn a_dry_run_reaches_the_nodes_only_as_far_as_the_caller_is_authorised() {
     let node = listen(&served);
     let [anna, eve] = ["anna", "eve"].map(|name| access(&served, name));
     let objection = Some("line 1: s3cret".to_owned());
-    served.node.world().peers = vec![PeerCheck { node: "lb2".to_owned(), reached: true, objection }];
+    served.node.world().peers =
+        vec![PeerCheck { node: "lb2".to_owned(), reached: true, objection, is_older: false }];
     let running = served.node.world().versions[0].text.clone();
     let dry_run = |who: &str, keys: &str| {
         let service = "[[service]]\nname = 'new'\nlisten = ['10.9.0.1:80']\nhttp.balance = 'request'\n\

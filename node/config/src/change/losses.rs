@@ -122,7 +122,9 @@ fn uncovered(range: PortRange, listeners: impl Iterator<Item = PortRange>) -> Ve
 #[must_use]
 pub fn is_second_file(before: &ClusterConfig, after: &ClusterConfig) -> bool {
     let running = before.services_by_name();
-    !after.services.is_empty() && after.services.iter().all(|service| !running.contains_key(&*service.name))
+    !running.is_empty()
+        && !after.services.is_empty()
+        && after.services.iter().all(|service| !running.contains_key(&*service.name))
 }
 
 fn listeners(cluster: &ClusterConfig) -> BTreeMap<Port, Served<'_>> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use cygnet_base::names::FirstNames;
 
+use crate::finding::{Cause, Finding};
 use crate::model::{Authority, ClusterConfig, Endpoint, Server, Service, Vip};
 
 /// The share of the virtual addresses, services or servers that one change may remove, in percent. Half allows retiring the old
@@ -94,14 +95,9 @@ pub fn resets(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
 /// The valid ACME certificates of a cluster: pairs of a service and the directory of the issuer.
 pub type Issuers = BTreeSet<(String, String)>;
 
-/// The side effects of a change on sites and certificates, each as a sentence.
-#[must_use]
-pub fn side_effects(before: &ClusterConfig, after: &ClusterConfig, issuers: &Issuers) -> Vec<String> {
-    other_authority(before, after, issuers).into_iter().chain(renamed_sites(before, after)).collect()
-}
-
 /// Another authority may replace the certificates that clients trust by ones that they do not.
-fn other_authority(before: &ClusterConfig, after: &ClusterConfig, issuers: &Issuers) -> Option<String> {
+#[must_use]
+pub fn other_authority(before: &ClusterConfig, after: &ClusterConfig, issuers: &Issuers) -> Option<Finding> {
     // A staging authority is not used beside another one.
     let first = |config: &ClusterConfig| {
         config.authorities().iter().min_by_key(|it| Authority::is_staging(&it.directory)).cloned()
@@ -123,33 +119,35 @@ fn other_authority(before: &ClusterConfig, after: &ClusterConfig, issuers: &Issu
     let issuer = Authority { directory: (*issuer).clone(), ..Authority::default() };
     if Authority::is_staging(&new.directory) && !tls.ordered_names().is_empty() {
         let (issuer, services) = (issuer.host(), FirstNames(&services));
-        return Some(format!(
-            "the certificates that {issuer} has issued for {services} would not be renewed"
-        ));
+        let what = format!("the certificates that {issuer} has issued for {services} would not be renewed");
+        return Some(Finding::general(Cause::OtherAuthority, what, ""));
     }
     let new = if tls.ordered_names().is_empty() { "the cluster's own authority" } else { new.host() };
-    Some(format!(
+    let what = format!(
         "{new} would replace the certificates that {} has issued for {}",
         issuer.host(),
         FirstNames(&services)
-    ))
+    );
+    Some(Finding::general(Cause::OtherAuthority, what, ""))
 }
 
 /// A site is named after the first of its `names`, so a new first name makes it another site.
-fn renamed_sites<'c>(before: &'c ClusterConfig, after: &'c ClusterConfig) -> impl Iterator<Item = String> {
+#[must_use]
+pub fn renamed_sites<'c>(before: &'c ClusterConfig, after: &'c ClusterConfig) -> Vec<Finding> {
     let (had, has) = (before.services_by_name(), after.services_by_name());
     let hosts = |service: &'c Service| service.site.iter().flat_map(|site| &site.names);
     let by_host: HashMap<&String, &Service> =
         after.services.iter().rev().flat_map(|new| hosts(new).map(move |host| (host, new))).collect();
-    let gone = before.services.iter().filter(move |old| !has.contains_key(old.name.as_str()));
-    gone.filter_map(move |old| {
+    let gone = before.services.iter().filter(|old| !has.contains_key(old.name.as_str()));
+    gone.filter_map(|old| {
         let new = hosts(old).find_map(|host| by_host.get(host)).filter(|new| !had.contains_key(&*new.name))?;
-        Some(format!(
+        let what = format!(
             "site {old} would be renamed to {new}, which ends its drains and cookies (name = \"{old}\" keeps them)",
             old = old.name,
             new = new.name
-        ))
-    })
+        );
+        Some(Finding::general(Cause::RenamesSite, what, "").about(&old.name))
+    }).collect()
 }
 
 /// The identities of the servers: their machines, each with a number for every port, so that another port is no removal. A server
@@ -218,6 +216,11 @@ mod tests {
 
     fn messages(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
         excessive(before, after).iter().map(ToString::to_string).collect()
+    }
+
+    fn side_effects(before: &ClusterConfig, after: &ClusterConfig, issuers: &Issuers) -> Vec<String> {
+        let all = other_authority(before, after, issuers).into_iter().chain(renamed_sites(before, after));
+        all.map(|finding| finding.to_string()).collect()
     }
 
     #[test]

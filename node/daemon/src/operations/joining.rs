@@ -5,7 +5,7 @@ use std::path::Path;
 use cygnet_config::model::{ClusterConfig, LogTo, NodeConfig, SharedFile};
 use cygnet_config::{CLUSTER_FILE, Problem};
 
-use super::configuration::preflight::{Change, network_problems, read_network, unusable_files};
+use super::configuration::preflight::{Inputs, network_problems, read_network, unusable_files};
 use crate::base::task;
 use crate::features::acme;
 use crate::features::node_check::peers::is_unlisted;
@@ -31,7 +31,7 @@ fn problems(node: &NodeConfig, text: &str) -> Result<Vec<Problem>, String> {
     problems.extend(of_acme.into_iter().filter(|problem| !problem.key.ends_with(".eab")));
     problems
         .retain(|problem| problem.unusable_file.as_ref().is_none_or(|path| SharedFile::of(path).is_none()));
-    problems.extend(network_problems(node, &checked, &nothing, Some(&Change::default()))?);
+    problems.extend(network_problems(node, &checked, &nothing, Some(&Inputs::default()))?);
     let own: Vec<_> = read_network()?.addresses.iter().map(|own| own.address).collect();
     for vip in checked.cluster.vips.iter().filter(|vip| is_unlisted(vip, &own)) {
         let what = "it has no address of this machine, which would get no advertisements";

@@ -71,7 +71,9 @@ impl Layout {
             return Err(lost_node_file(&node_file, Path::new(DEFAULT_STATE_DIR)));
         }
         let has_files = source::files_in(&source).map_or(source.exists(), |files| !files.is_empty());
-        if !is_missing || !has_files {
+        // Files that have vanished are an edit like any other.
+        let has_run_alone = directory.as_ref().and_then(Directory::source).as_ref() == Some(&source);
+        if !is_missing || !(has_files || has_run_alone) {
             return Ok(Self::of_member(node_file, directory));
         }
         Ok(Self { source, node_file, node_bytes: None, is_standalone: true, directory })
@@ -85,6 +87,11 @@ impl Layout {
             is_standalone: false,
             directory,
         }
+    }
+
+    /// Whether a standalone node has run from these files before.
+    pub(super) fn has_stored_version(&self) -> bool {
+        self.directory.as_ref().is_some_and(|directory| directory.has_served(&self.source))
     }
 
     pub(super) fn has_new_node_file(&self) -> bool {

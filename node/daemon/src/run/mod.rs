@@ -98,10 +98,11 @@ pub fn run(args: &RunArgs) -> anyhow::Result<()> {
     let layout = Layout::of(args).map_err(exit_status::mark)?;
     // A standalone node prints a summary instead of the steps of its start.
     logging::set_quiet(layout.is_standalone);
-    let own_file = if layout.is_standalone && args.successor.is_none() {
-        Some(standalone::check_file(&layout.source).map_err(exit_status::mark)?)
-    } else {
-        None
+    let own_file = match (layout.is_standalone && args.successor.is_none())
+        .then(|| standalone::check_file(&layout.source))
+    {
+        Some(Err(error)) if !layout.has_stored_version() => return Err(exit_status::mark(error)),
+        checked => checked.and_then(Result::ok),
     };
     let read = || match layout.directory.as_ref().filter(|_| layout.is_standalone) {
         Some(directory) => identity::complete(standalone::node_config(directory)?),
@@ -203,7 +204,7 @@ async fn run_node(
         let node = Arc::new(Node::new(parts, Arc::new(upgrades), layout.clone()));
         if config.standalone
             && is_first
-            && let Err(error) = node.reloader.load().await
+            && let Err(error) = node.reloader.load(layout.has_stored_version()).await
         {
             node.context.log.stop().await;
             return Err(error);
@@ -356,7 +357,7 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Sett
             // Until the reconciler's first round, commands and a stop would see a node without a configuration.
             let _ = timeout(FIRST_ROUND_TIMEOUT, node.context.running.clone().changed()).await;
             // No worker would accept the clients of a port that the plan lacks.
-            drop(node.reloader.early.take_all());
+            drop(node.reloader.configuration.early.take_all());
             (Settled::Done, cluster_file::CATCH_UP_TIME)
         }
     };
@@ -366,6 +367,9 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Sett
         node.context.change_phase(Phase::Starting, Phase::Running);
         if let Some(directory) = node.directory() {
             directory.write_pid(std::process::id());
+            if node.context.config.standalone {
+                directory.record_source(node.reloader.file.path());
+            }
             // The old process could not apply a change during the hand-over. Commands wait until the API opens.
             if node.context.is_upgrade() && node.context.config.standalone {
                 let _ = node.reloader.reload(standalone::AUTHOR).await;

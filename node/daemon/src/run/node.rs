@@ -41,7 +41,7 @@ impl Node {
         let features = Arc::new(FeatureHandles::new(parts, &upgrade.old));
         let cluster_file = Arc::new(ClusterFile::new(features.node.clone(), layout.source.clone()));
         let reporting = Reporting::new(&features, cluster_file.clone());
-        let operations = Arc::new(Operations::new(&features, &reporting.status, &upgrade));
+        let operations = Arc::new(Operations::new(&features, &reporting.status, &upgrade, sockets));
         Self {
             context: features.node.clone(),
             traffic: features.traffic.clone(),
@@ -49,7 +49,6 @@ impl Node {
                 configuration: operations.configuration.clone(),
                 file: cluster_file.clone(),
                 page: reporting.page.subscribe(),
-                early: sockets,
                 reloading: tokio::sync::Mutex::default(),
             }),
             upgrader: Arc::new(Upgrader {

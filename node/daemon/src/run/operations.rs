@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
+use cygnet_traffic::proxy::InheritedSockets;
 use tokio::sync::watch;
 
 use super::features::FeatureHandles;
@@ -34,6 +35,7 @@ impl Operations {
         features: &FeatureHandles,
         status: &Arc<StatusCollector>,
         upgrade: &Arc<UpgradeState>,
+        early: InheritedSockets,
     ) -> Self {
         let FeatureHandles { node, peers, servers, .. } = features;
         let switchover = Arc::new(Switchover {
@@ -50,6 +52,7 @@ impl Operations {
             configuration: Arc::new(ConfigManager {
                 acme: features.acme.clone(),
                 bases: status.cluster_file.bases.clone(),
+                early,
                 expiry: servers.expiry.clone(),
                 node: node.clone(),
                 traffic: features.traffic.clone(),

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use cygnet_config::model::ClusterConfig;
+
 use super::features::FeatureHandles;
 use super::operations::Operations;
 use crate::base::costly;
@@ -98,27 +100,28 @@ impl PeerRequests {
             PeerRequest::History(service) => {
                 self.stats.own_points(service.as_deref()).await.map(PeerResponse::History)
             }
-            PeerRequest::TryChecks(text) => return self.try_checks(&text).await,
+            PeerRequest::TryChecks(text) => {
+                let new = costly::aside(|| running::check(&self.features.node.config, &text))?.cluster;
+                return self.try_change(new).await;
+            }
             PeerRequest::TryChecksOf(digest) => {
                 let new = parsed::known(&digest).ok_or("it has checked another file meanwhile")?;
-                return configuration::trial::here(configuration, new).await.map(PeerResponse::Trial);
+                return self.try_change(new).await;
             }
             PeerRequest::ReloadFiles => {
                 Ok(PeerResponse::FilesReloaded(configuration::file_reload::here(configuration).await))
             }
-            PeerRequest::ReviewVips(text) => return self.review_vips(&text).await,
+            PeerRequest::ReviewVips(text) => {
+                return crate::compat::review_network(configuration, &text)
+                    .await
+                    .map(PeerResponse::VipWarnings);
+            }
         };
         response.map_err(|error| error.to_string())
     }
 
-    async fn try_checks(&self, text: &str) -> Result<PeerResponse, String> {
-        let new = costly::aside(|| running::check(&self.features.node.config, text))?.cluster;
-        configuration::trial::here(&self.operations.configuration, new).await.map(PeerResponse::Trial)
-    }
-
-    async fn review_vips(&self, text: &str) -> Result<PeerResponse, String> {
-        let new = costly::aside(|| parsed::peek(text)).ok_or("it cannot parse the configuration")?;
-        let warnings = configuration::network_review::here(&self.operations.configuration, new).await?;
-        Ok(PeerResponse::VipWarnings(warnings))
+    async fn try_change(&self, new: Arc<ClusterConfig>) -> Result<PeerResponse, String> {
+        let trial = configuration::change::on_nodes::here(&self.operations.configuration, new).await;
+        Ok(PeerResponse::Trial(trial.ok_or("it carries no traffic")?))
     }
 }

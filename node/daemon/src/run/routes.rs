@@ -81,7 +81,7 @@ fn runs_deleted_code() -> bool {
 async fn reload(State(handles): State<Arc<Handles>>, request: Body<Reload>) -> Response {
     command(request, async |Reload { author }| {
         handles.upgrade.check_idle()?;
-        Ok(handles.standalone().await?.reload(&author).await?)
+        handles.standalone().await?.reload(&author).await
     })
     .await
 }
@@ -95,7 +95,7 @@ async fn check(
     ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
     request: Body<ConfigText>,
 ) -> Response {
-    respond(async { Ok(handles.standalone().await?.rehearse(caller.role, &body(request)?).await?) }).await
+    respond(async { Ok(handles.standalone().await?.rehearse(caller.role, body(request)?).await?.1) }).await
 }
 
 impl Handles {

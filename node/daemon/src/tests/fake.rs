@@ -27,23 +27,22 @@ use cygnet_daemon::base::api::{
 use cygnet_daemon::features::connections::routes::ConnectionsApi;
 use cygnet_daemon::features::servers::routes::ServersApi;
 use cygnet_daemon::features::{connections, machines, servers};
+use cygnet_daemon::operations::configuration::change::{Change, Examined};
 use cygnet_daemon::operations::configuration::routes::ConfigApi;
-use cygnet_daemon::operations::configuration::shared_files::conflicts::Review;
 use cygnet_daemon::operations::switchover::{self, SwitchoverApi};
 use cygnet_daemon::operations::{configuration, drain, drill, upgrade};
 use cygnet_daemon::reporting::dashboard;
 use cygnet_daemon::reporting::status::{Status, Vips};
 use cygnet_daemon::reporting::why::{WhyQuery, explain};
 use cygnet_daemon::types::access::{AccessGranted, NewAccess};
-use cygnet_daemon::types::attachments::Attachments;
 use cygnet_daemon::types::certificates::{
     CertificateContent, PutCertificate, RemoveCertificate, StoredCertificate, StoredCertificates,
 };
 use cygnet_daemon::types::clients::{CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery};
 use cygnet_daemon::types::cluster::{MemberChange, MemberChanged, NewToken, TokenCreated};
 use cygnet_daemon::types::configuration::{
-    Applied, ApplyConfig, ConfigEntry, ConfigText, ConfigVersion, Confirmation, PeerCheck, SourceBases,
-    SourceFile, Sources, Trial,
+    Applied, ApplyConfig, ConfigEntry, ConfigText, ConfigVersion, Confirmation, Depth, PeerCheck,
+    SourceBases, SourceFile,
 };
 use cygnet_daemon::types::connections::{
     Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Selection, SilentNode,
@@ -148,7 +147,7 @@ impl World {
                 event(1, Severity::Info, "standby", ""),
                 event(2, Severity::Warning, "active", "no advertisement for 3.6 s"),
             ],
-            peers: vec![PeerCheck { node: "lb2".into(), reached: true, objection: None }],
+            peers: vec![PeerCheck { node: "lb2".into(), reached: true, objection: None, is_older: false }],
             other_is_slow: false,
             refusal: None,
             polled_after: Vec::new(),
@@ -187,71 +186,14 @@ impl ConfigApi for FakeNode {
         self.world().facts.clone()
     }
 
-    fn review_sources(
-        &self,
-        _: &cygnet_config::model::ClusterConfig,
-        _: &Attachments,
-        _: &Sources,
-    ) -> Review {
-        Review::default()
-    }
-
-    fn restored_entries(&self, _: &cygnet_config::model::ClusterConfig) -> Vec<String> {
-        Vec::new()
-    }
-
     fn source_bases(&self, _: Option<&str>) -> SourceBases {
         SourceBases::default()
     }
 
     fn remember_sources(&self, _: Option<&str>, _: &[SourceFile]) {}
 
-    fn client_warnings(
-        &self,
-        _: &cygnet_config::model::ClusterConfig,
-        _: &cygnet_config::model::ClusterConfig,
-        _: &Attachments,
-    ) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn certificate_warnings(
-        &self,
-        _: &cygnet_config::model::ClusterConfig,
-        _: &cygnet_config::model::ClusterConfig,
-    ) -> Vec<String> {
-        Vec::new()
-    }
-
     fn keep_newer_lists(&self, _: &mut ConfigText) -> ApiResult<Vec<String>> {
         Ok(Vec::new())
-    }
-
-    fn certificate_issuers(&self) -> cygnet_config::removal::Issuers {
-        cygnet_config::removal::Issuers::new()
-    }
-
-    fn warnings(
-        &self,
-        _: &cygnet_config::model::ClusterConfig,
-        _: &cygnet_config::model::ClusterConfig,
-    ) -> Vec<String> {
-        Vec::new()
-    }
-
-    async fn network_warnings(
-        &self,
-        _: &cygnet_config::model::ClusterConfig,
-        _: &cygnet_config::model::ClusterConfig,
-        _: &str,
-    ) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn drained_servers(&self) -> std::collections::BTreeSet<(String, String)> {
-        let world = self.world();
-        let drained = world.servers.iter().filter(|known| known.admin == Admin::Drain);
-        drained.map(|known| (known.service.clone(), known.name.clone())).collect()
     }
 
     fn node_config(&self) -> Arc<NodeConfig> {
@@ -278,12 +220,12 @@ impl ConfigApi for FakeNode {
         Ok(self.world().versions.iter().rev().cloned().collect())
     }
 
-    async fn preflight(&self, _text: &str, _: &Attachments) -> ApiResult<Vec<PeerCheck>> {
-        Ok(self.world().peers.clone())
-    }
-
-    async fn try_checks(&self, _text: &str) -> Vec<Result<Trial, SilentNode>> {
-        Vec::new()
+    async fn examine(&self, change: &Change, depth: Depth) -> ApiResult<Examined> {
+        let has_preflight = change.is_changed && depth > Depth::Text;
+        Ok(Examined {
+            peers: if has_preflight { self.world().peers.clone() } else { Vec::new() },
+            ..Examined::default()
+        })
     }
 
     async fn apply(&self, change: ApplyConfig) -> ApiResult<Applied> {
@@ -310,8 +252,8 @@ impl ConfigApi for FakeNode {
         if let Some(report) = world.facts.members[1].report.as_mut().filter(|_| !slow) {
             report.config_version = version;
         }
-        let (nodes, unreached) = (configuration::routes::nodes(&world.facts), Vec::new());
-        Ok(Applied { version, changed: true, nodes, unreached, notes: Vec::new(), confirmation })
+        let nodes = configuration::routes::nodes(&world.facts);
+        Ok(Applied { version, changed: true, nodes, confirmation, ..Applied::default() })
     }
 
     async fn confirm_config(&self, version: u64, _author: &str) -> ApiResult<u64> {

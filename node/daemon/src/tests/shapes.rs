@@ -2,6 +2,7 @@
 //! removing one requires a new schema.
 
 use cygnet_config::diff::{Change, ChangeKind, ChangeSize, FieldChange};
+use cygnet_config::finding::{Cause, Finding};
 use cygnet_ha::vip::Role;
 use cygnet_traffic::health::Health;
 use serde::Serialize;
@@ -123,30 +124,30 @@ fn the_json_of_configuration_responses_is_stable() {
     let change = Change { object: "vip www".into(), kind: ChangeKind::Changed, fields: vec![field] };
     assert_eq!(
         shape(ConfigDiff {
-            losses: Vec::new(),
             version: 2,
             changed: true,
             changes: vec![change],
-            excessive: Vec::new(),
-            resets: Vec::new(),
-            side_effects: Vec::new(),
-            warnings: Vec::new()
+            findings: vec![Finding::general(Cause::PortInUse, "why", "how").about("80").on("lb2")],
+            ..ConfigDiff::default()
         }),
         json!({"schema": 1, "version": 2, "changed": true, "changes": [
             {"object": "vip www", "kind": "changed", "fields": [{"field": "id", "before": "1", "after": null}]}],
+            "findings": [{"kind": "harm", "cause": "port-in-use", "subject": "80", "node": "lb2",
+                          "file": "", "line": 0, "column": 0, "key": "", "what": "why", "remedy": "how"}],
             "excessive": []})
     );
     let node = NodeApplied { node: "lb2".into(), version: Some(3), age_ms: Some(8), connected: true };
     assert_eq!(
         shape(Applied {
             notes: Vec::new(),
+            findings: Vec::new(),
             version: 3,
             changed: true,
             nodes: vec![node],
             unreached: vec!["lb3".into()],
             confirmation: Some(Confirmation { version: 3, back_to: 2, left_ms: 9 })
         }),
-        json!({"schema": 1, "version": 3, "changed": true,
+        json!({"schema": 1, "version": 3, "changed": true, "findings": [],
                "nodes": [{"node": "lb2", "version": 3, "age_ms": 8, "connected": true}], "unasked": ["lb3"],
                "confirmation": {"version": 3, "back_to": 2, "left_ms": 9}})
     );

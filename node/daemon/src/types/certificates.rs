@@ -43,6 +43,9 @@ pub struct PutCertificate {
     /// Replace the certificate with this name.
     #[serde(default)]
     pub replace: bool,
+    /// Even if clients would refuse it, and accept the one that it replaces.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
     /// The author of the change.
     pub author: String,
 }

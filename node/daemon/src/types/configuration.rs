@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cygnet_config::diff::{Change, ChangeSize};
+use cygnet_config::finding::{Cause, Finding, Kind};
 pub use cygnet_ha::consensus::Confirmation;
 use cygnet_ha::state::{Lineage, Version};
 use serde::{Deserialize, Serialize};
@@ -143,10 +144,35 @@ pub struct PeerCheck {
     pub reached: bool,
     /// The node's objection; `None` if it has none, or was not reached.
     pub objection: Option<String>,
+    /// Whether the node runs an older release.
+    #[serde(rename = "older", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_older: bool,
+}
+
+/// How far a change is tested. Each depth includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Depth {
+    /// It is compared with the running version.
+    Text,
+    /// The nodes read its files, and check that they could run it.
+    Preflight,
+    /// The nodes also try its ports, addresses and servers.
+    #[default]
+    Full,
+}
+
+/// The query of `POST /v1/config/diff`, and of the dry run of a rollback.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Scope {
+    pub depth: Depth,
+    /// Whether the change will have to be confirmed.
+    pub trial: bool,
 }
 
 /// The response to `POST /v1/config/diff`: the changes in a text.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigDiff {
     /// The running version for the comparison. Pass it as `if_version` when applying the text.
     pub version: u64,
@@ -154,21 +180,41 @@ pub struct ConfigDiff {
     pub changed: bool,
     /// The differences in meaning; empty if only comments or layout differ.
     pub changes: Vec<Change>,
+    /// How far the nodes have tested the change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub depth: Option<Depth>,
+    /// The results of these tests. Commands decide on them alone; the fields below only repeat parts of them.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
     /// Removals that exceed the limit for a change without `force`, with their numbers.
     #[serde(default)]
     pub excessive: Vec<String>,
     /// The services whose open connections the change resets. It needs `force` then.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resets: Vec<String>,
-    /// The side effects on sites and certificates. The change needs `force` if there are any.
+    /// The sentences of all other mistakes and harm.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub side_effects: Vec<String>,
-    /// Other effects that the file does not show.
+    /// The sentences of the facts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// The virtual addresses, host names and ports that are no longer served. `warnings` has a sentence about them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<String>,
+}
+
+impl ConfigDiff {
+    /// Adds findings, with their sentences.
+    pub fn add(&mut self, findings: Vec<Finding>) {
+        for finding in findings {
+            match finding.cause {
+                _ if finding.kind == Kind::Fact => self.warnings.push(finding.to_string()),
+                Cause::RemovesMost | Cause::ResetsConnections => {}
+                _ => self.side_effects.push(finding.to_string()),
+            }
+            self.findings.push(finding);
+        }
+    }
 }
 
 /// `POST /v1/reload`: a standalone node applies its files.
@@ -255,12 +301,9 @@ pub struct ApplyConfig {
     /// Time in which the change must be confirmed, ms. Otherwise the previous version returns by itself.
     #[serde(default)]
     pub confirm_within_ms: Option<u64>,
-    /// Even if it removes too much or resets connections ([`cygnet_config::removal`]), and without a trial of its checks.
+    /// Commit it although the tests find harm.
     #[serde(default)]
     pub force: bool,
-    /// Set by the node for a rollback, whose purpose is to undo changes.
-    #[serde(skip)]
-    pub is_rollback: bool,
 }
 
 /// The cluster file on a node's disk.
@@ -292,11 +335,11 @@ pub struct FileFacts {
     pub misnamed: Option<String>,
 }
 
-/// `POST /v1/config/rollback`: applies the text of an older version again.
+/// `POST /v1/config/rollback`: applies the text of an earlier version again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RollBack {
-    /// The older version; `None`: the one that would return by itself, or else the one before the running
+    /// The earlier version; `None`: the one that would return by itself, or else the one before the running
     /// version.
     #[serde(default)]
     pub version: Option<u64>,
@@ -388,7 +431,7 @@ pub enum SupervisionState {
 }
 
 /// The response to a committed change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
     /// The version that is running now.
     pub version: u64,
@@ -403,6 +446,9 @@ pub struct Applied {
     /// Results of the trial of new and changed health checks that did not refuse the change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// The facts, and the harm that `force` has overridden.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
     /// Set if the version waits for its confirmation.
     #[serde(default)]
     pub confirmation: Option<Confirmation>,
@@ -421,18 +467,26 @@ pub struct NodeApplied {
     pub connected: bool,
 }
 
-/// A result of the trial that the operator should see.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Finding {
+/// A result of one node's trial of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrialFinding {
     pub service: String,
+    /// The predicate of a sentence about the service's check.
     pub what: String,
     /// True if the finding is a reason to refuse the change.
     pub is_harmful: bool,
+    /// Set unless the finding is about a check that fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
 }
 
-/// The findings of one node.
+/// The results of the tests that a node runs for itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trial {
     pub node: String,
-    pub findings: Vec<Finding>,
+    #[serde(rename = "findings")]
+    pub of_servers: Vec<TrialFinding>,
+    /// About its ports, routes and certificates; `None` if it has not tested them.
+    #[serde(default)]
+    pub of_machine: Option<Vec<Finding>>,
 }

@@ -110,7 +110,7 @@ fn a_large_start_serves_first_and_never_hides_a_certificate_that_is_not_verified
 }
 
 #[test]
-fn a_reload_warns_of_a_new_certificate_that_clients_refuse() {
+fn a_certificate_that_clients_refuse_stops_a_change_only_if_they_accept_the_present_one() {
     let mut user = User::ordinary();
     let (listen, server) = (user.listen, server("one"));
     issue(&user, "good", "good", "first");
@@ -124,6 +124,34 @@ fn a_reload_warns_of_a_new_certificate_that_clients_refuse() {
     user.write("site.toml", &(site("good") + &site("other")));
     let reloaded = user.cygnet("reload");
     assert!(reloaded.ok() && format!("{reloaded:?}").contains("not valid for other.test"), "{reloaded:?}");
+
+    issue(&user, "wrong", "wrong", "first");
+    let swapped =
+        |name: &str| site(name).replace("'good.crt', key = 'good.key'", "'wrong.crt', key = 'wrong.key'");
+    user.write("site.toml", &(site("good") + &swapped("other")));
+    assert!(user.cygnet("reload").ok());
+    user.write("site.toml", &(swapped("good") + &swapped("other")));
+    assert_fails(&user.cygnet("reload"), 6, &["not valid for good.test", "--force"]);
+}
+
+#[test]
+fn a_stored_certificate_is_replaced_by_one_that_clients_refuse_only_by_force() {
+    let mut user = User::ordinary();
+    issue(&user, "good", "good", "first");
+    issue(&user, "wrong", "wrong", "first");
+    let site = user.site(server("one")).replace("localhost", "good.test");
+    user.serve(&site);
+    let put = |verb: &str, file: &str| {
+        user.cygnet(&format!("certificate {verb} www --certificate {file}.crt --key {file}.key"))
+    };
+    assert!(put("add", "good").ok());
+    user.write("site.toml", &site.replace("tls = false", "tls.certificate = 'cluster:www'"));
+    assert!(user.cygnet("reload").ok());
+    assert_fails(&put("replace", "wrong"), 6, &["not valid for good.test", "--force"]);
+    assert!(user.cygnet("certificate list").out.contains("good.test"));
+    let forced = put("replace --force", "wrong");
+    assert!(forced.ok() && forced.out.contains("not valid for good.test"), "{forced:?}");
+    assert!(put("replace", "good").ok());
 }
 
 #[test]
@@ -133,7 +161,7 @@ fn a_renewed_certificate_is_in_use_when_a_command_returns_or_the_command_names_i
     let tls = "tls = { certificate = 'good.crt', key = 'good.key' }";
     user.serve(&user.site(server("one")).replace("localhost", "good.test").replace("tls = false", tls));
     let show = format!("openssl s_client -connect {} -servername good.test </dev/null", user.listen);
-    for (command, code) in [("config apply --yes", 0), ("reload", 0), ("reload --upgrade", 3)] {
+    for command in ["config apply --yes", "reload", "reload --upgrade"] {
         let version = command.replace(' ', "");
         issue(&user, "good", "good", &version);
         let renewed = user.cygnet(command);
@@ -143,7 +171,7 @@ fn a_renewed_certificate_is_in_use_when_a_command_returns_or_the_command_names_i
         issue(&user, "other", "good", "other");
         assert!(user.run("mv other.crt good.crt").ok());
         let mismatched = user.cygnet(command);
-        assert!(mismatched.code == Some(code) && mismatched.err.contains("is unusable"), "{mismatched:?}");
+        assert!(mismatched.code == Some(3) && mismatched.err.contains("is unusable"), "{mismatched:?}");
         assert!(user.run(&show).out.contains(&format!("good-{version}\n")));
     }
 }

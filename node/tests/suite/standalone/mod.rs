@@ -3,6 +3,7 @@
 
 mod certificates;
 mod files;
+mod findings;
 mod new_process;
 mod reload;
 mod sites;
@@ -212,9 +213,6 @@ fn a_restart_serves_the_changed_file_and_never_the_stored_one() {
         assert_eq!(outcomes, [name]);
         assert!(user.cygnet("status --check").ok());
     }
-    user.end("TERM");
-    user.write("site.toml", "[[site]]\nnames = 5\n");
-    assert_fails(&user.run("cygnet run site.toml"), 78, &["site.toml:2:9"]);
 }
 
 #[test]
@@ -299,12 +297,13 @@ fn after_upgrades_the_first_process_still_takes_the_signals() {
         let before = user.pid();
         user.write("site.toml", &text);
         let upgraded = user.cygnet("upgrade");
-        assert!(upgraded.ok() && user.pid() != before, "{upgraded:?} {}", user.log());
+        let code = if text == "[[site" { 3 } else { 0 };
+        assert!(upgraded.code == Some(code) && user.pid() != before, "{upgraded:?} {}", user.log());
         assert_eq!(upgraded.out.contains("cannot be served"), text == "[[site", "{upgraded:?}");
         assert_eq!(user.get().unwrap(), "two", "the file is applied when the command returns");
         assert!(!user.cygnet("status").out.contains("no leader"));
     }
-    until("the wrong file is reported", || user.cygnet("status").out.contains("the reload failed"));
+    until("the wrong file is reported", || user.cygnet("status").out.contains("the files are refused"));
     user.write("site.toml", &user.site(server("three")));
     user.signal("HUP");
     serves(&user, "three");
@@ -362,15 +361,15 @@ fn a_server_that_returns_to_the_file_with_its_drain_is_announced() {
     let difference = user.cygnet("config diff site.toml").out;
     let remedy = difference.split('`').nth(1).and_then(|line| line.strip_prefix("cygnet "));
     assert!(difference.contains("is still drained"), "{difference}");
-    user.signal("HUP");
-    until("the reload warns too", || user.log().contains("is still drained"));
+    assert_fails(&user.cygnet("reload"), 6, &["would leave no server", "it is drained"]);
+    assert!(user.cygnet("config apply --yes --force").ok());
     until("the remedy works", || user.cygnet(remedy.unwrap()).ok());
     serves(&user, "blue");
 
     assert!(user.cygnet(&format!("server drain {blue} --yes")).ok());
     user.write("site.toml", &format!("{}\nname = 'renamed'\n", user.site(blue)));
     user.signal("HUP");
-    until("the end of the drain is logged", || user.log().contains("would get clients as renamed/"));
+    until("the end of the drain is refused", || user.log().contains("would get clients as renamed/"));
 }
 
 #[test]
@@ -488,6 +487,7 @@ fn a_start_that_cannot_work_names_cause_and_remedy() {
     assert_fails(&user.run("cygnet run none.toml"), 78, &["cannot read", "none.toml"]);
     assert_fails(&user.run("cygnet run bin"), 78, &["has no cluster file"]);
     assert_fails(&user.run("cygnet run /dev/null"), 78, &["not a regular file"]);
+    assert_fails(&user.run("cygnet --api own.sock run site.toml"), 2, &["--api", "XDG_STATE_HOME"]);
     assert!(!user.path(".local").exists(), "a wrong file leaves no state");
 
     assert!(user.run("mkdir -m 500 closed").ok());

@@ -26,7 +26,7 @@ fn a_reload_returns_when_a_new_file_is_served_and_names_what_a_removal_costs() {
     let get_blog = || Client::connect(user.listen).unwrap().get_with("/", "Host: blog.test");
     user.write("sites/blog.toml", &blog(&user));
     let added = user.cygnet("reload");
-    assert!(added.ok() && added.out.contains("blog.test") && !added.out.contains("warning"), "{added:?}");
+    assert!(added.ok() && added.out.contains("blog.test") && !added.out.contains("note"), "{added:?}");
     assert_eq!(get_blog().unwrap(), "blog");
     assert!(
         user.cygnet("reload").out.contains("no difference from v2") && user.cygnet("config diff sites").ok()
@@ -35,7 +35,7 @@ fn a_reload_returns_when_a_new_file_is_served_and_names_what_a_removal_costs() {
     assert!(user.run("mkdir sites/conf.d && mv sites/blog.toml sites/conf.d/blog.conf").ok());
     let removed = user.cygnet("reload");
     assert!(removed.out.contains("blog.conf is not read"), "{removed:?}");
-    assert!(removed.ok() && removed.out.contains("warning: clients lose blog.test;"), "{removed:?}");
+    assert!(removed.ok() && removed.out.contains("note: clients lose blog.test;"), "{removed:?}");
     assert!(get_blog().is_err());
     assert_eq!(traffic.finish(), ["www"]);
 }
@@ -43,13 +43,9 @@ fn a_reload_returns_when_a_new_file_is_served_and_names_what_a_removal_costs() {
 #[test]
 fn check_and_reload_name_the_file_and_line_of_whatever_is_refused() {
     let user = serve_directory();
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let on_taken_port =
-        blog(&user).replace(&user.listen.to_string(), &taken.local_addr().unwrap().to_string());
     for (text, is_valid, position) in [
         (blog(&user) + "colour = 1", false, "sites/zoo.toml:6:"),
         (blog(&user) + "log = 'missing/blog.log'", true, "sites/zoo.toml:6:"),
-        (on_taken_port, true, "sites/zoo.toml:3:"),
     ] {
         user.write("sites/zoo.toml", &text);
         assert_fails(&user.cygnet("config check sites"), 1, &[position]);
@@ -100,15 +96,14 @@ fn without_a_node_check_takes_relative_paths_and_notes_missing_files_but_not_sto
 }
 
 #[test]
-fn apply_without_a_path_applies_the_own_files_unless_a_start_would_refuse_them() {
+fn apply_without_a_path_applies_the_own_files_once_their_port_is_free() {
     let user = serve_directory();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     user.write("sites/blog.toml", &blog(&user).replace(&user.listen.to_string(), &address.to_string()));
-    assert_eq!(user.cygnet("config diff").code, Some(3));
-    assert_fails(&user.cygnet("config apply --yes"), 1, &["sites/blog.toml:3:"]);
+    assert_fails(&user.cygnet("config apply --yes"), 6, &["sites/blog.toml:3:"]);
     let upgraded = user.cygnet("upgrade");
-    assert!(upgraded.ok() && upgraded.out.contains("v1 still runs"), "{upgraded:?}");
+    assert!(upgraded.code == Some(3) && upgraded.out.contains("v1 still runs"), "{upgraded:?}");
 
     drop(taken);
     let applied = user.cygnet("config apply --yes --wait");
@@ -131,11 +126,12 @@ fn the_own_files_are_not_called_stale_after_a_start_has_applied_them() {
 }
 
 #[test]
-fn a_second_file_is_applied_with_a_warning_whose_command_undoes_it() {
+fn a_second_file_needs_force_and_the_printed_command_undoes_it() {
     let user = serve_directory();
     user.write("new.toml", &(blog(&user) + &blog(&user).replace("blog.test", "shop.test")));
-    assert_fails(&user.cygnet("config apply new.toml"), 6, &["STOP SERVING localhost"]);
-    let applied = user.cygnet("config apply new.toml --yes");
+    assert_fails(&user.cygnet("config apply new.toml --yes"), 6, &["keeps none of the former sites"]);
+    assert_fails(&user.cygnet("config apply new.toml --force"), 6, &["STOP SERVING localhost"]);
+    let applied = user.cygnet("config apply new.toml --yes --force");
     assert!(applied.ok() && applied.out.contains("into one directory") && user.get().is_err(), "{applied:?}");
     assert!(applied.err.contains("until the next start"), "{applied:?}");
     let undo = applied.out.lines().find_map(|line| line.split_once("undo this change: cygnet ")).unwrap().1;

@@ -30,6 +30,18 @@ pub struct Flaw {
     pub remedy: String,
 }
 
+impl Flaw {
+    /// Whether clients of `name` lose by this flaw, if the certificate in use has the `present` ones. Without a name, any
+    /// flaw counts.
+    #[must_use]
+    pub fn is_worse_for(&self, name: Option<&String>, present: &[Self]) -> bool {
+        let concerns =
+            |flaw: &Self| flaw.names.is_empty() || name.is_none_or(|name| flaw.names.contains(name));
+        let is_as_grave = |flaw: &Self| self.kind == FlawKind::Doubtful || flaw.kind != FlawKind::Doubtful;
+        concerns(self) && !present.iter().any(|flaw| concerns(flaw) && is_as_grave(flaw))
+    }
+}
+
 /// Everything that the operator should know about the TLS files of a service.
 #[derive(Debug, Default)]
 pub struct Review {

@@ -41,7 +41,8 @@ pub(super) fn commit_with_comment(turn: &Turn<'_>, node: Name, variant: Name, co
     let World { nodes, history, mode, authority, .. } = turn.world;
     forget_variant(turn);
     let text = config::text(variant, *mode, authority) + comment;
-    let succeeded = nodes.apply(node, &text)?.status.success();
+    // 3: it is committed, but another action has broken a local file.
+    let succeeded = matches!(nodes.apply(node, &text)?.status.code(), Some(0 | 3));
     history.set(Fact::Committed(variant), succeeded);
     Ok(succeeded)
 }

@@ -212,7 +212,8 @@ fn network_obstacles(
 ) -> Vec<String> {
     let node = std::sync::Arc::new(node.clone());
     session.client.block_on(async {
-        let mut obstacles = addresses_in_use::warnings(&node, running, cluster).await;
+        let in_use = addresses_in_use::findings(&node, running, cluster).await;
+        let mut obstacles: Vec<String> = in_use.iter().map(ToString::to_string).collect();
         let (running, configuration) = (running.clone(), configuration.clone());
         let checked =
             tokio::task::spawn_blocking(move || preflight::check_network(&node, &running, &configuration));

@@ -12,7 +12,7 @@ use cygnet_ha::consensus::credentials::AUTHORITY_CERTIFICATE;
 use cygnet_ha::state::{EncryptedCertificate, Refusal};
 use cygnet_traffic::health::Password;
 use cygnet_traffic::plan::served_names;
-use cygnet_traffic::tls::{KeptCertificates, Parts, bundle, facts, flaws_of};
+use cygnet_traffic::tls::{Flaw, KeptCertificates, Parts, bundle, facts, flaws_of};
 
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::task;
@@ -81,10 +81,10 @@ impl CertificateStore {
 
     /// Checks a certificate on this node, and stores it on all nodes.
     pub(crate) async fn put(&self, new: PutCertificate) -> Result<StoredCertificate, ApiError> {
-        let PutCertificate { name, certificate, password, key, chain, replace, author } = new;
+        let PutCertificate { name, certificate, password, key, chain, replace, force, author } = new;
         let stores_password = password.is_some();
         let known = self.kept.watch().borrow().get(&name).cloned().flatten();
-        if replace && known.is_some_and(|known| is_password(&known) != stores_password) {
+        if replace && known.as_ref().is_some_and(|known| is_password(known) != stores_password) {
             let error =
                 format!("{name} is not of this kind: a certificate and a password do not replace each other");
             return Err(ApiError::new(ErrorCode::Refused, error, "choose another name, and `add` it"));
@@ -108,6 +108,11 @@ impl CertificateStore {
                 return Err(ApiError::new(ErrorCode::Error, error.to_string(), "see the node's log"));
             }
         };
+        let names = self.served_names(&name);
+        let flaws = flaws_for(&name, &pem, names.as_deref().unwrap_or_default());
+        if let Some((present, names)) = known.zip(names).filter(|_| replace && !force) {
+            refuse_if_worse(&flaws, &flaws_for(&name, &present, &names), &names)?;
+        }
         let stored = self.node.log.put_certificate(&name, &pem, replace, &author).await;
         stored.map_err(|error| if stores_password { password_error(error) } else { error.into() })?;
         let sealed = self.node.log.certificates();
@@ -118,18 +123,16 @@ impl CertificateStore {
                 "add it again",
             )
         })?;
-        let stored = self.describe(&name, sealed, Some(&pem));
-        Ok(StoredCertificate { warnings: self.warnings(&stored, &pem), ..stored })
+        let warnings = flaws.iter().map(|flaw| format!("{}; {}", flaw.what, flaw.remedy)).collect();
+        Ok(StoredCertificate { warnings, ..self.describe(&name, sealed, Some(&pem)) })
     }
 
-    /// Why the clients of its services would refuse a new certificate.
-    fn warnings(&self, stored: &StoredCertificate, pem: &PrivatePem) -> Vec<String> {
+    /// The host names of the services that use a stored certificate; `None` if none does.
+    fn served_names(&self, name: &str) -> Option<Vec<String>> {
         let cluster = Arc::clone(&self.node.running.borrow().configured);
         let mut served = served_names(&cluster);
-        let names: Vec<String> =
-            stored.services.iter().filter_map(|service| served.remove(service.as_str())).flatten().collect();
-        let flaws = flaws_of(&format!("{CLUSTER_CERTIFICATE}{}", stored.name), pem, &names, unix_s());
-        flaws.into_iter().flatten().map(|flaw| format!("{}; {}", flaw.what, flaw.remedy)).collect()
+        let services = cluster.stored_secrets().remove(name)?;
+        Some(services.into_iter().filter_map(|service| served.remove(service)).flatten().collect())
     }
 
     /// Deletes a certificate on all nodes. Refused while services use it; the error names them.
@@ -149,6 +152,21 @@ impl CertificateStore {
         }
         self.node.log.remove_certificate(&which.name).await.map(drop).map_err(ApiError::from)
     }
+}
+
+/// Why clients of these host `names` would refuse a certificate. A password has no flaws.
+fn flaws_for(name: &str, pem: &PrivatePem, names: &[String]) -> Vec<Flaw> {
+    flaws_of(&format!("{CLUSTER_CERTIFICATE}{name}"), pem, names, unix_s()).unwrap_or_default()
+}
+
+/// Refuses a certificate that would cost clients who accept the `present` one.
+fn refuse_if_worse(new: &[Flaw], present: &[Flaw], names: &[String]) -> Result<(), ApiError> {
+    let is_worse = |flaw: &&Flaw| match names {
+        [] => flaw.is_worse_for(None, present),
+        names => names.iter().any(|name| flaw.is_worse_for(Some(name), present)),
+    };
+    let Some(Flaw { what, remedy, .. }) = new.iter().find(is_worse) else { return Ok(()) };
+    Err(ApiError::new(ErrorCode::Refused, what, format!("{remedy}; if that is intended, add --force")))
 }
 
 /// Words a refusal for a password: the log stores it like a certificate, and cannot tell the two apart.

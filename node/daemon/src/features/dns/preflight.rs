@@ -23,9 +23,9 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time to wait for the name servers before the last one.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Resolves the new host names of a configuration. A name that does not exist is an objection, except at a start. A name
+/// Resolves the host names that `running` lacks. A name that does not exist is an objection, except at a first start. A name
 /// server that does not respond is not: the server stays down until it does.
-pub(crate) async fn objection(hosts: &HostNames, text: &str) -> Option<String> {
+pub(crate) async fn objection(hosts: &HostNames, text: &str, running: &ClusterConfig) -> Option<String> {
     // Another check reports syntax errors.
     let config = crate::shared::parsed::cluster(text, FILE).ok()?;
     if host_names(&config).is_empty() {
@@ -33,18 +33,22 @@ pub(crate) async fn objection(hosts: &HostNames, text: &str) -> Option<String> {
     }
     let mut problems = mistyped_addresses(&config, text, FILE);
     if problems.is_empty() {
-        problems = look_up(hosts, &config, text).await;
+        problems = look_up(hosts, &config, text, running).await;
     }
     (!problems.is_empty()).then(|| problem_lines(&problems))
 }
 
 /// Returns the names that do not resolve, and keeps the addresses of the others for [`commit_resolved`].
-async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<Problem> {
+async fn look_up(
+    hosts: &HostNames,
+    config: &ClusterConfig,
+    text: &str,
+    running: &ClusterConfig,
+) -> Vec<Problem> {
     let state = Arc::clone(&hosts.node.replicated.borrow());
-    let running = Arc::clone(&hosts.node.running.borrow());
-    let in_use = uses::by_name(&running.configured);
+    let in_use = uses::by_name(running);
     let is_standalone = hosts.node.config.standalone;
-    let is_start = is_standalone && running.version == 0;
+    let is_first_start = is_standalone && running.services.is_empty();
     let mut wanted = uses::by_name(config);
     wanted.retain(|name, _| is_standalone || !in_use.contains_key(name));
     if wanted.is_empty() {
@@ -55,7 +59,7 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
     let known = own_addresses(&hosts.node, config).await;
     let lookups = wanted.iter().map(async |(&name, uses)| {
         let stored = hosts.addresses_of(name, &state.names);
-        let is_needed = stored.is_none() && !is_start && !in_use.contains_key(name);
+        let is_needed = stored.is_none() && !is_first_start && !in_use.contains_key(name);
         let timeout =
             if is_needed { resolver.failover_time().min(FAILOVER_TIME_MAX) + TIMEOUT } else { SHORT_TIMEOUT };
         let before = stored.unwrap_or_default();

@@ -87,7 +87,7 @@ pub enum TestTarget {
 
 impl TestTarget {
     /// The target for the server at this position, if it gets a test.
-    pub(super) fn of(service: &ServicePlan, position: usize) -> Option<Self> {
+    pub(crate) fn of(service: &ServicePlan, position: usize) -> Option<Self> {
         let settings = &service.settings;
         // With direct server return, servers may listen only on the service address, so they cannot be tested.
         if settings.dsr.is_some() || settings.direct_return || settings.dummy || settings.check.is_some() {
@@ -121,7 +121,7 @@ impl TestTarget {
         }
     }
 
-    async fn test(&self) -> TestResult {
+    pub(crate) async fn test(&self) -> TestResult {
         match self {
             Self::Port { address, source: Some(source) } => test_port(*address, *source).await,
             Self::Port { source: None, .. } => TestResult::Failed("there is no way to it".to_owned()),

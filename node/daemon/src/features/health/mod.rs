@@ -18,7 +18,7 @@ pub(crate) mod history;
 mod inherited;
 mod lifecycle;
 pub(crate) mod local;
-mod open_logins;
+pub(crate) mod open_logins;
 pub mod peers;
 pub mod port_test;
 mod rotation;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use cygnet_base::names::{listed, server_label};
-use cygnet_traffic::plan::ServicePlan;
+use cygnet_config::model::Service;
 
 use super::core::Core;
 use crate::types::findings::{Reason, note};
@@ -15,7 +15,7 @@ pub(super) fn notes(core: &Core) -> Vec<Reason> {
     for ((service, server), target) in &core.targets {
         if target.memory.has_open_login()
             && let Some(plan) = core.service(service).map(|service| &service.plan)
-            && clients_resemble_check(plan)
+            && clients_resemble_check(&plan.settings)
         {
             open.entry(service).or_default().push(server_label(server, &target.address));
         }
@@ -32,8 +32,7 @@ pub(super) fn notes(core: &Core) -> Vec<Reason> {
 }
 
 /// Whether the servers see nothing that distinguishes clients from the check: neither their address nor a certificate.
-fn clients_resemble_check(service: &ServicePlan) -> bool {
-    let settings = &service.settings;
+pub(crate) fn clients_resemble_check(settings: &Service) -> bool {
     let tls = settings.check.as_ref().and_then(|check| check.tls.as_ref());
     let has_certificate = tls.is_some_and(|tls| tls.certificate.is_some());
     let sends_addresses = settings.servers.iter().all(|server| server.proxy_protocol);

@@ -134,11 +134,6 @@ impl ClusterFile {
         comparison.refused = refused;
     }
 
-    /// Records the sources that the start has refused, each with the cause.
-    pub(crate) fn set_refused_shared(&self, refused: BTreeMap<String, String>) {
-        self.comparison().refused_shared = refused;
-    }
-
     /// Keeps the comparison current. Runs until it is dropped.
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {

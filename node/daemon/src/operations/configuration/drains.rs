@@ -3,19 +3,43 @@
 use std::collections::{BTreeSet, HashMap};
 
 use cygnet_config::all_servers;
+use cygnet_config::finding::{Cause, Finding};
 use cygnet_config::model::{ClusterConfig, Service};
 use cygnet_ha::state::{Admin, Servers};
 use cygnet_traffic::plan::Identities;
 
-/// The names of a service and of one of its servers.
-pub(super) type Drains = BTreeSet<(String, String)>;
+use crate::shared::drained_machines::drained_servers;
+use crate::shared::replica::Replicated;
 
-/// One sentence for each drained server that would get clients under a new name.
-pub(super) fn ended_by_renames(
+/// The names of a service and of one of its servers.
+type Drains = BTreeSet<(String, String)>;
+
+/// `resolved` is the running configuration with the addresses of its host names.
+pub(super) fn findings(
     before: &ClusterConfig,
     after: &ClusterConfig,
-    drains: &Drains,
-) -> Vec<String> {
+    resolved: &ClusterConfig,
+    state: &Replicated,
+) -> Vec<Finding> {
+    let with_machine = drained_servers(resolved, &state.machines);
+    let drains: Drains = state
+        .servers
+        .iter()
+        .filter(|&(service, server, admin)| {
+            admin == Admin::Drain && !with_machine.contains_key(&(service, server))
+        })
+        .map(|(service, server, _)| (service.to_owned(), server.to_owned()))
+        .collect();
+    let ended = ended_by_renames(before, after, &drains).into_iter();
+    let kept = returning(before, after, &state.servers).into_iter();
+    ended
+        .map(|what| Finding::general(Cause::EndsDrain, what, ""))
+        .chain(kept.map(|what| Finding::general(Cause::StillDrained, what, "")))
+        .collect()
+}
+
+/// One sentence for each drained server that would get clients under a new name.
+fn ended_by_renames(before: &ClusterConfig, after: &ClusterConfig, drains: &Drains) -> Vec<String> {
     let renamed = Identities::of(&before.services).update(Identities::of(&after.services));
     let [before, after] = [before, after].map(|config| {
         config.services.iter().map(|service| (service.name.as_str(), service)).collect::<HashMap<_, _>>()
@@ -36,7 +60,7 @@ pub(super) fn ended_by_renames(
 
 /// One sentence for each server that the change adds, and that was drained when it left the file. The drain is kept, so
 /// that a rollback sends no clients to a server in maintenance.
-pub(super) fn returning(before: &ClusterConfig, after: &ClusterConfig, stored: &Servers) -> Vec<String> {
+fn returning(before: &ClusterConfig, after: &ClusterConfig, stored: &Servers) -> Vec<String> {
     let has = |config: &ClusterConfig, service: &str, server: &str| {
         let services = config.services.iter().filter(|known| known.name == service);
         services.flat_map(all_servers).any(|known| known.name == server)

@@ -77,8 +77,8 @@ fn open_directory(kind: HttpFile) -> &'static str {
 }
 
 /// Turns off the logs that could damage the node's state, and returns the names of their services. The node's own
-/// files lie directly in `state_dir`, and none is called `*.log`; other logs there have worked in released versions,
-/// and stay allowed.
+/// files lie directly in `state_dir`, and none is called `*.log`; other logs there stay allowed, because
+/// configurations that were stored by 0.x can have them.
 pub(crate) fn disarm(node: &NodeConfig, cluster: &mut Arc<ClusterConfig>) -> Vec<String> {
     let is_harmful = |path: &Path| {
         let path = real_path(path);

@@ -1,26 +1,23 @@
-//! Tries a change on the recent clients, and warns if it would refuse many of them for their address.
+//! Tries a change on the recent clients, and finds out whether it would refuse many of them for their address.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use cygnet_config::finding::{Cause, Finding};
 use cygnet_config::model::{ClusterConfig, Service};
 use cygnet_config::shared_files::with_copies;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::health::site_test::shuts_out;
 use cygnet_traffic::plan::{Admin, Plan, Registry, SourceAddress};
 
+use super::change::Change;
 use super::shared_files::copies;
 use super::{ConfigManager, guard};
 use crate::shared::context::Traffic;
 use crate::types::attachments::Attachments;
 
-/// Blocks on the files of the new rules. A file that cannot be used gives no warning here, because the checks refuse it.
-pub(super) fn warnings(
-    manager: &ConfigManager,
-    old: &ClusterConfig,
-    new: &ClusterConfig,
-    sent: &Attachments,
-) -> Vec<String> {
+/// Blocks on the files of the new rules. A file that cannot be used gives no finding here, because the checks refuse it.
+pub(super) fn findings(manager: &ConfigManager, Change { old, new, config, .. }: &Change) -> Vec<Finding> {
     let Some(traffic) = &manager.traffic else { return Vec::new() };
     let clients = manager.verdicts.recent_clients();
     let before = old.services_by_name();
@@ -38,13 +35,14 @@ pub(super) fn warnings(
     if tried.is_empty() {
         return Vec::new();
     }
-    let Some(next) = plan_of(manager, traffic, new, &tried, sent) else { return Vec::new() };
+    let Some(next) = plan_of(manager, traffic, new, &tried, &config.files) else { return Vec::new() };
     let current = traffic.workers.plan();
-    clients.lockouts(|name, client| {
+    let lockouts = clients.lockouts(|name, client| {
         let Some((now, then)) = current.service(name).zip(next.service(name)) else { return false };
         let is_https = now.tls.is_some();
         shuts_out(then, client, is_https) && !shuts_out(now, client, is_https)
-    })
+    });
+    lockouts.into_iter().map(|what| Finding::general(Cause::ShutsOutClients, what, "")).collect()
 }
 
 /// A plan of some services of `new`, and of those that they lead to. It loads no certificate.

@@ -12,7 +12,7 @@ use cygnet_netlink::network::source::resolve_route;
 use cygnet_netlink::sockets::occupant;
 use ipnet::IpNet;
 
-use super::preflight::Change;
+use super::preflight::Inputs;
 use crate::base::secrets::keys;
 use crate::features::node_mode::file::is_set_to_coexist;
 use crate::features::node_mode::other_daemon;
@@ -144,7 +144,7 @@ impl<'c> NetworkNeeds<'c> {
         &self,
         snapshot: &Snapshot,
         cluster: &ClusterConfig,
-        change: &Change,
+        change: &Inputs,
     ) -> Vec<Problem> {
         let Some(elsewhere) = change.elsewhere.as_ref().filter(|_| !snapshot.truncated) else {
             return Vec::new();
@@ -399,7 +399,7 @@ pub(super) mod tests {
             let found = needs.unknown_listeners_in(
                 &machine("eth0", "10.0.0.9"),
                 &new,
-                &Change { elsewhere, is_start: false },
+                &Inputs { elsewhere, is_first_start: false },
             );
             found
                 .into_iter()
@@ -420,7 +420,7 @@ pub(super) mod tests {
     fn a_listen_address_of_the_page_that_no_node_has_is_rejected() {
         let new =
             cluster("[page]\nlisten = ['10.0.0.77:8404', '10.0.0.8:8404']\ntls = false\npublic = true\n");
-        let change = Change { elsewhere: Some(vec!["10.0.0.8".parse().unwrap()]), is_start: false };
+        let change = Inputs { elsewhere: Some(vec!["10.0.0.8".parse().unwrap()]), is_first_start: false };
         let count = |running| {
             let needs = NetworkNeeds::new(&node(), &[], &new, running);
             needs.unknown_listeners_in(&machine("eth0", "10.0.0.9"), &new, &change).len()

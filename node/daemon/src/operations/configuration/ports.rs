@@ -1,14 +1,13 @@
 //! Checks that this node can open the new ports of a configuration. A standalone node also opens them early at its start.
 //!
-//! A standalone node refuses a port that is in use. It has a person at its terminal, and is often started beside other
-//! servers of the same user, with which `SO_REUSEPORT` would share a port unnoticed. A member of a cluster only warns,
-//! and retries the port, because its other services must not wait.
+//! A bind does not prove that a port is free: `SO_REUSEPORT` would share it with another server of the same user, unnoticed.
 
 use std::collections::HashSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
-use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, PortRange, Transport};
+use cygnet_config::finding::{Cause, Finding};
+use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, NodeConfig, PortRange, Transport};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_netlink::sockets::occupant;
 use cygnet_netlink::sockets::stream::{self, Listening};
@@ -19,11 +18,11 @@ use cygnet_traffic::proxy::{BACKLOG, InheritedSockets};
 const EARLY_PORTS_MAX: usize = 256;
 const PAGE: &str = "page";
 
-/// A port that cannot be opened.
-pub(crate) struct Obstacle {
-    pub(crate) problem: Problem,
-    /// Whether another program has the port, and may release it.
-    pub(crate) is_in_use: bool,
+/// Why a port cannot be used.
+struct Obstacle {
+    finding: Finding,
+    /// Whether the node would get the port nevertheless, and some of the other program's clients.
+    is_shared: bool,
 }
 
 struct Port {
@@ -54,35 +53,57 @@ pub(crate) fn listen_early(cluster: &ClusterConfig, sockets: &InheritedSockets) 
     }
 }
 
-/// The first obstacle of each key. `early` are the addresses of [`listen_early`]. Blocks on the kernel.
-pub(crate) fn obstacles(new: &ClusterConfig, running: &ClusterConfig, early: &[SocketAddr]) -> Vec<Obstacle> {
-    let mut open = ports(running);
-    open.extend(early.iter().map(|&address| Port {
+/// The first obstacle of each key among the ports that none of the `running` configurations has. `early` are the addresses of
+/// [`listen_early`]. Blocks on the kernel.
+pub(super) fn findings(
+    node: &NodeConfig,
+    new: &ClusterConfig,
+    running: &[&ClusterConfig],
+    early: &[SocketAddr],
+) -> Vec<Finding> {
+    let open: Vec<Port> =
+        running.iter().flat_map(|cluster| ports(cluster)).chain(early_ports(early)).collect();
+    let mut findings = first_of_each_key(obstacles(&ports(new), &open));
+    if !node.standalone {
+        for finding in &mut findings {
+            finding.problem.what = format!("{} {}", node.name, finding.problem.what);
+            finding.node = Some(node.name.clone());
+        }
+    }
+    findings
+}
+
+/// Why a standalone node should not start with its stored configuration: it would share a port, or serve none. Any other
+/// port is retried, so that it costs only its own clients. Blocks on the kernel.
+pub(crate) fn against_start(stored: &ClusterConfig, early: &[SocketAddr]) -> Vec<Finding> {
+    let mut wanted = ports(stored);
+    wanted.retain(|port| port.table != PAGE);
+    let found = obstacles(&wanted, &Vec::from_iter(early_ports(early)));
+    let is_fatal = found.len() == wanted.len() || found.iter().any(|obstacle| obstacle.is_shared);
+    if is_fatal { first_of_each_key(found) } else { Vec::new() }
+}
+
+fn obstacles(wanted: &[Port], open: &[Port]) -> Vec<Obstacle> {
+    let known: HashSet<_> = open.iter().map(|port| (port.transport, port.address)).collect();
+    let is_new = |port: &&Port| {
+        !known.contains(&(port.transport, port.address)) && !open.iter().any(|open| open.overlaps(port))
+    };
+    wanted.iter().filter(is_new).filter_map(Port::obstacle).collect()
+}
+
+fn first_of_each_key(obstacles: Vec<Obstacle>) -> Vec<Finding> {
+    let mut findings: Vec<Finding> = obstacles.into_iter().map(|obstacle| obstacle.finding).collect();
+    findings.dedup_by(|a, b| a.subject == b.subject);
+    findings
+}
+
+fn early_ports(addresses: &[SocketAddr]) -> impl Iterator<Item = Port> {
+    addresses.iter().map(|&address| Port {
         table: String::new(),
         key: "listen",
         address,
         transport: Transport::Tcp,
-    }));
-    let is_new = |port: &&Port| !open.iter().any(|open| open.overlaps(port));
-    let mut found: Vec<Obstacle> = ports(new).iter().filter(is_new).filter_map(Port::obstacle).collect();
-    found.dedup_by(|a, b| a.problem.key == b.problem.key);
-    found
-}
-
-/// Whether `new` has a port that `running` has not.
-pub(super) fn has_new(new: &ClusterConfig, running: &ClusterConfig) -> bool {
-    let open: HashSet<_> = ports(running).iter().map(|port| (port.transport, port.address)).collect();
-    ports(new).iter().any(|port| !open.contains(&(port.transport, port.address)))
-}
-
-/// Warns of the new ports that another program has on the member `node`. Blocks on the kernel.
-pub(super) fn warnings(node: &str, new: &ClusterConfig, running: &ClusterConfig) -> Vec<String> {
-    let in_use = obstacles(new, running, &[]).into_iter().filter(|obstacle| obstacle.is_in_use);
-    in_use
-        .map(|Obstacle { problem, .. }| {
-            format!("{}: {node} {}; {}", problem.key, problem.what, problem.remedy)
-        })
-        .collect()
+    })
 }
 
 /// Each port once, with the first table that has it: thousands of sites may share one.
@@ -119,6 +140,7 @@ impl Port {
         // A socket that is only bound gets no clients. UDP needs the same privilege as TCP.
         let error = stream::listen(*address, Listening::default()).err();
         let error = error.filter(|error| !is_udp || error.kind() != ErrorKind::AddrInUse);
+        let is_shared = error.is_none() && !is_udp;
         let (why, remedy, is_in_use) = match (error, occupant::of(*address, is_udp)) {
             (Some(error), _) if error.kind() == ErrorKind::PermissionDenied && address.port() < 1024 => {
                 let program = std::env::current_exe().unwrap_or_else(|_| "cygnet".into());
@@ -133,10 +155,9 @@ impl Port {
             (None, None) => return None,
         };
         let what = format!("cannot listen on {address}: {why}");
-        Some(Obstacle {
-            problem: Problem::new(CLUSTER_FILE, format!("{table}.{key}"), what, remedy),
-            is_in_use,
-        })
+        let cause = if is_in_use { Cause::PortInUse } else { Cause::PortNotAllowed };
+        let problem = Problem::new(CLUSTER_FILE, format!("{table}.{key}"), what, remedy);
+        Some(Obstacle { finding: Finding::new(cause, problem), is_shared })
     }
 }
 
@@ -156,10 +177,10 @@ mod tests {
         let sockets = InheritedSockets::default();
         listen_early(&cluster, &sockets);
         TcpStream::connect(address).unwrap();
-        assert!(obstacles(&cluster, &ClusterConfig::default(), &sockets.tcp_addresses()).is_empty());
+        assert!(against_start(&cluster, &sockets.tcp_addresses()).is_empty());
 
         let of_second_node = InheritedSockets::default();
         listen_early(&cluster, &of_second_node);
-        assert_eq!(obstacles(&cluster, &ClusterConfig::default(), &of_second_node.tcp_addresses()).len(), 1);
+        assert_eq!(against_start(&cluster, &of_second_node.tcp_addresses()).len(), 1);
     }
 }

@@ -2,10 +2,9 @@
 //! keys. Every node does so before a configuration is committed.
 //!
 //! Only new settings are checked. A certificate or an interface that has disappeared stops what needs it and shows in
-//! the status, but must not prevent other changes. A port that another program uses is no objection either: it may be
-//! free in a moment, and is tried again every second.
+//! the status, but must not prevent other changes.
 //!
-//! A start and an upgrade are not refused for a missing or expired file, which costs only what needs it.
+//! A first start and an upgrade are not refused for a missing or expired file, which costs only what needs it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -56,11 +55,11 @@ pub(crate) fn check_upgrade(node: &NodeConfig, text: &str) -> Result<(), String>
 
 /// Inputs of the checks that precede a change of the configuration. An upgrade skips these checks.
 #[derive(Default)]
-pub(crate) struct Change {
+pub(crate) struct Inputs {
     /// The own addresses of the other nodes; `None` if they are unknown, or if another node checks them.
     pub(crate) elsewhere: Option<Vec<IpAddr>>,
-    /// Whether a standalone node starts with this change, so that a refusal would leave nothing running.
-    pub(crate) is_start: bool,
+    /// Whether a standalone node starts with this change and has no stored version, so that a refusal would leave nothing running.
+    pub(crate) is_first_start: bool,
 }
 
 /// Checks a change of the `running` configuration, also for typing errors in addresses. `kept` has the certificates
@@ -71,7 +70,7 @@ pub(crate) fn check_change(
     kept: &Arc<KeptCertificates>,
     text: &str,
     files: &FileContents,
-    change: &Change,
+    change: &Inputs,
 ) -> Result<(), String> {
     let mut checked = check(node, text)?;
     if is_witness(node) {
@@ -87,11 +86,11 @@ pub(crate) fn check_change(
     let mut problems = match guard::roots::leading_to_state(node, running, &checked.cluster) {
         Ok(forbidden) => {
             object(forbidden, text)?;
-            file_problems(node, &checked.cluster, running, kept, change.is_start)
+            file_problems(node, &checked.cluster, running, kept, change.is_first_start)
         }
         Err(timeout) => vec![timeout],
     };
-    if change.is_start {
+    if change.is_first_start {
         for problem in problems.drain(..) {
             tracing::warn!("{}: {}", problem.key, problem.what);
         }
@@ -106,7 +105,7 @@ pub(crate) fn check_change(
 /// # Errors
 /// One problem per line.
 pub fn check_network(node: &NodeConfig, running: &ClusterConfig, new: &ConfigText) -> Result<(), String> {
-    let change = Change { elsewhere: Some(Vec::new()), is_start: false };
+    let change = Inputs { elsewhere: Some(Vec::new()), is_first_start: false };
     let problems = network_problems(node, &check(node, &new.text)?, running, Some(&change))?;
     object(problems, &new.text).map_err(|objection| with_real_file(&objection, &new.file, &new.text))
 }
@@ -181,7 +180,7 @@ pub(crate) fn network_problems(
     node: &NodeConfig,
     checked: &Checked,
     running: &ClusterConfig,
-    change: Option<&Change>,
+    change: Option<&Inputs>,
 ) -> Result<Vec<Problem>, String> {
     let mut problems = Vec::new();
     let links =
@@ -308,7 +307,7 @@ pub(crate) fn peer_handler(
     Arc::new(move |text: &str, files: &FileContents| {
         let cluster = Arc::clone(&running.borrow().configured);
         // The requesting node knows the addresses of all nodes, and checks them itself.
-        check_change(&node, &cluster, &kept, text, files, &Change::default())
+        check_change(&node, &cluster, &kept, text, files, &Inputs::default())
     })
 }
 

@@ -76,7 +76,7 @@ fn runs_nowhere(members: &[MemberFacts]) -> Option<Reason> {
     })
 }
 
-/// An edit is a note, because nothing is broken. After a failed reload, the node would not start again.
+/// An edit is a note, because nothing is broken. A refused one is not, because its author believes that it runs.
 fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
     let FileFacts {
         path,
@@ -96,7 +96,7 @@ fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
     if let Some(why) = refused {
         let (first, more) = (why.lines().next().unwrap_or_default(), why.lines().skip(1).count());
         let more = if more == 0 { String::new() } else { format!(" (and {more} more in `cygnet events`)") };
-        let what = format!("the reload failed, and v{running} still runs: {first}{more}");
+        let what = format!("the files are refused, and v{running} still runs: {first}{more}");
         return Some(degraded(what, format!("correct it, then: {apply}")));
     }
     if !refused_shared.is_empty() {

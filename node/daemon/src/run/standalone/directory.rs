@@ -3,8 +3,10 @@
 //! The socket of a user's node is here as well, and not in `XDG_RUNTIME_DIR`: that directory is removed at logout while the node may
 //! still run, and cron and `su` do not set the variable.
 
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -17,6 +19,8 @@ use crate::base::api;
 const MODE: u32 = 0o700;
 /// The file with the ID of the process that runs the node.
 const PID_FILE: &str = "pid";
+/// The file with the path of [`Directory::source`].
+const SOURCE: &str = "source";
 /// The subdirectory with the node's state.
 const STATE: &str = "node";
 const STATE_HOME: &str = "XDG_STATE_HOME";
@@ -80,6 +84,27 @@ impl Directory {
 
     pub(super) fn socket(&self) -> PathBuf {
         self.socket.clone()
+    }
+
+    /// Whether the stored versions are those of `source`. A user may also run one file after another, and neither may then
+    /// stand in for the other.
+    pub(crate) fn has_served(&self, source: &Path) -> bool {
+        // A directory that was written by 0.5.0 or before has no record.
+        self.state().is_dir() && self.source().is_none_or(|recorded| recorded == source)
+    }
+
+    pub(crate) fn record_source(&self, source: &Path) {
+        if self.source().as_deref() != Some(source)
+            && let Err(error) = fs::write(self.path.join(SOURCE), source.as_os_str().as_bytes())
+        {
+            tracing::warn!(%error, "cannot write {}", self.path.join(SOURCE).display());
+        }
+    }
+
+    /// The file or directory from which the node has last started.
+    pub(crate) fn source(&self) -> Option<PathBuf> {
+        let bytes = fs::read(self.path.join(SOURCE)).ok().filter(|bytes| !bytes.is_empty())?;
+        Some(OsString::from_vec(bytes).into())
     }
 
     /// The process that runs the node, or that has died without a stop.

@@ -1,64 +1,57 @@
-//! Applies the file of a standalone node: at the start, after an upgrade, for `cygnet reload`, and on SIGHUP.
+//! Applies the files of a standalone node: at the start, after an upgrade, for `cygnet reload`, and on SIGHUP.
 //!
-//! The file passes the checks of `cygnet config apply --force`. Those that `--force` skips ask the operator a
-//! question, which a signal cannot, and a restart would apply the file anyway.
+//! They take the path of `cygnet config apply --yes`. If they are refused, the stored version runs, also after a start.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
 use cygnet_base::events::Severity;
+use cygnet_config::DEFAULT_API;
+use cygnet_config::finding::{Cause, Finding, Kind, locate_findings};
 use cygnet_config::model::{ClusterConfig, Service, Transport};
-use cygnet_config::{CLUSTER_FILE, DEFAULT_API, locate_all};
 use cygnet_netlink::process::journal::{self, Priority};
-use cygnet_traffic::proxy::InheritedSockets;
 use tokio::signal::unix::Signal;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use super::AUTHOR;
+use crate::base::api::ApiResult;
 use crate::base::api::roles::Role;
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::costly::aside;
 use crate::base::process::{exit_status, logging, systemd};
 use crate::base::task;
 use crate::features::dns;
+use crate::operations::configuration::change::{self, Change, Force, Origin};
 use crate::operations::configuration::cluster_file::{self, ClusterFile, Content};
-use crate::operations::configuration::preflight::file_problems;
-use crate::operations::configuration::routes::{
-    ConfigApi as _, admit, consequences, difference, difference_with_flaws, preflight,
-};
-use crate::operations::configuration::shared_files::{fallback, sources};
+use crate::operations::configuration::routes::ConfigApi as _;
+use crate::operations::configuration::shared_files::sources;
 use crate::operations::configuration::source::Source;
 use crate::operations::configuration::{ConfigManager, ports};
 use crate::reporting::page::PortFacts;
 use crate::shared::parsed;
 use crate::shared::running::problem_lines;
-use crate::types::configuration::{ApplyConfig, ConfigDiff, ConfigText, ConfigVersion, Reloaded};
+use crate::types::configuration::{ApplyConfig, ConfigDiff, ConfigText, Depth, Reloaded};
 
 /// How long the start waits for the page, to print its address.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of services in the greeting.
 const SERVICES_SHOWN: usize = 40;
 
-/// A kind of [`difference`], or only [`consequences`] at the start, which prints no changes.
-type Compare = fn(&ConfigManager, &ConfigVersion, &ClusterConfig, &str) -> ConfigDiff;
-
 pub(crate) struct Reloader {
     pub(crate) configuration: Arc<ConfigManager>,
     pub(crate) file: Arc<ClusterFile>,
     pub(crate) page: watch::Receiver<PortFacts>,
-    /// The listeners that are open before the first plan.
-    pub(crate) early: InheritedSockets,
     /// Held during a reload, so that the files that were read last are also applied last.
     pub(crate) reloading: Mutex<()>,
 }
 
-/// Why the file was not applied.
-pub(crate) struct Refusal {
+/// Why the files were not applied.
+struct Refusal {
     error: ApiError,
-    /// Whether the same file may work later.
+    /// Whether the same files may work later.
     is_temporary: bool,
 }
 
@@ -68,17 +61,7 @@ impl From<ApiError> for Refusal {
     }
 }
 
-impl From<Refusal> for ApiError {
-    fn from(Refusal { error, .. }: Refusal) -> Self {
-        Self { error: error.error.replace('\n', "; "), ..error }
-    }
-}
-
 impl Refusal {
-    fn permanent(why: String) -> Self {
-        ApiError::new(ErrorCode::Invalid, why, "").into()
-    }
-
     /// One problem per line.
     fn why(&self) -> String {
         if self.error.problems.is_empty() {
@@ -87,15 +70,49 @@ impl Refusal {
             problem_lines(&self.error.problems)
         }
     }
+
+    fn into_failed_start(self) -> anyhow::Error {
+        let error = anyhow!("the file cannot be served\n{}", self.why());
+        if self.is_temporary { error } else { exit_status::mark(error) }
+    }
+}
+
+/// [`change::decide`] for files that nobody can force.
+fn decide(findings: &[Finding], origin: &Origin, file: &str) -> Result<(), Refusal> {
+    let force = if *origin == Origin::FirstStart { Force::Impossible } else { Force::Elsewhere };
+    let mut stopping = findings.iter().filter(|finding| finding.kind != Kind::Fact);
+    let is_temporary = stopping.all(|finding| finding.cause == Cause::PortInUse);
+    change::decide(findings, force, file).map_err(|error| Refusal { error, is_temporary })
 }
 
 impl Reloader {
-    /// Commits the file. This must precede the reconciler's start, so that the stored configuration is never served.
-    pub(crate) async fn load(&self) -> anyhow::Result<()> {
-        self.commit(&self.read().await, AUTHOR, consequences).await.map(drop).map_err(|refusal| {
-            let error = anyhow!("the file cannot be served\n{}", refusal.why());
-            if refusal.is_temporary { error } else { exit_status::mark(error) }
-        })
+    /// Commits the files, or else keeps the stored version if that `is_of_these_files`. This must precede the reconciler's
+    /// start, so that a version is never served that the files replace.
+    pub(crate) async fn load(&self, is_of_these_files: bool) -> anyhow::Result<()> {
+        let manager = &*self.configuration;
+        manager.agreed().await?;
+        let stored = manager.config(None).await?;
+        let model =
+            parsed::peek(&stored.text).filter(|model| is_of_these_files && !model.services.is_empty());
+        let origin = if model.is_some() { Origin::Start } else { Origin::FirstStart };
+        let content = self.read().await;
+        let (version, refusal) = match self.commit(&content, AUTHOR, origin).await {
+            Ok(Reloaded { difference, .. }) if difference.changed => return Ok(()),
+            Ok(Reloaded { version, .. }) => (version, None),
+            Err(refusal) if model.is_none() => return Err(refusal.into_failed_start()),
+            Err(refusal) => (stored.entry.version, Some(refusal)),
+        };
+        let model = model.or_else(|| parsed::peek(&stored.text)).unwrap_or_default();
+        if let Some(refusal) = refusal {
+            self.report(content, &refusal, version);
+            if let Err(error) = self.resolve_names(&stored.text, &model).await {
+                tracing::warn!("the addresses of host names were not stored: {error}");
+            }
+        }
+        let file = format!("v{version}");
+        let mut obstacles = aside(|| ports::against_start(&model, &manager.early.tcp_addresses()));
+        locate_findings(&mut obstacles, &file, &stored.text);
+        decide(&obstacles, &Origin::FirstStart, &file).map_err(Refusal::into_failed_start)
     }
 
     /// Follows the file, once this process is in charge of the node. Runs until it is dropped.
@@ -111,28 +128,42 @@ impl Reloader {
     }
 
     /// Applies the file, and waits until it runs. The events and the status have the result too.
-    pub(crate) async fn reload(&self, author: &str) -> Result<Reloaded, Refusal> {
+    pub(crate) async fn reload(&self, author: &str) -> ApiResult<Reloaded> {
         let _reloading = self.reloading.lock().await;
-        let (node, content) = (&self.configuration.node, self.read().await);
-        let shown = self.file.path().display();
-        let mut committed = self.commit(&content, author, difference_with_flaws).await;
-        self.file.set_refused(committed.as_ref().err().map(|refusal| (content, refusal.why())));
-        let running = node.running.borrow().version;
-        match &mut committed {
-            // The reconciler reports the new version.
-            Ok(Reloaded { version, difference }) if difference.changed => {
-                self.wait_until_running(*version).await?;
-            }
-            Ok(_) => node.events.record(Severity::Info, "config", format!("{shown} is unchanged"), ""),
+        let node = &self.configuration.node;
+        let content = self.read().await;
+        let reloaded = match self.commit(&content, author, Origin::Reload).await {
+            Ok(reloaded) => reloaded,
             Err(refusal) => {
-                let what = format!("the reload of {shown} failed, and v{running} still runs");
-                node.events.record(Severity::Alert, "config", what, refusal.why().replace('\n', "; "));
-                if refusal.error.remedy.is_empty() {
-                    refusal.error.remedy = format!("nothing was changed, and v{running} still runs");
-                }
+                let running = node.running.borrow().version;
+                self.report(content, &refusal, running);
+                let mut error = refusal.error;
+                let outcome = format!("nothing was changed, and v{running} still runs");
+                error.remedy =
+                    if error.remedy.is_empty() { outcome } else { format!("{}; {outcome}", error.remedy) };
+                return Err(error);
             }
+        };
+        self.file.set_refused(None);
+        if reloaded.difference.changed {
+            // The reconciler reports the new version.
+            self.wait_until_running(reloaded.version).await?;
+        } else {
+            let what = format!("{} is unchanged", self.file.path().display());
+            node.events.record(Severity::Info, "config", what, "");
         }
-        committed
+        Ok(reloaded)
+    }
+
+    fn report(&self, content: Content, refusal: &Refusal, running: u64) {
+        let what = format!("{} is refused, and v{running} still runs", self.file.path().display());
+        self.configuration.node.events.record(
+            Severity::Alert,
+            "config",
+            what,
+            refusal.why().replace('\n', "; "),
+        );
+        self.file.set_refused(Some((content, refusal.why())));
     }
 
     async fn wait_until_running(&self, version: u64) -> Result<(), ApiError> {
@@ -155,130 +186,113 @@ impl Reloader {
         task::spawn_blocking(move || cluster_file::read(&path)).await.map_err(|error| error.to_string())?
     }
 
-    fn readable<'c>(&self, content: &'c Content) -> Result<&'c Source, Refusal> {
-        content
-            .as_ref()
-            .map_err(|why| Refusal::permanent(format!("cannot read {}: {why}", self.file.path().display())))
+    fn readable<'c>(&self, content: &'c Content) -> ApiResult<&'c Source> {
+        content.as_ref().map_err(|why| {
+            ApiError::new(
+                ErrorCode::Invalid,
+                format!("cannot read {}: {why}", self.file.path().display()),
+                "",
+            )
+        })
     }
 
-    /// Fails as a reload of this text would. The caller may have read files that the node cannot.
-    pub(crate) async fn rehearse(&self, role: Role, read: &ConfigText) -> Result<ConfigDiff, Refusal> {
+    /// Fails if a reload of this text would find a mistake. The caller may have read files that the node cannot.
+    pub(crate) async fn rehearse(&self, role: Role, config: ConfigText) -> ApiResult<(Change, ConfigDiff)> {
         self.readable(&self.read().await)?;
-        self.check(role, read, difference).await
+        let change = self.admit(role, config, Origin::Reload).await?;
+        let difference = change::review(&*self.configuration, &change, Depth::Preflight).await?.difference;
+        change::decide(&difference.findings, Force::Given, &change.config.file)?;
+        Ok((change, difference))
     }
 
-    /// Fails as a reload of the node's own files would, and otherwise returns their configuration.
-    pub(crate) async fn rehearse_own_files(&self) -> Result<Arc<ClusterConfig>, Refusal> {
-        let (read, _) = self.with_shared_files(self.readable(&self.read().await)?).await?;
-        self.check(Role::Host, &read, consequences).await?;
-        Ok(parsed::cluster(&read.text, &read.file).map_err(ApiError::invalid)?)
+    /// [`Self::rehearse`] for the node's own files. Returns their configuration.
+    pub(crate) async fn rehearse_own_files(&self) -> ApiResult<Arc<ClusterConfig>> {
+        let (config, _) = self.with_shared_files(self.readable(&self.read().await)?).await?;
+        Ok(self.rehearse(Role::Host, config).await?.0.new)
     }
 
-    /// Runs all checks of a text, and returns what it would change.
-    async fn check(&self, role: Role, read: &ConfigText, compare: Compare) -> Result<ConfigDiff, Refusal> {
-        let (manager, ConfigText { text, file, files, .. }) = (&*self.configuration, read);
-        manager.agreed().await?;
-        let committed = manager.config(None).await?;
-        let new = admit(manager, role, &committed, text, file)?;
-        if new.services.is_empty() {
-            return Err(Refusal::permanent(format!(
-                "{file}: there is nothing to serve; add a [[site]] or a [[service]]"
-            )));
+    async fn admit(&self, role: Role, config: ConfigText, origin: Origin) -> ApiResult<Change> {
+        self.configuration.agreed().await?;
+        let change = change::admit(&*self.configuration, role, config, origin).await?;
+        if change.new.services.is_empty() {
+            let error = format!("{}: there is nothing to serve", change.config.file);
+            return Err(ApiError::new(ErrorCode::Invalid, error, "add a [[site]] or a [[service]]"));
         }
-        self.check_ports(Arc::clone(&new), file, text).await?;
-        match preflight(manager, text, file, files).await?.into_iter().find_map(|check| check.objection) {
-            Some(objection) => Err(Refusal::permanent(objection)),
-            None => {
-                let mut difference = compare(manager, &committed, &new, text);
-                let old = parsed::peek(&committed.text).unwrap_or_default();
-                difference.warnings.extend(manager.client_warnings(&old, &new, files));
-                Ok(difference)
-            }
-        }
+        Ok(change)
     }
 
-    /// Checks the file, and commits it unless the log has its text.
-    async fn commit(&self, content: &Content, author: &str, compare: Compare) -> Result<Reloaded, Refusal> {
+    /// Tests the files, and commits them unless the log has their text.
+    async fn commit(&self, content: &Content, author: &str, origin: Origin) -> Result<Reloaded, Refusal> {
         let manager = &*self.configuration;
-        let (read, warnings) = self.with_shared_files(self.readable(content)?).await?;
-        let mut difference = self.check(Role::Host, &read, compare).await?;
-        difference.warnings.extend(warnings);
-        // A trial of `config apply --confirm-within` would block the file, or replace it at its deadline.
+        let (config, of_sources) = self.with_shared_files(self.readable(content)?).await?;
+        let change = self.admit(Role::Host, config, origin).await?;
+        // Clients wait for a start, and a stored text runs whatever its tests find.
+        let depth =
+            if change.is_changed || change.origin == Origin::Reload { Depth::Full } else { Depth::Text };
+        let mut difference = change::review(manager, &change, depth).await?.difference;
+        difference.add(of_sources);
+        decide(&difference.findings, &change.origin, &change.config.file)?;
+
+        // A trial of `config apply --confirm-within` would block the files, or replace them at its deadline.
         if let Some(trial) = manager.node.log.status().confirmation {
             manager.confirm_config(trial.version, author).await?;
         }
-        let ConfigText { text, file, files, .. } = read;
-        if !difference.changed {
-            let cluster = parsed::cluster(&text, &file).map_err(ApiError::invalid)?;
-            dns::commit_resolved(&manager.names, &cluster).await?;
-            self.record_warnings(&difference);
-            return Ok(Reloaded { version: difference.version, difference });
+        let ConfigText { text, file, files, .. } = change.config;
+        let mut version = change.version;
+        if change.is_changed {
+            let author = author.to_owned();
+            let request = ApplyConfig {
+                text,
+                file,
+                files,
+                author,
+                if_version: Some(version),
+                ..ApplyConfig::default()
+            };
+            version = manager.commit(request).await?;
+            // This fails only if the log has ended, which the reconciler reports.
+            let _ = manager.node.replicated.clone().wait_for(|state| state.version() >= version).await;
+        } else {
+            self.resolve_names(&text, &change.new).await?;
         }
-        let (author, if_version) = (author.to_owned(), Some(difference.version));
-        let change =
-            ApplyConfig { text, file, files, author, if_version, force: true, ..ApplyConfig::default() };
-        let version = manager.commit(change).await?;
-        self.record_warnings(&difference);
-        // This fails only if the log has ended, which the reconciler reports.
-        let _ = manager.node.replicated.clone().wait_for(|state| state.version() >= version).await;
+        // A public page shows events, so a flaw that runs already must not become one.
+        for fact in difference.findings.iter().filter(|finding| finding.cause.kind() == Kind::Fact) {
+            manager.node.events.record(Severity::Warning, "config", fact.to_string(), "");
+        }
         Ok(Reloaded { version, difference })
     }
 
-    fn record_warnings(&self, difference: &ConfigDiff) {
-        for warning in difference.side_effects.iter().chain(&difference.warnings) {
-            self.configuration.node.events.record(Severity::Warning, "config", warning.as_str(), "");
-        }
+    /// Looks up the host names of the stored version anew. None of them is new, so there is no objection.
+    async fn resolve_names(&self, text: &str, stored: &ClusterConfig) -> ApiResult<()> {
+        dns::objection(&self.configuration.names, text, stored).await;
+        dns::commit_resolved(&self.configuration.names, stored).await
     }
 
-    /// The text with its shared files, and the warnings about them.
-    async fn with_shared_files(&self, source: &Source) -> Result<(ConfigText, Vec<String>), ApiError> {
-        let mut read = source.config_text().map_err(ApiError::invalid)?;
-        let directory = source.directory();
+    /// The text with its shared files, and the facts about them.
+    async fn with_shared_files(&self, source: &Source) -> ApiResult<(ConfigText, Vec<Finding>)> {
+        let mut config = source.config_text().map_err(ApiError::invalid)?;
         self.configuration.agreed().await?;
         let committed = self.configuration.config(None).await?;
-        let is_start = self.configuration.node.running.borrow().version == 0;
-        let manager = Arc::clone(&self.configuration);
-        let file = Arc::clone(&self.file);
-        let attach = task::spawn_blocking(move || {
-            let mut attached = sources::attach(&mut read, &directory, &committed, &manager.bases.of(None));
-            // A refused start would leave nothing running, so the stored contents stand in for the files that a reload refuses.
-            if is_start && !attached.is_incomplete {
-                let invalid = fallback::keep_working_files(&manager.node, &mut read, |new, stored| {
-                    file_problems(&manager.node.config, new, stored, &manager.kept, false)
-                })?;
-                let invalid = invalid.into_iter().map(|(name, why)| (directory.join(name), why));
-                let unreadable = attached.errors.drain(..).map(|(path, error)| (path, error.to_string()));
-                let refused: BTreeMap<_, _> =
-                    unreadable.chain(invalid).map(|(path, why)| (path.display().to_string(), why)).collect();
-                attached
-                    .warnings
-                    .extend(refused.values().map(|why| format!("{why}; the stored content stays")));
-                file.set_refused_shared(refused);
-            }
-            attached.into_warnings().map(|warnings| (read, warnings))
-        });
-        attach.await.map_err(|error| ApiError::new(ErrorCode::Error, error.to_string(), ""))?
-    }
-
-    async fn check_ports(&self, new: Arc<ClusterConfig>, file: &str, text: &str) -> Result<(), Refusal> {
-        let running = Arc::clone(&self.configuration.node.running.borrow().configured);
-        let early = self.early.tcp_addresses();
-        let obstacles = task::spawn_blocking(move || ports::obstacles(&new, &running, &early)).await;
-        let obstacles = obstacles.map_err(|error| ApiError::new(ErrorCode::Error, error.to_string(), ""))?;
-        if obstacles.is_empty() {
-            return Ok(());
-        }
-        let is_temporary = obstacles.iter().all(|obstacle| obstacle.is_in_use);
-        let mut problems: Vec<_> = obstacles.into_iter().map(|obstacle| obstacle.problem).collect();
-        locate_all(&mut problems, CLUSTER_FILE, file, text);
-        Err(Refusal { error: ApiError::invalid(problems), is_temporary })
+        let bases = &self.configuration.bases;
+        let attached =
+            aside(|| sources::attach(&mut config, &source.directory(), &committed, &bases.of(None)));
+        let facts =
+            attached.into_warnings()?.into_iter().map(|what| Finding::general(Cause::NotTested, what, ""));
+        Ok((config, facts.collect()))
     }
 
     /// Prints what the node serves, and how to reach it.
     async fn print_greeting(&self) {
         let node = &self.configuration.node;
         let _ = timeout(PAGE_TIMEOUT, self.page.clone().wait_for(|page| page.urls.is_some())).await;
-        let mut lines = vec![format!("Cygnet serves {}", self.file.path().display())];
+        self.file.refresh().await;
+        let shown = self.file.path().display();
+        let mut lines = vec![match self.file.facts().and_then(|file| file.refused) {
+            Some(_) => {
+                format!("Cygnet serves the stored v{}, and not {shown}", node.running.borrow().version)
+            }
+            None => format!("Cygnet serves {shown}"),
+        }];
         let cluster = Arc::clone(&node.running.borrow().configured);
         lines.extend(cluster.services.iter().take(SERVICES_SHOWN).map(describe));
         if let Some(more @ 1..) = cluster.services.len().checked_sub(SERVICES_SHOWN) {

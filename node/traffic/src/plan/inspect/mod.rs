@@ -1,6 +1,6 @@
 //! Examines a configuration without running it: its findings, and the explanation of a request.
 
-pub(super) mod certificate_warnings;
+pub(super) mod certificates;
 pub(super) mod explain;
 pub(super) mod findings;
 pub(super) mod shared_trust;

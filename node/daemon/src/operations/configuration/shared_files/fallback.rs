@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cygnet_config::Problem;
 use cygnet_config::model::{ClusterConfig, SharedFile};
-use cygnet_config::shared_files::{digests, rewrite, used, with_copies};
+use cygnet_config::shared_files::{rewrite, with_copies};
 use cygnet_traffic::plan::{check_shared_trust, replaced_revocations};
 
 use super::{contents, copies};
@@ -19,30 +19,9 @@ use crate::types::configuration::ConfigText;
 /// Files of a new configuration, each with the stored file that could take its place.
 type Substitutes<'c> = BTreeMap<SharedFile<'c>, SharedFile<'c>>;
 
-/// Gives each file with which `judge` finds a problem its stored content. Returns the problems by the names of the files.
-pub(crate) fn keep_working_files(
-    node: &NodeContext,
-    config: &mut ConfigText,
-    judge: impl Fn(&ClusterConfig, &ClusterConfig) -> Vec<Problem>,
-) -> ApiResult<BTreeMap<String, String>> {
-    substitute(node, config, replaced_files, judge)
-}
-
 /// Keeps the revocation lists in use where those of `config` are worse, and returns their names.
 pub(crate) fn keep_newer_lists(node: &NodeContext, config: &mut ConfigText) -> ApiResult<Vec<String>> {
     Ok(substitute(node, config, replaced_revocations, check_shared_trust)?.into_keys().collect())
-}
-
-fn replaced_files<'c>(new: &'c ClusterConfig, old: &'c ClusterConfig) -> Substitutes<'c> {
-    let stored = digests(old);
-    let mut replaced = replaced_revocations(new, old);
-    for file in used(new) {
-        let digest = stored.get(file.name).copied();
-        if digest.is_some() && digest != file.digest {
-            replaced.insert(file, SharedFile { digest, ..file });
-        }
-    }
-    replaced
 }
 
 fn substitute(

@@ -1,144 +1,300 @@
-//! Evaluates the trial of new and changed health checks before a configuration is committed. Pure.
+//! Evaluates the trial of the servers that a change concerns. Pure.
 
 use std::collections::BTreeMap;
 
 use cygnet_base::names::FirstNames;
+use cygnet_config::finding::{Cause, Finding};
+use cygnet_config::model::Endpoint;
 use cygnet_traffic::health::CheckOutcome;
 
-use crate::base::api::ApiResult;
-use crate::base::api::types::{ApiError, ErrorCode};
-use crate::types::configuration::{Finding, Trial};
-use crate::types::connections::SilentNode;
+use crate::types::configuration::{Trial, TrialFinding};
 use crate::types::findings::VIP;
 
-/// Maximum number of findings in a refusal or in the notes.
-const FINDINGS_SHOWN: usize = 8;
+/// When a server gets clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    Regular,
+    /// While no regular server works.
+    Backup,
+    /// It is drained, or only for clients that are refused.
+    Idle,
+}
 
-/// The trial on one server.
+/// The trial of one server.
 #[derive(Clone, Debug)]
-pub struct TrialResult {
-    pub server: String,
-    /// The outcome of the new check.
-    pub outcome: CheckOutcome,
-    /// Whether the server passes the running check, or accepts connections if there is none.
-    pub passes_now: bool,
+pub(super) struct Tried {
+    pub(super) name: String,
+    pub(super) address: Endpoint,
+    pub(super) standing: Standing,
+    pub(super) outcome: CheckOutcome,
+    /// Whether every client could log in as the check has.
+    pub(super) has_open_login: bool,
 }
 
-#[must_use]
-pub fn passes(outcome: &CheckOutcome) -> bool {
-    matches!(outcome, CheckOutcome::Passed(_) | CheckOutcome::MultiPrimary(_))
-}
-
-/// Derives the findings from the trial of one service.
-#[must_use]
-pub fn findings(service: &str, tried: &[TrialResult]) -> Vec<Finding> {
-    let may_pass =
-        |one: &TrialResult| passes(&one.outcome) || matches!(one.outcome, CheckOutcome::Skipped(_));
-    let none_passes = !tried.iter().any(may_pass);
-    // The servers by the kind of their finding, with the first reason.
-    let mut groups: BTreeMap<(bool, &str), (Vec<&str>, &str)> = BTreeMap::new();
-    for TrialResult { server, outcome, passes_now } in tried {
-        let (kind, reason) = match outcome {
-            CheckOutcome::Passed(_) | CheckOutcome::MultiPrimary(_) => continue,
-            // The check works, and so does the server.
-            CheckOutcome::OtherRole(_) | CheckOutcome::Superseded(_) | CheckOutcome::Full(_)
-                if !none_passes =>
-            {
-                continue;
-            }
-            CheckOutcome::OtherRole(why) | CheckOutcome::Superseded(why) | CheckOutcome::Full(why) => {
-                ((*passes_now, "would leave no server, not even"), why)
-            }
-            CheckOutcome::Skipped(why) => ((false, "could not be tried on"), why),
-            CheckOutcome::Starting(why) | CheckOutcome::Failed(why) | CheckOutcome::NotReady(why) => {
-                match passes_now {
-                    true => ((true, "would take out"), why),
-                    false => ((false, "fails on"), why),
-                }
-            }
-        };
-        groups.entry(kind).or_insert((Vec::new(), reason)).0.push(server);
+impl Tried {
+    fn serves_as(&self, standing: Standing) -> bool {
+        self.standing == standing && self.outcome.has_passed()
     }
-    let finding = |((is_harmful, verb), (servers, reason)): ((bool, &str), (Vec<&str>, &str))| {
-        let servers: Vec<String> = servers.into_iter().map(str::to_owned).collect();
-        let what = format!("{verb} {}: {reason}", FirstNames(&servers));
-        Finding { service: service.to_owned(), what, is_harmful }
-    };
-    groups.into_iter().map(finding).collect()
+
+    /// A server that could not be tried proves no harm.
+    fn may_serve(&self) -> bool {
+        self.standing != Standing::Idle
+            && (self.outcome.has_passed() || matches!(self.outcome, CheckOutcome::Skipped(_)))
+    }
 }
 
-/// The notes for the operator.
-///
-/// # Errors
-/// [`ErrorCode::Refused`]: on some node, the change would take out servers that work.
-pub(crate) fn decide(trials: Vec<Result<Trial, SilentNode>>) -> ApiResult<Vec<String>> {
-    let (mut nodes_of, mut untried) = (BTreeMap::<Finding, Vec<String>>::new(), Vec::new());
-    for trial in trials {
-        match trial {
-            Ok(Trial { node, findings }) => {
-                findings
-                    .into_iter()
-                    .for_each(|finding| nodes_of.entry(finding).or_default().push(node.clone()));
+/// The servers of one service, before and after a change.
+#[derive(Default)]
+pub(super) struct Servers {
+    pub(super) has_check: bool,
+    pub(super) has_same_check: bool,
+    pub(super) has_one_primary: bool,
+    /// Those that are new, or are checked or reached in a new way.
+    pub(super) added: Vec<Tried>,
+    /// Those that the change leaves as they are.
+    pub(super) kept: Vec<Tried>,
+    /// Those that the change removes or alters, with the running check.
+    pub(super) former: Vec<Tried>,
+}
+
+impl Servers {
+    /// Whether the trial of the added servers leaves room for harm, so that the others must be tried too.
+    pub(super) fn may_be_worse(&self, has_former: bool) -> bool {
+        let is_sound = self.added.iter().all(|server| server.outcome.has_passed())
+            && self.added.iter().any(|server| server.serves_as(Standing::Regular));
+        (has_former && !is_sound) || self.added.iter().any(|server| server.has_open_login)
+    }
+
+    pub(super) fn findings(&self, service: &str) -> Vec<TrialFinding> {
+        let mut findings = self.failures(service);
+        if !findings.iter().any(|finding| finding.is_harmful)
+            && let Some(what) = self.lost_service()
+        {
+            findings = vec![harm(service, Cause::NoServerLeft, what)];
+        }
+        findings.extend(self.open_login().map(|what| harm(service, Cause::OpenLogin, what)));
+        findings
+    }
+
+    fn after(&self) -> impl Iterator<Item = &Tried> {
+        self.added.iter().chain(&self.kept)
+    }
+
+    /// The added servers that do not pass the check, by the kind of their finding.
+    fn failures(&self, service: &str) -> Vec<TrialFinding> {
+        let mut groups: BTreeMap<(bool, &str), (Vec<&str>, &str)> = BTreeMap::new();
+        for server in self.added.iter().filter(|_| self.has_check) {
+            let (kind, reason) = match &server.outcome {
+                CheckOutcome::Passed(_) | CheckOutcome::MultiPrimary(_) => continue,
+                CheckOutcome::OtherRole(why) | CheckOutcome::Superseded(why) | CheckOutcome::Full(why) => {
+                    // The check works, and so does the server.
+                    if self.after().any(Tried::may_serve) {
+                        continue;
+                    }
+                    ((false, "would leave no server, not even"), why)
+                }
+                CheckOutcome::Skipped(why) => ((false, "could not be tried on"), why),
+                CheckOutcome::Starting(why) | CheckOutcome::Failed(why) | CheckOutcome::NotReady(why) => {
+                    if self.works_now(server) {
+                        ((true, "would take out"), why)
+                    } else {
+                        ((false, "fails on"), why)
+                    }
+                }
+            };
+            groups.entry(kind).or_insert((Vec::new(), reason)).0.push(&server.name);
+        }
+        let findings = groups.into_iter().map(|((is_harmful, verb), (servers, reason))| TrialFinding {
+            service: service.to_owned(),
+            what: format!("{verb} {}: {reason}", FirstNames(&servers)),
+            is_harmful,
+            cause: None,
+        });
+        findings.collect()
+    }
+
+    fn works_now(&self, server: &Tried) -> bool {
+        // A wrong port would move the writers to a second primary, and no rollback moves them back.
+        let has_other_port = |old: &Tried| {
+            let hosts = old.address.inet().zip(server.address.inet());
+            self.has_one_primary
+                && old.name == server.name
+                && hosts.is_some_and(|(old, new)| old.ip() == new.ip())
+        };
+        let mut working = self.former.iter().filter(|old| old.outcome.has_passed());
+        working.any(|old| old.address == server.address || has_other_port(old))
+    }
+
+    /// Describes the loss of the last server that works, or of the last regular one.
+    fn lost_service(&self) -> Option<String> {
+        let regular: Vec<&Tried> =
+            self.former.iter().filter(|old| old.serves_as(Standing::Regular)).collect();
+        if regular.is_empty() && !self.former.iter().any(|old| old.serves_as(Standing::Backup)) {
+            return None;
+        }
+        // A server that only becomes a backup goes on serving.
+        let is_as_good = |server: &Tried| {
+            server.standing == Standing::Regular
+                || regular.is_empty()
+                || regular.iter().any(|old| old.address == server.address)
+        };
+        if self.after().any(|server| server.may_serve() && is_as_good(server)) {
+            return None;
+        }
+        let failing: Vec<&Tried> = self.after().filter(|server| !server.may_serve()).collect();
+        let names: Vec<&str> = failing.iter().map(|server| server.name.as_str()).collect();
+        let reason = failing.iter().find_map(|server| reason(&server.outcome)).unwrap_or("it is drained");
+        Some(match (self.after().any(Tried::may_serve), names.is_empty()) {
+            (true, true) => "would leave only backups".to_owned(),
+            (true, false) => format!("would leave only backups, and not {}: {reason}", FirstNames(&names)),
+            (false, _) => format!("would leave no server, not even {}: {reason}", FirstNames(&names)),
+        })
+    }
+
+    fn open_login(&self) -> Option<String> {
+        let before = || self.former.iter().chain(&self.kept);
+        // While all servers are down, the same check proves nothing about them.
+        let may_have_been_open = self.has_same_check && !before().any(|old| old.outcome.has_passed());
+        if may_have_been_open || before().any(|old| old.has_open_login) {
+            return None;
+        }
+        let open = self.added.iter().filter(|server| server.has_open_login);
+        let names: Vec<&str> = open.map(|server| server.name.as_str()).collect();
+        (!names.is_empty()).then(|| {
+            let names = FirstNames(&names);
+            format!("logs in at {names} without a password, so every client of the service can do that too")
+        })
+    }
+}
+
+fn harm(service: &str, cause: Cause, what: String) -> TrialFinding {
+    TrialFinding { service: service.to_owned(), what, is_harmful: true, cause: Some(cause) }
+}
+
+fn reason(outcome: &CheckOutcome) -> Option<&str> {
+    match outcome {
+        CheckOutcome::Passed(_) | CheckOutcome::MultiPrimary(_) => None,
+        CheckOutcome::OtherRole(why)
+        | CheckOutcome::Superseded(why)
+        | CheckOutcome::Full(why)
+        | CheckOutcome::Starting(why)
+        | CheckOutcome::Failed(why)
+        | CheckOutcome::NotReady(why)
+        | CheckOutcome::Skipped(why) => Some(why),
+    }
+}
+
+/// The finding about the check of a virtual address's local program.
+pub(super) fn of_program(vip: &str, outcome: &CheckOutcome) -> Option<TrialFinding> {
+    let verb = if matches!(outcome, CheckOutcome::Skipped(_)) { "could not be tried on" } else { "fails on" };
+    let what = format!("{verb} its program: {}", reason(outcome)?);
+    Some(TrialFinding { service: vip.to_owned(), what, is_harmful: false, cause: None })
+}
+
+/// The findings of all nodes. One that several nodes have is given once.
+pub(crate) fn merge(trials: Vec<Trial>) -> Vec<Finding> {
+    let mut groups: BTreeMap<(String, String), (Cause, Vec<String>)> = BTreeMap::new();
+    for Trial { node, of_servers, .. } in trials {
+        for TrialFinding { service, what, is_harmful, cause } in of_servers {
+            let cause =
+                cause.unwrap_or(if is_harmful { Cause::CheckTakesOutServer } else { Cause::CheckFails });
+            let (gravest, nodes) = groups.entry((service, what)).or_insert((cause, Vec::new()));
+            if cause.kind() > gravest.kind() {
+                *gravest = cause;
             }
-            Err(SilentNode { node, why, .. }) => {
-                untried.push(format!("the checks were not tried on {node}: {why}"));
-            }
+            nodes.push(node.clone());
         }
     }
-    let is_refused = nodes_of.keys().any(|finding| finding.is_harmful);
-    nodes_of.retain(|finding, _| finding.is_harmful == is_refused);
-    let line = |(Finding { service, what, .. }, nodes): (&Finding, &Vec<String>)| {
+    let findings = groups.into_iter().map(|((service, what), (cause, nodes))| {
+        let (subject, remedy) = match cause {
+            Cause::NoServerLeft => ("change", "correct the servers, or start them first"),
+            Cause::CheckTakesOutServer => ("new check", "these servers work now, so correct the check"),
+            Cause::OpenLogin => ("new check", "make the servers require a password, and add it to the check"),
+            _ => ("new check", ""),
+        };
         let kind = if service.starts_with(VIP) { "" } else { "service " };
-        format!("from {}, the new check of {kind}{service} {what}", nodes.join(" and "))
-    };
-    let mut lines: Vec<String> = nodes_of.iter().take(FINDINGS_SHOWN).map(line).collect();
-    if let Some(more @ 1..) = nodes_of.len().checked_sub(FINDINGS_SHOWN) {
-        lines.push(format!("and {more} more results of new checks"));
-    }
-    if is_refused {
-        let remedy =
-            "nothing was changed; these servers work now: correct the check, or add --force to take them out";
-        return Err(ApiError::new(ErrorCode::Refused, lines.join("; "), remedy));
-    }
-    lines.extend(untried);
-    Ok(lines)
+        let what = format!("from {}, the {subject} of {kind}{service} {what}", nodes.join(" and "));
+        Finding::general(cause, what, remedy).about(service)
+    });
+    findings.collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
     use std::time::Duration;
 
     use super::*;
 
-    fn decided(outcomes: &[(CheckOutcome, bool)]) -> Result<Vec<String>, String> {
-        let tried = outcomes.iter().cloned().enumerate();
-        let tried = tried.map(|(at, (outcome, passes_now))| TrialResult {
-            server: format!("s{at}"),
-            outcome,
-            passes_now,
+    /// Each server is a digit and letters: `+` passes, `-` fails, `r` is a replica, `?` was skipped; `b` is a backup, `d` is
+    /// drained, `o` has an open login.
+    fn tried(servers: &str) -> Vec<Tried> {
+        let all = servers.split_whitespace().map(|word| Tried {
+            name: format!("s{}", &word[..1]),
+            address: SocketAddr::from(([10, 0, 0, word.as_bytes()[0]], 80)).into(),
+            standing: match word.as_bytes().get(2) {
+                Some(b'b') => Standing::Backup,
+                Some(b'd') => Standing::Idle,
+                _ => Standing::Regular,
+            },
+            outcome: match word.as_bytes()[1] {
+                b'+' => CheckOutcome::Passed(Duration::ZERO),
+                b'-' => CheckOutcome::Failed("refused".into()),
+                b'r' => CheckOutcome::OtherRole("replica".into()),
+                _ => CheckOutcome::Skipped("no route".into()),
+            },
+            has_open_login: word.ends_with('o'),
         });
-        let findings = findings("db", &tried.collect::<Vec<_>>());
-        let trial = |node: &str| Ok(Trial { node: node.to_owned(), findings: findings.clone() });
-        decide(vec![trial("lb1"), trial("lb2")]).map_err(|refusal| refusal.error)
+        all.collect()
+    }
+
+    fn found(former: &str, kept: &str, added: &str) -> Vec<Finding> {
+        let servers = Servers {
+            has_check: true,
+            former: tried(former),
+            kept: tried(kept),
+            added: tried(added),
+            ..Servers::default()
+        };
+        let of_servers = servers.findings("db");
+        assert!(servers.may_be_worse(!former.is_empty()) || of_servers.iter().all(|it| !it.is_harmful));
+        let trial =
+            |node: &str| Trial { node: node.to_owned(), of_servers: of_servers.clone(), of_machine: None };
+        merge(vec![trial("lb1"), trial("lb2")])
     }
 
     #[test]
-    fn a_failure_refuses_the_change_only_if_the_server_works_now() {
-        let (passed, failed) =
-            (CheckOutcome::Passed(Duration::ZERO), CheckOutcome::Failed("no such user".into()));
-        let refusal = "from lb1 and lb2, the new check of service db would take out s1: no such user";
-        assert_eq!(decided(&[(passed, false), (failed.clone(), true)]), Err(refusal.into()));
-        let note = "from lb1 and lb2, the new check of service db fails on s0: no such user";
-        assert_eq!(decided(&[(failed, false)]), Ok(vec![note.into()]));
-    }
-
-    #[test]
-    fn another_role_or_a_full_server_is_no_failure_unless_no_server_is_left() {
-        for outcome in [CheckOutcome::OtherRole("replica".into()), CheckOutcome::Full("too many".into())] {
-            let writer = (CheckOutcome::MultiPrimary(Duration::ZERO), false);
-            assert_eq!(decided(&[writer, (outcome.clone(), true)]), Ok(Vec::new()));
-            assert!(decided(&[(outcome.clone(), true)]).unwrap_err().contains("no server"));
-            assert_eq!(decided(&[(outcome, false)]).unwrap().len(), 1);
+    fn only_what_a_change_makes_worse_is_harm() {
+        use Cause::{CheckFails, CheckTakesOutServer, NoServerLeft, OpenLogin};
+        for (former, kept, added, expected) in [
+            ("1+ 2+", "", "1+ 2-", &[CheckTakesOutServer][..]),
+            ("1-", "", "1-", &[CheckFails]),
+            ("1+ 2+", "", "3- 4-", &[NoServerLeft]),
+            ("1+ 2+", "", "3+ 4-", &[CheckFails]),
+            ("1- 2-", "", "3-", &[CheckFails]),
+            ("1+", "", "3?", &[CheckFails]),
+            ("1+", "2-", "", &[NoServerLeft]),
+            ("1+", "2+d", "", &[NoServerLeft]),
+            ("1+d", "2-", "", &[]),
+            ("1+", "2+", "", &[]),
+            ("1+", "2+b", "3-", &[NoServerLeft]),
+            ("1+", "", "1+b 3-", &[CheckFails]),
+            ("2+b", "1-", "", &[NoServerLeft]),
+            ("1+ 2+", "", "1+ 2r", &[]),
+            ("1+", "", "1r", &[NoServerLeft]),
+            ("", "", "1r", &[CheckFails]),
+            ("", "", "1+o", &[OpenLogin]),
+            ("", "1+", "2+o", &[OpenLogin]),
+            ("", "1+o", "2+o", &[]),
+        ] {
+            let causes: Vec<Cause> = found(former, kept, added).iter().map(|finding| finding.cause).collect();
+            assert_eq!(causes, expected, "{former} | {kept} | {added}");
         }
+    }
+
+    #[test]
+    fn a_finding_of_several_nodes_is_given_once() {
+        let what = &found("1+", "", "1-")[0].problem.what;
+        assert_eq!(what, "from lb1 and lb2, the new check of service db would take out s1: refused");
     }
 }

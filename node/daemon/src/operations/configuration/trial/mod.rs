@@ -1,9 +1,9 @@
-//! Tries new and changed health checks once on each node, before their configuration is committed.
+//! Tries the servers that a change concerns once from this node, before the change is committed.
 //!
-//! A server that does not pass the new check gets the running one right afterwards. That distinguishes a wrong check
-//! from a server that is down, whatever the age of this node's last results.
+//! The servers of the running version are tried right afterwards if that matters. That distinguishes a wrong edit from
+//! an outage, whatever the age of this node's last results, and also at a start, which has none.
 
-pub mod findings;
+pub(super) mod findings;
 mod programs;
 
 use std::collections::HashMap;
@@ -12,95 +12,144 @@ use std::time::Duration;
 
 use cygnet_config::all_servers;
 use cygnet_config::model::{
-    Check, CheckKind, ClusterConfig, DataPath, Endpoint, Role, SendExpect, Server, Service, Source, Transport,
+    Check, ClusterConfig, DataPath, Endpoint, Role, Server, Service, Source, Transport,
 };
 use cygnet_config::shared_files::with_copies;
+use cygnet_ha::state;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::health::CheckOutcome;
 use cygnet_traffic::health::probe::{Target, probe};
 use cygnet_traffic::plan::{Admin, Plan, Registry, ServicePlan, SourceAddress};
+use futures_util::future::join_all;
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::ConfigManager;
 use super::preflight::read_network;
 use crate::base::secrets::passwords;
+use crate::base::task;
+use crate::features::health::connect_test::{TestResult, TestTarget};
+use crate::features::health::open_logins::clients_resemble_check;
 use crate::features::health::target::target;
-use crate::shared::context::Traffic;
+use crate::shared::drained_machines::drained_servers;
 use crate::shared::network::sources::{NetworkView, source_towards, virtual_addresses};
-use crate::shared::parsed;
-use crate::shared::peer::message::{PeerRequest, PeerResponse};
-use crate::shared::running::FILE;
-use crate::types::configuration::Trial;
-use crate::types::connections::{Gap, SilentNode};
-use findings::{TrialResult, findings, passes};
+use crate::types::configuration::TrialFinding;
+use findings::{Servers, Standing, Tried};
 
 /// The time limit for all checks of a node together.
-const TIMEOUT: Duration = Duration::from_secs(12);
-/// The time that another node gets beyond that, to read its files and routes.
-const PEER_MARGIN: Duration = Duration::from_secs(4);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(12);
 /// Maximum number of concurrent checks.
 const CONCURRENT_MAX: usize = 128;
-/// A longer text may not fit into a request. The other nodes have it from their preflight.
-pub(super) const TEXT_SENT_MAX: usize = 256 * 1024;
 /// Maximum number of findings of a node, so that they fit into a response.
 const FINDINGS_MAX: usize = 1024;
 
-/// Tries the checks on all nodes that carry traffic. Empty if no check has changed.
-pub(crate) async fn everywhere(manager: &ConfigManager, text: &str) -> Vec<Result<Trial, SilentNode>> {
-    let running = Arc::clone(&manager.node.running.borrow().configured);
-    let olds = Predecessors::of(&running);
-    let checked =
-        parsed::cluster(text, FILE).ok().map(|new| with_copies(new, &manager.node.config.state_dir));
-    let Some(new) = checked.filter(|new| {
-        new.services.iter().any(|service| is_changed(service, &olds))
-            || !programs::changed(new, &running).is_empty()
-    }) else {
-        return Vec::new();
-    };
-    let request = match text.len() > TEXT_SENT_MAX {
-        true => PeerRequest::TryChecksOf(parsed::digest(text)),
-        false => PeerRequest::TryChecks(text.to_owned()),
-    };
-    let body = |done| if let PeerResponse::Trial(trial) = done { Some(trial) } else { None };
-    let others = manager.peers.broadcast(None, request, TIMEOUT + PEER_MARGIN, body);
-    let (own, others) = tokio::join!(here(manager, new), others);
-    let own = own.map_err(|why| SilentNode { node: manager.node.config.name.clone(), gap: Gap::Node, why });
-    let others = others.into_iter().map(|response| response.map(|response| response.body));
-    manager.traffic.is_some().then_some(own).into_iter().chain(others).collect()
-}
-
-/// Tries the checks on this node.
-///
 /// # Errors
-/// This node carries no traffic, or its routes cannot be read.
-pub(crate) async fn here(manager: &ConfigManager, new: Arc<ClusterConfig>) -> Result<Trial, String> {
-    let new = with_copies(new, &manager.node.config.state_dir);
-    let vips = programs::changed(&new, &manager.node.running.borrow().configured);
+/// This node's routes cannot be read.
+pub(super) async fn run(
+    manager: &ConfigManager,
+    old: Arc<ClusterConfig>,
+    new: Arc<ClusterConfig>,
+) -> Result<Vec<TrialFinding>, String> {
+    let [old, new] = [old, new].map(|cluster| with_copies(cluster, &manager.node.config.state_dir));
+    let vips = programs::changed(&new, &old);
     let own = manager.clone();
-    let services = Traffic::blocking(manager.traffic.as_ref(), move |traffic| {
-        candidates(&own, &new, &traffic.workers.plan())
-    })
-    .await;
-    let (deadline, permits) = (Instant::now() + TIMEOUT, Arc::new(Semaphore::new(CONCURRENT_MAX)));
-    let mut started = Vec::new();
-    for (service, candidates) in services.ok_or("it carries no traffic")?? {
-        let mut checks = JoinSet::new();
-        for candidate in candidates {
-            checks.spawn(candidate.run(Arc::clone(&permits), deadline));
-        }
-        started.push((service, checks));
-    }
-    let mut all = programs::run(manager, vips).await;
-    for (service, checks) in started {
-        let mut tried = checks.join_all().await;
-        tried.sort_by(|one, other| one.server.cmp(&other.server));
-        all.extend(findings(&service, &tried));
-    }
+    let services = task::spawn_blocking(move || prepare(&own, &old, &new)).await;
+    let services = services.map_err(|error| error.to_string())??;
+    let limits =
+        Limits { deadline: Instant::now() + TIMEOUT, permits: Arc::new(Semaphore::new(CONCURRENT_MAX)) };
+    let of_services = join_all(services.into_iter().map(|service| service.run(&limits)));
+    let (mut all, of_services) = tokio::join!(programs::run(manager, vips), of_services);
+    all.extend(of_services.into_iter().flatten());
     all.sort_by_key(|finding| !finding.is_harmful);
     all.truncate(FINDINGS_MAX);
-    Ok(Trial { node: manager.node.config.name.clone(), findings: all })
+    Ok(all)
+}
+
+#[derive(Clone)]
+struct Limits {
+    deadline: Instant,
+    permits: Arc<Semaphore>,
+}
+
+/// A service that the change concerns. Its servers are grouped as in [`Servers`].
+struct ServiceTrial {
+    new: Arc<Service>,
+    has_same_check: bool,
+    added: Vec<Candidate>,
+    kept: Vec<Candidate>,
+    former: Vec<Candidate>,
+}
+
+impl ServiceTrial {
+    async fn run(self, limits: &Limits) -> Vec<TrialFinding> {
+        let check = self.new.check.as_deref();
+        let mut servers = Servers {
+            has_check: check.is_some(),
+            has_same_check: self.has_same_check,
+            has_one_primary: check.is_some_and(|check| check.role() == Role::Primary),
+            added: try_all(self.added, limits).await,
+            ..Servers::default()
+        };
+        if servers.may_be_worse(!self.former.is_empty()) {
+            (servers.kept, servers.former) =
+                tokio::join!(try_all(self.kept, limits), try_all(self.former, limits));
+        }
+        servers.findings(&self.new.name)
+    }
+}
+
+async fn try_all(candidates: Vec<Candidate>, limits: &Limits) -> Vec<Tried> {
+    let tasks: tokio::task::JoinSet<_> = candidates.into_iter().map(|it| it.run(limits.clone())).collect();
+    let mut tried = tasks.join_all().await;
+    tried.sort_by(|one, other| one.name.cmp(&other.name));
+    tried
+}
+
+/// A server of the new or of the running version.
+struct Candidate {
+    name: String,
+    settings: Server,
+    standing: Standing,
+    /// Whether the server could take a client for the check.
+    resembles_clients: bool,
+    test: Test,
+}
+
+enum Test {
+    Check(Box<Target>),
+    /// For a service without a check.
+    Connect(TestTarget),
+    Impossible(String),
+}
+
+impl Candidate {
+    async fn run(self, limits: Limits) -> Tried {
+        let _permit = limits.permits.acquire().await;
+        let late = |_| CheckOutcome::Skipped(format!("the trial ends after {} s", TIMEOUT.as_secs()));
+        let outcome = timeout_at(limits.deadline, self.test.run()).await.unwrap_or_else(late);
+        let is_open = matches!(&self.test, Test::Check(target) if target.memory.has_open_login());
+        Tried {
+            name: self.name,
+            address: self.settings.address,
+            standing: self.standing,
+            outcome,
+            has_open_login: is_open && self.resembles_clients,
+        }
+    }
+}
+
+impl Test {
+    async fn run(&self) -> CheckOutcome {
+        match self {
+            Self::Check(target) => probe(target).await,
+            Self::Connect(target) => match target.test().await {
+                // The test ends before a lost packet is repeated.
+                TestResult::Failed(_) => target.test().await.into(),
+                result => result.into(),
+            },
+            Self::Impossible(why) => CheckOutcome::Skipped(why.clone()),
+        }
+    }
 }
 
 /// The running services, by their names and by their listeners with their host names.
@@ -134,123 +183,135 @@ impl<'r> Predecessors<'r> {
     }
 }
 
-/// Whether a service has a check that is new, or that reaches one of its servers in another way than before.
-fn is_changed<'r>(service: &'r Service, running: &Predecessors<'r>) -> bool {
-    let Some(check) = &service.check else { return false };
-    let Some(old) = running.get(service) else { return true };
+/// Whether two versions of a service check their servers in the same way.
+fn has_same_check(old: &Service, new: &Service) -> bool {
     let request = |check: &Check| {
         (check.kind.clone(), check.steps.clone(), check.password.clone(), check.tls.clone(), check.timeout)
     };
-    let transport = |server: &Server| {
-        (server.check_port, server.proxy_protocol, server.proxy_version, server.tls.clone())
-    };
-    let is_reached_otherwise = |server: &Server| {
-        all_servers(old)
-            .any(|before| before.address == server.address && transport(before) != transport(server))
-    };
-    let has_other_port = |server: &Server| {
-        all_servers(old)
-            .any(|before| before.name == server.name && differ_in_port(&before.address, &server.address))
-    };
-    old.check.as_deref().map(request) != Some(request(check))
-        || old.source != service.source
-        || all_servers(service).any(|server| is_reached_otherwise(server) || has_other_port(server))
+    old.check.as_deref().map(request) == new.check.as_deref().map(request)
+        && old.source == new.source
+        && (new.check.is_none() || clients_resemble_check(old) == clients_resemble_check(new))
 }
 
-fn differ_in_port(one: &Endpoint, other: &Endpoint) -> bool {
-    one.inet()
-        .zip(other.inet())
-        .is_some_and(|(one, other)| one.ip() == other.ip() && one.port() != other.port())
+/// What decides how a server is reached, and when it gets clients.
+fn reach(server: &Server) -> impl PartialEq {
+    let Server { address, tier, check_port, proxy_protocol, proxy_version, http2, tls, .. } = server;
+    (address, tier, check_port, proxy_protocol, proxy_version, http2, tls)
 }
 
-/// A server with its new check and its running one. An error is the reason why the check cannot run.
-struct Candidate {
-    server: String,
-    new: Result<Target, String>,
-    running: Option<Target>,
-}
-
-impl Candidate {
-    async fn run(self, permits: Arc<Semaphore>, deadline: Instant) -> TrialResult {
-        let _permit = permits.acquire().await;
-        let late = |_| CheckOutcome::Skipped(format!("the trial ends after {} s", TIMEOUT.as_secs()));
-        let outcome = match &self.new {
-            Ok(target) => timeout_at(deadline, probe(target)).await.unwrap_or_else(late),
-            Err(why) => CheckOutcome::Skipped(why.clone()),
-        };
-        let passes_now = match &self.running {
-            Some(target) if !passes(&outcome) => {
-                timeout_at(deadline, probe(target)).await.is_ok_and(|now| passes(&now))
-            }
-            _ => false,
-        };
-        TrialResult { server: self.server, outcome, passes_now }
+fn needs_trial(old: Option<&Service>, new: &Service) -> bool {
+    match old {
+        _ if new.servers.is_empty() => false,
+        None => new.check.is_some(),
+        Some(old) => !has_same_check(old, new) || all_servers(old).map(reach).ne(all_servers(new).map(reach)),
     }
 }
 
-/// The servers to try, by service. Blocks on files and on the kernel.
-fn candidates(
+/// The services to try. Blocks on files and on the kernel.
+fn prepare(
     manager: &ConfigManager,
+    old: &ClusterConfig,
     new: &ClusterConfig,
-    current: &Plan,
-) -> Result<Vec<(String, Vec<Candidate>)>, String> {
-    let running = Arc::clone(&manager.node.running.borrow());
-    let olds = Predecessors::of(&running.configured);
-    let changed = new.services.iter().filter(|service| is_changed(service, &olds));
-    let running_names: HashMap<&str, &str> =
-        changed.clone().filter_map(|it| Some((&*it.name, &*olds.get(it)?.name))).collect();
-    // Without their TLS towards clients, so that no certificate is loaded.
-    let services = changed.map(|service| Service { tls: None, ..service.clone() }).collect();
-    let new = ClusterConfig {
-        vips: new.vips.clone(),
-        acls: new.acls.clone(),
-        services,
-        ..ClusterConfig::default()
-    };
-    let plan = plan(manager, &manager.names.resolved_for_trial(&new, &running.made_from.names))?;
-    let kept = manager.kept.watch().borrow().clone();
-    let targets = |service: &ServicePlan, check: &Arc<Check>| -> Vec<Result<Target, String>> {
-        let password = check.password.as_ref().map(|place| passwords::read(place, &kept)).transpose();
-        let target = |at| Ok(Target { password: password.clone()?, ..target(service, at, check) });
-        (0..service.servers.len()).map(target).collect()
-    };
-    let connects = Arc::new(Check::new(CheckKind::Tcp(SendExpect::default())));
-    let of_service = |service: &Arc<ServicePlan>| {
-        let old = running_names.get(&*service.name).and_then(|old| current.service(old));
-        let mut before = Vec::new();
-        if let Some(old) = old
-            && let Some(check) =
-                old.check.as_ref().or((old.settings.transport == Transport::Tcp).then_some(&connects))
-        {
-            before.extend(old.servers.iter().zip(targets(old, check)));
+) -> Result<Vec<ServiceTrial>, String> {
+    let predecessors = Predecessors::of(old);
+    let changed: Vec<&Service> =
+        new.services.iter().filter(|service| needs_trial(predecessors.get(service), service)).collect();
+    if changed.is_empty() {
+        return Ok(Vec::new());
+    }
+    let olds: HashMap<&str, &Service> = changed
+        .iter()
+        .filter_map(|service| Some((service.name.as_str(), predecessors.get(service)?)))
+        .collect();
+    // Several new services can have one predecessor.
+    let distinct: HashMap<&str, &Service> = olds.values().map(|old| (old.name.as_str(), *old)).collect();
+    let old_plan = plan(manager, old, distinct.into_values())?;
+    let new_plan = plan(manager, new, changed.into_iter())?;
+
+    let mut trials = Vec::new();
+    for service in &new_plan.services {
+        let before = olds.get(&*service.name).and_then(|old| old_plan.service(&old.name));
+        let has_same_check = before.is_some_and(|before| has_same_check(&before.settings, &service.settings));
+        let mut former = before.map(|before| candidates(manager, before)).unwrap_or_default();
+        // A host that responds does not prove that its program would pass a check.
+        if service.check.is_some() {
+            former.retain(|server| !matches!(server.test, Test::Connect(TestTarget::Host(_))));
         }
-        let has_one_primary = service.check.as_ref()?.role() == Role::Primary;
-        let candidates =
-            service.servers.iter().zip(targets(service, service.check.as_ref()?)).map(|(server, new)| {
-                let running = before.iter().find(|(old, _)| old.address == server.address).or_else(|| {
-                    // A wrong port would move the writers to a second primary, and no rollback moves them back.
-                    before.iter().find(|(old, _)| {
-                        has_one_primary
-                            && old.name == server.name
-                            && differ_in_port(&old.address, &server.address)
-                    })
-                });
-                let unresolved = || "its host name has no address on this node yet".to_owned();
-                Candidate {
-                    server: server.name.to_string(),
-                    new: if server.address.named().is_some() { Err(unresolved()) } else { new },
-                    running: running.and_then(|(_, target)| target.clone().ok()),
+        let mut added = Vec::new();
+        let mut kept = Vec::new();
+        for server in candidates(manager, service) {
+            let is_same = |old: &Candidate| {
+                has_same_check
+                    && old.standing == server.standing
+                    && reach(&old.settings) == reach(&server.settings)
+            };
+            match former.iter().position(is_same) {
+                Some(position) => {
+                    former.swap_remove(position);
+                    kept.push(server);
                 }
-            });
-        Some((service.name.to_string(), candidates.collect()))
-    };
-    Ok(plan.services.iter().filter_map(of_service).collect())
+                None => added.push(server),
+            }
+        }
+        trials.push(ServiceTrial { new: Arc::clone(&service.settings), has_same_check, added, kept, former });
+    }
+    Ok(trials)
 }
 
-/// A plan that only serves the trial. It shares no state with the running one.
-fn plan(manager: &ConfigManager, config: &ClusterConfig) -> Result<Plan, String> {
-    let network = NetworkView::from(read_network()?);
+fn candidates(manager: &ConfigManager, service: &ServicePlan) -> Vec<Candidate> {
+    let kept = manager.kept.watch().borrow().clone();
+    let place = service.check.as_ref().and_then(|check| check.password.as_ref());
+    let password = place.map(|place| passwords::read(place, &kept)).transpose();
+    let resembles_clients = clients_resemble_check(&service.settings);
+    let mut candidates = Vec::new();
+    for (position, server) in service.servers.iter().enumerate() {
+        let test = match (&service.check, &password) {
+            _ if server.address.named().is_some() => {
+                Test::Impossible("its host name has no address on this node yet".to_owned())
+            }
+            (Some(check), Ok(password)) => Test::Check(Box::new(Target {
+                password: password.clone(),
+                ..target(service, position, check)
+            })),
+            (Some(_), Err(why)) => Test::Impossible(why.clone()),
+            (None, _) => TestTarget::of(service, position)
+                .map_or_else(|| Test::Impossible("it has no test".to_owned()), Test::Connect),
+        };
+        let standing = if server.admin != Admin::Ready || service.abuse == Some(position) {
+            Standing::Idle
+        } else if server.settings.tier > 0 || service.emergency == Some(position) {
+            Standing::Backup
+        } else {
+            Standing::Regular
+        };
+        let settings = server.settings.clone();
+        candidates.push(Candidate {
+            name: server.name.to_string(),
+            settings,
+            standing,
+            resembles_clients,
+            test,
+        });
+    }
+    candidates
+}
 
+/// A plan of some `services` of a configuration, which only serves the trial. It shares no state with the running one.
+fn plan<'c>(
+    manager: &ConfigManager,
+    whole: &ClusterConfig,
+    services: impl Iterator<Item = &'c Service>,
+) -> Result<Plan, String> {
+    let part = ClusterConfig {
+        vips: whole.vips.clone(),
+        acls: whole.acls.clone(),
+        // Without their TLS towards clients, so that no certificate is loaded.
+        services: services.map(|service| Service { tls: None, ..service.clone() }).collect(),
+        ..ClusterConfig::default()
+    };
+    let replicated = Arc::clone(&manager.node.replicated.borrow());
+    let config = &manager.names.resolved_for_trial(&part, &replicated.names);
+    let network = NetworkView::from(read_network()?);
     let known_virtual = virtual_addresses(config, &manager.node.known_virtual(), &network);
     let source = |service: &Service, server: &Server| {
         let Endpoint::Inet(address) = server.address else { return Ok(SourceAddress::Kernel) };
@@ -266,8 +327,14 @@ fn plan(manager: &ConfigManager, config: &ClusterConfig) -> Result<Plan, String>
         )
         .map(SourceAddress::Fixed)
     };
+    let with_machine = drained_servers(config, &replicated.machines);
+    let admin = |service: &str, server: &str| {
+        let is_drained = replicated.servers.get(service, server) == state::Admin::Drain
+            || with_machine.contains_key(&(service, server));
+        if is_drained { Admin::Drain } else { Admin::Ready }
+    };
     let registry = Registry::new(1).with_certificates(Arc::clone(&manager.kept));
-    Ok(registry.plan(config, &ClientTable::new(64), &|_, _| Admin::Ready, &source))
+    Ok(registry.plan(config, &ClientTable::new(64), &admin, &source))
 }
 
 #[cfg(test)]
@@ -275,23 +342,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_check_is_tried_when_a_server_gets_another_port_but_not_when_it_is_replaced() {
-        let with_server = |address: &str| {
+    fn a_service_is_tried_when_its_check_or_the_way_to_its_servers_changes() {
+        let service = |keys: &str, server: &str| {
             let text = format!(
-                "[[service]]\nname = 'db'\nlisten = ['10.0.0.1:5432']\ncheck = {{ type = 'tcp' }}\n\
-                 server = [{{ name = 's1', address = '{address}' }}]"
+                "[[service]]\nname = 'db'\nlisten = ['10.0.0.1:5432']\n{keys}\nserver = [{{ name = 's1', {server} }}]"
             );
-            cygnet_config::parse_cluster(&text, "c.toml").unwrap()
+            cygnet_config::parse_cluster(&text, "c.toml").unwrap().services.remove(0)
         };
-        let running = with_server("10.1.0.11:5432");
-        for (address, is_tried) in
-            [("10.1.0.11:5432", false), ("10.1.0.11:5423", true), ("10.1.0.12:5432", false)]
-        {
-            assert_eq!(
-                is_changed(&with_server(address).services[0], &Predecessors::of(&running)),
-                is_tried,
-                "{address}"
-            );
+        let running = service("", "address = '10.1.0.11:5432'");
+        for (keys, server, is_tried) in [
+            ("max = 7", "address = '10.1.0.11:5432', weight = 2", false),
+            ("check = { type = 'tcp' }", "address = '10.1.0.11:5432'", true),
+            ("", "address = '10.1.0.11:5423'", true),
+            ("", "address = '10.1.0.12:5432'", true),
+        ] {
+            assert_eq!(needs_trial(Some(&running), &service(keys, server)), is_tried, "{keys} {server}");
         }
     }
 }

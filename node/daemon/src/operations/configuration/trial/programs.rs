@@ -8,12 +8,12 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::TIMEOUT;
-use super::findings::{TrialResult, findings};
+use super::findings::of_program;
 use crate::base::secrets::passwords;
 use crate::base::task;
 use crate::features::health::{Key, local};
 use crate::operations::configuration::ConfigManager;
-use crate::types::configuration::Finding;
+use crate::types::configuration::TrialFinding;
 
 /// The addresses whose checks do not run yet. A running command is left out whatever its timing, because a script may
 /// rely on never running twice at once.
@@ -26,7 +26,7 @@ pub(super) fn changed(new: &ClusterConfig, running: &ClusterConfig) -> Vec<Vip> 
     new.vips.iter().filter(|vip| vip.check.as_ref().is_some_and(|it| !is_running(it))).cloned().collect()
 }
 
-pub(super) async fn run(manager: &ConfigManager, vips: Vec<Vip>) -> Vec<Finding> {
+pub(super) async fn run(manager: &ConfigManager, vips: Vec<Vip>) -> Vec<TrialFinding> {
     let kept = manager.kept.watch().borrow().clone();
     let prepare = move || {
         let with_password = |((vip, _), target): (Key, Target)| {
@@ -43,10 +43,10 @@ pub(super) async fn run(manager: &ConfigManager, vips: Vec<Vip>) -> Vec<Finding>
                 Ok(target) => timeout(TIMEOUT, check(manager, &target)).await.unwrap_or_else(late),
                 Err(why) => CheckOutcome::Skipped(why),
             };
-            findings(&vip, &[TrialResult { server: "its program".to_owned(), outcome, passes_now: false }])
+            of_program(&vip, &outcome)
         });
     }
-    join_all(checks).await.concat()
+    join_all(checks).await.into_iter().flatten().collect()
 }
 
 async fn check(manager: &ConfigManager, target: &Target) -> CheckOutcome {

@@ -1,0 +1,172 @@
+//! Every way to change the configuration finds the same harm, and a start survives any edit.
+
+use std::fs;
+use std::net::{SocketAddr, TcpListener};
+
+use cygnet_netlink::sockets::stream::{self, Listening};
+
+use super::user::{Client, User, server};
+use super::{assert_fails, serves};
+use crate::node::until;
+
+/// A port that refuses connections, for as long as its socket lives.
+fn closed_port() -> (TcpListener, SocketAddr) {
+    let bound = TcpListener::from(stream::listen(([127, 0, 0, 1], 0).into(), Listening::default()).unwrap());
+    let address = bound.local_addr().unwrap();
+    (bound, address)
+}
+
+fn with_servers(user: &User, servers: &str) -> String {
+    let site = user.site(([127, 0, 0, 1], 1).into());
+    site.replace("servers = ['127.0.0.1:1']", servers)
+}
+
+fn restart(user: &mut User) {
+    user.end("TERM");
+    user.start("cygnet run site.toml");
+}
+
+#[track_caller]
+fn assert_runs_stored_version(user: &User, why: &str) {
+    serves(user, "app");
+    until(why, || {
+        let status = user.cygnet("status --check");
+        status.out.starts_with("DEGRADED") && status.out.contains(why)
+    });
+}
+
+#[test]
+fn each_command_a_signal_an_upgrade_and_a_start_refuse_the_same_harm() {
+    let mut user = User::ordinary();
+    let app = server("app");
+    let sorry = server("sorry");
+    let (_bound, dead) = closed_port();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let with_backup = |address: SocketAddr| {
+        let servers = format!(
+            "server = [{{ name = 'app', address = '{address}' }}, {{ name = 'sorry', address = '{sorry}', backup = true }}]"
+        );
+        with_servers(&user, &servers)
+    };
+    let working = with_backup(app);
+    let edits = [
+        (user.site(dead), "would leave no server"),
+        (user.site(dead) + "check = { type = 'http' }\n", "would leave no server"),
+        (with_backup(dead), "would leave only backups"),
+        (working.clone() + "check = { type = 'http', expect = 204 }\n", "would take out app"),
+        (working.replace(&user.listen.to_string(), &taken.local_addr().unwrap().to_string()), "site.toml:3:"),
+        (working.replace("localhost", "other.test"), "keeps none of the former sites"),
+    ];
+    user.serve(&working);
+    for (text, why) in &edits {
+        user.write("site.toml", text);
+        for command in
+            ["config check", "config diff", "config apply --dry-run", "config apply --yes", "reload"]
+        {
+            assert_fails(&user.cygnet(command), 6, &[why, "--force"]);
+        }
+        restart(&mut user);
+        assert_runs_stored_version(&user, why);
+    }
+    let (text, why) = &edits[0];
+    user.write("site.toml", text);
+    user.signal("HUP");
+    assert_runs_stored_version(&user, why);
+    assert!(user.cygnet("upgrade").out.contains(why));
+    assert_runs_stored_version(&user, why);
+    assert_eq!(user.cygnet("config show").out, working);
+}
+
+#[test]
+fn force_names_all_harm_and_the_repair_needs_none() {
+    let mut user = User::ordinary();
+    let app = server("app");
+    let (_bound, dead) = closed_port();
+    let (_also_bound, also_dead) = closed_port();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let page = format!("[page]\nlisten = ['{}']\ntls = false\npublic = true\n", taken.local_addr().unwrap());
+    user.serve(&user.site(app));
+    user.write("site.toml", &(user.site(dead) + &page));
+    assert_fails(
+        &user.cygnet("config apply --yes"),
+        6,
+        &["2 reasons", "would leave no server", "has the port"],
+    );
+    let forced = user.cygnet("config apply --yes --force");
+    assert!(forced.ok() && forced.out.matches("overridden by --force").count() == 2, "{forced:?}");
+
+    // During the outage, a server that has not started yet is no worse.
+    for server in [also_dead, app] {
+        user.write("site.toml", &(user.site(server) + &page));
+        let reloaded = user.cygnet("reload");
+        assert!(reloaded.ok(), "{reloaded:?}");
+    }
+    serves(&user, "app");
+    assert_fails(&user.cygnet("config rollback --yes"), 6, &["would leave no server"]);
+}
+
+#[test]
+fn a_start_with_wrong_files_runs_the_stored_version_until_they_are_right() {
+    let mut user = User::ordinary();
+    let site = user.site(server("app"));
+    user.serve(&site);
+    for (text, why) in [
+        (format!("{site}stiky = '30m'\n"), "site.toml:6:1"),
+        (site.replace("tls = false", "tls.certificate = 'none.pem'"), "site.toml:4:"),
+        (format!("{site}rule = [{{ path = '/', basic_auth = 'shared:none' }}]\n"), "none"),
+        (String::new(), "nothing to serve"),
+    ] {
+        user.write("site.toml", &text);
+        restart(&mut user);
+        assert_runs_stored_version(&user, why);
+        assert!(user.log().contains("Cygnet serves the stored v1"), "{}", user.log());
+    }
+    fs::remove_file(user.path("site.toml")).unwrap();
+    restart(&mut user);
+    assert_runs_stored_version(&user, "cannot read");
+
+    user.write("site.toml", &site);
+    until("the right files end the condition", || user.cygnet("status --check").ok());
+}
+
+#[test]
+fn a_start_takes_an_edit_while_no_server_is_up_yet() {
+    let mut user = User::ordinary();
+    let (_bound, former) = closed_port();
+    let (_also_bound, next) = closed_port();
+    user.serve(&user.site(former));
+    let edited = user.site(next) + "check = { type = 'http' }\n";
+    user.write("site.toml", &edited);
+    restart(&mut user);
+    assert_eq!(user.cygnet("config show").out, edited);
+}
+
+#[test]
+fn the_version_of_another_file_neither_stands_in_nor_counts_as_removed() {
+    let mut user = User::ordinary();
+    user.serve(&user.site(server("app")));
+    user.end("TERM");
+    let other = user.site(server("other")).replace("localhost", "other.test");
+    user.write("other.toml", &format!("{other}stiky = '30m'\n"));
+    assert_fails(&user.run("cygnet run other.toml"), 78, &["other.toml:6:1"]);
+    user.write("other.toml", &other);
+    user.start("cygnet run other.toml");
+    assert_eq!(Client::connect(user.listen).unwrap().get_with("/", "Host: other.test").unwrap(), "other");
+}
+
+#[test]
+fn a_port_that_another_program_has_taken_since_the_stop_costs_only_its_own_clients() {
+    let mut user = User::ordinary();
+    let app = server("app");
+    let second = SocketAddr::new(user.listen.ip(), 8081);
+    user.serve(&format!(
+        "{}[[service]]\nname = 'more'\nlisten = ['{second}']\nservers = ['{app}']\n",
+        user.site(app)
+    ));
+    user.end("TERM");
+    let taken = TcpListener::bind(second).unwrap();
+    user.start("cygnet run site.toml");
+    serves(&user, "app");
+    drop(taken);
+    until("the port is opened", || Client::connect(second).is_ok());
+}
