@@ -299,7 +299,9 @@ fn a_port_that_is_taken_shows_at_every_site() -> Result<()> {
         let other_program = TcpListener::bind("127.0.0.1:80")?;
         let first = plain_site("rule = [{ respond = 204 }]");
         let second = first.replace("'www.test', 'old.test'", "'shop.test'");
-        let _node = Solo::start(&format!("{first}{second}"))?;
+        let node = Solo::start("[defaults]\n")?;
+        write_file("taken.toml", &format!("{first}{second}"))?;
+        node.json(&["config", "apply", &with_files("@/taken.toml"), "--yes", "--force"])?;
         wait::until(LIMIT, "both sites to report the port", || {
             let metrics = command::run(
                 "curl",
