@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::page_port::named;
-use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE, WITNESS, front_address};
+use cygnet_lab::pair::{BALANCERS, CLIENT, SERVERS, SERVICE, VIP, WITNESS, back_address, front_address};
 use cygnet_lab::peers::cygnet::{self, ClusterSettings, LIMIT, NodeSettings};
 use cygnet_lab::probe::{self, Probe, unix_ms};
 use cygnet_lab::process::in_node;
@@ -306,10 +306,39 @@ fn the_commands_of_either_program_change_and_read_either_node() -> Result<()> {
     })
 }
 
+/// The older node objects to an address that only the other one has, by the same path as to a key that it lacks.
+#[test]
+#[ignore = "make mixed"]
+fn a_change_that_the_older_node_rejects_is_refused_with_the_advice_to_upgrade() -> Result<()> {
+    enter::lab(|| {
+        let mut pair = Mixed::start(&BALANCERS, &[LB2])?;
+        let folder = new_folder("checkout")?;
+        let before = pair.version()?;
+        let service = format!(
+            "[[service]]\nname = 'more'\nlisten = ['{VIP}:81']\nsource = '{}'\nservers = ['{}']\n",
+            back_address(LB1),
+            SERVERS[0].1
+        );
+        for options in [&[][..], &["--force"]] {
+            let refused = apply(&pair.current, LB1, &folder, &service, options)?;
+            let text = text_of(&refused);
+            ensure!(refused.status.code() == Some(REFUSED), "{}: {text}", refused.status);
+            ensure!(text.contains("lb2 cannot run it") && text.contains("upgrade all nodes first"), "{text}");
+        }
+
+        pair.upgrade(LB2)?;
+        let text = text_of(&apply(&pair.current, LB1, &folder, &service, &[])?);
+        ensure!(text.contains("lb2 cannot run it") && !text.contains("upgrade all nodes"), "{text}");
+        ensure!(pair.version()? == before);
+        Ok(())
+    })
+}
+
 #[test]
 #[ignore = "make mixed"]
 fn a_stopped_older_member_blocks_a_change_unless_it_is_forced() -> Result<()> {
-    const CHANGE: &str = "[[service.server]]\nname = 'spare'\naddress = '10.1.0.11:8080'\n";
+    /// A line for the last server.
+    const CHANGE: &str = "weight = 2\n";
     enter::lab(|| {
         let mut three = Mixed::start(&[LB1, LB2, WITNESS], &[LB2])?;
         let folder = new_folder("checkout")?;
@@ -330,8 +359,7 @@ fn a_stopped_older_member_blocks_a_change_unless_it_is_forced() -> Result<()> {
         // Once it has been upgraded, its absence blocks nothing.
         three.start_upgraded(LB2)?;
         three.all.redundant()?;
-        let same = CHANGE.replace("spare", "reserve");
         three.all.node_mut(LB2)?.stop()?;
-        three.all.node(LB1)?.apply(&ClusterSettings { more: same, ..configuration() }.text())
+        three.all.node(LB1)?.apply(&configuration().text())
     })
 }
