@@ -12,7 +12,7 @@ pub(super) const CIPHERS: &str = "ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128
     ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-RSA-AES256-GCM-SHA384";
 /// Groups for the key exchange with OpenSSL: its own, without the finite-field ones. The smallest of those has only 112
 /// bits of security, and the others let any client cause milliseconds of work. The first list needs OpenSSL 3.5, and
-/// the second is the same for earlier versions. AWS-LC has no such groups.
+/// the second is the same for an OpenSSL before that. AWS-LC has no such groups.
 #[cfg(not(feature = "fast-tls"))]
 pub(super) const GROUPS: [&str; 2] = ["DEFAULT:-ffdhe2048:-ffdhe3072", "X25519:P-256:P-384:X448:P-521"];
 /// The accepted signature algorithms of a handshake. The libraries' own lists have SHA-1 or SHA-224, and there is no
