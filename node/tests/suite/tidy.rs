@@ -356,7 +356,8 @@ fn only_compat_and_the_readers_of_stored_data_mention_older_programs() {
             let line = line.to_lowercase();
             let is_about_stored_data = line.contains("stored by 0.") || line.contains("written by 0.");
             let is_mention = names_a_release(&line) || phrases.iter().any(|phrase| line.contains(phrase));
-            if is_mention && !is_about_stored_data {
+            // `cygnet pen` repeats the messages of Pen, which name versions of Pen.
+            if is_mention && !is_about_stored_data && !line.contains("pen 0.") {
                 broken.push(format!("{path}:{}: {}", at + 1, line.trim()));
             }
         }
