@@ -157,7 +157,7 @@ rule = [
     {{ path_is = "/old", redirect = "{{scheme}}://{NAME}/page" }},
     {{ path = "/admin", unless_clients = "{OFFICE}", respond = 403 }},
     {{ path = "/api", service = "api" }},
-    {{ path_ends = ".php", respond = 404 }},
+    {{ path_ends = ".php", unless.path = "/api", respond = 404 }},
     {feature}
 ]
 

@@ -92,9 +92,11 @@ fn a_start_keeps_the_stored_content_of_just_the_refused_files_and_is_degraded() 
     until("the readable file is not reported", || !user.cygnet("status").out.contains("Permission denied"));
     user.write("paths", "");
     write_revocations(&user, 2022);
-    for command in ["config check", "reload"] {
-        assert!(succeeds(&user, command).contains("paths has no entries left"));
-    }
+    let refused = user.cygnet("config apply --yes --force");
+    assert!(!refused.ok() && refused.err.contains("the shared file paths is empty"), "{refused:?}");
+    user.write("paths", "# none\n");
+    succeeds(&user, "config check");
+    succeeds(&user, "reload");
     succeeds(&user, "status --check");
 }
 

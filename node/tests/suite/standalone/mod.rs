@@ -246,10 +246,12 @@ fn the_missing_files_of_other_sites_block_no_start_reload_or_upgrade() {
 #[test]
 fn the_public_page_shows_no_secret_and_no_way_past_a_guard() {
     let mut user = User::ordinary();
-    let site = user.site(server("one"))
-        + "rule = [{ method = 'POST', request_rate = '9/1m' }, { path = '/secret', respond = 403 }]\n";
+    let site =
+        user.site(server("one")) + "rule = [{ path_regex = '^/secret/(.*)', redirect = 'https://{1}' }]\n";
     let hook = "[[hook]]\nname = 'chat'\nevents = ['alert']\ncommand = ['/bin/sh', '-c', 'echo secret-token; exit 3']\n";
-    user.serve(&format!("{site}{hook}"));
+    user.serve(&(user.site(server("one")) + hook));
+    user.write("site.toml", &format!("{site}{hook}"));
+    assert!(user.cygnet("config apply --yes --force").ok());
     user.write("site.toml", &format!("{site}check = {{ type = 'http', path = '/?key=secret 1' }}\n{hook}"));
     user.signal("HUP");
     let shown = || {
@@ -262,7 +264,7 @@ fn the_public_page_shows_no_secret_and_no_way_past_a_guard() {
     });
     assert!(!shown().contains("secret"), "{}", shown());
     assert!(
-        user.log().contains("secret-token") && user.cygnet("status").out.contains("POST localhost/secret")
+        user.log().contains("secret-token") && user.cygnet("status").out.contains("GET localhost/secret")
     );
 }
 

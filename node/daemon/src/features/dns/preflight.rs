@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::ClusterConfig;
-use cygnet_config::{CLUSTER_FILE, Problem, host_names, locate_all, mistyped_addresses};
+use cygnet_config::{CLUSTER_FILE, Problem, host_names, locate_all};
 use futures_util::future::join_all;
 
 use super::core::batches;
@@ -31,10 +31,7 @@ pub(crate) async fn objection(hosts: &HostNames, text: &str, running: &ClusterCo
     if host_names(&config).is_empty() {
         return None;
     }
-    let mut problems = mistyped_addresses(&config, text, FILE);
-    if problems.is_empty() {
-        problems = look_up(hosts, &config, text, running).await;
-    }
+    let problems = look_up(hosts, &config, text, running).await;
     (!problems.is_empty()).then(|| problem_lines(&problems))
 }
 
