@@ -258,7 +258,7 @@ fn a_server_that_is_down_is_looked_up_again_and_moves_to_an_address_that_works()
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let mut dns = NameServer::start(WITNESS, DNS, "app 600 A 10.1.0.3")?;
         let check = "check = { type = \"tcp\", interval = \"200ms\" }";
-        all.node("lb1")?.apply(&with_entry(check, "app.lab.test:8080"))?;
+        all.node("lb1")?.force_apply(&with_entry(check, "app.lab.test:8080"))?;
         moves(&all, &BALANCERS, "backend1", "10.1.0.3:8080")?;
         dns.set_records("app 600 A 10.1.0.3\napp 600 A 10.1.0.12")?;
         moves(&all, &BALANCERS, "backend1", "10.1.0.12:8080")

@@ -109,7 +109,10 @@ fn a_source_that_is_the_virtual_address_is_refused() -> Result<()> {
             format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         ensure!(!output.status.success(), "checked as good: {said}");
         ensure!(said.contains("lb2.toml:") && said.contains("source") && said.contains("virtual"), "{said}");
-        let output = nodes[0].command(&["config", "check", &config_file("lb1"), &files[1]])?;
+        // For its own file, the node would ask lb2 too.
+        let copy = format!("{}.copy", files[1]);
+        std::fs::copy(&files[1], &copy)?;
+        let output = nodes[0].command(&["config", "check", &config_file("lb1"), &copy])?;
         ensure!(output.status.success(), "lb1's file: {}", String::from_utf8_lossy(&output.stderr));
         Ok(())
     })
