@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::Session;
 use super::config::file_error;
-use super::draft::Draft;
+use super::draft::{Draft, target_of};
 use super::exit::{CommandResult, Exit};
 
 /// How much input is read, bytes. It is far more than a password may have.
@@ -60,7 +60,7 @@ pub(super) fn remove(path: &Path, user: &str, session: &mut Session<'_>) -> Comm
 
 fn edit_file(path: &Path, user: &str, hash: Option<&str>, session: &mut Session<'_>) -> CommandResult {
     let _lock = lock_directory(path).map_err(|error| file_error("write", path, &error))?;
-    let edited = file::edit(&read_file(path)?, user, hash);
+    let mut edited = file::edit(&read_file(path)?, user, hash);
     let change = match (hash, edited.had_user) {
         (Some(_), false) => "added",
         (Some(_), true) => "changed",
@@ -70,6 +70,10 @@ fn edit_file(path: &Path, user: &str, hash: Option<&str>, session: &mut Session<
             return Err(ApiError::new(ErrorCode::NotFound, what, "nothing was changed").into());
         }
     };
+    if edited.text.trim().is_empty() {
+        // An empty file looks like one whose writing was interrupted, and nodes refuse it.
+        edited.text = "# no users\n".to_owned();
+    }
     Draft::write(path, &edited.text)?.commit()?;
     if let Err(why) = Passwords::parse(entries_of(&edited.text)) {
         let what = format!("user {user} was {change}, but nodes will refuse {}", path.display());
@@ -82,10 +86,9 @@ fn edit_file(path: &Path, user: &str, hash: Option<&str>, session: &mut Session<
     Ok(Exit::Ok)
 }
 
-/// Keeps two commands from undoing each other's edits. The file itself is replaced, so it cannot carry the lock.
+/// Keeps two commands from undoing each other's edits. The file may not exist yet, so it cannot carry the lock.
 fn lock_directory(path: &Path) -> io::Result<File> {
-    let target = path.canonicalize().or_else(|_| std::path::absolute(path))?;
-    let directory = File::open(target.with_file_name("."))?;
+    let directory = File::open(target_of(path)?.with_file_name("."))?;
     directory.lock()?;
     Ok(directory)
 }
