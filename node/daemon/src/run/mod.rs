@@ -88,6 +88,7 @@ const ORPHANED: &str = "the old process has died, and the service manager restar
 pub fn run(args: &RunArgs) -> anyhow::Result<()> {
     // Must precede any other descriptor. Otherwise the addresses stay a little longer after a kill -9.
     let reserved = cygnet_netlink::process::descriptors::reserve();
+    cygnet_netlink::process::heap::map_large_blocks();
     logging::start().context("cannot write the log to standard error")?;
     if let Err(error) = reserved {
         tracing::debug!(%error, "no descriptors are reserved");

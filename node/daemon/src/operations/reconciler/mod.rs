@@ -24,6 +24,7 @@ use survey::Survey;
 use versions::Versions;
 
 use crate::base::costly::{Throttle, aside};
+use crate::base::process::heap;
 use crate::features::agents::Agents;
 use crate::features::dns::HostNames;
 use crate::features::forward::ForwardState;
@@ -162,9 +163,9 @@ impl Reconciler {
         if has_news {
             self.publish.send_replace(Arc::new(self.running.clone()));
         }
-        // A large plan leaves enough free memory behind to return it to the kernel.
-        if has_new_vips && self.running.size().is_large() {
-            tokio::task::spawn_blocking(cygnet_netlink::process::heap::trim);
+        let has_files = self.running.made_from.configuration.current().is_some_and(|it| !it.files.is_empty());
+        if has_new_vips && (has_files || self.running.size().is_large()) {
+            heap::trim_soon();
         }
     }
 
