@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Output;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -518,7 +519,7 @@ impl Cygnet {
     /// # Errors
     /// If it is refused.
     pub fn force_apply(&self, text: &str) -> Result<()> {
-        let file = write_config("cluster.toml", text)?;
+        let file = fresh_cluster_file(text)?;
         self.json(&["config", "apply", &file.display().to_string(), "--yes", "--force"]).map(drop)
     }
 
@@ -527,7 +528,7 @@ impl Cygnet {
     /// # Errors
     /// If the program is missing.
     pub fn try_apply(&self, text: &str) -> Result<Output> {
-        let file = write_config("cluster.toml", text)?;
+        let file = fresh_cluster_file(text)?;
         self.command(&["config", "apply", &file.display().to_string(), "--yes"])
     }
 
@@ -667,4 +668,10 @@ pub fn command_of(program: &Path, node: &str, args: &[&str]) -> Result<Output> {
     all.extend(["--api".into(), api(node).display().to_string()]);
     all.extend(args.iter().map(|arg| (*arg).to_owned()));
     command::output("nsenter", &all)
+}
+
+/// The nodes share the lab's files. One that is applied on each in turn would seem to have missed the other's changes.
+fn fresh_cluster_file(text: &str) -> Result<PathBuf> {
+    static NUMBER: AtomicU32 = AtomicU32::new(0);
+    write_config(&format!("cluster-{}.toml", NUMBER.fetch_add(1, Ordering::Relaxed)), text)
 }

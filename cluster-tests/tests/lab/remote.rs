@@ -1,6 +1,7 @@
 //! Access from another machine: the API only with an identity file, and the metrics without one. Also tests two links between the
 //! nodes.
 
+use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Output;
@@ -67,6 +68,63 @@ fn remote_access_needs_a_client_certificate() -> Result<()> {
         ensure!(String::from_utf8_lossy(&page.stdout).contains("page/main.js"), "{page:?}");
         let stranger = curl(&[])?;
         ensure!(!stranger.status.success() && stranger.stdout.is_empty(), "{stranger:?}");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_remote_copy_has_its_base_on_each_node_and_an_update_reveals_no_hash() -> Result<()> {
+    enter::once(|| {
+        let mut nodes = NodeSettings::encrypted_pair();
+        for node in &mut nodes {
+            node.more = format!(
+                "[remote]\nlisten = \"{}:{PORT}\"\noperators = [\"anna\"]\n",
+                back_address(&node.name)
+            );
+        }
+        let all = CygnetPair::start_with(&nodes, &ClusterSettings::default())?;
+        let lb1 = all.node("lb1")?;
+        let path = |name: &str| format!("{}/{name}", enter::FILES);
+        lb1.json(&["access", "create", "anna", "--file", &path("anna.pem")])?;
+        let site = "[[site]]\nnames = ['a.test']\nlisten = ['192.0.2.100:8099']\ntls = false\n\
+                    http.basic_auth = 'shared:users'\nrule = [{ respond = 200 }]\n";
+        let text = String::from_utf8(lb1.command(&["config", "show"])?.stdout)? + site;
+        let write_users = |copy: &str, users: &[&str]| {
+            let lines = users.iter().flat_map(|user| [user, ":$apr1$abcdefgh$h9FWgUz3n9YxylKLlR5SQ/\n"]);
+            fs::write(path(&format!("{copy}/users")), lines.collect::<String>())
+        };
+        for copy in ["afar", "here"] {
+            fs::create_dir(path(copy))?;
+            fs::write(path(&format!("{copy}/cluster.toml")), &text)?;
+            write_users(copy, &["anna", "guest"])?;
+        }
+        let from_afar = |node: &str, verb: &[&str]| {
+            let address = format!("{}:{PORT}", back_address(node));
+            let start = ["--node", &address, "--identity", &path("anna.pem"), "config"];
+            elsewhere(&program()?, &[&start, verb, &[&path("afar")]].concat())
+        };
+        wait::until(LIMIT, "an apply from afar", || {
+            Ok(from_afar("lb1", &["apply", "--yes"])?.status.success().then_some(()))
+        })?;
+
+        write_users("here", &["anna"])?;
+        lb1.json(&["config", "apply", "--yes", "--wait", &path("here")])?;
+        let refused = from_afar("lb2", &["apply", "--yes"])?;
+        ensure!(String::from_utf8_lossy(&refused.stderr).contains("removed guest"), "{refused:?}");
+        let updated = from_afar("lb2", &["update"])?;
+        ensure!(
+            updated.status.success() && !fs::read_to_string(path("afar/users"))?.contains("guest"),
+            "{updated:?}"
+        );
+
+        write_users("here", &["anna", "carl"])?;
+        lb1.json(&["config", "apply", "--yes", "--wait", &path("here")])?;
+        let withheld = from_afar("lb1", &["update"])?;
+        ensure!(
+            !withheld.status.success() && !fs::read_to_string(path("afar/users"))?.contains("carl"),
+            "{withheld:?}"
+        );
+        ensure!(from_afar("lb1", &["apply", "--yes"])?.status.code() == Some(6));
         Ok(())
     })
 }

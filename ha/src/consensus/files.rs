@@ -36,12 +36,7 @@ impl Handle {
                     .map_err(|error| ProposeError::Stopped(error.to_string()))?,
                 None => content.clone(),
             };
-            files.push(StoredFile {
-                digest: digest.clone(),
-                bytes,
-                is_encrypted: cipher.is_some(),
-                lineage: None,
-            });
+            files.push(StoredFile { digest: digest.clone(), bytes, is_encrypted: cipher.is_some() });
         }
         Ok(files)
     }

@@ -20,25 +20,7 @@ pub struct StoredFile {
     /// Whether `bytes` is encrypted. Only nodes with plain links have no key for that.
     #[prost(bool, tag = "3")]
     pub is_encrypted: bool,
-    /// The contents that this one has replaced, and when.
-    #[prost(message, optional, tag = "4")]
-    #[serde(default)]
-    pub lineage: Option<Lineage>,
-}
-
-/// The past of a file. It identifies an outdated source even after the history has dropped that version.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct Lineage {
-    /// When the content was applied from its source, by the proposer's clock; ms since 1970. Only version 0.4.0 reads it.
-    #[prost(uint64, tag = "1")]
-    pub applied_ms: u64,
-    /// The digests of the last contents before it, the newest first.
-    #[prost(string, repeated, tag = "2")]
-    pub replaced: Vec<String>,
-    /// The host name of the machine that had the source. Only version 0.4.0 decides by it.
-    #[prost(string, tag = "3")]
-    #[serde(default)]
-    pub machine: String,
+    // Tag 4 is reserved: files stored by 0.4 and 0.5 have the digests of their former contents there.
 }
 
 /// The bytes that these files take in an entry or a snapshot.
@@ -53,8 +35,7 @@ mod tests {
     use crate::state::{Command, Kind, PutConfig, ReturnConfig, State};
 
     fn put(bytes: Vec<u8>, confirm_within_ms: Option<u64>) -> Command {
-        let lineage = Some(Lineage { applied_ms: 7, replaced: vec!["c".into()], machine: "lb1".into() });
-        let files = vec![StoredFile { digest: "d".into(), bytes, is_encrypted: true, lineage }];
+        let files = vec![StoredFile { digest: "d".into(), bytes, is_encrypted: true }];
         Command::new(Kind::PutConfig(PutConfig { files, confirm_within_ms, ..PutConfig::default() }))
     }
 
@@ -69,6 +50,13 @@ mod tests {
         let back = ReturnConfig { version: 2, ..ReturnConfig::default() };
         restored.apply(3, &Command::new(Kind::ReturnConfig(back))).unwrap();
         assert_eq!(restored.configuration().current().unwrap().files[0].bytes, [1]);
+    }
+
+    #[test]
+    fn a_file_stored_by_0_5_keeps_its_content() {
+        let stored = b"\x0a\x01d\x12\x01x\x18\x01\x22\x0a\x08\x07\x12\x01c\x1a\x03lb1";
+        let expected = StoredFile { digest: "d".into(), bytes: b"x".to_vec(), is_encrypted: true };
+        assert_eq!(StoredFile::decode(&stored[..]).unwrap(), expected);
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub use command::{
 };
 pub use configuration::{Configuration, Unconfirmed, Version};
 pub use drain_order::{DrainChange, DrainStamps, SetDrain};
-pub use files::{FileContents, Lineage, StoredFile};
+pub use files::{FileContents, StoredFile};
 pub use keys::{EncryptedKey, TicketKeyring};
 pub use machines::{DrainedMachine, Machines, SetMachine};
 pub use members::{MemberRecord, Members, Standing, Token, WireMember};

@@ -7,9 +7,9 @@ mod next_start;
 pub(super) mod own_files;
 pub(super) mod review;
 mod schema;
-mod shared_files;
-mod stale;
+pub(super) mod shared_files;
 mod supervision;
+mod update;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -73,6 +73,9 @@ enum Verb {
         /// The number of a later version; without it, the running one
         #[arg(value_name = "VERSION")]
         to: Option<u64>,
+        /// Compare as `apply --overwrite` does
+        #[arg(long)]
+        overwrite: bool,
     },
     /// Show which site and rule take a request, and where it goes
     ///
@@ -84,6 +87,16 @@ enum Verb {
     #[command(after_help = "Examples: cygnet config apply\n          \
                             cygnet config apply cluster.toml --comment 'second web server'")]
     Apply(change::ApplyArgs),
+    /// Add the changes of others to your copy of the files, and keep your edits; applies nothing
+    ///
+    /// If both sides have changed the same line, the file gets both between markers, and the command exits with 1.
+    /// In an empty directory, it writes the files that run.
+    #[command(after_help = "Examples: cygnet config update\n          \
+                            cygnet config update cluster.toml")]
+    Update {
+        /// The cluster file, or a directory of them [default: the files of this machine's node]
+        file: Option<PathBuf>,
+    },
     /// Print the running configuration, or an earlier version
     #[command(after_help = "Example: cygnet config show --version 40 > cluster.toml")]
     Show {
@@ -147,8 +160,11 @@ pub(super) fn run(args: &ConfigArgs, session: &mut Session<'_>) -> CommandResult
     match &args.verb {
         Verb::Check { files } if files.is_empty() => check(&[own_files::source("check", session)?], session),
         Verb::Check { files } => check(files, session),
-        Verb::Diff { from: None, .. } => diff(&own_files::source("diff", session)?, None, session),
-        Verb::Diff { from: Some(from), to } => diff(from, *to, session),
+        Verb::Diff { from: None, overwrite, .. } => {
+            diff(&own_files::source("diff", session)?, None, *overwrite, session)
+        }
+        Verb::Diff { from: Some(from), to, overwrite } => diff(from, *to, *overwrite, session),
+        Verb::Update { file } => update::run(file.as_deref(), session),
         Verb::Explain(args) => explain::run(args, session),
         Verb::Apply(args) => change::apply(args, session),
         Verb::Rollback(args) => change::rollback(args, session),
@@ -402,7 +418,7 @@ fn check_against_node(
     problems
 }
 
-fn diff(from: &Path, to: Option<u64>, session: &mut Session<'_>) -> CommandResult {
+fn diff(from: &Path, to: Option<u64>, overwrite: bool, session: &mut Session<'_>) -> CommandResult {
     let version = from.to_str().and_then(|name| name.trim_start_matches('v').parse::<u64>().ok());
     let difference = match version.filter(|_| to.is_some() || !from.exists()) {
         Some(version) => diff_versions(version, to, session)?,
@@ -410,7 +426,11 @@ fn diff(from: &Path, to: Option<u64>, session: &mut Session<'_>) -> CommandResul
             let error = format!("{} is not the number of a version", from.display());
             return Err(ApiError::new(ErrorCode::Usage, error, "see `cygnet config history`").into());
         }
-        None => review::request(&shared_files::read_with_sources(from, session)?, Scope::default(), session)?,
+        None => review::request(
+            &shared_files::read_with_sources(from, overwrite, session)?,
+            Scope::default(),
+            session,
+        )?,
     };
     let decision = decide(&difference.findings, Force::Elsewhere, &from.display().to_string());
     if session.screen.write_if_json(&difference)? {
@@ -445,6 +465,7 @@ fn diff_versions(from: u64, to: Option<u64>, session: &mut Session<'_>) -> Resul
 }
 
 fn show(version: Option<u64>, agreed: bool, session: &mut Session<'_>) -> CommandResult {
+    let is_running = version.is_none();
     let version = version.map(|version| version.to_string());
     let agreed = agreed.then(|| "true".to_owned());
     let path = with_query("/v1/config", &[("version", version), ("agreed", agreed)]);
@@ -452,6 +473,8 @@ fn show(version: Option<u64>, agreed: bool, session: &mut Session<'_>) -> Comman
     if session.screen.write_if_json(&shown)? {
         return Ok(Exit::Ok);
     }
+    // A reader may not do this, and cannot apply the copy either.
+    let _ = shared_files::record_shown(is_running.then_some(&shown.text), session);
     if session.screen.format == Format::Wide {
         let entry = &shown.entry;
         let head = format!(

@@ -3,7 +3,7 @@
 use clap::Args;
 use cygnet_base::events::ConditionKind;
 
-use super::config::own_files::{has_cluster_file, reload_local_files, unread_files};
+use super::config::own_files::{has_cluster_file, reload_local_files};
 use super::config::review;
 use super::exit::{CommandResult, Exit, Stop};
 use super::output::printable;
@@ -69,9 +69,6 @@ fn run_on_member(setup: &Setup, session: &mut Session<'_>) -> CommandResult {
     let mut errors = Vec::from_iter(waiting);
     errors.extend(reload_local_files(ReloadFiles::default(), session)?);
     reload_member(setup, session)?;
-    if let Some(warning) = Some(setup).filter(|_| !session.client.is_remote()).and_then(unread_files) {
-        writeln!(session.screen.err, "warning: {}", printable(&warning))?;
-    }
     report_unapplied(&errors, session)
 }
 

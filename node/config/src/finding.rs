@@ -77,6 +77,10 @@ pub enum Cause {
     // What the sources of the files show.
     /// A copy of a file has missed someone else's change.
     OutdatedCopy,
+    /// An earlier content of a shared file lets a removed user or a blocked client back in.
+    RestoredAccess,
+    /// The automatic rollback of a trial would do that, or undo a revocation.
+    TrialRestoresAccess,
 
     // What a comparison with the running version, or a test on the nodes shows.
     /// A node cannot run the file, for example because it lacks a certificate or an interface.
@@ -173,6 +177,7 @@ impl Cause {
 
             // What the sources of the files show.
             Self::OutdatedCopy => Mistake,
+            Self::RestoredAccess | Self::TrialRestoresAccess => Harm,
 
             // What a comparison with the running version, or a test on the nodes shows.
             Self::CannotRun => Mistake,

@@ -88,6 +88,16 @@ pub(crate) async fn review_network(manager: &ConfigManager, text: &str) -> Resul
     Ok(findings.iter().filter(|finding| finding.node.is_some()).map(Finding::to_string).collect())
 }
 
+/// Whether each member knows the request that stores bases. One of 0.5.0 would not respond.
+pub(crate) fn all_store_bases(log: &cygnet_ha::consensus::Handle) -> bool {
+    log.older_members().is_empty()
+}
+
+/// The response to `GET /v1/config/sources`, without which a command of 0.5.0 would not name its sources to this node.
+pub(crate) fn source_bases(by_path: &std::collections::BTreeMap<String, String>) -> serde_json::Value {
+    serde_json::json!({ "bases": by_path })
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{json, to_value};

@@ -26,7 +26,7 @@ fn an_edit_is_a_note_and_a_stale_copy_is_none() {
     let first = lb1.service(&servers);
     let second = format!("{first}max = 7\n");
     lb1.apply(&first);
-    fs::write(lb2.path("cluster.toml"), format!("# the copy of lb2\n{first}")).unwrap();
+    fs::write(lb2.path("cluster.toml"), &first).unwrap();
     lb1.apply(&second);
     until("both are healthy", || {
         [&lb1, &lb2].iter().all(|node| node.cygnet(&["status", "--check"]).out.contains("v2 in sync"))
@@ -42,7 +42,10 @@ fn an_edit_is_a_note_and_a_stale_copy_is_none() {
         signal("HUP", lb1.processes()[0]);
         let status = lb1.cygnet(&["status", "--check"]);
         assert!(status.ok() && status.out.starts_with("OK ") && status.out.contains(EDITED), "{status:?}");
-        assert!(status.out.contains(&format!("cygnet config apply {}", file.display())), "{status:?}");
+        assert!(
+            status.out.contains(&format!("cygnet config apply {}", file.parent().unwrap().display())),
+            "{status:?}"
+        );
     }
     assert!(!reports_edit(&lb2));
     assert!(lb1.cygnet(&["config", "show"]).out.contains("max = 7"), "SIGHUP applies nothing");
@@ -51,56 +54,38 @@ fn an_edit_is_a_note_and_a_stale_copy_is_none() {
 }
 
 #[test]
-fn a_copy_that_is_older_than_the_history_is_no_edit() {
+fn a_copy_that_is_older_than_the_history_is_no_edit_and_can_be_updated() {
     let mut node = Node::new("source = \"127.0.0.1\"");
     node.start();
     let text = node.service(&Servers::start(["s1"]));
-    (0..=HISTORY_VERSIONS).for_each(|count| node.apply(&format!("{text}max = {}\n", count + 1)));
-    let file = node.path("cluster.toml");
-    fs::write(&file, format!("{text}max = 1\n")).unwrap();
-    File::open(&file).unwrap().set_modified(SystemTime::now() - Duration::from_secs(3600)).unwrap();
-    until("the copy counts as stale", || !reports_edit(&node));
-    fs::write(&file, format!("{text}max = 99\n")).unwrap();
+    node.apply(&text);
+    let elsewhere = node.path("elsewhere");
+    for count in 0..=HISTORY_VERSIONS {
+        fs::write(&elsewhere, format!("{text}max = {}\n", count + 1)).unwrap();
+        assert!(node.cygnet(&["config", "apply", "--yes", elsewhere.to_str().unwrap()]).ok());
+    }
+    assert!(!reports_edit(&node));
+    let refused = node.cygnet(&["config", "apply", "--yes"]);
+    assert!(refused.err.contains("more changes than the history keeps"), "{refused:?}");
+    assert!(node.cygnet(&["config", "update"]).ok());
+    assert_eq!(fs::read(node.path("cluster.toml")).unwrap(), fs::read(&elsewhere).unwrap());
+    fs::write(node.path("cluster.toml"), &text).unwrap();
     assert!(reports_edit(&node));
 }
 
 #[test]
-fn a_stale_directory_is_no_edit_and_applying_it_warns() {
+fn the_removal_of_a_file_is_an_edit_although_it_restores_an_earlier_version() {
     let mut node = Node::new("source = \"127.0.0.1\"");
     node.start();
     let text = node.service(&Servers::start(["s1"]));
-    let apply = |user: &str, path: &str, option: &str| {
-        let mut command = node.question(&["config", "apply", option, node.path(path).to_str().unwrap()]);
-        answer(command.env("SUDO_USER", user))
-    };
-    fs::write(node.path("web.toml"), format!("{text}max = 7\n")).unwrap();
-    assert!(apply("anna", "", "--yes").ok());
-    let copy = node.cygnet(&["config", "show"]).out;
-    for edit in ["max = 8", "max = 8\nweight = 3"] {
-        fs::write(node.path("copy"), copy.replace("max = 7", edit)).unwrap();
-        let applied = apply("bob", "copy", "--yes");
-        assert!(applied.ok() && !applied.err.contains("stale"), "{applied:?}");
-    }
+    fs::write(node.path("web.toml"), &text).unwrap();
+    apply_directory(&node, "");
+    fs::write(node.path("shop.toml"), text.replace("web", "shop").replace(":8080", ":8081")).unwrap();
+    apply_directory(&node, "");
     fs::write(node.path(".web.toml.swp"), "").unwrap();
     assert!(!reports_edit(&node));
-
-    for (lines, is_stale) in
-        [("max = 7", true), ("max = 7\nweight = 3", true), ("max = 9\nweight = 3", false)]
-    {
-        fs::write(node.path("web.toml"), format!("{text}{lines}\n")).unwrap();
-        let tried = apply("anna", "", "--dry-run");
-        assert_eq!(
-            tried.err.contains("may be stale: it undoes changes to service web"),
-            is_stale,
-            "{tried:?}"
-        );
-    }
-
-    assert!(apply("anna", "", "--yes").ok());
-    fs::write(node.path("shop.toml"), text.replace("web", "shop").replace(":8080", ":8081")).unwrap();
-    assert!(apply("anna", "", "--yes").ok() && !reports_edit(&node));
     fs::remove_file(node.path("shop.toml")).unwrap();
-    assert!(reports_edit(&node), "a removal is an edit, although it restores an earlier version");
+    assert!(reports_edit(&node));
 }
 
 /// A member whose directory has a site with the shared lists `one` and `two`, and the local list `own`.
@@ -128,39 +113,22 @@ fn apply_directory(node: &Node, directory: &str) -> String {
 }
 
 #[test]
-fn an_outdated_source_is_skipped_until_it_is_edited() {
+fn an_outdated_source_is_no_edit_and_may_be_replaced_by_hand() {
     let node = member_with_lists();
     fs::create_dir(node.path("other")).unwrap();
     fs::copy(node.path("site.toml"), node.path("other/site.toml")).unwrap();
     fs::write(node.path("other/one"), "10.0.0.2\n").unwrap();
     assert!(apply_directory(&node, "other").contains("~ file one"));
-    let status = node.cygnet(&["status"]).out;
-    let copy = status.split_once(": cp ").unwrap().1.split(' ').next().unwrap();
-    assert_eq!(fs::read_to_string(copy).unwrap(), "10.0.0.2\n");
     assert!(!reports_edit(&node));
 
-    fs::write(node.path("two"), "10.0.0.3\n").unwrap();
-    let printed = apply_directory(&node, "");
-    assert!(
-        printed.contains("~ file two") && !printed.contains("~ file one") && printed.contains(copy),
-        "{printed}"
-    );
-
-    fs::write(node.path("one"), "10.0.0.1\n10.0.0.5\n").unwrap();
-    let refused = node.cygnet(&["config", "apply", "--dry-run", node.path("").to_str().unwrap()]);
-    assert!(refused.code == Some(6) && refused.err.contains("one was changed in the cluster"), "{refused:?}");
-
     // The node notices the copy, so the edit may then undo the other source's change.
-    fs::copy(copy, node.path("one")).unwrap();
-    until("the copy is current", || !node.cygnet(&["status"]).out.contains("/one"));
+    fs::copy(node.path("other/one"), node.path("one")).unwrap();
+    assert!(!reports_edit(&node));
     fs::write(node.path("one"), "10.0.0.5\n").unwrap();
     fs::write(node.path("two"), "10.0.0.4\n").unwrap();
     let both = format!("one, {} were edited", node.path("two").display());
     until("both edits are named", || node.cygnet(&["status"]).out.contains(&both));
-    for _ in 0..2 {
-        assert!(apply_directory(&node, "").contains("~ file one"));
-        assert!(node.cygnet(&["config", "rollback", "--yes"]).ok());
-    }
+    assert!(apply_directory(&node, "").contains("~ file one"));
 }
 
 #[test]
@@ -194,7 +162,7 @@ fn apply_without_a_path_applies_the_edit_of_a_member_but_no_outdated_copy() {
     fs::write(node.path("elsewhere"), format!("{text}max = 9\n")).unwrap();
     assert!(node.cygnet(&["config", "apply", "--yes", node.path("elsewhere").to_str().unwrap()]).ok());
     let outdated = apply();
-    assert!(outdated.code == Some(6) && outdated.err.contains("is outdated"), "{outdated:?}");
+    assert!(outdated.code == Some(6) && outdated.err.contains("has missed"), "{outdated:?}");
 }
 
 #[test]
@@ -227,24 +195,17 @@ fn the_check_of_a_members_directory_fails_for_a_broken_shared_or_local_list() {
 }
 
 #[test]
-fn a_member_names_the_files_that_its_cluster_file_leaves_out() {
+fn a_member_reads_its_whole_directory() {
     let mut node = Node::new("source = \"127.0.0.1\"");
     node.start();
-    let apply = || node.cygnet(&["config", "apply", "--yes"]);
-    fs::write(node.path("cluster.toml"), node.service(&Servers::start(["s1"]))).unwrap();
-    fs::copy(node.path("node.toml"), node.path("lb2.toml")).unwrap();
-    assert_eq!(apply().err, "");
-
+    node.apply(&node.service(&Servers::start(["s1"])));
     fs::create_dir(node.path("conf.d")).unwrap();
     let more =
         format!("[[service]]\nname = 'more'\nlisten = ['{}:9009']\nservers = ['127.0.0.1:1']", own_address());
     fs::write(node.path("conf.d/more.toml"), more).unwrap();
-    for ran in [apply(), node.cygnet(&["reload", "--upgrade"])] {
-        assert!(ran.ok() && ran.err.contains("conf.d/more.toml; to use all"), "{ran:?}");
-    }
-    fs::remove_file(node.path("lb2.toml")).unwrap();
-    assert!(apply_directory(&node, "").contains("+ service more"));
-    assert_eq!(apply().err, "");
+    assert_eq!(node.cygnet(&["reload", "--upgrade"]).code, Some(3));
+    let applied = node.cygnet(&["config", "apply", "--yes"]);
+    assert!(applied.ok() && applied.out.contains("+ service more"), "{applied:?}");
 }
 
 #[test]

@@ -18,3 +18,4 @@ mod upgrade;
 mod upgrade_any_bytes;
 mod version;
 mod whole_node;
+mod working_copies;

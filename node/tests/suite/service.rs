@@ -42,7 +42,9 @@ fn an_upgraded_process_keeps_its_name_and_reports_an_unapplied_cluster_file() {
     fs::write(node.path("cluster.toml"), format!("{text}max = 7\n")).unwrap();
     let upgraded = node.cygnet(&["upgrade"]);
     assert!(upgraded.ok(), "{upgraded:?} {}", node.log());
-    until("it is told", || node.cygnet(&["events"]).out.contains("cluster.toml differs"));
+    until("it is told", || {
+        node.cygnet(&["events"]).out.contains("differs from the configuration of the cluster")
+    });
     let named =
         |pid: u32| fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "cygnet\n");
     until("those before have ended", || node.processes().len() == 1);

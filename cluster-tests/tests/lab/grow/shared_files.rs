@@ -95,9 +95,10 @@ fn an_empty_machine_joins_and_serves_passwords_and_client_certificates() -> Resu
         ensure!(in_clear.lines().all(|file| file.contains("/shared-files/")), "{in_clear}");
 
         fs::write(path("shown.toml"), run("lb2", "config show", 0)? + "# edited\n")?;
-        ensure!(run("lb2", "config rollback --yes", 0)?.contains("~ file users"));
+        ensure!(run("lb2", "config rollback --yes", 6)?.contains("bert"));
+        ensure!(run("lb2", "config rollback --yes --force", 0)?.contains("~ file users"));
         gets(&vip, "bert", "welcome 200")?;
-        run("lb2", "config apply shown.toml --yes --wait", 0)?;
+        run("lb2", "config apply shown.toml --yes --wait --force", 0)?;
         ensure!(run("lb2", "config history", 0)?.contains("ca.crt, page.html"));
 
         lb1.stop(LIMIT)?;

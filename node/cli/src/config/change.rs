@@ -40,6 +40,9 @@ const BACKOFF_FACTOR: u32 = 4;
 pub(super) struct ApplyArgs {
     /// The cluster file, or a directory of them [default: the files of this machine's node]
     file: Option<PathBuf>,
+    /// Apply the files even if they have missed someone else's change, as a job does whose repository is the only truth
+    #[arg(long)]
+    overwrite: bool,
     /// Only run the tests, and show the changes; exits with 3 if there are any, and fails if they would be refused
     #[arg(long)]
     dry_run: bool,
@@ -122,12 +125,9 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
         Some(path) => path.clone(),
         None => own_files::source("apply", session)?,
     };
-    let text = shared_files::read_with_sources(&path, session)?;
+    let text = shared_files::read_with_sources(&path, args.overwrite, session)?;
     let difference = review::request(&text, options.scope(args.dry_run), session)?;
-    if args.file.is_none() {
-        own_files::refuse_outdated(&path, &difference, session)?;
-    }
-    let warnings = own_files::review(&text, &path, &difference, session)?;
+    let warnings = own_files::review(&text, &path, session)?;
     same_version(options.if_version, difference.version)?;
     review::print(&difference, options.force(), session)?;
     if !session.screen.is_json() {

@@ -19,17 +19,18 @@ pub(super) fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Result<Vec<
         return Ok(Vec::new());
     }
     let Ok(setup) = reload::setup(session) else { return Ok(Vec::new()) };
-    let source = if setup.standalone { Some(setup.source.as_path()) } else { setup.node_file.parent() };
     // A member starts with the stored configuration, so its cluster file does not count.
-    if find(paths, &[source, Some(setup.node_file.as_path())]).is_some()
+    if find(paths, &[&setup.source, &setup.node_file]).is_some()
         && let Err(error) = session.client.post::<IgnoredAny>("/v1/setup/check", &serde_json::json!({}))
         // A reader may not use that route.
         && error.code == ErrorCode::Invalid
     {
         return Err(error.into());
     }
-    let Some(path) = find(paths, &[source, Some(setup.source.as_path())]) else { return Ok(Vec::new()) };
-    let config = shared_files::read_with_sources(path, session)?;
+    let Some(path) = find(paths, &[&setup.source, &setup.source.join("cluster.toml")]) else {
+        return Ok(Vec::new());
+    };
+    let config = shared_files::read_with_sources(path, false, session)?;
     let findings = match review::request(&config, Scope::default(), session) {
         Ok(difference) => difference.findings,
         Err(error) if error.code == ErrorCode::Invalid => return Err(error.into()),
@@ -41,7 +42,7 @@ pub(super) fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Result<Vec<
 }
 
 /// The first of `paths` that leads to one of the node's `own`.
-fn find<'p>(paths: &'p [PathBuf], own: &[Option<&Path>]) -> Option<&'p PathBuf> {
-    let own: Vec<_> = own.iter().copied().flatten().flat_map(Path::canonicalize).collect();
+fn find<'p>(paths: &'p [PathBuf], own: &[&Path]) -> Option<&'p PathBuf> {
+    let own: Vec<_> = own.iter().copied().flat_map(Path::canonicalize).collect();
     paths.iter().find(|path| path.canonicalize().is_ok_and(|path| own.contains(&path)))
 }

@@ -45,6 +45,29 @@ pub fn join(directory: &str, parts: &[Part]) -> Result<String, Vec<Problem>> {
     if problems.is_empty() { Ok(joined) } else { Err(problems) }
 }
 
+/// Reverses [`join`], also after an edit that has made the counts of lines wrong. Any other text has no parts.
+#[must_use]
+pub fn split(text: &str) -> Vec<Part> {
+    let mut parts: Vec<Part> = Vec::new();
+    let mut first_lines = String::new();
+    for line in text.lines() {
+        let marker = line.strip_prefix(MARKER).and_then(|rest| rest.rsplit_once(", lines: "));
+        match (marker.filter(|(_, count)| count.parse::<usize>().is_ok()), parts.last_mut()) {
+            (Some((name, _)), _) => {
+                parts.push(Part { name: name.to_owned(), text: std::mem::take(&mut first_lines) });
+            }
+            (None, Some(part)) => part.text.extend([line, "\n"]),
+            (None, None) => first_lines.extend([line, "\n"]),
+        }
+    }
+    parts.retain(|part| !part.text.trim().is_empty());
+    for part in &mut parts {
+        part.text.truncate(part.text.trim_end().len());
+        part.text.push('\n');
+    }
+    parts
+}
+
 /// The tables that the files so far have opened.
 #[derive(Default)]
 struct EarlierFiles {

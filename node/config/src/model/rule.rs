@@ -222,7 +222,8 @@ impl<'a> Selector<'a> {
         self.conditions().flat_map(|when| when.clients.iter().chain(&when.peer)).chain(self.unless_clients)
     }
 
-    pub(super) fn files(self) -> impl Iterator<Item = (HttpFile, &'a Path)> {
+    /// The files of its lists.
+    pub fn files(self) -> impl Iterator<Item = (HttpFile, &'a Path)> {
         self.conditions().flat_map(Conditions::files).chain(files(ListOf::Networks, self.unless_clients))
     }
 }

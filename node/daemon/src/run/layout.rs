@@ -18,7 +18,6 @@ use cygnet_ha::consensus::credentials::IdentityFile;
 
 use super::RunArgs;
 use super::standalone::Directory;
-use crate::operations::configuration::cluster_file;
 use crate::operations::configuration::source::{self, NODE_FILE};
 
 const SYSTEM_DIRECTORY: &str = "/etc/cygnet";
@@ -80,8 +79,10 @@ impl Layout {
     }
 
     fn of_member(node_file: PathBuf, directory: Option<Directory>) -> Self {
+        let mut source = std::path::absolute(&node_file).unwrap_or_else(|_| node_file.clone());
+        source.pop();
         Self {
-            source: cluster_file::next_to(&node_file),
+            source,
             node_bytes: std::fs::read(&node_file).ok(),
             node_file,
             is_standalone: false,
@@ -92,6 +93,12 @@ impl Layout {
     /// Whether a standalone node has run from these files before.
     pub(super) fn has_stored_version(&self) -> bool {
         self.directory.as_ref().is_some_and(|directory| directory.has_served(&self.source))
+    }
+
+    /// The cluster file or directory that the node compares with what runs. Beside a node file of another name, as in `/etc`,
+    /// the files may belong to anything.
+    pub(super) fn own_files(&self) -> Option<PathBuf> {
+        (self.is_standalone || self.node_file.ends_with(NODE_FILE)).then(|| self.source.clone())
     }
 
     pub(super) fn has_new_node_file(&self) -> bool {

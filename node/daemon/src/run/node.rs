@@ -17,6 +17,7 @@ use super::standalone::{Directory, Reloader};
 use super::start::Parts;
 use crate::base::api;
 use crate::operations::configuration::cluster_file::ClusterFile;
+use crate::operations::configuration::working_copies::Bases;
 use crate::operations::upgrade::{self, UpgradeState, Upgrader};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::network::NetworkState;
@@ -39,7 +40,8 @@ impl Node {
     pub(super) fn new(parts: Parts, upgrade: Arc<UpgradeState>, layout: Layout) -> Self {
         let sockets = parts.sockets.clone();
         let features = Arc::new(FeatureHandles::new(parts, &upgrade.old));
-        let cluster_file = Arc::new(ClusterFile::new(features.node.clone(), layout.source.clone()));
+        let bases = Arc::new(Bases::new(features.node.clone(), features.peers.clone(), layout.own_files()));
+        let cluster_file = Arc::new(ClusterFile::new(features.node.clone(), layout.source.clone(), bases));
         let reporting = Reporting::new(&features, cluster_file.clone());
         let operations = Arc::new(Operations::new(&features, &reporting.status, &upgrade, sockets));
         Self {

@@ -80,6 +80,7 @@ impl Operations {
         [
             cluster::routes::routes(self.drain.node.clone(), self.drain.clone()),
             configuration::routes::routes(self.configuration.clone()),
+            configuration::working_copies::routes::routes(self.configuration.bases.clone()),
             drain::routes::routes(self.drain.clone()),
             drill::routes::routes(self.drills.clone()),
             switchover::routes::routes(self.switchover.clone()),

@@ -108,6 +108,10 @@ impl PeerRequests {
                 let new = parsed::known(&digest).ok_or("it has checked another file meanwhile")?;
                 return self.try_change(new).await;
             }
+            PeerRequest::StoreBases(records) => {
+                costly::aside(|| configuration.bases.store(records));
+                Ok(PeerResponse::BasesStored)
+            }
             PeerRequest::ReloadFiles => {
                 Ok(PeerResponse::FilesReloaded(configuration::file_reload::here(configuration).await))
             }

@@ -41,8 +41,7 @@ use cygnet_daemon::types::certificates::{
 use cygnet_daemon::types::clients::{CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery};
 use cygnet_daemon::types::cluster::{MemberChange, MemberChanged, NewToken, TokenCreated};
 use cygnet_daemon::types::configuration::{
-    Applied, ApplyConfig, ConfigEntry, ConfigText, ConfigVersion, Confirmation, Depth, PeerCheck,
-    SourceBases, SourceFile,
+    Applied, ApplyConfig, ConfigEntry, ConfigText, ConfigVersion, Confirmation, Depth, PeerCheck, Sources,
 };
 use cygnet_daemon::types::connections::{
     Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Selection, SilentNode,
@@ -138,7 +137,7 @@ impl World {
         };
         Self {
             facts: facts(),
-            versions: vec![ConfigVersion { entry, text: CLUSTER.into(), ..ConfigVersion::default() }],
+            versions: vec![ConfigVersion { entry, text: CLUSTER.into() }],
             servers: vec![server("s1", 11), server("s2", 12)],
             clients: (1..=5).map(client).collect(),
             commands: EventLog::default(),
@@ -186,11 +185,9 @@ impl ConfigApi for FakeNode {
         self.world().facts.clone()
     }
 
-    fn source_bases(&self, _: Option<&str>) -> SourceBases {
-        SourceBases::default()
-    }
+    async fn record_bases(&self, _: Option<&str>, _: &str, _: &Sources) {}
 
-    fn remember_sources(&self, _: Option<&str>, _: &[SourceFile]) {}
+    async fn take_bases_back(&self, _: Option<&str>, _: &str, _: u64) {}
 
     fn keep_newer_lists(&self, _: &mut ConfigText) -> ApiResult<Vec<String>> {
         Ok(Vec::new())
@@ -240,7 +237,7 @@ impl ConfigApi for FakeNode {
             change: None,
             files: Vec::new(),
         };
-        world.versions.push(ConfigVersion { entry, text: change.text, ..ConfigVersion::default() });
+        world.versions.push(ConfigVersion { entry, text: change.text });
         let confirmation = change.confirm_within_ms.map(|left_ms| Confirmation {
             version,
             back_to: world.facts.config.confirmation.map_or(version - 1, |waiting| waiting.back_to),

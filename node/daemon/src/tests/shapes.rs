@@ -117,7 +117,7 @@ fn the_json_of_configuration_responses_is_stable() {
         files: Vec::new(),
     };
     assert_eq!(
-        shape(ConfigVersion { entry, text: "# t".into(), ..ConfigVersion::default() }),
+        shape(ConfigVersion { entry, text: "# t".into() }),
         json!({"schema": 1, "version": 2, "author": "a", "unix_ms": 5, "comment": "why", "text": "# t"})
     );
     let field = FieldChange { field: "id".into(), before: Some("1".into()), after: None };

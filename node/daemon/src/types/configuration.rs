@@ -8,7 +8,7 @@ use std::time::Duration;
 use cygnet_config::diff::{Change, ChangeSize};
 use cygnet_config::finding::{Cause, Finding, Kind};
 pub use cygnet_ha::consensus::Confirmation;
-use cygnet_ha::state::{Lineage, Version};
+use cygnet_ha::state::Version;
 use serde::{Deserialize, Serialize};
 
 use super::attachments::Attachments;
@@ -24,9 +24,6 @@ pub struct ConfigVersion {
     pub entry: ConfigEntry,
     /// The text, as it was applied.
     pub text: String,
-    /// The past of each shared file, by its digest. A standalone node has none, because its sources always count.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub lineages: BTreeMap<String, Lineage>,
 }
 
 impl From<&Version> for ConfigVersion {
@@ -39,8 +36,7 @@ impl From<&Version> for ConfigVersion {
             change: None,
             files: Vec::new(),
         };
-        let lineages = version.files.iter().filter_map(|it| Some((it.digest.clone(), it.lineage.clone()?)));
-        Self { entry, text: version.text.to_string(), lineages: lineages.collect() }
+        Self { entry, text: version.text.to_string() }
     }
 }
 
@@ -85,31 +81,88 @@ pub struct ConfigText {
     /// The shared files that the text names. Those that the cluster stores may be left out.
     #[serde(default, skip_serializing_if = "Attachments::is_empty")]
     pub files: Attachments,
-    /// Where the shared files come from.
+    /// Where the text and the shared files come from.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sources: Sources,
 }
 
-/// The sources of shared files, by the names of the files.
+/// The sources of a change: its shared files by their names, and the cluster file as [`CLUSTER_SOURCE`].
 pub type Sources = BTreeMap<String, SourceFile>;
 
-/// The source of a shared file, as a command has found it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The name of the cluster file or directory in [`Sources`]. No shared file can have it.
+pub const CLUSTER_SOURCE: &str = "";
+
+/// A source, as a command has found it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceFile {
-    /// The absolute path on the command's machine.
+    /// The absolute path on the command's machine. That of a directory ends in `/`.
     pub path: String,
+    /// Tells its directory from an earlier one at the same path, if the file system can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<String>,
     /// The digest of its content.
     pub digest: String,
-    /// The digest that was last taken from this path; `None` if none was.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub base: Option<String>,
+    /// Whether the cluster file names it with another digest.
+    #[serde(default)]
+    pub contradicts_name: bool,
+    /// Whether it counts even if it has missed a change.
+    #[serde(default)]
+    pub overwrite: bool,
 }
 
-/// `GET /v1/config/sources`.
+/// The base of a source, as nodes store it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BaseRecord {
+    /// The name in the certificate of a remote caller; `None` for a path on the node's machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) remote: Option<String>,
+    pub(crate) path: String,
+    /// See [`SourceFile::directory`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) directory: Option<String>,
+    pub(crate) digest: String,
+    /// The user whose command has set the base; empty if the node has.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) author: String,
+}
+
+/// `POST /v1/config/sources`: these sources have each change up to the contents that their digests name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RecordSources {
+    pub sources: Sources,
+    pub author: String,
+}
+
+/// The response to `POST /v1/config/upstream`: what brings the files of a [`ConfigText`] up to date.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SourceBases {
-    /// For each of the caller's paths, the digest that was last taken from it.
-    pub bases: BTreeMap<String, String>,
+pub struct Upstream {
+    /// The running version.
+    pub version: u64,
+    /// Its text.
+    pub text: String,
+    /// The text on which the caller's cluster file is based, if that is known and kept.
+    pub base: Option<String>,
+    /// The shared files of the running version, by their names.
+    pub files: BTreeMap<String, UpdatedFile>,
+    /// The merged contents.
+    pub contents: Attachments,
+}
+
+/// What an update does to a shared file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UpdatedFile {
+    /// The caller's file has missed nothing.
+    Current,
+    /// It is to get the content with this digest.
+    Merged { digest: String, conflicts: usize },
+    /// It has no base, and not the content that its name has. It may be any file.
+    Unrelated,
+    /// Both sides have changed a file that has no lines.
+    NoText,
+    /// The content has password hashes that a remote caller lacks, or the node cannot decrypt it.
+    Withheld,
 }
 
 impl ConfigText {
@@ -287,7 +340,7 @@ pub struct ApplyConfig {
     /// The shared files that the text names. Those that the cluster stores may be left out.
     #[serde(default, skip_serializing_if = "Attachments::is_empty")]
     pub files: Attachments,
-    /// Where the shared files come from. The node remembers them if the apply succeeds.
+    /// Where the text and the shared files come from. The node remembers them if the apply succeeds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sources: Sources,
     /// The author of the change.
@@ -318,12 +371,6 @@ pub struct FileFacts {
     /// The sources of shared files that have such changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub edited_shared: Vec<String>,
-    /// The unchanged sources whose file has a newer content in the cluster, each with this node's copy of that content.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub outdated_shared: BTreeMap<String, String>,
-    /// The sources in whose place the start of a standalone node has kept the stored content, each with the cause.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub refused_shared: BTreeMap<String, String>,
     /// Why a standalone node cannot read the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreadable: Option<String>,

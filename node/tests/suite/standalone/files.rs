@@ -72,24 +72,33 @@ fn digest_of_revocations(user: &User) -> String {
 }
 
 #[test]
-fn a_start_keeps_the_stored_content_of_just_the_refused_files_and_is_degraded() {
+fn a_start_with_a_refused_shared_file_runs_the_stored_version_and_is_degraded() {
     let mut user = serve_shared_files();
     let stored = digest_of_revocations(&user);
+    let stored_list = fs::read_to_string(user.path("crl")).unwrap();
     user.end("TERM");
     user.write("paths", "<html>\n");
     user.write("page", "second");
     write_revocations(&user, 2020);
     assert!(user.run("chmod 0 ca").ok());
     user.start("cygnet run site.toml");
-    assert_eq!([get(&user, "/"), get(&user, "/listed")], ["app", "second"]);
+    assert_eq!([get(&user, "/"), get(&user, "/listed")], ["app", "first"]);
     assert_eq!(digest_of_revocations(&user), stored);
     let status = user.cygnet("status").out;
-    for expected in ["DEGRADED", "paths: line 1", "is older", "Permission denied", "cygnet config apply"] {
+    for expected in ["DEGRADED", "Permission denied", "cygnet config apply"] {
         assert!(status.contains(expected), "{status}");
     }
 
     assert!(user.run("chmod 600 ca").ok());
-    until("the readable file is not reported", || !user.cygnet("status").out.contains("Permission denied"));
+    assert!(user.cygnet("status").out.contains("DEGRADED"), "the other files are still wrong");
+    assert_fails(&user.cygnet("reload"), 6, &["paths: line 1", "is older"]);
+
+    // The refusal ends without a command once the files are those that run.
+    user.write("paths", "/listed\n");
+    user.write("page", "first");
+    user.write("crl", &stored_list);
+    until("the refusal ends", || user.cygnet("status --check").ok());
+
     user.write("paths", "");
     write_revocations(&user, 2022);
     let refused = user.cygnet("config apply --yes --force");
@@ -106,9 +115,11 @@ fn only_the_rollback_of_a_trial_restores_an_older_revocation_list() {
     let older = digest_of_revocations(&user);
     user.write("page", "second");
     write_revocations(&user, 2022);
-    for command in ["config apply site.toml --yes --confirm-within 1h", "config rollback --yes", "events"] {
-        assert!(succeeds(&user, command).contains("restores the former revocation list crl"), "{command}");
-    }
+    let trial = "config apply site.toml --yes --confirm-within 1h";
+    assert_fails(&user.cygnet(trial), 6, &["certificates that were revoked since"]);
+    succeeds(&user, &format!("{trial} --force"));
+    succeeds(&user, "config rollback --yes");
+    assert!(succeeds(&user, "events").contains("restores the former revocation list crl"));
     assert_eq!(digest_of_revocations(&user), older);
 
     succeeds(&user, "reload");

@@ -203,7 +203,7 @@ fn a_restart_serves_the_changed_file_and_never_the_stored_one() {
     for (end, name) in [("TERM", "second"), ("KILL", "third")] {
         // A trial that is still open must not block the file.
         user.write("trial.toml", &user.site(server("trial")));
-        let trial = user.cygnet("config apply trial.toml --yes --force --confirm-within 1h");
+        let trial = user.cygnet("config apply trial.toml --yes --overwrite --force --confirm-within 1h");
         assert!(trial.ok(), "{trial:?}");
         user.end(end);
         let traffic = Traffic::to(user.listen);

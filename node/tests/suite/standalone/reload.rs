@@ -115,14 +115,14 @@ fn apply_without_a_path_applies_the_own_files_once_their_port_is_free() {
 }
 
 #[test]
-fn the_own_files_are_not_called_stale_after_a_start_has_applied_them() {
+fn the_own_files_are_not_refused_after_a_start_has_applied_them() {
     let mut user = serve_directory();
     user.end("TERM");
     user.write("sites/blog.toml", &blog(&user));
     user.start("cygnet run sites");
     fs::remove_file(user.path("sites/blog.toml")).unwrap();
     let applied = user.cygnet("config apply --yes");
-    assert!(applied.ok() && !applied.err.contains("stale"), "{applied:?}");
+    assert!(applied.ok(), "{applied:?}");
 }
 
 #[test]

@@ -22,7 +22,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::network::Network;
 use super::parse_socket_address;
-use crate::config::file_error;
+use crate::config::{file_error, shared_files};
 use crate::draft::Draft;
 use crate::exit::{CommandResult, Exit, Stop};
 use crate::token::{TTL_DEFAULT, join_command};
@@ -205,7 +205,10 @@ fn add_address(
     session.client.post::<Applied>("/v1/config/apply", &change)?;
     // The hand-over and the apply can take seconds.
     plan.check_source(setup)?;
-    files.into_iter().try_for_each(Draft::commit)
+    files.into_iter().try_for_each(Draft::commit)?;
+    // The node would notice that within seconds, but a script may edit the files before.
+    let _ = shared_files::record(shared_files::in_step(&setup.source, &change.text), session);
+    Ok(())
 }
 
 /// The node first listens for another router with this address. Returns whether it holds it.

@@ -21,7 +21,7 @@ use cygnet_daemon::operations::configuration::source::Source;
 use cygnet_daemon::operations::configuration::status::shell_word;
 use cygnet_daemon::operations::configuration::{addresses_in_use, preflight};
 use cygnet_daemon::types::cluster::Members;
-use cygnet_daemon::types::configuration::{ConfigText, ConfigVersion, Setup, SourceBases};
+use cygnet_daemon::types::configuration::{ConfigText, ConfigVersion, Setup};
 use cygnet_daemon::types::upgrade::Upgrade;
 
 /// The file of a directory that gets the new tables.
@@ -150,9 +150,7 @@ impl Plan {
 
 fn with_shared_files(source: &Source, committed: &ConfigVersion) -> Result<ConfigText, ApiError> {
     let mut config = source.config_text().map_err(ApiError::invalid)?;
-    sources::attach(&mut config, &source.directory(), committed, &SourceBases::default()).into_warnings()?;
-    // The node finds these sources by itself, and may still run a version that remembers none.
-    config.sources.clear();
+    sources::attach(&mut config, &source.directory(), &committed.text).into_warnings()?;
     Ok(config)
 }
 

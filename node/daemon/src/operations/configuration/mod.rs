@@ -11,6 +11,7 @@ pub(crate) mod file_reload;
 pub mod guard;
 pub mod lint;
 mod lockouts;
+pub mod merge;
 mod network_needs;
 pub(crate) mod network_review;
 pub(crate) mod ports;
@@ -21,6 +22,7 @@ pub mod source;
 mod stamps;
 pub mod status;
 pub mod trial;
+pub(crate) mod working_copies;
 
 use std::sync::Arc;
 
@@ -33,12 +35,12 @@ use cygnet_traffic::tls::KeptCertificates;
 
 use change::{Change, Examined, examination};
 use routes::{ConfigApi, nodes};
-use shared_files::bases::BaseStore;
-use shared_files::{contents, fallback, lineage};
+use shared_files::{contents, revocations};
+use working_copies::Bases;
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
-use crate::base::costly::aside;
+use crate::base::process::heap;
 use crate::features::acme::Acme;
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::dns::{self, HostNames};
@@ -49,15 +51,13 @@ use crate::shared::parsed;
 use crate::shared::peer::Peers;
 use crate::shared::tasks::Tasks;
 use crate::types::attachments::Attachments;
-use crate::types::configuration::{
-    Applied, ApplyConfig, ConfigText, ConfigVersion, Depth, SourceBases, SourceFile,
-};
+use crate::types::configuration::{Applied, ApplyConfig, ConfigText, ConfigVersion, Depth, Sources};
 use crate::types::facts::{FactSource, Facts};
 
 #[derive(Clone)]
 pub(crate) struct ConfigManager {
     pub(crate) acme: Arc<Acme>,
-    pub(crate) bases: Arc<BaseStore>,
+    pub(crate) bases: Arc<Bases>,
     /// The listeners that are open before the first plan.
     pub(crate) early: InheritedSockets,
     pub(crate) expiry: Arc<ExpiryMonitor>,
@@ -81,15 +81,15 @@ impl ConfigApi for ConfigManager {
     }
 
     fn keep_newer_lists(&self, config: &mut ConfigText) -> ApiResult<Vec<String>> {
-        fallback::keep_newer_lists(&self.node, config)
+        revocations::keep_newer_lists(&self.node, config)
     }
 
-    fn source_bases(&self, remote: Option<&str>) -> SourceBases {
-        aside(|| self.bases.of(remote))
+    async fn record_bases(&self, remote: Option<&str>, author: &str, sources: &Sources) {
+        self.bases.record(remote, author, sources).await;
     }
 
-    fn remember_sources(&self, remote: Option<&str>, sources: &[SourceFile]) {
-        aside(|| self.bases.record(remote, sources));
+    async fn take_bases_back(&self, remote: Option<&str>, author: &str, undone: u64) {
+        self.bases.take_back(remote, author, undone).await;
     }
 
     async fn config(&self, version: Option<u64>) -> ApiResult<ConfigVersion> {
@@ -119,7 +119,12 @@ impl ConfigApi for ConfigManager {
     }
 
     async fn examine(&self, change: &Change, depth: Depth) -> ApiResult<Examined> {
-        examination::examine(self, change, depth).await
+        let examined = examination::examine(self, change, depth).await;
+        // A change that is refused or only compared has loaded its files too.
+        if !change.config.files.is_empty() {
+            heap::trim_soon();
+        }
+        examined
     }
 
     async fn apply(&self, change: ApplyConfig) -> ApiResult<Applied> {
@@ -151,12 +156,7 @@ impl ConfigManager {
         let model = parsed::cluster(&change.text, &change.file).map_err(ApiError::invalid)?;
         let certificates = model.stored_secrets().into_keys().map(str::to_owned).collect();
         dns::commit_resolved(&self.names, &model).await?;
-        let mut files = self.node.log.seal_files(&self.file_contents(&model, &change.files)?)?;
-        if !self.node.config.standalone {
-            let replicated = Arc::clone(&self.node.replicated.borrow());
-            let (sent, history) = (&change.files.0, &replicated.configuration);
-            lineage::record(&mut files, &model, sent, &change.author, history, unix_ms());
-        }
+        let files = self.node.log.seal_files(&self.file_contents(&model, &change.files)?)?;
         let put = PutConfig {
             certificates,
             files,

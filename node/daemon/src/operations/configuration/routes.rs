@@ -23,7 +23,7 @@ use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Params, params, respond};
 use crate::types::configuration::{
     Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigEntry, ConfigHistory, ConfigText,
-    ConfigVersion, ConfirmConfig, Depth, NodeApplied, RollBack, Scope, SourceBases, SourceFile,
+    ConfigVersion, ConfirmConfig, Depth, NodeApplied, RollBack, Scope, Sources,
 };
 use crate::types::facts::Facts;
 
@@ -38,11 +38,21 @@ pub trait ConfigApi: Send + Sync + 'static {
     /// The file of this node, against which a cluster configuration is checked.
     fn node_config(&self) -> Arc<NodeConfig>;
 
-    /// The digests that were last taken from the sources of a `remote` caller, or from those on this machine.
-    fn source_bases(&self, remote: Option<&str>) -> SourceBases;
+    /// After an apply, makes the contents of these sources their bases. `remote` is the name in the caller's certificate.
+    fn record_bases(
+        &self,
+        remote: Option<&str>,
+        author: &str,
+        sources: &Sources,
+    ) -> impl Future<Output = ()> + Send;
 
-    /// Stores the digests of such sources after an apply.
-    fn remember_sources(&self, remote: Option<&str>, sources: &[SourceFile]);
+    /// After a rollback of the `undone` version, takes the bases of the author's own sources back with it.
+    fn take_bases_back(
+        &self,
+        remote: Option<&str>,
+        author: &str,
+        undone: u64,
+    ) -> impl Future<Output = ()> + Send;
 
     /// Edits the text of a rollback so that it undoes no revocation, and returns the lists that stay. Reads files.
     fn keep_newer_lists(&self, config: &mut ConfigText) -> ApiResult<Vec<String>>;
@@ -88,7 +98,6 @@ pub fn routes<A: ConfigApi>(api: Arc<A>) -> Router {
     Router::new()
         .route("/v1/config", get(show::<A>))
         .route("/v1/config/history", get(history::<A>))
-        .route("/v1/config/sources", get(source_bases::<A>))
         .route("/v1/config/check", post(check::<A>))
         .route("/v1/config/diff", post(show_diff::<A>))
         .route("/v1/config/apply", post(apply::<A>))
@@ -123,13 +132,6 @@ async fn show<A: ConfigApi>(
         Ok(shown)
     })
     .await
-}
-
-async fn source_bases<A: ConfigApi>(
-    State(api): State<Arc<A>>,
-    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
-) -> Response {
-    respond(async { Ok(api.source_bases(caller.remote_name())) }).await
 }
 
 async fn history<A: ConfigApi>(State(api): State<Arc<A>>) -> Response {
@@ -221,12 +223,12 @@ async fn apply<A: ConfigApi>(
         if api.config(None).await?.text == text {
             api.refresh().await?;
         }
-        let taken: Vec<SourceFile> = sources.values().cloned().collect();
+        let taken = sources.clone();
         let config = ConfigText { text, file, files, sources };
         let change = change::admit(api.as_ref(), caller.role, config, origin(&caller)).await?;
-        let order = Order { author, comment, if_version, confirm_within_ms, force };
+        let order = Order { author: author.clone(), comment, if_version, confirm_within_ms, force };
         let (_, applied) = change::carry_out(api.as_ref(), change, order).await?;
-        api.remember_sources(caller.remote_name(), &taken);
+        api.record_bases(caller.remote_name(), &author, &taken).await;
         Ok(applied)
     })
     .await
@@ -258,8 +260,13 @@ async fn rollback<A: ConfigApi>(
     scope: Params<Scope>,
     request: Body<RollBack>,
 ) -> Response {
-    command(request, async |request| {
-        roll_back(api.as_ref(), caller.role, request, params(scope)?.depth).await
+    command(request, async |request: RollBack| {
+        let author = request.author.clone();
+        let rolled = roll_back(api.as_ref(), caller.role, request, params(scope)?.depth).await?;
+        if rolled.applied.as_ref().is_some_and(|applied| applied.changed) {
+            api.take_bases_back(caller.remote_name(), &author, rolled.difference.version).await;
+        }
+        Ok(rolled)
     })
     .await
 }
@@ -279,7 +286,9 @@ async fn confirm<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfirmC
 impl Command for ApplyConfig {
     fn audit(&self) -> AuditEntry<'_> {
         let force = if self.force { " --force" } else { "" };
-        let command_line = format!("config apply {}{force}", shortened(&self.file));
+        let overwrite =
+            if self.sources.values().any(|source| source.overwrite) { " --overwrite" } else { "" };
+        let command_line = format!("config apply {}{overwrite}{force}", shortened(&self.file));
         AuditEntry { command_line: Some(command_line), author: &self.author, comment: &self.comment }
     }
 }

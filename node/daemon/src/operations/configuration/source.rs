@@ -2,13 +2,16 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use cygnet_config::directory::{self, Part};
 use cygnet_config::{NotText, Problem, TEXT_BYTES_MAX, text_of, with_absolute_paths};
 
+use super::merge;
 use crate::shared::parsed;
-use crate::types::configuration::ConfigText;
+use crate::types::configuration::{ConfigText, SourceFile};
 
 /// The name of the node file, which is no part of its directory's configuration.
 pub const NODE_FILE: &str = "node.toml";
@@ -40,6 +43,12 @@ impl Source {
         Ok(Self { path: path.to_owned(), is_directory, parts })
     }
 
+    /// A directory without cluster files.
+    #[must_use]
+    pub fn empty(directory: &Path) -> Self {
+        Self { path: directory.to_owned(), is_directory: true, parts: Vec::new() }
+    }
+
     /// The directory of the files, at which their relative paths start.
     #[must_use]
     pub fn directory(&self) -> PathBuf {
@@ -61,16 +70,24 @@ impl Source {
     /// # Errors
     /// The files of a directory cannot be joined.
     pub fn config_text(&self) -> Result<ConfigText, Vec<Problem>> {
+        Ok(ConfigText::new(resolve_paths(self.joined()?, &self.directory()), self.name()))
+    }
+
+    /// The files as one text, with their paths as they are written.
+    ///
+    /// # Errors
+    /// The files of a directory cannot be joined.
+    pub fn joined(&self) -> Result<String, Vec<Problem>> {
+        match &self.parts[..] {
+            [only] if !self.is_directory => Ok(only.text.clone()),
+            parts => directory::join(&self.name(), parts),
+        }
+    }
+
+    /// The name for messages. That of a directory ends in `/`.
+    fn name(&self) -> String {
         let shown = self.path.display().to_string();
-        let (file, text) = match &self.parts[..] {
-            [only] if !self.is_directory => (shown, only.text.clone()),
-            parts => {
-                let file = format!("{}/", shown.trim_end_matches('/'));
-                let text = directory::join(&file, parts)?;
-                (file, text)
-            }
-        };
-        Ok(ConfigText::new(resolve_paths(text, &self.directory()), file))
+        if self.is_directory { format!("{}/", shown.trim_end_matches('/')) } else { shown }
     }
 }
 
@@ -82,6 +99,37 @@ pub fn resolve_paths(text: String, directory: &Path) -> String {
         Ok(_) => text,
         Err(_) => with_absolute_paths(&text, directory),
     }
+}
+
+/// The cluster file or directory at `path` as a source, with this text.
+#[must_use]
+pub fn as_source(path: &Path, text: &str) -> SourceFile {
+    file_source(path, &merge::text::digest(text))
+}
+
+/// The file at `path` as a source whose content has this digest.
+#[must_use]
+pub fn file_source(path: &Path, digest: &str) -> SourceFile {
+    let mut path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let directory = if path.is_dir() {
+        path.push("");
+        identity(&path)
+    } else {
+        path.parent().and_then(identity)
+    };
+    SourceFile {
+        path: path.display().to_string(),
+        directory,
+        digest: digest.to_owned(),
+        ..SourceFile::default()
+    }
+}
+
+/// File systems reuse an inode at once, so it takes the time of creation to tell two directories apart.
+fn identity(directory: &Path) -> Option<String> {
+    let found = fs::metadata(directory).ok()?;
+    let created = found.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    Some(format!("{}-{}", found.ino(), created.as_nanos()))
 }
 
 /// The cluster files of a directory, in the order in which they are joined.
@@ -101,14 +149,6 @@ pub fn skipped_files(directory: &Path) -> Vec<String> {
     let notes =
         files.iter().map(|file| format!("{} is not read; its name must end in .toml", file.display()));
     notes.chain(misnamed_file(directory).map(|what| format!("{what}; rename it"))).collect()
-}
-
-/// The cluster files that an apply of the directory of `file` would read besides it.
-#[must_use]
-pub fn files_beside(file: &Path) -> Vec<PathBuf> {
-    let mut files = file.parent().and_then(|directory| files_in(directory).ok()).unwrap_or_default();
-    files.retain(|other| other != file && is_cluster_file(other));
-    files
 }
 
 fn is_cluster_file(file: &Path) -> bool {
@@ -131,14 +171,25 @@ fn with_extension(directory: &Path, extension: &str) -> io::Result<Vec<PathBuf>>
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        let name = entry.file_name().to_string_lossy().to_lowercase();
-        // The locks of Emacs and the attribute files of macOS are hidden, and keep the extension.
-        if name.ends_with(extension) && !name.starts_with('.') && name != NODE_FILE {
+        if is_read(&entry.file_name().to_string_lossy(), extension) {
             files.push(entry.path());
         }
     }
     files.sort();
     Ok(files)
+}
+
+fn is_read(name: &str, extension: &str) -> bool {
+    let name = name.to_lowercase();
+    // The locks of Emacs and the attribute files of macOS are hidden, and keep the extension.
+    name.ends_with(extension) && !name.starts_with('.') && name != NODE_FILE
+}
+
+/// Whether a file with this relative path is a cluster file of its directory.
+#[must_use]
+pub fn is_part_name(name: &str) -> bool {
+    let name = name.strip_prefix(SUBDIRECTORY).and_then(|rest| rest.strip_prefix('/')).unwrap_or(name);
+    !name.contains('/') && is_read(name, ".toml")
 }
 
 fn read_directory(directory: &Path) -> io::Result<Vec<Part>> {

@@ -35,25 +35,17 @@ fn to_ms(seconds: i64, nanoseconds: i64) -> u64 {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stamps {
     files: BTreeMap<PathBuf, Option<Stamp>>,
-    /// When a file was last removed. A directory's time counts only then, because an editor's swap file changes it too.
-    removed_ms: Option<u64>,
     /// Any further write gives another stamp.
     is_settled: bool,
 }
 
 impl Stamps {
-    /// The stamps of a file or a directory, and of its `shared` files, that follow these.
-    pub(super) fn next(&self, path: &Path, shared: &[PathBuf], unix_ms: u64) -> Self {
+    /// The stamps of a file or a directory, and of its `shared` files.
+    pub(super) fn of(path: &Path, shared: &[PathBuf], unix_ms: u64) -> Self {
         let listed = files_in(path).unwrap_or_else(|_| vec![path.to_owned()]);
         let files: BTreeMap<_, _> =
             listed.iter().chain(shared).map(|file| (file.clone(), Stamp::of(file))).collect();
-        let removed = self
-            .files
-            .iter()
-            .filter(|(file, stamp)| stamp.is_some() && !files.contains_key(*file) && !file.exists());
-        let directories = removed.filter_map(|(file, _)| file.ancestors().find_map(Stamp::of));
         Self {
-            removed_ms: directories.map(|stamp| stamp.changed_ms).chain(self.removed_ms).max(),
             is_settled: files
                 .values()
                 .flatten()
@@ -64,15 +56,6 @@ impl Stamps {
 
     pub(super) fn is_unchanged_since(&self, former: &Self) -> bool {
         former.is_settled && self == former
-    }
-
-    pub(super) fn modified_ms(&self) -> Option<u64> {
-        self.files.values().flatten().map(|stamp| stamp.modified_ms).chain(self.removed_ms).max()
-    }
-
-    /// When a file was last written, moved or restored. `cp -p` and `mv` keep the modification time, but not this one.
-    pub(super) fn changed_ms(&self) -> Option<u64> {
-        self.files.values().flatten().map(|stamp| stamp.changed_ms).chain(self.removed_ms).max()
     }
 }
 
@@ -85,14 +68,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path();
         fs::write(path.join("a.toml"), "").unwrap();
-        let settled = Stamps::default().next(path, &[], u64::MAX);
-        let written_ms = settled.changed_ms().unwrap();
-        let recent = settled.next(path, &[], written_ms);
-        assert!(!recent.next(path, &[], written_ms).is_unchanged_since(&recent));
+        let settled = Stamps::of(path, &[], u64::MAX);
+        let written_ms = Stamp::of(&path.join("a.toml")).unwrap().changed_ms;
+        let recent = Stamps::of(path, &[], written_ms);
+        assert!(!Stamps::of(path, &[], written_ms).is_unchanged_since(&recent));
 
         fs::write(path.join(".a.toml.swp"), "").unwrap();
-        assert!(settled.next(path, &[], u64::MAX).is_unchanged_since(&settled));
+        assert!(Stamps::of(path, &[], u64::MAX).is_unchanged_since(&settled));
         fs::rename(path.join(".a.toml.swp"), path.join("a.toml")).unwrap();
-        assert!(!settled.next(path, &[], u64::MAX).is_unchanged_since(&settled));
+        assert!(!Stamps::of(path, &[], u64::MAX).is_unchanged_since(&settled));
     }
 }

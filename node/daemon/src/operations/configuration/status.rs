@@ -10,8 +10,6 @@ use crate::types::findings::{Findings, Reason, degraded, down, node, note};
 
 /// The subject of conditions, as in events.
 const CONFIG: &str = "config";
-/// Maximum number of shared files that are described one by one.
-const FILES_SHOWN: usize = 8;
 
 pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     let Facts { node: here, config, .. } = facts;
@@ -47,13 +45,6 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     if let Some(reason) = config.file.as_ref().and_then(|file| unapplied(file, config.running)) {
         found.add(Kind::ConfigUnapplied, CONFIG, reason);
     }
-    for (source, copy) in config.file.iter().flat_map(|file| &file.outdated_shared).take(FILES_SHOWN) {
-        let what = format!("{source} is outdated, so an apply skips it");
-        found.add_line(note(
-            what,
-            format!("before you edit it: cp {} {}", shell_word(copy), shell_word(source)),
-        ));
-    }
     if let Some(problem) = &config.problem {
         let what = format!("config v{} does not run here: {problem}", config.committed);
         let remedy =
@@ -78,17 +69,7 @@ fn runs_nowhere(members: &[MemberFacts]) -> Option<Reason> {
 
 /// An edit is a note, because nothing is broken. A refused one is not, because its author believes that it runs.
 fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
-    let FileFacts {
-        path,
-        reload_pid,
-        edited,
-        edited_shared,
-        unreadable,
-        refused,
-        refused_shared,
-        misnamed,
-        ..
-    } = file;
+    let FileFacts { path, reload_pid, edited, edited_shared, unreadable, refused, misnamed, .. } = file;
     let apply = match reload_pid {
         Some(_) => "cygnet config apply".to_owned(),
         None => format!("cygnet config apply {}", shell_word(path)),
@@ -97,12 +78,6 @@ fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
         let (first, more) = (why.lines().next().unwrap_or_default(), why.lines().skip(1).count());
         let more = if more == 0 { String::new() } else { format!(" (and {more} more in `cygnet events`)") };
         let what = format!("the files are refused, and v{running} still runs: {first}{more}");
-        return Some(degraded(what, format!("correct it, then: {apply}")));
-    }
-    if !refused_shared.is_empty() {
-        let sources = listed(&Vec::from_iter(refused_shared.keys()));
-        let causes: Vec<&str> = refused_shared.values().take(FILES_SHOWN).map(String::as_str).collect();
-        let what = format!("the start has kept the stored content of {sources}: {}", causes.join("; "));
         return Some(degraded(what, format!("correct it, then: {apply}")));
     }
     if let Some(why) = unreadable {

@@ -273,9 +273,7 @@ impl Reloader {
         let mut config = source.config_text().map_err(ApiError::invalid)?;
         self.configuration.agreed().await?;
         let committed = self.configuration.config(None).await?;
-        let bases = &self.configuration.bases;
-        let attached =
-            aside(|| sources::attach(&mut config, &source.directory(), &committed, &bases.of(None)));
+        let attached = aside(|| sources::attach(&mut config, &source.directory(), &committed.text));
         let facts =
             attached.into_warnings()?.into_iter().map(|what| Finding::general(Cause::NotTested, what, ""));
         Ok((config, facts.collect()))

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::comparison::TestKind;
 use crate::base::api::ApiResult;
+use crate::types::configuration::BaseRecord;
 use crate::types::configuration::Trial;
 use crate::types::connections::{Connections, ConnectionsEnded, ConnectionsQuery, EndConnections};
 use crate::types::counts::{Counts, CountsQuery};
@@ -51,6 +52,8 @@ pub(crate) enum PeerRequest {
     ReviewVips(String),
     /// Read the changed certificates and other local files now.
     ReloadFiles,
+    /// Store these bases of a remote operator's files.
+    StoreBases(Vec<BaseRecord>),
     /// Count the recent HTTP responses through that node.
     Responses,
     /// Report the totals and the open connections of that node.
@@ -92,6 +95,7 @@ pub(crate) enum PeerResponse {
     VipWarnings(Vec<String>),
     /// A description of the unusable files, if there are any.
     FilesReloaded(Option<String>),
+    BasesStored,
     Responses(Vec<ResponseCount>),
     Stats(Reading),
     History(Vec<Point>),

@@ -18,8 +18,8 @@ use crate::base::costly::aside;
 use crate::base::task;
 use crate::features::dns;
 use crate::operations::configuration::preflight::{self, check_change, with_real_file};
-use crate::operations::configuration::shared_files::warnings::{no_longer_shared, restored_lists};
-use crate::operations::configuration::shared_files::{conflicts, contents};
+use crate::operations::configuration::shared_files::warnings::no_longer_shared;
+use crate::operations::configuration::shared_files::{access, contents};
 use crate::operations::configuration::{ConfigManager, addresses_in_use, drains, lint, lockouts};
 use crate::types::configuration::{ConfigText, Depth, PeerCheck};
 
@@ -93,26 +93,11 @@ fn of_files(manager: &ConfigManager, change: &Change) -> Vec<Finding> {
 /// What the change undoes of earlier ones. Blocks on the disk.
 fn of_sources(manager: &ConfigManager, change: &Change) -> Vec<Finding> {
     let Change { config, old, new, .. } = change;
-    let replicated = Arc::clone(&manager.node.replicated.borrow());
-    let history = &replicated.configuration;
-    let open = |stored: &_| manager.node.log.open_files(stored);
-    let mut harm = Vec::new();
-    let mut facts = Vec::new();
-    if change.origin == Origin::Rollback {
-        facts = conflicts::restored_entries(new, history, open);
-    } else if !manager.node.config.standalone {
-        let review = conflicts::review(new, &config.files.0, &config.sources, history, open);
-        harm = review.conflicts;
-        facts = review.warnings;
+    let mut findings = access::findings(&manager.node, old, new, &config.files, change.is_trial);
+    if let Origin::Command { remote } = &change.origin {
+        findings.extend(manager.bases.review(remote.as_deref(), config));
     }
-    if change.is_trial {
-        facts.extend(restored_lists(new, old));
-    }
-    let harm = harm.into_iter().map(|what| Finding::general(Cause::Other, what, ""));
-    let facts = facts
-        .into_iter()
-        .map(|what| Finding { kind: Kind::Fact, ..Finding::general(Cause::Other, what, "") });
-    harm.chain(facts).collect()
+    findings
 }
 
 /// A node that coexists takes no address.

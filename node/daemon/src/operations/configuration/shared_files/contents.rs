@@ -8,11 +8,8 @@ use cygnet_ha::state::{Configuration, FileContents, StoredFile};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::operations::configuration::merge::digest_of;
 use crate::shared::parsed;
-
-pub(super) fn digest_of(content: &[u8]) -> String {
-    data_encoding::HEXLOWER.encode(&openssl::sha::sha256(content)[..SharedFile::DIGEST_DIGITS / 2])
-}
 
 pub(super) fn too_large(name: &str) -> ApiError {
     let error = format!("with {name}, the shared files exceed {} MiB or {FILES_MAX} files", BYTES_MAX >> 20);

@@ -7,10 +7,8 @@ use cygnet_config::shared_files::{BYTES_MAX, used};
 use cygnet_ha::state::{Command, FileContents, Kind, PutConfig, State, StoredFile};
 
 use super::sources::{Attached, attach};
-use super::{contents, copies, warnings};
-use crate::types::configuration::{ConfigText, ConfigVersion, SourceBases};
-
-mod machines;
+use super::{access, contents, copies, warnings};
+use crate::types::configuration::ConfigText;
 
 const SITE: &str =
     "[[site]]\nnames = ['a.test']\nservers = ['10.0.0.1:80']\nhttp.basic_auth = 'shared:users'\n";
@@ -22,8 +20,7 @@ fn read(text: &str, users: Option<&str>, running: &str) -> (ConfigText, Attached
         fs::write(directory.path().join("users"), users).unwrap();
     }
     let mut config = ConfigText::new(text.to_owned(), "c".to_owned());
-    let running = ConfigVersion { text: running.to_owned(), ..ConfigVersion::default() };
-    let attached = attach(&mut config, directory.path(), &running, &SourceBases::default());
+    let attached = attach(&mut config, directory.path(), running);
     (config, attached)
 }
 
@@ -31,27 +28,30 @@ fn read(text: &str, users: Option<&str>, running: &str) -> (ConfigText, Attached
 fn the_text_changes_with_the_content_and_not_with_the_directory() {
     let (running, _) = read(SITE, Some("anna"), "");
     assert_eq!(read(SITE, Some("anna"), &running.text).0.text, running.text);
-    let (edited, attached) = read(SITE, Some("bert"), &running.text);
+    let (edited, _) = read(SITE, Some("bert"), &running.text);
     assert_ne!(edited.text, running.text);
-    assert!(attached.changed[0].ends_with("users"));
     assert_eq!(serde_json::from_str::<ConfigText>(&serde_json::to_string(&edited).unwrap()).unwrap(), edited);
 }
 
 #[test]
-fn a_machine_with_a_missing_or_outdated_source_keeps_the_stored_content() {
+fn only_a_missing_source_keeps_the_stored_content() {
     let running = read(SITE, Some("anna"), "").0.text;
-    for (text, users, warnings) in [(SITE, None, 1), (&*running, None, 0), (&*running, Some("old"), 1)] {
+    for (text, users, warnings) in [(SITE, None, 1), (&*running, None, 0)] {
         let (config, attached) = read(text, users, &running);
         assert_eq!(config.text, running);
         assert_eq!(attached.into_warnings().unwrap().len(), warnings);
     }
+    let (config, _) = read(&running, Some("bert"), &running);
+    assert_eq!(config.text, read(SITE, Some("bert"), "").0.text);
+    assert!(config.sources["users"].contradicts_name);
+    assert!(read(SITE, Some("a\n<<<<<<< your copy\n"), &running).1.errors[0].error.contains("conflict"));
 }
 
 #[test]
 fn a_new_file_must_exist_and_fit() {
-    assert!(read(SITE, None, "").1.errors[0].1.error.contains("cannot read"));
+    assert!(read(SITE, None, "").1.errors[0].error.contains("cannot read"));
     assert!(read(SITE, Some(&"x".repeat(BYTES_MAX)), "").1.errors.is_empty());
-    assert!(read(SITE, Some(&"x".repeat(BYTES_MAX + 1)), "").1.errors[0].1.error.contains("2 MiB"));
+    assert!(read(SITE, Some(&"x".repeat(BYTES_MAX + 1)), "").1.errors[0].error.contains("2 MiB"));
 }
 
 #[test]
@@ -102,20 +102,35 @@ fn copies_are_private_repaired_and_removed_when_long_unused() {
 }
 
 #[test]
-fn a_file_that_loses_all_entries_gets_one_warning() {
-    for (site, expected) in [
-        (SITE.to_owned(), 1),
-        (SITE.replace("basic_auth = 'shared:users'", "trusted_proxies = ['shared:users']"), 1),
-        (SITE.replace("basic_auth", "pages.503"), 0),
-    ] {
-        let running = read(&site, Some("entry"), "").0.text;
-        for empty in ["", "\u{feff}# none\r\n\r\n"] {
-            let (emptied, attached) = read(&site, Some(empty), &running);
-            assert_eq!(attached.warnings.len(), expected, "{site}");
-            assert!(read(&site, Some(empty), &emptied.text).1.warnings.is_empty());
-        }
-        assert!(read(&site, Some("# one\nother"), &running).1.warnings.is_empty());
+fn an_earlier_content_is_harm_only_if_it_lets_someone_in() {
+    let site = SITE.replace("http.basic_auth = 'shared:users'", "");
+    let check = |usage: &str, now: &str, earlier: &str, earlier_name: &str| {
+        let text = format!("{site}{usage}");
+        let [now, earlier] = [now, earlier].map(|content| read(&text, Some(content), "").0);
+        let from = parse_cluster(&now.text, "c").unwrap();
+        let to = parse_cluster(&earlier.text.replace("shared:users", earlier_name), "c").unwrap();
+        let content = |digest: &str| now.files.0.get(digest).or(earlier.files.0.get(digest)).cloned();
+        access::admitted(&from, &to, |_| true, content).into_iter().map(|(_, what)| what).collect::<String>()
+    };
+    let passwords = "http.basic_auth = 'shared:users'";
+    for name in ["shared:users", "shared:renamed"] {
+        assert!(check(passwords, "anna:x", "anna:y\nbert:z", name).ends_with("passwords: anna, bert"));
+        assert_eq!(check(passwords, "anna:x\nbert:z", "anna:x", name), "");
     }
+    for (usage, admits) in [
+        ("policy = [{ allow_clients = 'shared:users' }]", true),
+        ("policy = [{ unless_clients = 'shared:users', deny = true }]", true),
+        ("rule = [{ clients = 'shared:users', respond = 200 }]", true),
+        ("http.trusted_proxies = ['shared:users']", true),
+        ("policy = [{ clients = 'shared:users', deny = true }]", false),
+        ("rule = [{ clients = 'shared:users', respond = 403 }]", false),
+    ] {
+        let added = check(usage, "10.0.0.1", "10.0.0.1\n10.0.0.2", "shared:users");
+        let dropped = check(usage, "10.0.0.1\n10.0.0.2", "10.0.0.1", "shared:users");
+        let (harm, harmless) = if admits { (added, dropped) } else { (dropped, added) };
+        assert!(harm.ends_with(": 10.0.0.2") && harmless.is_empty(), "{usage}: {harm}, {harmless}");
+    }
+    assert_eq!(check("rule = [{ path = 'shared:users', respond = 200 }]", "/a", "/b", "shared:users"), "");
 }
 
 #[test]
