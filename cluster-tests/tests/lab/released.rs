@@ -3,11 +3,10 @@
 //! A node ignores a file beside the log that it cannot read, so each file is checked by its effect.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::net::{Lab, Link};
@@ -172,15 +171,27 @@ fn serve(node: &str, address: &str) -> Result<Arc<Mutex<String>>> {
     let record = Arc::clone(&received);
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            // A pause ends a request, so it needs no parser.
-            let mut request = Vec::new();
-            let _ = stream.set_read_timeout(Some(Duration::from_millis(200)));
-            let _ = stream.read_to_end(&mut request);
-            record.lock().expect("no thread has panicked").push_str(&String::from_utf8_lossy(&request));
+            // A health check closes its connection without a request.
+            let Ok(request) = read_request(&stream) else { continue };
+            record.lock().expect("no thread has panicked").push_str(&request);
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
         }
     });
     Ok(received)
+}
+
+/// Reads the head of a request, and the body that its `Content-Length` announces.
+fn read_request(stream: &TcpStream) -> Result<String> {
+    stream.set_read_timeout(Some(LIMIT))?;
+    let mut reader = BufReader::new(stream);
+    let mut request = String::new();
+    while !request.ends_with("\r\n\r\n") {
+        ensure!(reader.read_line(&mut request)? > 0, "the connection has ended");
+    }
+    let head = request.to_lowercase();
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap_or("0");
+    reader.take(length.parse()?).read_to_string(&mut request)?;
+    Ok(request)
 }
 
 fn list(value: &Value) -> &[Value] {
@@ -384,7 +395,8 @@ fn has_bans(_: &Release) -> Result<()> {
 fn has_shared_passwords(_: &Release) -> Result<()> {
     visit_site("/private", &["--user", "user2:not-a-real-password"], 200)?;
     visit_site("/private", &["--user", "user4:not-a-real-password"], 401)?;
-    let output = cygnet::command_against(BALANCERS[1], &["config", "rollback", "4", "--yes"])?;
+    // It lets the users 3 and 4 back in.
+    let output = cygnet::command_against(BALANCERS[1], &["config", "rollback", "4", "--yes", "--force"])?;
     ensure!(output.status.success(), "{output:?}");
     visit_site("/private", &["--user", "user4:not-a-real-password"], 200).map(drop)
 }
