@@ -41,7 +41,8 @@ use cygnet_daemon::types::certificates::{
 use cygnet_daemon::types::clients::{CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery};
 use cygnet_daemon::types::cluster::{MemberChange, MemberChanged, NewToken, TokenCreated};
 use cygnet_daemon::types::configuration::{
-    Applied, ApplyConfig, ConfigEntry, ConfigText, ConfigVersion, Confirmation, Depth, PeerCheck, Sources,
+    Applied, ApplyConfig, ConfigEntry, ConfigText, ConfigVersion, Confirmation, Depth, FilesReloaded,
+    PeerCheck, Sources,
 };
 use cygnet_daemon::types::connections::{
     Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Selection, SilentNode,
@@ -669,6 +670,7 @@ pub(crate) fn router(node: Shared) -> Router {
             }),
         )
         .route("/v1/node", change(|node, change| async move { node.set_node(change).await }))
+        .route("/v1/reload/files", post(|| respond(ready(Ok(FilesReloaded::default())))))
         .route("/v1/drill", change(|node, request| async move { node.drill(request).await }))
         .with_state(Arc::clone(&node));
     api::router([

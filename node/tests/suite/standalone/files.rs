@@ -91,7 +91,7 @@ fn a_start_with_a_refused_shared_file_runs_the_stored_version_and_is_degraded() 
 
     assert!(user.run("chmod 600 ca").ok());
     assert!(user.cygnet("status").out.contains("DEGRADED"), "the other files are still wrong");
-    assert_fails(&user.cygnet("reload"), 6, &["paths: line 1", "is older"]);
+    assert_fails(&user.cygnet("reload"), 1, &["paths: line 1", "is older"]);
 
     // The refusal ends without a command once the files are those that run.
     user.write("paths", "/listed\n");

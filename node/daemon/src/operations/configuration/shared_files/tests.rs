@@ -74,8 +74,8 @@ fn stored_passwords_are_used_again_but_never_as_a_page() {
     assert!(collect(&page, &sent.0).is_ok());
     assert!(collect(SITE, &sent.0).is_err(), "it has no digest");
 
-    let twice = read(&(text + &SITE.replace("a.test", "b.test")), Some("bert"), "").0;
-    assert!(collect(&twice.text, &twice.files.0).unwrap_err().error.contains("two different"));
+    let other = read(&SITE.replace("a.test", "b.test"), Some("bert"), "").0;
+    assert!(collect(&(text + &other.text), &other.files.0).unwrap_err().error.contains("two different"));
 }
 
 #[test]
