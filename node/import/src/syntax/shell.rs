@@ -1,11 +1,29 @@
-//! Splits a command line into words.
+//! Splits a command line of keepalived or systemd into words.
+//!
+//! `shlex` does not fit: these programs pass on a word that begins with `#`, and keepalived accepts an open quote.
 
-/// Splits a command of keepalived or systemd. They have the quotes and backslashes of the shell, but pass a word that
-/// begins with `#` to the program. Nothing is expanded, and a line with an open quote has no words.
+/// Splits at white space, with the quotes and backslashes of the shell. Nothing is expanded.
 pub(crate) fn words(line: &str) -> Vec<String> {
-    // No text file has a null character, so one can hide `#` from the library.
-    let words = shlex::split(&line.replace('#', "\0")).unwrap_or_default();
-    words.iter().map(|word| word.replace('\0', "#")).collect()
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut characters = line.chars().peekable();
+    while let Some(character) = characters.next() {
+        match (quote, character) {
+            (None, _) if character.is_whitespace() => words.extend(word.take()),
+            (None, '"' | '\'') => {
+                quote = Some(character);
+                word.get_or_insert_default();
+            }
+            (Some(open), _) if open == character => quote = None,
+            (None, '\\') => word.get_or_insert_default().extend(characters.next()),
+            (Some('"'), '\\') => {
+                let escaped = characters.next_if(|next| matches!(next, '"' | '\\' | '$'));
+                word.get_or_insert_default().push(escaped.unwrap_or('\\'));
+            }
+            _ => word.get_or_insert_default().push(character),
+        }
+    }
+    words.extend(word);
+    words
 }
 
 /// The last part of a path.
@@ -18,7 +36,6 @@ mod tests {
     #[test]
     fn quotes_group_words_and_backslashes_escape() {
         assert_eq!(super::words(r#" a "b 'c' \"\d"e '' f\ g"#), ["a", r#"b 'c' "\de"#, "", "f g"]);
-        assert_eq!(super::words("/bin/tell #ops '#1'"), ["/bin/tell", "#ops", "#1"]);
-        assert_eq!(super::words("/bin/tell it's down"), [""; 0]);
+        assert_eq!(super::words("/bin/tell #ops 'it is"), ["/bin/tell", "#ops", "it is"]);
     }
 }
