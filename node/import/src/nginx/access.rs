@@ -170,12 +170,19 @@ pub(super) fn lost_restrictions<'a>(scope: &Scope<'a>) -> Vec<&'a Statement> {
 /// Reports the first line of a password file that Cygnet would refuse, if the file is on this machine.
 pub(super) fn check_passwords(path: &str, source: Directive, context: &mut Context) {
     let resolved = context.files.resolve(path, Path::new(""));
-    let Ok(file) = context.files.read(&resolved) else { return };
+    let Ok(bytes) = context.files.read_bytes(&resolved) else { return };
+    let text = match cygnet_config::text_of(&bytes) {
+        Ok(text) => text,
+        Err(error) => {
+            let message = format!("{path}: {error}, so Cygnet refuses the whole file; save it as UTF-8");
+            return context.notes.broken(source, message);
+        }
+    };
     let is_refused = |line: &str| {
         let hash = line.split(':').nth(1).unwrap_or_default();
         !line.is_empty() && !line.starts_with('#') && !HASHES.iter().any(|start| hash.starts_with(start))
     };
-    if let Some(index) = file.text.lines().map(str::trim).position(is_refused) {
+    if let Some(index) = text.lines().map(str::trim).position(is_refused) {
         let line = index + 1;
         let message = format!(
             "line {line} of {path} has no hash in bcrypt, SHA-crypt or apr1, so Cygnet refuses the whole file; renew such lines with `htpasswd -B`"

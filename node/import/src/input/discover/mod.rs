@@ -161,7 +161,8 @@ fn add_ucarp(running: &[Invocation], sources: &mut Sources) -> Result<(), Error>
 
 /// The version of Debian's package of HAProxy.
 fn packaged_version(root: &Path) -> Option<(u32, u32)> {
-    let status = Files::new(root).read(&root.join("var/lib/dpkg/status")).ok()?.text;
+    let status = Files::new(root).read_bytes(&root.join("var/lib/dpkg/status")).ok()?;
+    let status = cygnet_config::lossy_text_of(&status);
     let package = status.split("\n\n").find(|package| package.starts_with("Package: haproxy\n"))?;
     version(package.lines().find_map(|line| line.strip_prefix("Version: "))?.rsplit(':').next()?)
 }
