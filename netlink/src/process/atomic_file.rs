@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use tempfile::{Builder, TempPath};
 
+const DRAFT_PREFIX: &str = ".cygnet-draft-";
+
 /// What a replaced file outlasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
@@ -45,7 +47,7 @@ impl Draft {
     ) -> io::Result<Self> {
         let create = |path: &Path| File::options().write(true).create_new(true).mode(mode).open(path);
         let (file, hidden) =
-            Builder::new().prefix(".cygnet-").make_in(folder_of(destination), create)?.into_parts();
+            Builder::new().prefix(DRAFT_PREFIX).make_in(folder_of(destination), create)?.into_parts();
         fill(&file)?;
         if durability == Durability::Synced {
             file.sync_all()?;
@@ -66,6 +68,20 @@ impl Draft {
     }
 }
 
+/// Removes the drafts that killed processes have left in a folder. No other process may be writing there.
+///
+/// # Errors
+/// Those of the file system.
+pub fn remove_drafts(folder: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_name().as_encoded_bytes().starts_with(DRAFT_PREFIX.as_bytes()) {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
 fn folder_of(file: &Path) -> PathBuf {
     file.with_file_name(".")
 }
@@ -76,6 +92,17 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
 
     use super::*;
+
+    #[test]
+    fn the_draft_of_a_killed_process_is_removed_and_nothing_else() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("a");
+        replace(&file, b"one", 0o600, Durability::Cached).unwrap();
+        std::mem::forget(Draft::write(&file, 0o600, Durability::Cached, |_| Ok(())).unwrap());
+        remove_drafts(folder.path()).unwrap();
+        let left: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
+        assert_eq!(left, [file]);
+    }
 
     #[test]
     fn only_a_commit_changes_the_file_and_no_draft_is_left() {

@@ -15,7 +15,7 @@ use cygnet_ha::consensus;
 use cygnet_ha::state::Bans;
 use cygnet_ha::vip::driver::{Connections, DriverSettings, SendMessage, VipHandle};
 use cygnet_netlink::guard::Guard;
-use cygnet_netlink::process::descriptors;
+use cygnet_netlink::process::{atomic_file, descriptors};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::Registry;
 use cygnet_traffic::proxy::{self, InheritedSockets, QuicSettings, Workers};
@@ -75,6 +75,11 @@ pub(super) async fn open(
     let Inheritance { sockets, peers, state: inherited, sticky, release: old_release, udp_flows } =
         inheritance;
     kept.inherited.store(Arc::new(inherited.of::<CertificatesInUse>().unwrap_or_default()));
+    if !inherited.is_upgrade()
+        && let Err(error) = atomic_file::remove_drafts(&config.state_dir)
+    {
+        tracing::debug!(%error, "cannot remove the drafts in the state directory");
+    }
     let security = identity::security(config)?;
     let quic =
         http3::settings::of(config, own, security.as_deref()).context("cannot derive the secret of QUIC")?;
