@@ -14,7 +14,8 @@ pub(super) const HOOKS: &str = "hooks";
 pub(super) fn owed_all_clears(conditions: &Value) -> BTreeSet<(String, String)> {
     let records = conditions.as_array().into_iter().flatten().map(|entry| &entry[1]);
     let owed = records.filter(|record| {
-        (record["owner"] == "here" && record["agreed"][0].is_null()) || record["is_in_doubt"] == true
+        let is_open = record["count"].as_u64().is_some_and(|count| count % 2 == 1);
+        (is_open && record["agreed"][0].is_null()) || record["is_in_doubt"] == true
     });
     owed.map(|record| &record["description"])
         .filter_map(|it| Some((it["kind"].as_str()?.to_owned(), it["subject"].as_str()?.to_owned())))
