@@ -3,7 +3,7 @@ name: cygnet
 
 services:
   cygnet:
-    image: localhost/cygnet:0.5.0
+    image: localhost/cygnet:0.6.0
     restart: unless-stopped
     stop_grace_period: 45s
     # The node sees its clients' real addresses, and can hold a virtual address later.

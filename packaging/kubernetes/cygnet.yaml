@@ -11,7 +11,7 @@ spec:
   terminationGracePeriodSeconds: 45
   containers:
     - name: cygnet
-      image: localhost/cygnet:0.5.0
+      image: localhost/cygnet:0.6.0
       imagePullPolicy: IfNotPresent
       # No limits: a throttled node sends its advertisements late, and a memory limit kills the guard together with the node.
       resources:
