@@ -50,7 +50,7 @@ pub struct MemberView {
     pub connected: bool,
     /// The number of log entries by which the member lags; only the leader knows it.
     pub behind: Option<u64>,
-    /// The feature level that the cluster has stored for the member.
+    /// The number of the release that the cluster has stored for the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<u32>,
 }

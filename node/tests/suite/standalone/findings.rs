@@ -78,6 +78,33 @@ fn each_command_a_signal_an_upgrade_and_a_start_refuse_the_same_harm() {
 }
 
 #[test]
+fn a_switch_to_a_service_whose_servers_are_down_is_refused() {
+    let mut user = User::ordinary();
+    let (_bound, dead) = closed_port();
+    let colours = [("blue", server("blue")), ("green", server("green")), ("red", dead)];
+    let services = colours.map(|(name, at)| {
+        format!("[[service]]\nname = '{name}'\nservers = ['{at}']\nhttp = {{ balance = 'request' }}\n")
+    });
+    let previews = colours.map(|(name, _)| format!("{{ path = '/{name}', service = '{name}' }}")).join(", ");
+    let site = with_servers(&user, "RULES");
+    let live = |name: &str| {
+        site.replace("RULES", &format!("rule = [{previews}, {{ service = '{name}' }}]")) + &services.concat()
+    };
+    user.serve(&live("blue"));
+    user.write("site.toml", &live("red"));
+    assert_fails(
+        &user.cygnet("config apply --yes"),
+        6,
+        &["leads clients elsewhere", "would leave no server"],
+    );
+    serves(&user, "blue");
+    assert!(user.cygnet("config apply --yes --force").ok());
+    user.write("site.toml", &live("green"));
+    assert!(user.cygnet("config apply --yes").ok());
+    serves(&user, "green");
+}
+
+#[test]
 fn force_names_all_harm_and_the_repair_needs_none() {
     let mut user = User::ordinary();
     let app = server("app");

@@ -76,6 +76,15 @@ impl Servers {
         findings
     }
 
+    /// The finding if the clients of `service` go to the added servers instead of the former ones.
+    pub(super) fn finding_of_diversion(&self, service: &str) -> Option<TrialFinding> {
+        Some(harm(
+            service,
+            Cause::NoServerLeft,
+            format!("leads clients elsewhere, and {}", self.lost_service()?),
+        ))
+    }
+
     fn after(&self) -> impl Iterator<Item = &Tried> {
         self.added.iter().chain(&self.kept)
     }

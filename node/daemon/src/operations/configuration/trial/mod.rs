@@ -3,10 +3,11 @@
 //! The servers of the running version are tried right afterwards if that matters. That distinguishes a wrong edit from
 //! an outage, whatever the age of this node's last results, and also at a start, which has none.
 
+mod diversions;
 pub(super) mod findings;
 mod programs;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,12 +54,16 @@ pub(super) async fn run(
     let [old, new] = [old, new].map(|cluster| with_copies(cluster, &manager.node.config.state_dir));
     let vips = programs::changed(&new, &old);
     let own = manager.clone();
-    let services = task::spawn_blocking(move || prepare(&own, &old, &new)).await;
-    let services = services.map_err(|error| error.to_string())??;
+    let prepared =
+        task::spawn_blocking(move || (prepare(&own, &old, &new), diverted(&own, &old, &new))).await;
+    let (services, diversions) = prepared.map_err(|error| error.to_string())?;
     let limits =
         Limits { deadline: Instant::now() + TIMEOUT, permits: Arc::new(Semaphore::new(CONCURRENT_MAX)) };
-    let of_services = join_all(services.into_iter().map(|service| service.run(&limits)));
-    let (mut all, of_services) = tokio::join!(programs::run(manager, vips), of_services);
+    let of_services = join_all(services?.into_iter().map(|service| service.run(&limits)));
+    let of_diversions = join_all(diversions?.into_iter().map(|diversion| diversion.run(&limits)));
+    let (mut all, of_services, of_diversions) =
+        tokio::join!(programs::run(manager, vips), of_services, of_diversions);
+    all.extend(of_diversions.into_iter().flatten());
     all.extend(of_services.into_iter().flatten());
     all.sort_by_key(|finding| !finding.is_harmful);
     all.truncate(FINDINGS_MAX);
@@ -95,6 +100,23 @@ impl ServiceTrial {
                 tokio::join!(try_all(self.kept, limits), try_all(self.former, limits));
         }
         servers.findings(&self.new.name)
+    }
+}
+
+/// Some clients of `service` go to the servers of another service than before.
+struct Diversion {
+    service: String,
+    added: Vec<Candidate>,
+    former: Vec<Candidate>,
+}
+
+impl Diversion {
+    async fn run(self, limits: &Limits) -> Option<TrialFinding> {
+        let mut servers = Servers { added: try_all(self.added, limits).await, ..Servers::default() };
+        if servers.may_be_worse(!self.former.is_empty()) {
+            servers.former = try_all(self.former, limits).await;
+        }
+        servers.finding_of_diversion(&self.service)
     }
 }
 
@@ -232,11 +254,7 @@ fn prepare(
     for service in &new_plan.services {
         let before = olds.get(&*service.name).and_then(|old| old_plan.service(&old.name));
         let has_same_check = before.is_some_and(|before| has_same_check(&before.settings, &service.settings));
-        let mut former = before.map(|before| candidates(manager, before)).unwrap_or_default();
-        // A host that responds does not prove that its program would pass a check.
-        if service.check.is_some() {
-            former.retain(|server| !matches!(server.test, Test::Connect(TestTarget::Host(_))));
-        }
+        let mut former = before.map(|before| replaced_by(service, manager, before)).unwrap_or_default();
         let mut added = Vec::new();
         let mut kept = Vec::new();
         for server in candidates(manager, service) {
@@ -256,6 +274,48 @@ fn prepare(
         trials.push(ServiceTrial { new: Arc::clone(&service.settings), has_same_check, added, kept, former });
     }
     Ok(trials)
+}
+
+/// The diversions to try. Blocks on files and on the kernel.
+fn diverted(
+    manager: &ConfigManager,
+    old: &ClusterConfig,
+    new: &ClusterConfig,
+) -> Result<Vec<Diversion>, String> {
+    let predecessors = Predecessors::of(old);
+    let mut names = BTreeSet::new();
+    for service in &new.services {
+        let found = predecessors.get(service).map(|before| diversions::between(before, service));
+        names.extend(found.into_iter().flatten().map(|(from, to)| (service.name.as_str(), from, to)));
+    }
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    let left: BTreeSet<&str> = names.iter().map(|(_, from, _)| *from).collect();
+    let entered: BTreeSet<&str> = names.iter().map(|(_, _, to)| *to).collect();
+    let old_plan = plan(manager, old, old.services.iter().filter(|it| left.contains(it.name.as_str())))?;
+    let new_plan = plan(manager, new, new.services.iter().filter(|it| entered.contains(it.name.as_str())))?;
+    let mut diversions = Vec::new();
+    for (service, from, to) in names {
+        let Some((from, to)) = old_plan.service(from).zip(new_plan.service(to)) else { continue };
+        // A service without servers responds by itself, or passes its clients on.
+        if !to.servers.is_empty() {
+            let added = candidates(manager, to);
+            let former = replaced_by(to, manager, from);
+            diversions.push(Diversion { service: service.to_owned(), added, former });
+        }
+    }
+    Ok(diversions)
+}
+
+/// The servers of `before` whose trial says whether `service` is worse.
+fn replaced_by(service: &ServicePlan, manager: &ConfigManager, before: &ServicePlan) -> Vec<Candidate> {
+    let mut former = candidates(manager, before);
+    // A host that responds does not prove that its program would pass a check.
+    if service.check.is_some() {
+        former.retain(|server| !matches!(server.test, Test::Connect(TestTarget::Host(_))));
+    }
+    former
 }
 
 fn candidates(manager: &ConfigManager, service: &ServicePlan) -> Vec<Candidate> {

@@ -1,0 +1,52 @@
+//! Finds the clients that a change leads to another service, as in a switch from blue to green. Pure.
+
+use cygnet_config::model::{Conditions, Service};
+
+/// The clients or requests that one rule or route takes.
+#[derive(PartialEq)]
+enum Selector<'s> {
+    /// All that nothing else has taken.
+    Rest,
+    Requests(&'s Conditions),
+    Handshakes {
+        names: &'s [String],
+        alpn: &'s [String],
+    },
+}
+
+/// Each selector of a service with the name of the service whose servers it leads to, in the order in which they apply.
+fn ways(service: &Service) -> Vec<(Selector<'_>, &str)> {
+    let mut ways = Vec::new();
+    for route in &service.routes {
+        let selector = match route.names.is_empty() && route.alpn.is_empty() {
+            true => Selector::Rest,
+            false => Selector::Handshakes { names: &route.names, alpn: &route.alpn },
+        };
+        ways.push((selector, route.service.as_str()));
+    }
+    for rule in service.rules.iter().filter(|rule| rule.forwards() && !rule.on_demand) {
+        let takes_all = rule.when == Conditions::default() && rule.unless.is_empty();
+        let selector = if takes_all { Selector::Rest } else { Selector::Requests(&rule.when) };
+        ways.push((selector, rule.service.as_deref().unwrap_or(&service.name)));
+    }
+    ways.push((Selector::Rest, &service.name));
+    ways
+}
+
+/// The names of the former and of the new target, for each selector that both versions of a service have.
+pub(super) fn between<'s>(old: &'s Service, new: &'s Service) -> Vec<(&'s str, &'s str)> {
+    if old.rules == new.rules && old.routes == new.routes {
+        return Vec::new();
+    }
+    let before = ways(old);
+    let after = ways(new);
+    let mut diversions = Vec::new();
+    for (position, (selector, to)) in after.iter().enumerate() {
+        let is_shadowed = after[..position].iter().any(|(earlier, _)| earlier == selector);
+        let former = before.iter().find(|(same, _)| same == selector);
+        if let Some((_, from)) = former.filter(|(_, from)| from != to && !is_shadowed) {
+            diversions.push((*from, *to));
+        }
+    }
+    diversions
+}
