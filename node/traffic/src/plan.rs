@@ -27,7 +27,9 @@ pub use files::tls_stamps::TlsStamps;
 pub use files::{parallel, roots};
 pub use inspect::certificates::certificate_findings;
 pub use inspect::explain::{ExplainedPolicy, Explanation, Query, explain};
-pub use inspect::findings::{emptied_lists, findings, findings_in_text, undeclared_exceptions};
+pub use inspect::findings::{
+    emptied_lists, findings, findings_in_text, served_secrets, undeclared_exceptions,
+};
 pub use inspect::shared_trust::{check_shared_trust, replaced_revocations};
 pub use model::renames::Identities;
 pub use model::routes::Routes;

@@ -104,6 +104,27 @@ fn a_switch_to_a_service_whose_servers_are_down_is_refused() {
     serves(&user, "green");
 }
 
+/// The user anna, whose password no test needs.
+const PASSWORDS: &str = "anna:$2y$05$abcdefghijklmnopqrstuuMgfJbRE1PeMZ/7tLz3yB6lCk3M1mZ9a\n";
+
+#[test]
+fn a_served_source_of_a_shared_password_file_is_a_mistake() {
+    let mut user = User::ordinary();
+    let site = user.site(server("app"));
+    user.serve(&site);
+    assert!(user.run("mkdir public").ok());
+    user.write("public/staff", PASSWORDS);
+    let root = user.path("public");
+    let rule = format!("rule = [{{ path = '/static', files = '{}' }}]\n", root.display());
+    user.write(
+        "site.toml",
+        &(site + &rule + "policy = [{ path = '/staff', basic_auth = 'shared:public/staff' }]\n"),
+    );
+    for command in ["config apply --yes --force", "reload"] {
+        assert_fails(&user.cygnet(command), 1, &["clients can download", "/static/staff"]);
+    }
+}
+
 #[test]
 fn force_names_all_harm_and_the_repair_needs_none() {
     let mut user = User::ordinary();

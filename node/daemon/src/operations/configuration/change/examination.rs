@@ -3,14 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use cygnet_config::finding::{Cause, Finding, Kind, worsened};
-use cygnet_config::model::ClusterConfig;
+use cygnet_config::model::{ClusterConfig, SharedFile};
 use cygnet_config::removal::other_authority;
-use cygnet_config::shared_files::with_copies;
+use cygnet_config::shared_files::{used, with_copies, with_paths};
 use cygnet_config::{PROBLEMS_MAX, interruptions};
 use cygnet_ha::state::FileContents;
+use cygnet_traffic::plan::served_secrets;
 
 use super::{Change, Examined, Origin, on_nodes};
 use crate::base::api::ApiResult;
@@ -81,6 +83,7 @@ fn of_files(manager: &ConfigManager, change: &Change) -> Vec<Finding> {
         findings = worsened(findings, &lint::findings(&old));
     }
     findings.extend(cygnet_traffic::plan::emptied_lists(&new, &old));
+    findings.extend(served_sources(change));
     findings.sort_by_key(|finding| Reverse(finding.kind));
     findings.truncate(PROBLEMS_MAX);
     // A stored version has run, and cannot be corrected. So the way back must stay open.
@@ -88,6 +91,27 @@ fn of_files(manager: &ConfigManager, change: &Change) -> Vec<Finding> {
         findings.iter_mut().for_each(|finding| finding.kind = finding.kind.min(Kind::Harm));
     }
     findings
+}
+
+/// The nodes' copies of shared files are out of reach, but a rule may serve the directory from which they were read.
+fn served_sources(change: &Change) -> Vec<Finding> {
+    let sources = &change.config.sources;
+    let is_remote = matches!(change.origin, Origin::Command { remote: Some(_) });
+    let locate = |file: SharedFile<'_>| match sources.get(file.name) {
+        Some(source) if !is_remote => Some(PathBuf::from(&source.path)),
+        _ => Some(PathBuf::from(file.name)).filter(|path| path.is_absolute()),
+    };
+    if used(&change.new).is_empty() {
+        return Vec::new();
+    }
+    let mut served = served_secrets(&with_paths(&change.new, locate));
+    if served.is_empty() {
+        return served;
+    }
+    // Local files have their findings already.
+    let of_local_files = served_secrets(&change.new);
+    served.retain(|finding| !of_local_files.contains(finding));
+    worsened(served, &served_secrets(&with_paths(&change.old, locate)))
 }
 
 /// What the change undoes of earlier ones. Blocks on the disk.

@@ -46,13 +46,26 @@ pub fn undeclared_exceptions(config: &ClusterConfig) -> Vec<Vec<(usize, usize)>>
     config.services.iter().map(of_service).collect()
 }
 
-fn of_text(config: &ClusterConfig, paths: &RealPaths) -> Vec<Finding> {
+/// The keys and password files that clients can download. Blocks on their paths.
+#[must_use]
+pub fn served_secrets(config: &ClusterConfig) -> Vec<Finding> {
+    of_secrets(config, &RealPaths::resolve(config))
+}
+
+fn of_secrets(config: &ClusterConfig, paths: &RealPaths) -> Vec<Finding> {
     let lists = Lists::new(&config.acls, None);
     let mut state = RuleState::default();
     let mut found = Vec::new();
     for secret in secrets::below_roots(config, paths) {
         found.extend(secret.finding(&mut state.resources(secret.service, &lists, &|_| None)));
     }
+    found
+}
+
+fn of_text(config: &ClusterConfig, paths: &RealPaths) -> Vec<Finding> {
+    let lists = Lists::new(&config.acls, None);
+    let mut state = RuleState::default();
+    let mut found = of_secrets(config, paths);
     found.extend(config.acls.iter().flat_map(leaks::findings));
     for service in &config.services {
         found.extend(lint::find(config, service, &mut state.resources(service, &lists, &|_| None)));
