@@ -65,7 +65,12 @@ pub fn excessive(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Removal> 
             .map(|(kind, before, _)| Removal { kind, removed: before.len(), of: before.len() })
             .collect();
     }
-    kinds.into_iter().filter_map(|(kind, before, after)| too_much(kind, &before, &after)).collect()
+    let [vips, services, servers] = kinds;
+    // A truncated file has no new server. One that has is a replacement, often in an outage, and the trial judges it.
+    let (_, had, has) = &servers;
+    let is_replacement = !has.is_subset(had);
+    let counted = [vips, services].into_iter().chain((!is_replacement).then_some(servers));
+    counted.filter_map(|(kind, before, after)| too_much(kind, &before, &after)).collect()
 }
 
 /// The services whose open connections a change resets, because it turns direct server return on or off. Direct return

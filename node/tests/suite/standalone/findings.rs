@@ -126,6 +126,15 @@ fn a_served_source_of_a_shared_password_file_is_a_mistake() {
 }
 
 #[test]
+fn dead_servers_are_replaced_without_force() {
+    let mut user = User::ordinary();
+    user.serve(&with_servers(&user, "servers = ['127.0.0.2:1', '127.0.0.3:1', '127.0.0.4:1']"));
+    user.write("site.toml", &user.site(server("app")));
+    assert!(user.cygnet("config apply --yes").ok());
+    serves(&user, "app");
+}
+
+#[test]
 fn force_names_all_harm_and_the_repair_needs_none() {
     let mut user = User::ordinary();
     let app = server("app");
