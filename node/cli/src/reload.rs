@@ -9,10 +9,12 @@ use super::exit::{CommandResult, Exit, Stop};
 use super::output::printable;
 use super::upgrade::UpgradeArgs;
 use super::{Session, compat, upgrade};
+use cygnet_config::finding::Cause;
 use cygnet_daemon::base::api::types::ApiError;
 use cygnet_daemon::operations::configuration::change::Force;
 use cygnet_daemon::operations::configuration::source::skipped_files;
 use cygnet_daemon::reporting::status::Status;
+use cygnet_daemon::types::configuration::ConfigDiff;
 use cygnet_daemon::types::configuration::{Reload, ReloadFiles, Reloaded, Setup};
 use cygnet_daemon::types::findings::Reason;
 use cygnet_daemon::types::upgrade::Upgrade;
@@ -46,8 +48,15 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
     if !session.screen.write_if_json(&reloaded)? {
         print_reloaded(&reloaded, &setup, session)?;
     }
-    let unusable = reload_local_files(ReloadFiles::default(), session)?;
-    report_unapplied(&unusable, session)
+    let mut errors = reload_local_files(ReloadFiles::default(), session)?;
+    errors.extend(empty_files(&reloaded.difference));
+    report_unapplied(&errors, session)
+}
+
+/// An emptied local file is in effect before any change, so no refusal could help. But the command must not report success.
+pub(super) fn empty_files(difference: &ConfigDiff) -> impl Iterator<Item = String> {
+    let empty = difference.findings.iter().filter(|finding| finding.cause == Cause::EmptyFile);
+    empty.map(|finding| finding.problem.what.clone())
 }
 
 /// Prints the edits that are not in use. They are errors, because a job or a service manager shows only whether a command has failed.

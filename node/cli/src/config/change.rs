@@ -167,8 +167,9 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
     let working = options.working_services(&difference, session)?;
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
     finish(applied, &difference, working, options, session)?;
-    let unusable = own_files::reload_local_files(ReloadFiles { all_nodes: true }, session)?;
-    reload::report_unapplied(&unusable, session)
+    let mut errors = own_files::reload_local_files(ReloadFiles { all_nodes: true }, session)?;
+    errors.extend(reload::empty_files(&difference));
+    reload::report_unapplied(&errors, session)
 }
 
 fn question(action: &str, difference: &ConfigDiff) -> String {

@@ -135,6 +135,21 @@ fn dead_servers_are_replaced_without_force() {
 }
 
 #[test]
+fn no_command_succeeds_while_a_local_password_file_is_empty() {
+    let mut user = User::ordinary();
+    user.write("staff", PASSWORDS);
+    let policy =
+        format!("policy = [{{ path = '/staff', basic_auth = '{}' }}]\n", user.path("staff").display());
+    user.serve(&(user.site(server("app")) + &policy));
+    user.write("staff", "");
+    for command in ["config apply --yes", "reload"] {
+        assert_fails(&user.cygnet(command), 3, &["staff is empty"]);
+    }
+    user.write("staff", "# none\n");
+    assert!(user.cygnet("reload").ok());
+}
+
+#[test]
 fn force_names_all_harm_and_the_repair_needs_none() {
     let mut user = User::ordinary();
     let app = server("app");
