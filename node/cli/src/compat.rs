@@ -28,6 +28,18 @@ pub(crate) fn check_release(status: &[u8]) -> Result<(), ApiError> {
     })
 }
 
+/// Explains the response of a node that lacks the route of a new command.
+pub(crate) fn explain_missing_route(error: ApiError) -> ApiError {
+    if error.code != ErrorCode::NotFound {
+        return error;
+    }
+    ApiError::new(
+        ErrorCode::Refused,
+        "the node runs an older release, which lacks this command",
+        "upgrade it first",
+    )
+}
+
 /// Turns the sentences of a node that sends no findings into such.
 pub(crate) fn add_findings(difference: &mut ConfigDiff) {
     if difference.depth.is_some() {

@@ -56,7 +56,8 @@ pub(super) fn run(path: Option<&Path>, session: &mut Session<'_>) -> CommandResu
     let is_empty = path.is_dir() && !own_files::has_cluster_file(&path);
     let source = if is_empty { Source::empty(&path) } else { read_source(&path)? };
     let copy = read_copy(&source, &path, session)?;
-    let upstream: Upstream = session.client.post("/v1/config/upstream", &copy)?;
+    let upstream: Upstream =
+        session.client.post("/v1/config/upstream", &copy).map_err(crate::compat::explain_missing_route)?;
     if upstream.version == 0 {
         return Err(ApiError::new(ErrorCode::NotFound, "no configuration was ever applied", "").into());
     }
