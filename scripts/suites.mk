@@ -20,6 +20,11 @@ sim: ## simulated clusters under random faults
 	$(TARGET)/$(PROFILE:dev=debug)/cygnet-sim \
 		$(if $(SEED),--seed $(SEED),--seeds $(SEEDS) --from $(FROM)) $(ARGS)
 
+move-faults: ## every pair of faults at every step of a move
+## (half an hour; CYGNET_SAMPLE=10 tries every tenth)
+	@scripts/deps.sh build
+	cargo test --locked --profile $(PROFILE) --workspace --test moves -- --ignored --nocapture
+
 chaos: $(CAMPAIGNS_BUILD) ## overlapping faults and commands against a real cluster
 ## (ten fresh seeds; SEED=4711, or DURATION=2h)
 	CYGNET_BIN=$(CYGNET) $(CAMPAIGNS) chaos --keep $(TARGET)/chaos \
