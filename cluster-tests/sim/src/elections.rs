@@ -499,9 +499,13 @@ impl Elections {
                 }
                 Order::ResetConnections => self.input(local, Input::ConnectionsReset),
                 Order::RequestSnapshot => self.update(local, kernel),
-                Order::SendMessage { to, message } => {
+                Order::SendMessage { to, mut message } => {
                     output.stirred |= message.take.is_some();
                     let twice = self.mutation == Some(Mutation::GiveTwice) && message.take.is_some();
+                    if let Some(take) = message.take.as_mut().filter(|_| twice) {
+                        // Otherwise only the prepared node would accept it.
+                        take.move_id = None;
+                    }
                     output.words.push((to.filter(|_| !twice), message.encode()));
                 }
                 _ => {}

@@ -142,7 +142,10 @@ impl Kernel {
                 held.forwards.extend(add);
                 remove.iter().for_each(|flow| _ = held.forwards.remove(flow));
             }
-            RuleChange::Flows { .. } | RuleChange::Reconnected | RuleChange::Resets { .. } => {}
+            RuleChange::Flows { .. }
+            | RuleChange::Activity
+            | RuleChange::ReleaseUdp
+            | RuleChange::Resets { .. } => {}
         }
     }
 
@@ -266,5 +269,5 @@ pub fn list(
 ) -> Input {
     let closed = closes.then(|| Ok(std::mem::take(&mut kernel.held[which].flows).len()));
     let list = Ok((kernel.list(which, local, mutation), 0));
-    Input::Listed { router, move_id, listed: Listed { list, closed } }
+    Input::Listed { router, move_id, listed: Listed { closed, ..Listed::of(list) } }
 }

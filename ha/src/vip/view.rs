@@ -88,9 +88,9 @@ pub struct VipView {
     /// How this node compares with the others.
     #[serde(default, skip_serializing_if = "RankingView::is_empty")]
     pub ranking: RankingView,
-    /// Whether only a switchover keeps this node from preempting, and an upgrade would forget that. Not part of the API.
+    /// Whether this node takes part in a move that an upgrade must wait for. Not part of the API.
     #[serde(skip)]
-    pub returns_after_upgrade: bool,
+    pub is_moving: bool,
     /// Not part of the API.
     #[serde(skip)]
     pub peer_terms: PeerTerms,
@@ -111,7 +111,15 @@ pub struct PeerTerms {
 impl VipView {
     /// The parts that tasks wait for.
     pub(super) fn progress(&self) -> impl PartialEq {
-        (&self.name, self.role, self.address_present, self.split_ends, &self.moved, &self.spread)
+        (
+            &self.name,
+            self.role,
+            self.address_present,
+            self.split_ends,
+            self.is_moving,
+            &self.moved,
+            &self.spread,
+        )
     }
 
     /// Whether this node gets new clients of the address.

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, Table, or_dash};
-use super::switchover::{broken_flows, connection_effect};
+use super::switchover::{broken_flows, connection_effect, facts_after_upgrades};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::Admin;
 use cygnet_daemon::reporting::status::Status;
@@ -133,6 +133,9 @@ fn drain(args: &DrainArgs, watch: bool, session: &mut Session<'_>) -> CommandRes
     let dry = SetNode { dry_run: true, ..request.clone() };
     if args.dry_run {
         return send_change(&dry, session);
+    }
+    if !force {
+        facts_after_upgrades(session)?;
     }
     let first: NodeSet = session.client.post("/v1/node", &dry)?;
     if first.changed && !first.gives_up.is_empty() {

@@ -37,7 +37,6 @@ fn races_of_the_log_and_the_addresses() {
         (1_408_075, "log: a leader resigns after a pause"),
         (2_503_162, "log: a node votes with an incomplete log of one voter"),
         (800_012, "vip: a timer of a move is due during a stop"),
-        (901_665, "vip: a hand-over outlasts its timeout"),
         (2_205_635, "vip: a CARP holder yields without a demotion"),
         (1_203_025, "view: a link returns with the report of a former process"),
         (1_206_898, "probes: a firewall changes after a pass"),

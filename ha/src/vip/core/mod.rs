@@ -47,7 +47,7 @@ pub use super::router::{Sent, VirtualRouter, WireState};
 pub use super::shared::{
     FlowCounts, Input, InterfaceState, Listed, MoveReply, MoveRequest, MoveRules, Moved, Neighbour,
     NewConnections, NotMoved, Order, OwnFlows, Readiness, RouterId, RuleChange, RulesUpdate, SavedMove,
-    extra_move_time,
+    UdpTraffic, extra_move_time,
 };
 use groups::SyncGroups;
 use planned_move::Planner;
@@ -57,12 +57,12 @@ use status::StatusSender;
 use stop::Stop;
 
 use super::election::{Preemption, Reason};
-use super::peers::Peers;
-use super::peers::message::{PeerMessage, PeerStatus};
+use super::peers::message::{PeerMessage, PeerStatus, Take};
+use super::peers::{Peers, STATUS_INTERVAL};
 use super::ranking::LostServices;
 use super::role::Role;
 use super::router::{FAILURES_MAX, PROBE_SPACING, Routers, preemption_grace};
-use super::shared::Node;
+use super::shared::{Node, Stall};
 use super::takeover::Blocker;
 use super::view::{MovedView, VipView};
 use crate::spread::SpreadView;
@@ -104,6 +104,10 @@ impl VipCore {
 
     /// Handles an input. Returns the orders to execute, in order.
     pub fn input(&mut self, now: Time, input: Input) -> Vec<Order> {
+        let length = now.since(self.last_update);
+        if length > self.update_interval() + STATUS_INTERVAL {
+            self.node.last_stall = Stall { end: now, length };
+        }
         let node = &mut self.node;
         match input {
             Input::Time => self.update(now),
@@ -136,7 +140,9 @@ impl VipCore {
                 watch_events::report(now, &interface, vip, &event, node);
             }
             Input::PeerMessage { from, message } => self.on_message(now, from, *message),
-            Input::MessageNotSent { to, message } => self.on_message_not_sent(now, to, &message),
+            Input::MessageNotSent { message, .. } if message.status.is_some() => self.status.on_not_sent(now),
+            // Its move repeats it, or ends without it.
+            Input::MessageNotSent { .. } => {}
             Input::DeathNotice(hash) => self.on_death_notice(now, &hash),
             Input::Move { ticket, request } => self.planner().on_request(now, ticket, &request),
             Input::Upgrading(true) => self.begin_upgrade(),
@@ -261,14 +267,8 @@ impl VipCore {
 
     /// When [`Input::Time`] is wanted next.
     pub fn poll_timeout(&self) -> Time {
-        let planned_moves = self.node.planned_moves.poll_timeout(self.node.extra_time);
-        coverage::mark_if("vip: a hand-over outlasts its timeout", || {
-            planned_moves.is_some_and(|due| due <= self.last_update)
-        });
-        // A planned move outlasts its timeout if it has succeeded, and waits for the kernel.
-        let planned_moves = planned_moves.filter(|due| *due > self.last_update);
-        let connections = self.routers.iter().filter_map(|router| router.connections().poll_timeout());
-        let moves = connections.chain(self.groups.poll_timeout(&self.routers)).chain(planned_moves).min();
+        let moves = self.routers.iter().filter_map(VirtualRouter::poll_move_timeout);
+        let moves = moves.chain(self.groups.poll_timeout(&self.routers)).min();
         coverage::mark_if("vip: a timer of a move is due during a stop", || {
             self.is_releasing() && moves.is_some_and(|due| due <= self.last_update)
         });
@@ -433,6 +433,9 @@ impl VipCore {
     }
 
     fn on_message(&mut self, now: Time, from: u64, message: PeerMessage) {
+        if !self.node.peers.admit(from, &message) {
+            return;
+        }
         if let Some(status) = message.status {
             self.on_peer_status(now, from, status);
         }
@@ -444,10 +447,9 @@ impl VipCore {
             router.on_holder_gone(now, source, rival, Reason::Released(source), &mut self.node);
         }
         if let Some(take) = message.take
-            && let Ok(source) = take.source.parse()
-            && let Err(why) = self.on_takeover_request(now, &take.vip, source)
+            && let Err(why) = self.on_offer(now, from, &take)
         {
-            self.node.send_message(Some(from), PeerMessage::refused(&take.vip, &why));
+            self.node.send_message(Some(from), PeerMessage::refused(&take, &why));
         }
         if let Some(wire) = &message.move_message
             && let Some(router) = self.routers.named_mut(&wire.vip)
@@ -461,8 +463,10 @@ impl VipCore {
             // The new holder would move the address on to this node before the next regular status.
             self.node.mark_changed();
         }
-        if let Some(refused) = message.refused {
-            self.node.planned_moves.on_refused(from, &refused.vip, &refused.why);
+        if let Some(refused) = message.refused
+            && let Some(router) = self.routers.named_mut(&refused.vip)
+        {
+            router.on_refusal(from, &refused, &mut self.node);
         }
     }
 
@@ -475,28 +479,10 @@ impl VipCore {
         }
     }
 
-    /// Takes an address from its old holder, whose adverts come from `source`.
-    fn on_takeover_request(&mut self, now: Time, vip: &str, source: IpAddr) -> Result<(), String> {
-        if self.node.is_stopping {
-            return Err("it is being stopped".to_owned());
-        }
-        if !self.node.readiness.not_yet.is_empty() {
-            return Err(self.node.readiness.not_yet.clone());
-        }
-        let router = self.routers.named_mut(vip).ok_or("there is no such address here")?;
-        router.take_over(now, source, &mut self.node)
-    }
-
-    /// Handles a message that could not be queued. The machines of a move detect the loss by their sequence numbers, or by
-    /// the status messages.
-    fn on_message_not_sent(&mut self, now: Time, to: Option<u64>, message: &PeerMessage) {
-        if message.status.is_some() {
-            self.status.on_not_sent(now);
-        }
-        if let Some((to, take)) = to.zip(message.take.as_ref()) {
-            let why = format!("{} cannot be reached", self.node.peers.name(to));
-            self.node.planned_moves.on_refused(to, &take.vip, &why);
-        }
+    fn on_offer(&mut self, now: Time, from: u64, take: &Take) -> Result<(), String> {
+        let source = take.source.parse().map_err(|_| "the old holder has no address there")?;
+        let router = self.routers.named_mut(&take.vip).ok_or("there is no such address here")?;
+        router.on_offer(now, (from, source), take, &mut self.node)
     }
 
     fn on_death_notice(&mut self, now: Time, hash: &NoticeHash) {
@@ -650,7 +636,7 @@ impl VipCore {
         VipView {
             spread: self.spread_view(now, router.name()),
             ranking: self.ranker.view(router, &self.node),
-            ..router.view(now, wire, sent, self.moved(now, router, rules), &self.node.peers)
+            ..router.view(now, wire, sent, self.moved(now, router, rules), &self.node)
         }
     }
 

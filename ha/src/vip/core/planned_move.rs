@@ -8,13 +8,14 @@ use cygnet_base::time::Time;
 use cygnet_base::vip::PRIORITY_OWNER;
 
 use super::spread::Spreads;
+use crate::vip::holder::NOT_HELD;
 use crate::vip::moves::PREPARE_MAX;
 use crate::vip::peers::message::PeerMessage;
 use crate::vip::ranking::MOVE_EVENT;
 use crate::vip::router::{Routers, VirtualRouter};
 use crate::vip::shared::{
-    ConnectionFate, MoveReply, MoveRequest, Moved, Node, NotMoved, OpenRequest, Order, PlannedMove,
-    RequestKind,
+    ConnectionFate, MoveReply, MoveRequest, MoveStage, Moved, Node, NotMoved, OpenRequest, Order,
+    PlannedMove, RequestKind, TAKEOVER_TIME,
 };
 
 /// The parts of the core that a planned move needs.
@@ -30,8 +31,7 @@ impl Planner<'_> {
         if !self.node.planned_moves.is_full() {
             return self.begin(now, request, Some(ticket));
         }
-        let refuse =
-            |vip: &String| NotMoved { vip: vip.clone(), why: "other orders are under way".to_owned() };
+        let refuse = |vip: &String| NotMoved::stays(vip, "other orders are under way");
         let reply = MoveReply { refused: request.vips.iter().map(refuse).collect(), ..MoveReply::default() };
         self.node.order(Order::Reply { ticket, reply });
     }
@@ -70,6 +70,9 @@ impl Planner<'_> {
         let router = self.routers.named_mut(name).ok_or("there is no such address in the configuration")?;
         if self.node.planned_moves.has_move(name) {
             return Err("it is being moved already".to_owned());
+        }
+        if self.node.upgrade.is_under_way() && !self.node.is_stopping {
+            return Err("this node is being upgraded".to_owned());
         }
         // Fails with the reason if this node does not hold the address.
         router.holder_mut().set_new_holder(None)?;
@@ -118,34 +121,41 @@ impl Planner<'_> {
         now: Time,
         planned: &PlannedMove,
         kind: RequestKind,
-    ) -> Option<Result<Moved, String>> {
+    ) -> Option<Result<Moved, NotMoved>> {
         let to = self.node.peers.name(planned.to());
         let Some(router) = self.routers.named_mut(planned.vip()) else {
-            return Some(Err("it is not configured any more".to_owned()));
+            return Some(Err(NotMoved::stays(planned.vip(), "it is not configured any more")));
         };
         if kind == RequestKind::DryRun {
             return (!planned.is_counting()).then(|| Ok(planned.moved(to, Duration::ZERO, None)));
         }
-        if router.vip().is_active() {
-            let why = match planned.refusal() {
-                Some(why) => format!("{to} does not take it: {why}"),
-                None => {
-                    let timeout = planned.expired_timeout(now, PREPARE_MAX, self.node.extra_time)?;
-                    format!("{to} did not take it within {} ms", timeout.as_millis())
-                }
-            };
-            router.abort_move(now, &why, self.node);
-            return Some(Err(why));
-        }
-        if !router.has_given_up() {
+        let vip = planned.vip();
+        let is_here = router.vip().is_active();
+        let timeout = PREPARE_MAX + TAKEOVER_TIME + self.node.extra_time;
+        let not_moved = match planned.stage() {
+            MoveStage::Offered => return None,
+            MoveStage::Preparing(progress) if is_here && now.since(*progress) < timeout => return None,
             // The kernel is still busy, and the remaining connections are counted afterwards.
-            return None;
+            MoveStage::Taken if !is_here && !router.has_given_up() => return None,
+            MoveStage::Taken if !is_here => {
+                let moved = planned.moved(to, planned.age(now), router.connections().counts_at_move());
+                if kind == RequestKind::ToNamedNode {
+                    self.notify_other_standbys(planned);
+                }
+                return Some(Ok(moved));
+            }
+            MoveStage::Taken => NotMoved::stays(vip, format!("it has come back from {to} at once")),
+            MoveStage::Unknown(why) => NotMoved::unknown(vip, why),
+            MoveStage::Preparing(_) | MoveStage::Refused(_) if !is_here => NotMoved::unknown(vip, NOT_HELD),
+            MoveStage::Preparing(_) => {
+                NotMoved::stays(vip, format!("{to} did not take it within {} ms", timeout.as_millis()))
+            }
+            MoveStage::Refused(why) => NotMoved::stays(vip, format!("{to} does not take it: {why}")),
+        };
+        if is_here {
+            router.abort_move(now, &not_moved.why, self.node);
         }
-        let moved = planned.moved(to, planned.age(now), router.connections().counts_at_move());
-        if kind == RequestKind::ToNamedNode {
-            self.notify_other_standbys(planned);
-        }
-        Some(Ok(moved))
+        Some(Err(not_moved))
     }
 
     /// Keeps the other standbys from preempting the new holder.
@@ -160,6 +170,7 @@ impl Planner<'_> {
     /// Moves addresses to a peer with a higher priority, before that peer preempts this node and breaks their connections.
     pub(super) fn move_to_preferred(&mut self, now: Time) {
         if self.node.is_stopping
+            || self.node.upgrade.is_under_way()
             || !self.node.planned_moves.is_empty()
             || !self.node.readiness.allows_preemption()
         {

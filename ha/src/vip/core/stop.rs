@@ -16,7 +16,7 @@ use super::spread::Spreads;
 use crate::vip::holder::LINGER_MAX;
 use crate::vip::moves::PREPARE_MAX;
 use crate::vip::router::{Routers, VirtualRouter};
-use crate::vip::shared::{Node, Order, TAKEOVER_TIMEOUT};
+use crate::vip::shared::{Node, Order, TAKEOVER_TIME};
 
 /// How long a stop waits for addresses that cannot be removed; after that the guard removes them.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,7 +44,8 @@ pub(super) struct Stop {
 
 impl Stop {
     pub(super) fn begin(now: Time, node: &Node) -> Self {
-        let timeout = PREPARE_MAX + TAKEOVER_TIMEOUT + LINGER_MAX + 2 * node.extra_time;
+        // A move ends earlier by itself, unless it waits for an upgrade. Each of its two lists may need that long.
+        let timeout = 2 * PREPARE_MAX + TAKEOVER_TIME + LINGER_MAX + 2 * node.extra_time;
         Self { stage: Stage::Moving, deadline: now + timeout }
     }
 

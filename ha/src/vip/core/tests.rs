@@ -12,7 +12,7 @@ use cygnet_netlink::wire::Mac;
 
 use super::*;
 use crate::vip::holder::{self, Link};
-use crate::vip::peers::message::{PeerMessage, PeerStatus, RouterStatus};
+use crate::vip::peers::message::{PeerMessage, PeerStatus, RouterStatus, Take};
 use crate::vip::role::Role;
 use crate::vip::router::resigns;
 
@@ -355,7 +355,8 @@ fn node_without_rules_yet_refuses_a_planned_move_but_replaces_a_dead_node() {
     let mut bench = Bench::new();
     let rules = Readiness { ready: true, not_yet: "no rules yet".to_owned(), ..Readiness::default() };
     bench.input(Input::Ready(rules));
-    let take = || Input::PeerMessage { from: 2, message: Box::new(PeerMessage::take("www", "192.0.2.2")) };
+    let offer = Take { vip: "www".to_owned(), source: "192.0.2.2".to_owned(), term: Some(4), move_id: None };
+    let take = || Input::PeerMessage { from: 2, message: Box::new(PeerMessage::take(offer.clone())) };
     bench.input(take());
     let refuses = |order: &Order| match order {
         Order::SendMessage { to: Some(2), message } => {
@@ -364,7 +365,9 @@ fn node_without_rules_yet_refuses_a_planned_move_but_replaces_a_dead_node() {
         _ => false,
     };
     assert!(bench.orders.iter().any(refuses), "{:?}", bench.orders);
-    assert_eq!(bench.role(), Role::Standby);
+    bench.input(Input::Ready(Readiness { ready: true, ..Readiness::default() }));
+    bench.input(take());
+    assert_eq!(bench.role(), Role::Standby, "a refused term is void");
     let mut willing = Bench::new();
     willing.input(take());
     assert_eq!(willing.role(), Role::Active);

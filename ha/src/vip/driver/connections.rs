@@ -8,6 +8,8 @@ use std::time::Duration;
 use cygnet_netlink::netfilter::steer::FLOWS_MAX;
 use cygnet_netlink::sockets::flows::{self, Flow};
 
+use crate::vip::shared::{Listed, UdpTraffic};
+
 /// The connections that the kernel cannot list: those of QUIC have no socket of their own. Both calls may block briefly.
 pub trait UnlistedConnections: Send + Sync {
     /// The connections to these addresses.
@@ -33,6 +35,8 @@ pub struct UdpFlow {
     pub flow: Flow,
     /// The time since its first datagram.
     pub age: Duration,
+    /// What its lease depends on.
+    pub traffic: UdpTraffic,
 }
 
 struct Sources {
@@ -59,11 +63,11 @@ impl Connections {
 
     /// Makes several lists with one pass over all connections. Each is sorted, and comes with the number of connections
     /// beyond its limit.
-    pub(super) fn list(&self, queries: &[&Query]) -> Vec<Result<(Vec<Flow>, usize), String>> {
+    pub(super) fn list(&self, queries: &[&Query]) -> Vec<Listed> {
         let addresses: Vec<IpAddr> = queries.iter().flat_map(|query| &query.addresses).copied().collect();
         let tcp = match flows::of(&addresses, usize::MAX) {
             Ok((flows, _)) => by_address(flows, |flow| flow),
-            Err(error) => return vec![Err(error.to_string()); queries.len()],
+            Err(error) => return vec![Listed::of(Err(error.to_string())); queries.len()],
         };
         let sources = self.0.get();
         let unlisted =
@@ -73,13 +77,15 @@ impl Connections {
         let list = |query: &&Query| {
             let mut all: Vec<Flow> = of_query(&tcp, query).copied().collect();
             let beyond = all.len().saturating_sub(FLOWS_MAX);
+            let selected = of_query(&udp, query).filter(|udp| query.selects(udp));
+            let udp: BTreeMap<Flow, UdpTraffic> = selected.map(|udp| (udp.flow, udp.traffic)).collect();
             // The others never make a list too long, which would prevent the move.
-            all.extend(of_query(&udp, query).filter(|udp| query.selects(udp)).map(|udp| udp.flow));
+            all.extend(udp.keys());
             all.extend(of_query(&unlisted, query));
             all.truncate(FLOWS_MAX);
             all.sort_unstable();
             all.dedup();
-            Ok((all, beyond))
+            Listed { udp, ..Listed::of(Ok((all, beyond))) }
         };
         queries.iter().map(list).collect()
     }

@@ -237,8 +237,7 @@ impl VipHandle {
     /// cannot move stays here, with the reason. Returns within some seconds.
     pub async fn move_addresses(&self, what: MoveRequest) -> MoveReply {
         let (reply, response) = oneshot::channel();
-        let refused =
-            |vip: &String| NotMoved { vip: vip.clone(), why: "the elections have ended".to_owned() };
+        let refused = |vip: &String| NotMoved::unknown(vip, "the elections have ended");
         let ended = MoveReply { refused: what.vips.iter().map(refused).collect(), ..MoveReply::default() };
         if self.senders.requests.send(Request::Move { what, reply }).await.is_err() {
             return ended;

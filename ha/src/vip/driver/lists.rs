@@ -84,7 +84,7 @@ impl Lists {
             let (reply, listed) = oneshot::channel();
             // If that fails, the reply is dropped too.
             let _ = requests.send(Request { close, query, reply }).await;
-            let failure = |why: &str| Listed { list: Err(why.to_owned()), closed: None };
+            let failure = |why: &str| Listed::of(Err(why.to_owned()));
             let listed = match timeout(time_limit, listed).await {
                 Ok(listed) => listed.unwrap_or_else(|_| failure("the task that lists them has failed")),
                 Err(_) => failure("the kernel did not list them in time"),
@@ -140,9 +140,9 @@ async fn serve(connections: Connections, mut queue: mpsc::Receiver<Request>) {
                 .map(|request| request.close.as_ref().map(|flows| connections.close(flows)))
                 .collect();
             let lists = connections.list(&requests.iter().map(|request| &request.query).collect::<Vec<_>>());
-            for ((request, closed), list) in requests.into_iter().zip(closed).zip(lists) {
+            for ((request, closed), listed) in requests.into_iter().zip(closed).zip(lists) {
                 // The request may have timed out.
-                let _ = request.reply.send(Listed { list, closed });
+                let _ = request.reply.send(Listed { closed, ..listed });
             }
         });
         // A panic has dropped the replies.

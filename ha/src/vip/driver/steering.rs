@@ -95,11 +95,13 @@ impl Steering {
         }
     }
 
-    /// Whether this node can take part in a move.
+    /// Whether this node can take part in a move. One that begins just after an upgrade waits until the rules are open.
     pub(super) fn can_keep_connections(&self) -> Input {
-        Input::CanKeepConnections {
-            why_not: if let Table::Unavailable(why) = &self.table { why.clone() } else { String::new() },
-        }
+        let why_not = match &self.table {
+            Table::Unavailable(why) if !self.awaits_predecessor => why.clone(),
+            _ => String::new(),
+        };
+        Input::CanKeepConnections { why_not }
     }
 
     /// The chains in the kernel for these addresses; `None` while they are being changed.
@@ -189,7 +191,7 @@ impl Steering {
         let adds_rules = match change {
             RuleChange::Update(rules) => rules.wanted != MoveRules::default(),
             RuleChange::Resets { withhold } => *withhold,
-            RuleChange::Flows { .. } | RuleChange::Reconnected => false,
+            RuleChange::Flows { .. } | RuleChange::Activity | RuleChange::ReleaseUdp => false,
         };
         if adds_rules {
             self.guard_rules(context);

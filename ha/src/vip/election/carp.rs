@@ -201,7 +201,7 @@ impl Election {
         if std::mem::replace(&mut rules.demotion, demotion) == demotion {
             return Vec::new();
         }
-        self.advertise_rank(now)
+        self.advertise_now(now)
     }
 
     /// Applies new settings; true if the adverts change. The password and the addresses may change in a running

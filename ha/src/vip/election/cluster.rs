@@ -3,7 +3,7 @@
 //!
 //! A Backup does not wait for its timer if the Active router is known to be dead, or requests a takeover. An Active
 //! router that has made that request gives way to its successor alone, as if that were better. It does not repeat its
-//! claim, and does not preempt later. Its adverts that cross the successor's first one are no claims.
+//! claim, and does not preempt later.
 //!
 //! A router of a group needs consent to become Active. It stays a Backup until it gets that, or a better router
 //! advertises.
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::{Action, Backup, Election, PreviousHolder, Reason, State};
+use super::{Action, Active, Backup, Election, Reason, State};
 use crate::vip::role::Role;
 
 /// The holders that the state of this node allows it to preempt.
@@ -120,12 +120,7 @@ impl Election {
         if !stalled.is_empty() || self.role() != Role::Standby {
             return stalled;
         }
-        let actions = self.become_active(now, Reason::Requested(from));
-        let old_holder = PreviousHolder::new(now, from, self.interval());
-        if let State::Active(active) = &mut self.state {
-            active.old_holder = Some(old_holder);
-        }
-        actions
+        self.become_active(now, Reason::Requested(from))
     }
 
     /// Makes an Active router yield to the next advert from this address; with `None`, only to better routers.
@@ -133,5 +128,13 @@ impl Election {
         if let State::Active(active) = &mut self.state {
             active.new_holder = new_holder;
         }
+    }
+
+    /// Yields to the router of [`Election::set_new_holder`], which has taken over.
+    pub fn yield_to_new_holder(&mut self, now: Time) -> Vec<Action> {
+        let State::Active(Active { new_holder: Some(source), .. }) = self.state else { return Vec::new() };
+        self.stands_back = true;
+        self.state = State::Backup(Backup::new(now, Some(source)));
+        vec![Action::BecomeStandby(Reason::MovedTo(source))]
     }
 }

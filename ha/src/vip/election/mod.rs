@@ -29,28 +29,6 @@ pub const STALL_MIN: Duration = Duration::from_millis(200);
 /// most 100 adverts and announcements a second; the response to a claim within the pause is sent at its end.
 pub const CLAIM_RESPONSE_SPACING: Duration = Duration::from_millis(10);
 
-/// A router that moves its address to us advertises until it receives our advert. For this long, or one interval if that is
-/// less, its adverts may have crossed ours. A busy machine delays them by some tens of milliseconds.
-pub const CROSSING_MAX: Duration = Duration::from_millis(200);
-
-/// The router that has moved the address to us, and until when its adverts count as stale.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PreviousHolder {
-    from: IpAddr,
-    until: Time,
-}
-
-impl PreviousHolder {
-    fn new(now: Time, from: IpAddr, interval: Duration) -> Self {
-        Self { from, until: now + interval.min(CROSSING_MAX) }
-    }
-
-    /// Whether an advert was already in flight when we took over, and so is no claim.
-    fn is_from_before(self, now: Time, source: IpAddr) -> bool {
-        source == self.from && now < self.until
-    }
-}
-
 /// An action for the driver. Actions must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -172,8 +150,6 @@ struct Active {
     frozen: Option<Duration>,
     /// The router that we are moving the address to.
     new_holder: Option<IpAddr>,
-    /// The router that has moved the address to us.
-    old_holder: Option<PreviousHolder>,
     /// VRRP: the shorter interval from before, and for how many adverts it still counts.
     former: Option<(Duration, u8)>,
     /// CARP: an equal that does not give way to us.
@@ -326,11 +302,11 @@ impl Election {
         {
             *backup = Backup::new(now, Some(source));
         }
-        self.advertise_rank(now)
+        self.advertise_now(now)
     }
 
     /// An Active router advertises at once, unless it was frozen and claims nothing yet.
-    fn advertise_rank(&mut self, now: Time) -> Vec<Action> {
+    pub fn advertise_now(&mut self, now: Time) -> Vec<Action> {
         let next = now + self.interval();
         match &mut self.state {
             State::Active(active) if active.frozen.is_none() => {
@@ -448,35 +424,28 @@ impl Election {
         if late <= self.down_interval().max(STALL_MIN) { Vec::new() } else { self.frozen(now, late) }
     }
 
-    /// An Active router's actions for an advert whose priority does not matter: a resignation, one that has crossed ours,
-    /// one after a freeze, or that of the target of a planned move, to which it yields. `None` for any other advert.
+    /// An Active router's actions for an advert whose priority does not matter: a resignation, one after a freeze, or that
+    /// of the target of a planned move, to which it yields. `None` for any other advert.
     fn handle_regardless_of_priority(
         &mut self,
         now: Time,
         source: IpAddr,
         resigns: bool,
     ) -> Option<Vec<Action>> {
-        let State::Active(Active { frozen, old_holder, new_holder, .. }) = self.state else {
+        let State::Active(Active { frozen, new_holder, .. }) = self.state else {
             return Some(Vec::new());
         };
         if resigns {
             return Some(self.respond_to_claim(now, true));
         }
-        if frozen.is_none() && old_holder.is_some_and(|old_holder| old_holder.is_from_before(now, source)) {
-            return Some(Vec::new());
-        }
-        let (reason, final_advert) = match frozen {
-            // Another router took the address during the freeze, while our kernel still answered ARP for it. Our
-            // resignation makes the new holder announce again.
-            Some(late) => (Reason::Stalled { late }, self.resigns()),
-            None if new_holder == Some(source) => {
-                self.stands_back = true;
-                (Reason::MovedTo(source), None)
-            }
-            None => return None,
+        let Some(late) = frozen else {
+            return (new_holder == Some(source)).then(|| self.yield_to_new_holder(now));
         };
+        // Another router took the address during the freeze, while our kernel still answered ARP for it. Our
+        // resignation makes the new holder announce again.
+        let resignation = self.resigns();
         self.state = State::Backup(Backup::new(now, Some(source)));
-        Some(std::iter::once(Action::BecomeStandby(reason)).chain(final_advert).collect())
+        Some(std::iter::once(Action::BecomeStandby(Reason::Stalled { late })).chain(resignation).collect())
     }
 
     /// Responds to a worse router that claims or releases the address: the advert corrects that router, and the

@@ -640,6 +640,16 @@ impl Holder {
         Ok(())
     }
 
+    /// Yields to the router of [`Holder::set_new_holder`], which has confirmed that it holds the address.
+    pub fn yield_to_new_holder(&mut self, now: Time) -> Vec<Action> {
+        self.feed(now, |election| election.yield_to_new_holder(now))
+    }
+
+    /// Has an Active router send an advert out of turn.
+    pub fn advertise_now(&mut self, now: Time) -> Vec<Action> {
+        self.feed(now, |election| election.advertise_now(now))
+    }
+
     /// Takes over from the router at `from`, which holds the address and has requested the move.
     ///
     /// # Errors
@@ -901,7 +911,8 @@ impl Holder {
     }
 
     /// Whether the election is Active, and does not wait in silence after a stall.
-    fn advertises(&self) -> bool {
+    #[must_use]
+    pub fn advertises(&self) -> bool {
         self.settings.mode == Mode::Hold && self.role == Role::Active && self.election.listens().is_none()
     }
 

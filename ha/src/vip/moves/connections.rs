@@ -17,16 +17,19 @@ use super::remaining::{self, RemainingConnections};
 use super::resets::Resets;
 use super::side::Side;
 use super::takeover::request_takeover;
-use super::{NewHolder, NewHolderAction, OldHolder, OldHolderAction, required_rules};
+use super::{ClientsArrive, NewHolder, NewHolderAction, OldHolder, OldHolderAction, required_rules};
 use crate::vip::assignment::Delivery;
 use crate::vip::peers::Peers;
 use crate::vip::peers::message::{PeerMessage, PeerStatus};
 use crate::vip::peers::move_message::{FLOWS_PER_MESSAGE, MoveMessage, WireMove};
 use crate::vip::role::Role;
 use crate::vip::shared::{
-    FlowCounts, Listed, MoveRules, Node, Order, OwnFlows, RuleChange, RulesUpdate, SavedMove, Vip,
+    FlowCounts, Listed, MoveRules, Node, Order, OwnFlows, RuleChange, RulesUpdate, SavedMove, Upgrade, Vip,
 };
 use crate::vip::view::{ForwardingView, MovedView};
+
+/// The most UDP flows in one report to the old holder: more than a service has by default.
+const REPORTED_FLOWS_MAX: usize = 32 * FLOWS_PER_MESSAGE;
 
 /// The steps that wait until the kernel has the required rules.
 #[derive(Default)]
@@ -37,6 +40,13 @@ struct AfterRules {
     message: Option<(u64, u64, MoveMessage)>,
     /// As the old holder: request the takeover.
     requests_takeover: bool,
+}
+
+/// The moves in which the peer takes part no more.
+#[derive(Clone, Copy)]
+struct Ended {
+    outgoing: bool,
+    incoming: bool,
 }
 
 /// The connections of one virtual router that outlast its moves.
@@ -70,7 +80,10 @@ impl KeptConnections {
 
     /// Begins a planned move to a peer.
     pub(crate) fn begin_planned(&mut self, now: Time, to: u64, vip: &mut Vip, node: &mut Node) {
-        self.begin(now, to, OldHolder::begin(now), vip, node);
+        let failed = self.outgoing.as_ref().filter(|side| side.peer() == to && side.machine.has_failed());
+        let repeats = failed.zip(node.peers.status(to)).and_then(|(side, status)| side.listed_as(status));
+        let machine = if repeats.is_some() { OldHolder::begin_again(now) } else { OldHolder::begin(now) };
+        self.begin(now, (to, repeats), machine, vip, node);
     }
 
     /// Keeps the connections of an address that has gone to another node. `advertiser`: the source of a recent advert.
@@ -89,15 +102,16 @@ impl KeptConnections {
         }
         let new_holder = node.peers.new_holder(now, vip.name(), advertiser);
         match new_holder.and_then(|peer| node.why_no_path(vip.name(), peer).map_or(Ok(peer), Err)) {
-            Ok(peer) => self.begin(now, peer, OldHolder::begin_unplanned(now), vip, node),
+            Ok(peer) => self.begin(now, (peer, None), OldHolder::begin_unplanned(now), vip, node),
             Err(why) => remaining::report_not_kept(why, vip, node),
         }
     }
 
+    /// `repeats`: the failed move whose connections the new holder still serves.
     fn begin(
         &mut self,
         now: Time,
-        to: u64,
+        (to, repeats): (u64, Option<u64>),
         (mut machine, actions): (OldHolder, Vec<OldHolderAction>),
         vip: &mut Vip,
         node: &mut Node,
@@ -106,7 +120,8 @@ impl KeptConnections {
         machine.set_extra_time(node.extra_time);
         self.is_close_failure_reported = false;
         let id = node.random() | 1;
-        self.outgoing = Some(Side::new(now, id, to, node.is_filtered(vip.name(), to), machine));
+        self.outgoing =
+            Some(Side::new(now, id, to, node.is_filtered(vip.name(), to), machine).repeating(repeats));
         self.run_outgoing(now, actions, vip, node);
         self.update(now, vip, node);
     }
@@ -154,11 +169,13 @@ impl KeptConnections {
                 OldHolderAction::List => {
                     node.order(Order::List { router: vip.id, move_id: Some(id), close: None });
                 }
+                // The update for which it has waited has failed.
+                OldHolderAction::RequestTakeover if !side.machine.is_under_way() => {}
                 OldHolderAction::RequestTakeover if self.rules.is_updating() => {
                     self.after_rules.requests_takeover = true;
                 }
                 OldHolderAction::RequestTakeover => {
-                    if let Err(why) = request_takeover(now, peer, vip, node) {
+                    if let Err(why) = request_takeover(now, peer, Some(id), vip, node) {
                         actions.extend(side.machine.failed(&why));
                     }
                 }
@@ -186,8 +203,15 @@ impl KeptConnections {
         vip: &mut Vip,
         node: &mut Node,
     ) {
-        if self.incoming.as_ref().is_some_and(|side| side.is(wire.id, from)) {
-            // A repeated request, whose response is pending.
+        if let Some(side) = self.incoming.as_ref().filter(|side| side.is(wire.id, from)) {
+            // A repeated request. While the kernel is busy, a response is still to come.
+            if let Some(resume) = side.machine.resume().filter(|_| self.rules.is_idle()) {
+                self.send(from, wire.id, &resume, vip, node);
+            }
+            return;
+        }
+        if node.upgrade.is_under_way() && !is_unplanned {
+            // The old holder repeats its request until the new process responds.
             return;
         }
         if !node.can_keep_connections() {
@@ -243,9 +267,9 @@ impl KeptConnections {
             NewHolderAction::List => {
                 node.order(Order::List { router: vip.id, move_id: Some(move_id), close: None });
             }
-            NewHolderAction::Reconnected if self.rules.is_querying_reconnected() => {}
-            NewHolderAction::Reconnected => {
-                self.rules.order(PendingChange::Reconnected { move_id }, RuleChange::Reconnected, vip, node);
+            NewHolderAction::ReportActivity if self.rules.is_querying_activity() => {}
+            NewHolderAction::ReportActivity => {
+                self.rules.order(PendingChange::Activity { move_id }, RuleChange::Activity, vip, node);
             }
             NewHolderAction::Change(MoveMessage::Flows { number, last, add, remove }) => {
                 let own = match (last, side.machine.is_unplanned()) {
@@ -267,6 +291,34 @@ impl KeptConnections {
             }
             NewHolderAction::Change(_) => {}
         }
+    }
+
+    /// Tells the old holder the result of [`RuleChange::Activity`].
+    fn report_activity(&self, side: &Side<NewHolder>, flows: &[Flow], vip: &Vip, node: &mut Node) {
+        let (mut forwarded, reconnected): (Vec<Flow>, Vec<Flow>) =
+            flows.iter().partition(|flow| flow.is_udp());
+        forwarded.truncate(REPORTED_FLOWS_MAX);
+        let ended = reconnected.chunks(FLOWS_PER_MESSAGE).map(|some| MoveMessage::Ended(some.to_vec()));
+        let active = forwarded.chunks(FLOWS_PER_MESSAGE).map(|some| MoveMessage::Forwarded(some.to_vec()));
+        ended.chain(active).for_each(|message| self.send(side.peer(), side.id(), &message, vip, node));
+    }
+
+    /// A silent old holder renews no lease, even if an upgrade explains its silence. Its connections can wait longer,
+    /// because their clients notice a failure.
+    fn end_leases(&mut self, now: Time, vip: &Vip, node: &mut Node) {
+        let Some(side) = &mut self.incoming else { return };
+        if !side.is_silent(now, vip, node) || !Upgrade::is_announced(now, &node.peers, side.peer()) {
+            return;
+        }
+        let count = side.machine.release_udp_flows();
+        if count == 0 {
+            return;
+        }
+        let peer = node.peers.name(side.peer());
+        let what = format!("{count} UDP flows that went on through {peer} are broken, and start again here");
+        vip.emit(node, Severity::Warning, what, "that node has fallen silent during its upgrade");
+        let pending = PendingChange::Flows { move_id: side.id(), number: None };
+        self.rules.order(pending, RuleChange::ReleaseUdp, vip, node);
     }
 
     /// Handles a peer's claim to an address that stays here. The peer will give way and list its connections, but
@@ -316,6 +368,11 @@ impl KeptConnections {
                     node.planned_moves.on_progress(now, vip.name());
                     side.machine.confirmed(now, number)
                 }
+                MoveMessage::Resume(number) => {
+                    side.learn_neighbour(wire);
+                    side.machine.resume(now, number)
+                }
+                MoveMessage::Forwarded(flows) => side.machine.forwarded(&flows),
                 MoveMessage::Refuse(why) => side.machine.failed(&format!("{}: {why}", node.peers.name(from))),
                 MoveMessage::Ended(flows) => side.machine.reconnected(&flows),
                 _ => return,
@@ -363,12 +420,19 @@ impl KeptConnections {
                 }
                 Some(Err(_)) | None => {}
             }
-            side.machine.set_gets_clients(vip.may_be_assigned_here());
-            if let Some(router) = node.peers.status(side.peer()).and_then(|status| status.router(vip.name()))
-            {
-                side.machine.set_new_holder_active(router.active);
-            }
+            let new_holder = node.peers.status(side.peer()).and_then(|status| status.router(vip.name()));
+            side.machine.set_clients(if vip.may_be_assigned_here() {
+                ClientsArrive::Here
+            } else if side.machine.keeps() && new_holder.is_some_and(|router| !router.active) {
+                ClientsArrive::Elsewhere
+            } else {
+                ClientsArrive::AtNewHolder
+            });
+            let is_listed = list.is_ok();
             self.feed_outgoing(now, vip, node, |machine| machine.listed(now, list));
+            if is_listed {
+                self.feed_outgoing(now, vip, node, |machine| machine.renew_leases(&listed.udp));
+            }
             self.update(now, vip, node);
         } else if let Some(side) = self.incoming.as_mut().filter(|side| side.id() == move_id) {
             side.machine.listed(now, list.ok().map(|list| list.len()));
@@ -385,8 +449,17 @@ impl KeptConnections {
         vip: &mut Vip,
         node: &mut Node,
     ) {
-        let is_unlisted = |id, peer| peer == from && !status.moves.contains(&id);
-        self.end_moves(now, "it does not take part any more", is_unlisted, vip, node);
+        let ended = Ended {
+            outgoing: self
+                .outgoing
+                .as_ref()
+                .is_some_and(|side| side.peer() == from && side.listed_as(status).is_none()),
+            incoming: self
+                .incoming
+                .as_ref()
+                .is_some_and(|side| side.peer() == from && side.listed_as(status).is_none()),
+        };
+        self.end_moves(now, "it does not take part any more", ended, vip, node);
     }
 
     /// Runs the timers, and ends the moves with lost peers.
@@ -394,11 +467,18 @@ impl KeptConnections {
         self.update_resets(now, vip, node);
         let is_due = self.poll_timeout().is_some_and(|due| due <= now);
         self.rules.end_retry_delay(now);
-        let lost = [
-            self.outgoing.as_ref().and_then(|side| side.lost_peer(now, node)),
-            self.incoming.as_ref().and_then(|side| side.lost_peer(now, node)),
-        ];
-        self.end_moves(now, "it is no longer reachable", |_, peer| lost.contains(&Some(peer)), vip, node);
+        let ended = Ended {
+            outgoing: self.outgoing.as_ref().is_some_and(|side| side.has_lost_peer(now, vip, node)),
+            incoming: self.incoming.as_ref().is_some_and(|side| side.has_lost_peer(now, vip, node)),
+        };
+        self.end_moves(now, "it is no longer reachable", ended, vip, node);
+        self.end_leases(now, vip, node);
+        if let Some(side) = &mut self.outgoing
+            && Upgrade::is_announced(now, &node.peers, side.peer())
+            && side.machine.wait(now)
+        {
+            node.planned_moves.on_progress(now, vip.name());
+        }
         if self.rules.inherited().is_some() {
             self.update(now, vip, node);
         }
@@ -421,20 +501,15 @@ impl KeptConnections {
             .min()
     }
 
-    /// Ends this node's side of the moves that `has_ended` selects by their ID and their peer.
-    fn end_moves(
-        &mut self,
-        now: Time,
-        why: &str,
-        has_ended: impl Fn(u64, u64) -> bool,
-        vip: &mut Vip,
-        node: &mut Node,
-    ) {
-        let incoming = self.incoming.as_mut().filter(|side| has_ended(side.id(), side.peer()));
-        let ends_outgoing = self.outgoing.as_ref().is_some_and(|side| {
-            // The peer cannot list the move before it has confirmed it.
-            has_ended(side.id(), side.peer()) && (side.knows_neighbour() || !side.machine.is_under_way())
-        });
+    /// Ends this node's side of these moves.
+    fn end_moves(&mut self, now: Time, why: &str, ended: Ended, vip: &mut Vip, node: &mut Node) {
+        let incoming = self.incoming.as_mut().filter(|_| ended.incoming);
+        // The peer cannot list the move before it has confirmed it.
+        let ends_outgoing = ended.outgoing
+            && self
+                .outgoing
+                .as_ref()
+                .is_some_and(|side| side.knows_neighbour() || !side.machine.is_under_way());
         if incoming.is_none() && !ends_outgoing {
             return;
         }
@@ -442,6 +517,9 @@ impl KeptConnections {
             side.machine.forgotten(now);
         }
         if ends_outgoing {
+            // The address may be coming back from a peer that has died, and then nothing is lost.
+            let is_active = vip.is_active();
+            self.feed_outgoing(now, vip, node, |machine| machine.active(now, is_active));
             self.feed_outgoing(now, vip, node, |machine| machine.forgotten(why));
         }
         self.update(now, vip, node);
@@ -553,10 +631,9 @@ impl KeptConnections {
             Some(PendingChange::Resets { withhold }) => {
                 self.resets.on_changed(now, added.map(|_| withhold), incoming, vip, node);
             }
-            Some(PendingChange::Reconnected { move_id }) => {
-                let Some(side) = incoming.filter(|side| side.id() == move_id) else { return };
-                for flows in added.unwrap_or_default().chunks(FLOWS_PER_MESSAGE) {
-                    self.send(side.peer(), move_id, &MoveMessage::Ended(flows.to_vec()), vip, node);
+            Some(PendingChange::Activity { move_id }) => {
+                if let Some(side) = incoming.filter(|side| side.id() == move_id) {
+                    self.report_activity(side, &added.unwrap_or_default(), vip, node);
                 }
             }
             Some(PendingChange::Flows { move_id, number: Some(number) }) => {
@@ -578,7 +655,10 @@ impl KeptConnections {
         node: &mut Node,
     ) {
         node.mark_changed();
-        if let Err(why) = &added {
+        // An offer cannot be withdrawn.
+        if let Err(why) = &added
+            && vip.terms.offer().is_none()
+        {
             self.feed_outgoing(now, vip, node, |machine| machine.failed(why));
         }
         if self.after_rules.confirms_prepare && (self.rules.forwards() || added.is_err()) {
@@ -633,6 +713,20 @@ impl KeptConnections {
         outgoing.into_iter().chain(incoming)
     }
 
+    /// Whether a move is neither complete nor aborted.
+    pub(crate) fn has_move_under_way(&self) -> bool {
+        self.outgoing.as_ref().is_some_and(|side| side.machine.is_under_way())
+            || self.incoming.as_ref().is_some_and(|side| side.machine.is_prepared())
+    }
+
+    /// Whether this node waits for the address in this move of a peer. After a long stall of this process, the peer has
+    /// given the move up, although its offer may still be in the queue.
+    pub(crate) fn is_prepared_for(&self, move_id: u64, peer: u64, vip: &Vip, node: &Node) -> bool {
+        let Some(side) = self.incoming.as_ref().filter(|side| side.is(move_id, peer)) else { return false };
+        let has_slept = node.last_stall.end > side.since() && node.last_stall.length > vip.silence_max();
+        side.machine.is_prepared() && !has_slept
+    }
+
     /// The presumed new holder of an unplanned move that is under way.
     pub(crate) fn presumed_new_holder(&self) -> Option<u64> {
         let side = self.outgoing.as_ref()?;
@@ -652,10 +746,9 @@ impl KeptConnections {
         self.outgoing.as_ref().filter(|side| side.machine.keeps()).map(|side| side.machine.counts_at_move())
     }
 
-    /// The peer that forwards this node's UDP flows, or is about to. With it, since when it does so for this process.
-    pub(crate) fn udp_forwarder(&self) -> Option<(u64, Option<Time>)> {
-        let side = self.outgoing.as_ref().filter(|side| side.machine.lists_udp())?;
-        Some((side.peer(), side.machine.left().map(|left| left.since)))
+    /// The peer that forwards this node's UDP flows, or is about to.
+    pub(crate) fn udp_forwarder(&self) -> Option<u64> {
+        self.outgoing.as_ref().filter(|side| side.machine.lists_udp()).map(Side::peer)
     }
 
     /// How old the UDP flows in a list for this move must be; `None` if the list needs none.

@@ -22,7 +22,7 @@ pub(super) enum PendingChange {
         /// The message to confirm.
         number: Option<u64>,
     },
-    Reconnected {
+    Activity {
         move_id: u64,
     },
     Resets {
@@ -138,8 +138,8 @@ impl KernelRules {
         self.pending.iter().any(|it| matches!(it, PendingChange::Resets { .. }))
     }
 
-    pub(super) fn is_querying_reconnected(&self) -> bool {
-        self.pending.iter().any(|it| matches!(it, PendingChange::Reconnected { .. }))
+    pub(super) fn is_querying_activity(&self) -> bool {
+        self.pending.iter().any(|it| matches!(it, PendingChange::Activity { .. }))
     }
 
     /// Adopts the rules that the predecessor process has left for the state `wanted`.

@@ -1,59 +1,70 @@
-//! Keeps the connections of an address that moves; pure.
+//! Moves an address by agreement, and keeps its connections; pure.
 //!
-//! They stay on the old holder, which keeps the address on its loopback. The new holder forwards their packets to it.
-//! A planned move takes these steps, and the address has a holder all the time:
+//! The connections stay on the old holder, which keeps the address on its loopback. The new holder forwards their packets
+//! to it. Each holder has the address in a numbered **term** (`shared/terms.rs`), and a planned move offers the next one.
+//! The address has a holder all the time:
 //!
-//! ```text
-//!   OldHolder                                                 NewHolder
-//!   lists its flows ----------- Prepare, Flows ------------>  forwards them; has the address on its loopback
-//!   forwards new connections <------ Confirm ---------------
-//!   waits, lists again -------- Flows: the difference ----->  forwards those too
-//!                            <------ Confirm ---------------
-//!   requests the takeover ----- Take ---------------------->  adds the address, announces it, advertises
-//!   receives the advert: the address goes to its loopback
-//!   serves its flows ---------- Ended --------------------->  forwards them no more
-//!   closes those <------------- Ended ----------------------  finds clients that have reconnected here
-//!   the last flow has ended: removes the rules                removes its rules when the old holder lists the move no more
-//! ```
+//! | old holder | message | new holder | if the message is lost |
+//! |---|---|---|---|
+//! | lists its flows | `Prepare`, `Flows` → | forwards them; puts the address on its loopback | `Prepare` is repeated, and `Resume` says what is missing |
+//! | forwards new connections | ← `Confirm` | | the same |
+//! | lists again | `Flows`: the difference → | forwards those too | the same |
+//! | offers the next term | `Take` → | adds the address, announces it, advertises | `Take` is repeated |
+//! | gives way; the address goes to its loopback | ← the advert, or a status with that term | ignores the old holder's adverts until its status shows the end of its term | each `Take` gets another advert |
+//! | or goes on in a newer term | ← `Refused`, or a status without the address | never accepts that term again | each `Take` is refused again |
+//! | serves its flows | `Ended` → | forwards them no more | they go with the rules |
+//! | closes those | ← `Ended` | finds clients that have reconnected here | it is repeated |
+//! | renews the leases of UDP flows | ← `Forwarded` | finds the flows with datagrams | it is repeated |
+//! | removes its rules after the last flow | a status without the move → | removes its rules | it is repeated |
+//!
+//! Before `Take`, the old holder can abort the move. Afterwards only the new holder decides. The move has succeeded when its
+//! advert has arrived, and has failed when it has refused or died. If it is silent for the time of a failover, the old holder
+//! begins a newer term, and the result is unknown. A message that is repeated or overtaken is void
+//! ([`super::peers::Peers::admit`]). A move and an upgrade wait for each other: the one that has begun first ends first.
 //!
 //! In an unplanned move, the election or another program has taken the address, and the old holder learns that afterwards.
-//! It begins with `Lost` instead of `Prepare`, and requests no takeover. Until the new holder has the lists, it withholds
+//! It begins with `Lost` instead of `Prepare`, and offers nothing. Until the new holder has the lists, it withholds
 //! the resets for connections that it does not know.
 //!
-//! The lists of a planned move also have the proxy's UDP flows. No packet marks the start of a flow, so from the takeover
-//! request on, both nodes steer by the last list: a listed flow belongs to the old holder, and any other to the new one.
+//! The lists of a planned move also have the proxy's UDP flows. No packet marks the start of a flow, so from the offer on,
+//! both nodes steer by the last list: a listed flow belongs to the old holder, and any other to the new one.
 //!
 //! The kernel's rules follow from the state of the two machines alone ([`required_rules`]), so a failure leaves nothing to
-//! undo step by step. Each node lists its moves in every status message, and ends its own side when the other node no
-//! longer lists the move, or falls silent. So the cleanup depends on no single message.
+//! undo step by step. A node ends its side when the other's status no longer lists the move, at the other's death notice, or
+//! after a silence that is long enough for a failover. So the cleanup depends on no single message.
 //!
 //! | file | job |
 //! |---|---|
 //! | `old_holder`, `new_holder` | the two state machines |
-//! | `kept_udp` | the old holder's UDP flows |
-//! | `connections` | runs them for one virtual router, and turns their actions into orders |
+//! | `transfer` | the numbered messages with the lists |
+//! | `kept_udp`, `leases` | the old holder's UDP flows, and whether their paths work |
+//! | `connections` | runs the machines for one virtual router, and turns their actions into orders |
 //! | `side` | one machine, with what is known about the other node |
 //! | `kernel_rules`, `resets` | the rules that the kernel has, and those that are ordered |
 //! | `remaining` | the events and views of the connections that stay on the old holder |
-//! | `takeover` | the takeover request, also for a move that keeps no connections |
+//! | `takeover` | the offer, also for a move that keeps no connections. `router/agreement.rs` has the responses. |
+//!
+//! `ha/tests/moves/` tries each fault, and each pair of faults, at each of these steps.
 
 mod connections;
 mod kept_udp;
 mod kernel_rules;
+mod leases;
 mod new_holder;
 mod old_holder;
 mod remaining;
 mod resets;
 mod side;
 mod takeover;
+mod transfer;
 
 use std::time::Duration;
 
 pub(crate) use connections::KeptConnections;
 pub use new_holder::{NewHolder, NewHolderAction};
-pub use old_holder::{DrainEvent, OldHolder, OldHolderAction, Remaining};
+pub use old_holder::{ClientsArrive, DrainEvent, OldHolder, OldHolderAction, Remaining};
 pub use remaining::RemainingConnections;
-pub(crate) use takeover::on_counted;
+pub(crate) use takeover::{on_counted, send_offer};
 
 use super::shared::MoveRules;
 
@@ -61,7 +72,7 @@ use super::shared::MoveRules;
 /// complete by then.
 pub const SETTLE: Duration = Duration::from_millis(10);
 
-/// The timeout for each confirmation, up to the takeover request. After it the old holder keeps the address.
+/// The timeout for each confirmation, up to the offer. After it the old holder keeps the address.
 pub const PREPARE_MAX: Duration = Duration::from_secs(3);
 
 /// After an unplanned move the new holder must have the address within this time, or the connections count as lost:
@@ -76,8 +87,7 @@ pub const WITHHOLD_MAX: Duration = Duration::from_secs(1);
 /// and will list its connections when it has given way; its kernel may delay that for most of this time.
 pub const CONTEST_MAX: Duration = Duration::from_secs(3);
 
-/// Retry interval of the first message until it is confirmed: the link to a node that has just come back may not be
-/// up yet.
+/// The interval at which the first message is repeated while a confirmation is missing.
 pub const PREPARE_RETRY: Duration = Duration::from_millis(100);
 
 /// Interval at which the old holder checks which of its connections have ended.

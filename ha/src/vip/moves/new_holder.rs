@@ -39,8 +39,8 @@ pub enum NewHolderAction {
     Change(MoveMessage),
     /// List the connections of the address on this node, and call [`NewHolder::listed`].
     List,
-    /// Send the flows whose clients have reconnected here to the old holder, as [`MoveMessage::Ended`].
-    Reconnected,
+    /// Tell the old holder which of its clients have reconnected here, and which of its UDP flows have had a datagram.
+    ReportActivity,
 }
 
 /// The new holder's part of one move.
@@ -149,6 +149,12 @@ impl NewHolder {
         self.step == Step::Prepared || (self.is_unplanned && self.step == Step::Taken)
     }
 
+    /// Whether this node waits for the address.
+    #[must_use]
+    pub fn is_prepared(&self) -> bool {
+        self.step == Step::Prepared
+    }
+
     /// Whether the move has ended.
     #[must_use]
     pub fn is_over(&self) -> bool {
@@ -170,7 +176,7 @@ impl NewHolder {
         self.next_poll = None;
         if self.step == Step::Taken {
             self.next_poll = Some(now + POLL_INTERVAL);
-            return vec![NewHolderAction::Reconnected];
+            return vec![NewHolderAction::ReportActivity];
         }
         if self.is_unplanned {
             // The address went to another node, or back.
@@ -195,9 +201,8 @@ impl NewHolder {
     pub fn receive(&mut self, now: Time, message: MoveMessage, addresses: &[IpAddr]) -> Vec<NewHolderAction> {
         let accepts_flows = self.accepts_flows();
         match (message, self.step) {
-            (MoveMessage::Flows { number, .. }, _) if accepts_flows && number != self.number + 1 => {
-                self.fail(now, "a message was lost")
-            }
+            // A repetition, or one after a lost message. The old holder will ask where to resume.
+            (MoveMessage::Flows { number, .. }, _) if number != self.number + 1 => Vec::new(),
             (MoveMessage::Flows { add, remove, .. }, _)
                 if accepts_flows
                     && add.iter().chain(&remove).any(|flow| !addresses.contains(&flow.service.ip())) =>
@@ -221,6 +226,17 @@ impl NewHolder {
             }
             _ => Vec::new(),
         }
+    }
+
+    /// The response to a repeated first message. Call it only while the kernel has no change pending.
+    #[must_use]
+    pub fn resume(&self) -> Option<MoveMessage> {
+        (self.accepts_flows() && self.due_confirmation.is_none()).then_some(MoveMessage::Resume(self.number))
+    }
+
+    /// Ends the forwarding of UDP flows, and returns their number.
+    pub fn release_udp_flows(&mut self) -> usize {
+        std::mem::take(&mut self.flows.udp)
     }
 
     fn count(&mut self, added: &[Flow], removed: &[Flow]) {

@@ -90,6 +90,12 @@ pub(super) fn report(event: &DrainEvent, through: &str, vip: &Vip, node: &mut No
                 format!("the last of {} that went on here has ended, {after} after the move", describe(*of));
             (Severity::Info, what, format!("{closed} connections were closed at the deadline"))
         }
+        DrainEvent::LeasesEnded(count) => {
+            let what =
+                format!("{count} UDP flows that went on here are broken, and start again on {through}");
+            let why = "their datagrams do not arrive here, or their responses cannot be sent";
+            (Severity::Warning, what, why.to_owned())
+        }
         DrainEvent::Lost(count, why) => {
             let count =
                 if *count == FlowCounts::default() { "connections".to_owned() } else { describe(*count) };

@@ -6,9 +6,10 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_netlink::wire::Mac;
 
+use crate::vip::peers::Peers;
+use crate::vip::peers::message::PeerStatus;
 use crate::vip::peers::move_message::{Hop, WireMove};
-use crate::vip::peers::{Peers, STATUS_MAX_AGE};
-use crate::vip::shared::{Neighbour, Node, SavedSide};
+use crate::vip::shared::{Neighbour, Node, SavedSide, Vip};
 use crate::vip::takeover::Shortfall;
 
 pub(super) struct Side<M> {
@@ -24,6 +25,8 @@ pub(super) struct Side<M> {
     /// The peer on the other links.
     hops: Vec<Hop>,
     is_tunnelled: bool,
+    /// The failed move that this one repeats. The peer lists that one until it has heard of this one.
+    repeats: Option<u64>,
     pub(super) machine: M,
 }
 
@@ -37,6 +40,7 @@ impl<M> Side<M> {
             neighbour: None,
             hops: Vec::new(),
             is_tunnelled,
+            repeats: None,
             machine,
         }
     }
@@ -52,6 +56,15 @@ impl<M> Side<M> {
 
     pub(super) fn is(&self, id: u64, peer: u64) -> bool {
         self.id == id && self.peer == peer
+    }
+
+    pub(super) fn repeating(self, failed: Option<u64>) -> Self {
+        Self { repeats: failed, ..self }
+    }
+
+    /// The ID under which the peer lists this move, if it does.
+    pub(super) fn listed_as(&self, status: &PeerStatus) -> Option<u64> {
+        std::iter::once(self.id).chain(self.repeats).find(|id| status.moves.contains(id))
     }
 
     pub(super) fn since(&self) -> Time {
@@ -91,12 +104,16 @@ impl<M> Side<M> {
         })
     }
 
-    /// The peer, if it has fallen silent. The status of a peer that has just come back may arrive after the move has begun.
-    pub(super) fn lost_peer(&self, now: Time, node: &Node) -> Option<u64> {
-        let is_lost = !node.peers.is_fresh(now, self.peer)
-            && now.since(self.since) > STATUS_MAX_AGE
-            && !node.is_interrupted_by_upgrade(now, self.peer);
-        is_lost.then_some(self.peer)
+    /// Whether the peer has been silent for the time of a failover. The status of a peer that has just come back may arrive
+    /// after the move has begun.
+    pub(super) fn is_silent(&self, now: Time, vip: &Vip, node: &Node) -> bool {
+        node.silence_of(now, self.peer, self.since) > vip.silence_max()
+    }
+
+    /// Whether the peer has died, or no upgrade explains its silence.
+    pub(super) fn has_lost_peer(&self, now: Time, vip: &Vip, node: &Node) -> bool {
+        let is_gone = self.is_silent(now, vip, node) && !node.is_interrupted_by_upgrade(now, self.peer);
+        is_gone || node.peers.has_died(self.peer)
     }
 
     pub(super) fn save<S>(&self, now: Time, state: S) -> SavedSide<S> {
@@ -122,6 +139,7 @@ impl<M> Side<M> {
             neighbour: saved.neighbour.map(|(address, mac)| (address, Mac(mac))),
             hops: hops.collect(),
             is_tunnelled: saved.is_tunnelled,
+            repeats: None,
             machine: machine(saved.state),
         }
     }

@@ -131,7 +131,8 @@ impl Pair {
     fn take(&mut self, message: MoveMessage) {
         let now = self.now;
         if matches!(message, MoveMessage::Prepare | MoveMessage::Lost) {
-            if self.new_holder.is_some() {
+            if let Some(new_holder) = &self.new_holder {
+                self.to[0].extend(new_holder.resume());
                 return;
             }
             let mut new_holder = if message == MoveMessage::Lost {
@@ -157,8 +158,8 @@ impl Pair {
         while let Some(next) = queue.pop_front() {
             match next {
                 NewHolderAction::SendMessage(message) => self.to[0].push_back(message),
-                NewHolderAction::Reconnected if self.anew.is_empty() => {}
-                NewHolderAction::Reconnected => {
+                NewHolderAction::ReportActivity if self.anew.is_empty() => {}
+                NewHolderAction::ReportActivity => {
                     self.to[0].push_back(MoveMessage::Ended(self.anew.iter().copied().collect()));
                 }
                 NewHolderAction::List => {
@@ -210,6 +211,7 @@ impl Pair {
             (_, MoveMessage::Confirm(number)) => {
                 self.give(|old_holder, now| old_holder.confirmed(now, number));
             }
+            (_, MoveMessage::Resume(number)) => self.give(|old_holder, now| old_holder.resume(now, number)),
             (_, MoveMessage::Refuse(why)) => self.give(|old_holder, _| old_holder.failed(&why)),
             (_, MoveMessage::Ended(flows)) => self.give(|old_holder, _| old_holder.reconnected(&flows)),
             _ => panic!("the old holder does not hear that"),
@@ -369,10 +371,11 @@ fn remaining_connections_are_counted_on_both_nodes_and_their_end_is_reported() {
 #[test]
 fn forwarding_lasts_while_the_network_delivers_clients_to_the_old_holder() {
     let mut pair = moved(0, DrainPolicy::default());
-    for (gets_clients, new_connections) in
-        [(true, NewConnections::ForwardedWithoutSynAck), (false, NewConnections::Served)]
-    {
-        pair.old_holder.as_mut().unwrap().set_gets_clients(gets_clients);
+    for (clients, new_connections) in [
+        (ClientsArrive::Here, NewConnections::ForwardedWithoutSynAck),
+        (ClientsArrive::AtNewHolder, NewConnections::Served),
+    ] {
+        pair.old_holder.as_mut().unwrap().set_clients(clients);
         (0..20).for_each(|_| look(&mut pair));
         assert_eq!(pair.wanted(0).new_connections, new_connections);
     }
@@ -384,7 +387,9 @@ fn a_long_list_has_no_deadline_while_the_new_holder_confirms_its_parts() {
     while !pair.asked {
         assert_eq!(pair.event, Vec::<String>::new());
         [1, 0].into_iter().for_each(|to| pair.deliver(to));
+        // A busy kernel responds to no repeated request.
         pair.pass(PREPARE_MAX / 3);
+        pair.to[1].retain(|message| *message != MoveMessage::Prepare);
     }
     assert_eq!(pair.forwarded.len(), 20_000);
 }
@@ -392,9 +397,9 @@ fn a_long_list_has_no_deadline_while_the_new_holder_confirms_its_parts() {
 #[test]
 fn local_clients_are_sent_to_the_new_holder_only_while_it_has_the_address() {
     let mut pair = moved(1, DrainPolicy::default());
-    for is_active in [true, false, true] {
-        pair.old_holder.as_mut().unwrap().set_new_holder_active(is_active);
-        assert_eq!(pair.wanted(0).redirect_local_clients, is_active);
+    for clients in [ClientsArrive::AtNewHolder, ClientsArrive::Elsewhere, ClientsArrive::AtNewHolder] {
+        pair.old_holder.as_mut().unwrap().set_clients(clients);
+        assert_eq!(pair.wanted(0).redirect_local_clients, clients == ClientsArrive::AtNewHolder);
     }
 }
 

@@ -20,7 +20,7 @@ pub const VIPS_MAX: usize = 256;
 /// Maximum MACs in a status message.
 pub const MACS_MAX: usize = 32;
 
-/// One message, of which exactly one part is set.
+/// One message, of which exactly one of the optional parts is set.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PeerMessage {
     /// The sender's status.
@@ -41,6 +41,12 @@ pub struct PeerMessage {
     /// An operator has moved this virtual router to a third node, which the receiver must not preempt.
     #[prost(string, optional, tag = "6")]
     pub stand_back: Option<String>,
+    /// A random number of the sender's process.
+    #[prost(uint64, tag = "7")]
+    pub process: u64,
+    /// Counts the messages of that process, from 1.
+    #[prost(uint64, tag = "8")]
+    pub sequence: u64,
 }
 
 /// A node's status, sent on every change and periodically.
@@ -134,7 +140,7 @@ pub struct RouterStatus {
     /// The sender takes no part in the election, but another daemon on its machine may.
     #[prost(bool, tag = "11")]
     pub watches: bool,
-    /// How often the sender's process has taken the address. It reveals a term whose statuses were lost.
+    /// How often the sender's process has taken the address. It reveals a time as the holder whose statuses were lost.
     #[prost(uint32, tag = "12")]
     pub takeovers: u32,
     /// The number of lost services behind the address or its sync group.
@@ -146,6 +152,9 @@ pub struct RouterStatus {
     /// The network drops the packets with a client's address that another node passes to the sender.
     #[prost(bool, tag = "15")]
     pub is_filtered: bool,
+    /// The term in which the sender holds the address, or else the newest one that it knows ([`crate::vip::moves`]).
+    #[prost(uint64, optional, tag = "16")]
+    pub term: Option<u64>,
 }
 
 impl PeerStatus {
@@ -164,7 +173,7 @@ impl RouterStatus {
     }
 }
 
-/// Requests the receiver to take an address, which the sender holds until then.
+/// Offers the receiver an address, which the sender holds until then. It is repeated until it has a response.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Take {
     /// The name in the configuration.
@@ -173,6 +182,12 @@ pub struct Take {
     /// The source of the sender's adverts, which the receiver must be following.
     #[prost(string, tag = "2")]
     pub source: String,
+    /// The term in which the receiver is to hold the address.
+    #[prost(uint64, optional, tag = "3")]
+    pub term: Option<u64>,
+    /// The move for which the receiver must be prepared, if connections are kept.
+    #[prost(uint64, optional, tag = "4")]
+    pub move_id: Option<u64>,
 }
 
 /// Refuses a [`Take`].
@@ -184,6 +199,9 @@ pub struct Refused {
     /// Why not.
     #[prost(string, tag = "2")]
     pub why: String,
+    /// See [`Take::term`].
+    #[prost(uint64, optional, tag = "3")]
+    pub term: Option<u64>,
 }
 
 /// Reports that the sender has released an address.
@@ -221,14 +239,15 @@ impl PeerMessage {
 
     /// Builds a [`Take`] message.
     #[must_use]
-    pub fn take(vip: &str, source: &str) -> Self {
-        Self { take: Some(Take { vip: vip.to_owned(), source: source.to_owned() }), ..Self::default() }
+    pub fn take(take: Take) -> Self {
+        Self { take: Some(take), ..Self::default() }
     }
 
     /// Builds a [`Refused`] message.
     #[must_use]
-    pub fn refused(vip: &str, why: &str) -> Self {
-        Self { refused: Some(Refused { vip: vip.to_owned(), why: why.to_owned() }), ..Self::default() }
+    pub fn refused(take: &Take, why: &str) -> Self {
+        let refused = Refused { vip: take.vip.clone(), why: why.to_owned(), term: take.term };
+        Self { refused: Some(refused), ..Self::default() }
     }
 
     /// Encodes the message.
@@ -297,7 +316,9 @@ mod tests {
             lost: 0,
             shortfall: 1,
             is_filtered: true,
+            term: Some(4),
         };
+        let take = Take { vip: "www".into(), source: "192.0.2.1".into(), term: Some(5), move_id: Some(7) };
         let status = PeerStatus {
             notice_hash: vec![7; 32],
             ready: true,
@@ -320,8 +341,8 @@ mod tests {
         };
         for message in [
             PeerMessage::status(status.clone()),
-            PeerMessage::take("www", "192.0.2.1"),
-            PeerMessage::refused("www", "no"),
+            PeerMessage::take(take.clone()),
+            PeerMessage::refused(&take, "no"),
             PeerMessage::released("www", "192.0.2.1"),
         ] {
             assert_eq!(PeerMessage::decode(&message.encode()), Some(message));
@@ -331,7 +352,7 @@ mod tests {
         for message in [
             PeerMessage::status(PeerStatus { vips: many, ..status.clone() }),
             PeerMessage::status(PeerStatus { reason: long.clone(), ..status }),
-            PeerMessage::refused("www", &long),
+            PeerMessage::refused(&take, &long),
             PeerMessage::status(PeerStatus {
                 lost: vec!["web".into(); LOST_MAX + 1],
                 ..PeerStatus::default()

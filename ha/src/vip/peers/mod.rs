@@ -18,11 +18,12 @@ use cygnet_base::vip::PeerNode;
 use cygnet_netlink::guard::NoticeHash;
 use cygnet_netlink::wire::{Mac, Message};
 
-use message::PeerStatus;
+use message::{PeerMessage, PeerStatus, RouterStatus};
 
 use super::election::Reason;
 use super::election::carp::priority_of;
 use super::role::Role;
+use crate::compat;
 use crate::vip::holder::Holder;
 use crate::vip::ranking::{Comparison, Contact, RANK_LOW, Ranking};
 
@@ -44,10 +45,17 @@ const MISSED_AFTER: Duration = Duration::from_millis(700);
 pub const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
 /// A peer's last status, and when it arrived.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Known {
     name: String,
     heard: Option<(Time, PeerStatus)>,
+    /// The process that has sent the last message, and the number of that message.
+    process: u64,
+    sequence: u64,
+    /// That process has sent its death notice.
+    has_died: bool,
+    /// The process before it.
+    former_process: Option<u64>,
 }
 
 /// A virtual router that a dead node may have held.
@@ -82,7 +90,7 @@ impl Peers {
     pub fn set(&mut self, nodes: &[PeerNode]) {
         self.known.retain(|id, known| nodes.iter().any(|node| node.id == *id && node.name == known.name));
         for node in nodes {
-            let fresh = || Known { name: node.name.clone(), heard: None };
+            let fresh = || Known { name: node.name.clone(), ..Known::default() };
             self.known.entry(node.id).or_insert_with(fresh);
         }
     }
@@ -110,12 +118,32 @@ impl Peers {
         self.known.get(&id).map_or_else(|| format!("node {id}"), |known| known.name.clone())
     }
 
+    /// Counts a peer's message. False if it repeats one, or a later one has overtaken it. Such a message is treated as
+    /// lost, so that no other part needs to know about the order.
+    pub fn admit(&mut self, from: u64, message: &PeerMessage) -> bool {
+        let Some(known) = self.known.get_mut(&from) else { return true };
+        let is_late = known.former_process == Some(message.process)
+            || known.process == message.process && message.sequence <= known.sequence;
+        if is_late && compat::is_numbered(message) {
+            return false;
+        }
+        if known.process != message.process {
+            known.former_process = Some(known.process);
+            known.process = message.process;
+            known.has_died = false;
+        }
+        known.sequence = message.sequence;
+        true
+    }
+
     /// Records a peer's status, and ignores unknown nodes. True for the first message of a peer's process, which
     /// still lacks our status.
-    pub fn receive(&mut self, now: Time, from: u64, status: PeerStatus) -> bool {
+    pub fn receive(&mut self, now: Time, from: u64, mut status: PeerStatus) -> bool {
         let Some(known) = self.known.get_mut(&from) else { return false };
         let is_new = known.heard.as_ref().is_none_or(|(_, last)| last.notice_hash != status.notice_hash);
+        compat::forget_passing_obstacle(&mut status);
         known.heard = Some((now, status));
+        known.has_died &= !is_new;
         is_new
     }
 
@@ -145,12 +173,20 @@ impl Peers {
         let is_it =
             |known: &Known| known.heard.as_ref().is_some_and(|(_, status)| status.notice_hash == notice_hash);
         let id = self.known.iter().find(|(_, known)| is_it(known)).map(|(id, _)| *id)?;
-        let (_, last) = self.known.get_mut(&id)?.heard.take()?;
+        let known = self.known.get_mut(&id)?;
+        known.has_died = true;
+        let (_, last) = known.heard.take()?;
         let holder_gone = last.vips.into_iter().filter_map(|vip| {
             let source = vip.source.parse().ok()?;
             Some(Orphaned { rival: self.rival(now, &vip.name, id), vip: vip.name, source })
         });
         Some((id, holder_gone.collect()))
+    }
+
+    /// Whether the last that was heard of a peer is its death notice.
+    #[must_use]
+    pub fn has_died(&self, id: u64) -> bool {
+        self.known.get(&id).is_some_and(|known| known.has_died)
     }
 
     /// The best priority, with its source, among the peers that can take a virtual router over from `gone`.
@@ -236,8 +272,8 @@ impl Peers {
         if priority >= self.lowest(own).min(RANK_LOW) {
             return false;
         }
-        match self.known.keys().find(|id| self.source(**id, vip) == Some(source)) {
-            Some(id) => self.one_way.contains(id) || self.age(now, *id).is_none_or(|age| age > MISSED_AFTER),
+        match self.sender(vip, source) {
+            Some(id) => self.one_way.contains(&id) || self.age(now, id).is_none_or(|age| age > MISSED_AFTER),
             // The sender can only be a peer that has sent no status since this node started.
             None => self.has_unheard(),
         }
@@ -286,6 +322,12 @@ impl Peers {
                 .then(|| OtherHolder { name: known.name.clone(), reached: status.reached })
         };
         self.peers_with_router(now, vip).filter_map(holder).max_by_key(|other| other.reached)
+    }
+
+    /// This virtual router on the peers with a recent status that hold its address.
+    pub fn holders<'p>(&'p self, now: Time, vip: &'p str) -> impl Iterator<Item = &'p RouterStatus> + 'p {
+        let routers = self.peers_with_router(now, vip).filter_map(move |id| self.status(id)?.router(vip));
+        routers.filter(|router| router.active)
     }
 
     /// See [`PeerStatus::shortfall`].
@@ -383,6 +425,12 @@ impl Peers {
     #[must_use]
     pub fn advertiser(&self, now: Time, vip: &str, source: IpAddr) -> Option<u64> {
         self.peers_with_router(now, vip).find(|id| self.source(*id, vip) == Some(source))
+    }
+
+    /// The same, however old the peer's status is.
+    #[must_use]
+    pub fn sender(&self, vip: &str, source: IpAddr) -> Option<u64> {
+        self.known.keys().copied().find(|id| self.source(*id, vip) == Some(source))
     }
 
     /// The source that a peer reports for its adverts of a virtual router.

@@ -30,10 +30,14 @@ pub enum MoveMessage {
     /// Flows that have ended after the move; from the new holder: because their clients have reconnected there. Not
     /// numbered: a lost message is repeated, or its flows are removed at the end of the move.
     Ended(Vec<Flow>),
+    /// The kept UDP flows of which the new holder has just forwarded a datagram.
+    Forwarded(Vec<Flow>),
     /// The old holder keeps the address.
     Abort,
     /// The new holder has applied the message with this number; 0: it is prepared.
     Confirm(u64),
+    /// The response to a repeated `Prepare` or `Lost`: as `Confirm`, and no later message has arrived.
+    Resume(u64),
     /// The new holder refuses, for this reason.
     Refuse(String),
 }
@@ -78,6 +82,12 @@ pub struct WireMove {
     /// The packets take the tunnel. Only with `prepare`.
     #[prost(bool, tag = "12")]
     pub tunnel: bool,
+    /// The messages after `confirm` are to be sent again.
+    #[prost(bool, tag = "13")]
+    pub resume: bool,
+    /// See [`MoveMessage::Forwarded`].
+    #[prost(message, optional, tag = "14")]
+    pub forwarded: Option<Flows>,
 }
 
 /// Maximum number of hops in a message. A router needs one for each interface and family of its addresses.
@@ -165,8 +175,13 @@ impl WireMove {
                 move_message.flows = Some(pack(*number, *last, add, remove));
             }
             MoveMessage::Ended(flows) => move_message.flows = Some(pack(0, false, &[], flows)),
+            MoveMessage::Forwarded(flows) => move_message.forwarded = Some(pack(0, false, flows, &[])),
             MoveMessage::Abort => move_message.abort = true,
             MoveMessage::Confirm(number) => move_message.confirm = Some(*number),
+            MoveMessage::Resume(number) => {
+                move_message.confirm = Some(*number);
+                move_message.resume = true;
+            }
             MoveMessage::Refuse(why) => move_message.refuse = Some(why.chars().take(200).collect()),
         }
         move_message
@@ -211,9 +226,13 @@ impl WireMove {
                 _ => MoveMessage::Flows { number: *number, last: *last, add, remove },
             });
         }
+        if let Some(Flows { v6, add_udp, .. }) = &self.forwarded {
+            return unpacked(add_udp, FlowKind::Udp, *v6).map(MoveMessage::Forwarded);
+        }
         match (self.prepare, self.abort, self.confirm, &self.refuse) {
             (true, ..) => Some(if self.lost { MoveMessage::Lost } else { MoveMessage::Prepare }),
             (_, true, ..) => Some(MoveMessage::Abort),
+            (_, _, Some(number), _) if self.resume => Some(MoveMessage::Resume(number)),
             (_, _, Some(number), _) => Some(MoveMessage::Confirm(number)),
             (.., Some(why)) => Some(MoveMessage::Refuse(why.clone())),
             _ => None,
@@ -299,6 +318,7 @@ mod tests {
             MoveMessage::Abort,
             MoveMessage::Confirm(0),
             MoveMessage::Confirm(u64::MAX),
+            MoveMessage::Resume(3),
             MoveMessage::Refuse("no nf_tables".to_owned()),
             MoveMessage::Flows { number: 1, last: true, add: Vec::new(), remove: Vec::new() },
         ] {
@@ -316,6 +336,7 @@ mod tests {
             add: vec![flow(9, 1, false), udp],
             remove: vec![udp],
         });
+        survives(&MoveMessage::Forwarded(vec![udp]));
         // A vhid with both families.
         survives(&MoveMessage::Ended(vec![flow(9, 1, false), flow(9, 1, true), flow(9, 2, false)]));
     }

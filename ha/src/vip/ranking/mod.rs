@@ -67,14 +67,6 @@ impl Ranking {
         no_worse.filter(|(_, peer)| peer.priority > self.own.priority).map(|(id, _)| *id)
     }
 
-    /// Whether this node has a higher priority than all peers, and would serve no worse.
-    #[must_use]
-    pub fn is_preferred(&self) -> bool {
-        let is_behind =
-            |peer: &Standing| peer.priority < self.own.priority && self.compare(peer) != Comparison::Better;
-        self.peers.iter().all(|(_, peer)| is_behind(peer))
-    }
-
     /// How a peer would serve, compared with this node.
     #[must_use]
     pub fn compare(&self, peer: &Standing) -> Comparison {

@@ -31,10 +31,6 @@ const ADVERT_AGE_MAX: Duration = Duration::from_secs(3);
 /// Another router counts as a second holder until it is silent for this many intervals.
 const RIVAL_INTERVALS: u32 = 3;
 
-fn advert_age_max(vip: &Vip) -> Duration {
-    ADVERT_AGE_MAX.max(vip.settings().interval * 3)
-}
-
 /// Another host's ARP claim to the address.
 #[derive(Clone, Copy, Debug)]
 struct ArpClaim {
@@ -66,12 +62,7 @@ impl Claims {
     /// The source of an advert that is recent enough to show where the address is.
     pub(super) fn recent_advertiser(&self, now: Time, vip: &Vip) -> Option<IpAddr> {
         let (at, source) = self.last_advert?;
-        (now.since(at) <= advert_age_max(vip)).then_some(source)
-    }
-
-    /// Whether no advert has arrived for too long. Only the time from `since` on counts.
-    pub(super) fn is_silent(&self, now: Time, since: Time, vip: &Vip) -> bool {
-        now.since(self.last_advert().unwrap_or(since).max(since)) > advert_age_max(vip)
+        (now.since(at) <= ADVERT_AGE_MAX.max(vip.settings().interval * 3)).then_some(source)
     }
 
     /// Whether an advert that arrives now is the first of a holder that was out of contact. A standby can get one too: it may
@@ -140,7 +131,11 @@ impl Claims {
         }
         let is_silent =
             |last_status| (CLAIM_RESPONSE_DELAY..SPLIT_CLAIM_TIME).contains(&now.since(last_status));
-        if is_report_due(now, self.arp_claim_reported) && !node.peers.last_heard(vip.name()).any(is_silent) {
+        // A second holder in the cluster has a condition of its own.
+        let is_second_holder =
+            node.peers.owner_of(mac).is_some() && node.peers.holders(now, vip.name()).next().is_some();
+        let is_explained = is_second_holder || node.peers.last_heard(vip.name()).any(is_silent);
+        if is_report_due(now, self.arp_claim_reported) && !is_explained {
             self.arp_claim_reported = Some(now);
             let what = format!("{mac} claims {address}, which is held here");
             let why = "this node has announced it again; it is a leftover address, or a conflict";

@@ -92,7 +92,7 @@ pub(super) fn view(now: Time, holder: &Holder, wire: WireState, sent: Sent, move
         takeover: TakeoverView::default(),
         spread: None,
         ranking: RankingView::default(),
-        returns_after_upgrade: false,
+        is_moving: false,
         peer_terms: PeerTerms::default(),
         split_ends: 0,
     }

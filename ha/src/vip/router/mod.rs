@@ -3,6 +3,7 @@
 //! | part | job |
 //! |---|---|
 //! | `actions` | keeps the holder's actions in order while they wait for the kernel |
+//! | `agreement` | agrees with a peer on the next holder |
 //! | `reporter` | reports the role to the operator and the peers |
 //! | `priority` | lowers the advertised priority of a node with faults |
 //! | `preferred` | times the move to a peer with a higher priority |
@@ -14,6 +15,7 @@
 //! The connections that outlast a move are in [`crate::vip::moves`].
 
 mod actions;
+mod agreement;
 mod claims;
 mod conflicts;
 mod election_view;
@@ -25,6 +27,7 @@ mod reclaim;
 mod reporter;
 mod send_failures;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -75,6 +78,8 @@ pub struct VirtualRouter {
     /// The addresses that are registered with the guard.
     guarded: Vec<IpAddr>,
     connections: KeptConnections,
+    /// The peers that have reported not to hold the address, and have not advertised it since.
+    standing_by: BTreeSet<u64>,
     reporter: Reporter,
     priority: Priority,
     preferred: Preferred,
@@ -93,6 +98,7 @@ impl VirtualRouter {
             actions: ActionQueue::default(),
             completed_role: Role::Down,
             guarded: Vec::new(),
+            standing_by: BTreeSet::new(),
             reporter: Reporter::new(node),
             priority: Priority::default(),
             preferred: Preferred::default(),
@@ -130,6 +136,7 @@ impl VirtualRouter {
             // Before an address is removed, so that a crash in between sends no resignation rather than a wrong one.
             node.order(Order::RegisterResignation(self.vip.id));
             self.actions.cancel_takeover();
+            self.vip.terms.end_own();
         }
         self.actions.extend(actions);
         self.send_delayed_advert(now, node);
@@ -172,6 +179,7 @@ impl VirtualRouter {
             // Another program has removed the address meanwhile. It is announced when it has been added again.
             Action::Announce if !self.vip.holder.is_present() => {}
             Action::Announce if self.reclaim.delays_announcement() => {}
+            Action::Announce if self.leaves_clients_to_peer(now, node) => {}
             Action::Announce => node.order(Order::Announce(router)),
             Action::SendAdvert(advert) => self.send_advert(now, advert, node),
             Action::Event { severity, what, why } => {
@@ -186,9 +194,12 @@ impl VirtualRouter {
         }
     }
 
-    fn send_advert(&self, now: Time, advert: Message, node: &mut Node) {
+    fn send_advert(&mut self, now: Time, advert: Message, node: &mut Node) {
         if self.claims.would_misdirect_switches(now, &self.vip) {
             return;
+        }
+        if self.vip.is_active() && !resigns(&advert) && self.vip.terms.claim() {
+            node.mark_changed();
         }
         // A loser's repeated claim must not direct switches back here. A resignation is recognised by its MAC.
         let claims = self.vip.is_active() || resigns(&advert);
@@ -325,10 +336,13 @@ impl VirtualRouter {
         node: &mut Node,
     ) {
         let source = node.peers.known_as(self.name(), source);
-        let actions = self.vip.holder.advert(now, source, advert);
         if resigns(advert) {
-            return self.act(now, actions, node);
+            return self.feed(now, node, |holder| holder.advert(now, source, advert));
         }
+        if self.dismisses_advert(now, source, node) {
+            return;
+        }
+        let actions = self.vip.holder.advert(now, source, advert);
         if self.claims.ends_silence(now, &self.vip) {
             self.reclaim.on_split_end(now, &self.vip, node);
         }
@@ -349,6 +363,7 @@ impl VirtualRouter {
             self.connections.on_claim_of_peer(now, &self.vip, node);
         }
         self.act(now, actions, node);
+        self.on_advert_of_new_holder(source, node);
         // Takes over from a node that advertises that it cannot serve, and that the cluster link does not reach.
         let own = (&self.rank().ranking, lowest_priority);
         if let Some(reason) = node.peers.relieves(now, &self.vip.holder, own, source, advert) {
@@ -457,6 +472,9 @@ impl VirtualRouter {
     /// Handles a peer's status, before [`Peers`] has it.
     pub(crate) fn on_peer_status(&mut self, now: Time, from: u64, status: &PeerStatus, node: &mut Node) {
         self.connections.on_peer_status(now, from, status, &mut self.vip, node);
+        if let Some(theirs) = status.router(self.name()) {
+            self.on_term_of_peer(now, from, theirs, node);
+        }
         if node.peers.may_have_held(now, from, self.name(), status) {
             self.reclaim.on_peer_term_ended();
             // That term explains the claim.
@@ -481,16 +499,6 @@ impl VirtualRouter {
         self.feed(now, node, |holder| holder.holder_gone(now, source, at_once, reason));
     }
 
-    /// Takes the address from the old holder at `source`, which has requested that.
-    ///
-    /// # Errors
-    /// Why this router cannot.
-    pub(crate) fn take_over(&mut self, now: Time, source: IpAddr, node: &mut Node) -> Result<(), String> {
-        let actions = self.vip.holder.take(now, source)?;
-        self.act(now, actions, node);
-        Ok(())
-    }
-
     pub(crate) fn on_move_message(&mut self, now: Time, from: u64, message: &WireMove, node: &mut Node) {
         self.connections.on_message(now, from, message, &mut self.vip, node);
     }
@@ -503,8 +511,7 @@ impl VirtualRouter {
         }
     }
 
-    /// Why UDP flows start again on that node, even where connections go on; `None`: they can stay here. A UDP client never
-    /// tries another way, so its flow stays only on a node that has no more faults than the holder.
+    /// Why all UDP flows start again on that node, even where connections go on; `None`: each stays while it has a lease.
     pub(crate) fn why_udp_restarts(&self, now: Time, to: u64, node: &Node) -> Option<String> {
         let Rank { ranking, damper, .. } = self.rank();
         let serves_more =
@@ -513,17 +520,13 @@ impl VirtualRouter {
             Some("this node is being stopped".to_owned())
         } else if self.vip.only_watches() {
             Some("this node has released its ports".to_owned())
+        } else if self.vip.holder.has_link_fault() {
+            Some("this node has lost its link to the clients".to_owned())
         } else if serves_more && damper.yields(now, true) {
             Some(format!("{} can serve more services", node.peers.name(to)))
         } else {
             None
         }
-    }
-
-    /// Why the packets that the holder has forwarded since `since` cannot arrive. They take the link of its adverts.
-    fn why_unreachable(&self, now: Time, since: Time) -> Option<String> {
-        let is_cut_off = self.vip.holder.has_link_fault() || self.claims.is_silent(now, since, &self.vip);
-        is_cut_off.then(|| "this node is cut off from the active node on the clients' network".to_owned())
     }
 
     /// How old the UDP flows in the result of an [`Order::List`] must be; `None` if it needs none. A flow that has begun
@@ -539,8 +542,6 @@ impl VirtualRouter {
 
     /// Keeps the address, because the peer of a planned move has not taken it.
     pub(crate) fn abort_move(&mut self, now: Time, why: &str, node: &mut Node) {
-        // This fails only in watch mode, which has no new holder to forget.
-        let _ = self.vip.holder.set_new_holder(None);
         self.vip.emit(
             node,
             Severity::Warning,
@@ -571,7 +572,7 @@ impl VirtualRouter {
 
     /// Saves this router's moves for the new process of an upgrade, if it has any.
     pub(crate) fn save_moves(&self, now: Time) -> Option<SavedMove> {
-        let has_yielded = self.vip.assignment.is_some() && self.vip.holder.stands_back();
+        let has_yielded = self.vip.holder.stands_back();
         let yielded_priority = has_yielded.then_some(self.vip.configured_priority);
         let saved = SavedMove { yielded_priority, ..self.connections.save(now, &self.vip) };
         (saved.has_rules() || has_yielded).then_some(saved)
@@ -598,6 +599,11 @@ impl VirtualRouter {
         deadlines.into_iter().flatten().min()
     }
 
+    /// The next deadline of the moves.
+    pub(crate) fn poll_move_timeout(&self) -> Option<Time> {
+        self.connections.poll_timeout().into_iter().chain(self.vip.terms.poll_timeout()).min()
+    }
+
     pub(crate) fn timeout(&mut self, now: Time, node: &mut Node) {
         if self.vip.holder.poll_timeout().is_some_and(|due| due <= now) {
             self.feed(now, node, |holder| holder.timeout(now));
@@ -612,9 +618,9 @@ impl VirtualRouter {
     }
 
     pub(crate) fn poll_moves(&mut self, now: Time, node: &mut Node) {
-        if let Some((to, kept_since)) = self.connections.udp_forwarder()
-            && let Some(why) =
-                self.why_udp_restarts(now, to, node).or_else(|| self.why_unreachable(now, kept_since?))
+        self.poll_offer(now, node);
+        if let Some(to) = self.connections.udp_forwarder()
+            && let Some(why) = self.why_udp_restarts(now, to, node)
         {
             self.connections.restart_udp_flows(now, &why, &mut self.vip, node);
         }
@@ -771,6 +777,7 @@ impl VirtualRouter {
             lost: u32::try_from(faults.lost).unwrap_or(u32::MAX),
             shortfall: faults.shortfall as u32,
             is_filtered: node.readiness.filtered.contains(vip.name()),
+            term: Some(vip.terms.reported()),
         }
     }
 
@@ -781,8 +788,9 @@ impl VirtualRouter {
         wire: WireState,
         sent: Sent,
         moved: MovedView,
-        peers: &Peers,
+        node: &Node,
     ) -> VipView {
+        let peers = &node.peers;
         let takeover = TakeoverView {
             blocker: self.vip.blocker(),
             unheld: self.vip.holder.unheld().take(TakeoverView::LISTED_MAX).collect(),
@@ -793,13 +801,10 @@ impl VirtualRouter {
             is_current: peers.other_holder(now, self.name()).is_some(),
         };
         let election = election_view::view(now, &self.vip.holder, wire, sent, moved);
-        let forgets_yield = self.vip.assignment.is_none() && self.vip.holder.stands_back();
-        let returns_after_upgrade =
-            forgets_yield && self.settings().preempt && self.rank().ranking.is_preferred();
         VipView {
             takeover,
             peer_terms,
-            returns_after_upgrade,
+            is_moving: self.is_moving(now, node),
             split_ends: self.reclaim.split_ends(),
             ..election
         }

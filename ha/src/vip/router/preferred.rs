@@ -6,7 +6,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 
 use crate::vip::moves::PREPARE_MAX;
-use crate::vip::shared::{Node, TAKEOVER_TIMEOUT};
+use crate::vip::shared::{Node, TAKEOVER_TIME};
 
 /// The nodes of a cluster meet again within this time when one has started, or the network is back: a connection that failed is
 /// tried again after a second at the most.
@@ -15,7 +15,7 @@ pub(super) const RECONNECT_TIME: Duration = Duration::from_secs(2);
 /// The time beyond `preempt_delay` that a preferred node waits if the holder may be a peer. Waiting costs nothing
 /// while the holder serves, and preempting would break its connections.
 pub(crate) fn preemption_grace(node: &Node) -> Duration {
-    RECONNECT_TIME + PREPARE_MAX + TAKEOVER_TIMEOUT + 2 * node.extra_time
+    RECONNECT_TIME + PREPARE_MAX + TAKEOVER_TIME + 2 * node.extra_time
 }
 
 /// An address that the preferred node did not take is not moved there again before this time. That node preempts

@@ -84,6 +84,25 @@ pub struct Listed {
     pub list: Result<(Vec<Flow>, usize), String>,
     /// How many were closed before, if any were to be.
     pub closed: Option<Result<usize, String>>,
+    /// The traffic of each UDP flow in the list.
+    pub udp: BTreeMap<Flow, UdpTraffic>,
+}
+
+impl Listed {
+    /// A list of connections, or the reason why there is none.
+    #[must_use]
+    pub fn of(list: Result<(Vec<Flow>, usize), String>) -> Self {
+        Self { list, closed: None, udp: BTreeMap::new() }
+    }
+}
+
+/// What the proxy has seen of a UDP flow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UdpTraffic {
+    /// The number of datagrams from the client.
+    pub requests: u32,
+    /// The number of the latest response, if the kernel has refused to send it.
+    pub refused_response: Option<u32>,
 }
 
 /// An input for the core. One with a router is for that router alone.
@@ -159,7 +178,7 @@ pub enum Input {
     /// An advert could not be sent.
     NotSent { router: RouterId, why: String },
     /// The result of this router's oldest pending [`super::Order::Rules`]: whether the new rules were added (for
-    /// [`super::RuleChange::Reconnected`]: the flows), and the old ones removed.
+    /// [`super::RuleChange::Activity`]: the flows), and the old ones removed.
     RulesChanged { router: RouterId, added: Result<Vec<Flow>, String>, removed: Result<(), String> },
     /// The result of [`super::Order::List`].
     Listed { router: RouterId, move_id: Option<u64>, listed: Listed },

@@ -25,6 +25,13 @@ pub fn extra_move_time(addresses: usize) -> Duration {
     PER_ADDRESS * u32::try_from(addresses.saturating_sub(1)).unwrap_or(u32::MAX)
 }
 
+/// A time in which this process did not run, and so could not hear its peers.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Stall {
+    pub(crate) end: Time,
+    pub(crate) length: Duration,
+}
+
 /// The state that all virtual routers of this node share.
 pub(crate) struct Node {
     pub(crate) peers: Peers,
@@ -34,6 +41,7 @@ pub(crate) struct Node {
     pub(crate) readiness: Readiness,
     pub(crate) upgrade: Upgrade,
     pub(crate) is_stopping: bool,
+    pub(crate) last_stall: Stall,
     /// The peers that the tunnel of moves reaches.
     pub(crate) tunnel_peers: BTreeSet<u64>,
     /// The MACs of this host's links.
@@ -46,24 +54,31 @@ pub(crate) struct Node {
     /// The published views of the routers are out of date.
     is_changed: bool,
     generator: SplitMix64,
+    /// See [`PeerMessage::process`].
+    process: u64,
+    messages_sent: u64,
 }
 
 impl Node {
     pub(crate) fn new(held_by_predecessor: Option<BTreeSet<String>>, seed: u64) -> Self {
+        let mut generator = SplitMix64::seed_from_u64(seed);
         Self {
+            process: generator.next_u64(),
+            messages_sent: 0,
             peers: Peers::default(),
             knows_peers_since: None,
             planned_moves: PlannedMoves::default(),
             readiness: Readiness { reason: "starting".to_owned(), ..Readiness::default() },
             upgrade: Upgrade::new(held_by_predecessor),
             is_stopping: false,
+            last_stall: Stall::default(),
             tunnel_peers: BTreeSet::new(),
             own_macs: Vec::new(),
             why_not_kept: String::new(),
             extra_time: Duration::ZERO,
             orders: Vec::new(),
             is_changed: true,
-            generator: SplitMix64::seed_from_u64(seed),
+            generator,
         }
     }
 
@@ -83,6 +98,16 @@ impl Node {
     /// Whether an upgrade of either node may keep messages from reaching a peer.
     pub(crate) fn is_interrupted_by_upgrade(&self, now: Time, peer: u64) -> bool {
         self.upgrade.interrupts(now, &self.peers, peer)
+    }
+
+    /// How long this process has waited for something since then. After a stall, the peers' messages may still be in a queue.
+    pub(crate) fn waited(&self, now: Time, since: Time) -> Duration {
+        now.since(since.max(self.last_stall.end))
+    }
+
+    /// How long this process has waited for a peer's status, at most since then.
+    pub(crate) fn silence_of(&self, now: Time, peer: u64, since: Time) -> Duration {
+        self.peers.age(now, peer).unwrap_or(Duration::MAX).min(self.waited(now, since))
     }
 
     pub(crate) fn can_keep_connections(&self) -> bool {
@@ -120,6 +145,8 @@ impl Node {
 
     /// Sends a message to one peer, or to all.
     pub(crate) fn send_message(&mut self, to: Option<u64>, message: PeerMessage) {
+        self.messages_sent += 1;
+        let message = PeerMessage { process: self.process, sequence: self.messages_sent, ..message };
         self.order(Order::SendMessage { to, message: Box::new(message) });
     }
 

@@ -4,9 +4,9 @@
 //!              connections survive: `moves` prepares both kernels
 //!            +----------------------------------------------------------------+
 //!            |                                                                v
-//!   begun ---+--> counting --> resetting, if no packet can reach them --> takeover requested --> moved
+//!   begun ---+--> counting --> resetting, if no packet can reach them --> offered --> taken
 //!                                                                             |
-//!                                          refused, or no advert in time: the address stays
+//!                                                                             +--> refused, or unknown
 //! ```
 
 use std::time::Duration;
@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use crate::vip::holder::NOT_HELD;
 use crate::vip::peers::Peers;
 
-/// Timeout for a peer to take an address over; it needs some milliseconds, more on a busy machine.
-pub(crate) const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that is planned for a peer to take an address over; it needs some milliseconds, more on a busy machine.
+pub(crate) const TAKEOVER_TIME: Duration = Duration::from_secs(1);
 
 /// Maximum open requests. The node's own are not refused.
 const REQUESTS_MAX: usize = 8;
@@ -40,7 +40,7 @@ pub struct MoveRequest {
 pub struct MoveReply {
     /// The addresses that have moved (dry run: could move).
     pub moved: Vec<Moved>,
-    /// The addresses that stay here.
+    /// The addresses that stay here, or are not known to have moved.
     pub refused: Vec<NotMoved>,
 }
 
@@ -95,13 +95,28 @@ pub struct NotMoved {
     pub vip: String,
     /// Why the address has not moved.
     pub why: String,
+    /// The address may have left this node all the same.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unknown: bool,
 }
 
 impl NotMoved {
+    /// An address that stays where it is.
+    #[must_use]
+    pub fn stays(vip: impl Into<String>, why: impl Into<String>) -> Self {
+        Self { vip: vip.into(), why: why.into(), unknown: false }
+    }
+
+    /// An address whose move has no known result.
+    #[must_use]
+    pub fn unknown(vip: impl Into<String>, why: impl Into<String>) -> Self {
+        Self { unknown: true, ..Self::stays(vip, why) }
+    }
+
     /// An address that had left the node before its move could begin.
     #[must_use]
     pub fn not_held(vip: String) -> Self {
-        Self { vip, why: NOT_HELD.to_owned() }
+        Self::stays(vip, NOT_HELD)
     }
 
     /// Whether the address had left the node before its move could begin.
@@ -138,17 +153,27 @@ enum Count {
     Failed(String),
 }
 
+/// How far a move has come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum MoveStage {
+    /// With the time at which the peer last confirmed a step.
+    Preparing(Time),
+    /// Only the peer can end this stage, or its silence.
+    Offered,
+    /// The peer's advert has arrived.
+    Taken,
+    /// The peer will not take the address, for this reason.
+    Refused(String),
+    /// The peer may have taken the address, or may yet.
+    Unknown(String),
+}
+
 /// One address that is to move.
 pub(crate) struct PlannedMove {
     vip: String,
     to: u64,
     since: Time,
-    /// When the peer last confirmed a step of the preparation.
-    progress: Time,
-    /// When the peer was requested to take the address.
-    takeover_requested: Option<Time>,
-    /// Why the peer refuses, or the move cannot be prepared.
-    refusal: Option<String>,
+    stage: MoveStage,
     fate: ConnectionFate,
     /// Why the UDP flows start again, even if the connections survive.
     why_udp_restarts: Option<String>,
@@ -174,9 +199,7 @@ impl PlannedMove {
             vip: vip.to_owned(),
             to,
             since: now,
-            progress: now,
-            takeover_requested: None,
-            refusal: None,
+            stage: MoveStage::Preparing(now),
             fate,
             why_udp_restarts,
             count: Count::Pending,
@@ -200,23 +223,8 @@ impl PlannedMove {
         self.count == Count::Pending
     }
 
-    pub(crate) fn refusal(&self) -> Option<&str> {
-        self.refusal.as_deref()
-    }
-
-    /// The timeout that has expired, if one has. `preparation`: the time for each step before the takeover request.
-    /// `extra`: see [`super::extra_move_time`].
-    pub(crate) fn expired_timeout(
-        &self,
-        now: Time,
-        preparation: Duration,
-        extra: Duration,
-    ) -> Option<Duration> {
-        let (since, timeout) = match self.takeover_requested {
-            Some(requested) => (requested, TAKEOVER_TIMEOUT + extra),
-            None => (self.progress, preparation + TAKEOVER_TIMEOUT + extra),
-        };
-        (now.since(since) >= timeout).then_some(timeout)
+    pub(crate) fn stage(&self) -> &MoveStage {
+        &self.stage
     }
 
     /// The result for the operator. `listed`: the counts at the move, if its connections continue here.
@@ -275,20 +283,20 @@ impl OpenRequest {
     pub(crate) fn add(&mut self, vip: String, begun: Result<PlannedMove, String>) {
         match begun {
             Ok(planned) => self.moves.push(planned),
-            Err(why) => self.reply.refused.push(NotMoved { vip, why }),
+            Err(why) => self.reply.refused.push(NotMoved::stays(vip, why)),
         }
     }
 
     /// Ends the moves for which `result_of` has a result.
     pub(crate) fn collect_results(
         &mut self,
-        mut result_of: impl FnMut(&PlannedMove, RequestKind) -> Option<Result<Moved, String>>,
+        mut result_of: impl FnMut(&PlannedMove, RequestKind) -> Option<Result<Moved, NotMoved>>,
     ) {
         for planned in std::mem::take(&mut self.moves) {
             match result_of(&planned, self.kind) {
                 None => self.moves.push(planned),
                 Some(Ok(moved)) => self.reply.moved.push(moved),
-                Some(Err(why)) => self.reply.refused.push(NotMoved { vip: planned.vip, why }),
+                Some(Err(not_moved)) => self.reply.refused.push(not_moved),
             }
         }
     }
@@ -322,8 +330,9 @@ impl PlannedMoves {
         self.0.iter().filter(|request| request.kind != RequestKind::DryRun).flat_map(|request| &request.moves)
     }
 
-    fn moves_of<'m>(&'m mut self, vip: &'m str) -> impl Iterator<Item = &'m mut PlannedMove> {
-        self.0.iter_mut().flat_map(|request| &mut request.moves).filter(move |planned| planned.vip == vip)
+    fn move_of(&mut self, vip: &str) -> Option<&mut PlannedMove> {
+        let real = self.0.iter_mut().filter(|request| request.kind != RequestKind::DryRun);
+        real.flat_map(|request| &mut request.moves).find(|planned| planned.vip == vip)
     }
 
     /// Whether nothing is to move.
@@ -338,12 +347,6 @@ impl PlannedMoves {
     /// Whether a move of this virtual router is in progress.
     pub(crate) fn has_move(&self, vip: &str) -> bool {
         self.real_moves().any(|planned| planned.vip == vip)
-    }
-
-    /// The earliest timeout of a takeover.
-    pub(crate) fn poll_timeout(&self, extra: Duration) -> Option<Time> {
-        let requested = self.real_moves().filter_map(|planned| planned.takeover_requested);
-        requested.min().map(|requested| requested + TAKEOVER_TIMEOUT + extra)
     }
 
     pub(crate) fn push(&mut self, request: OpenRequest) {
@@ -379,22 +382,26 @@ impl PlannedMoves {
     }
 
     pub(crate) fn on_progress(&mut self, now: Time, vip: &str) {
-        self.moves_of(vip).for_each(|planned| planned.progress = now);
+        if let Some(PlannedMove { stage: MoveStage::Preparing(progress), .. }) = self.move_of(vip) {
+            *progress = now;
+        }
     }
 
-    pub(crate) fn on_takeover_requested(&mut self, now: Time, vip: &str) {
-        self.moves_of(vip).for_each(|planned| planned.takeover_requested = Some(now));
-    }
-
-    /// Records that a move cannot be prepared.
+    /// Records that the connections cannot be kept. That ends a move which has not been offered yet.
     pub(crate) fn on_failed(&mut self, vip: &str, why: &str) {
-        self.moves_of(vip).for_each(|planned| planned.refusal = Some(why.to_owned()));
+        let Some(planned) = self.move_of(vip) else { return };
+        if let MoveStage::Preparing(_) = planned.stage {
+            planned.stage = MoveStage::Refused(why.to_owned());
+        } else {
+            planned.fate = ConnectionFate::Break(why.to_owned());
+            planned.count = Count::Failed(why.to_owned());
+        }
     }
 
-    /// Records that a peer does not take an address.
-    pub(crate) fn on_refused(&mut self, peer: u64, vip: &str, why: &str) {
-        for planned in self.moves_of(vip).filter(|planned| planned.to == peer) {
-            planned.refusal = Some(why.to_owned());
+    /// Records the offer of an address, or its end.
+    pub(crate) fn set_stage(&mut self, vip: &str, stage: MoveStage) {
+        if let Some(planned) = self.move_of(vip) {
+            planned.stage = stage;
         }
     }
 

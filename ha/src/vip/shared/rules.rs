@@ -101,8 +101,11 @@ pub enum RuleChange {
     Update(RulesUpdate),
     /// Changes the forwarded connections.
     Flows { add: Vec<Flow>, remove: Vec<Flow>, own: OwnFlows },
-    /// Changes nothing, and queries the flows whose clients have reconnected here.
-    Reconnected,
+    /// Changes nothing. Queries the connections whose clients have reconnected here, and the UDP flows of which a datagram
+    /// has just been forwarded.
+    Activity,
+    /// Forwards no UDP flow any more.
+    ReleaseUdp,
     /// Resets are held back, or sent again.
     Resets { withhold: bool },
 }

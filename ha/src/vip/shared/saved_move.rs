@@ -16,14 +16,15 @@ pub struct SavedMove {
     pub(crate) outgoing: Option<SavedSide<SavedOldHolder>>,
     #[serde(rename = "target")]
     pub(crate) incoming: Option<SavedSide<SavedNewHolder>>,
-    /// The router's priority, if it has moved away an address that a hook assigns. It preempts again only with another one.
+    /// The router's priority, if it has moved its address away. It preempts again only with another one.
     #[serde(default)]
     pub(crate) yielded_priority: Option<u8>,
 }
 
 impl SavedMove {
     /// Whether the kernel has rules for this move.
-    pub(crate) fn has_rules(&self) -> bool {
+    #[must_use]
+    pub fn has_rules(&self) -> bool {
         self.outgoing.is_some() || self.incoming.is_some()
     }
 }

@@ -69,7 +69,12 @@ impl Upgrade {
             Interruption::UnderWay => true,
             Interruption::Ended(at) => now < at + RECONNECT_TIMEOUT && !peers.is_fresh(now, peer),
         };
-        let is_announced = peers.status(peer).is_some_and(|status| status.is_upgrading);
-        is_own || (is_announced && peers.age(now, peer).is_some_and(|age| age < PEER_SILENCE_MAX))
+        is_own || Self::is_announced(now, peers, peer)
+    }
+
+    /// Whether a peer is being upgraded.
+    pub(crate) fn is_announced(now: Time, peers: &Peers, peer: u64) -> bool {
+        peers.status(peer).is_some_and(|status| status.is_upgrading)
+            && peers.age(now, peer).is_some_and(|age| age < PEER_SILENCE_MAX)
     }
 }

@@ -1,14 +1,18 @@
 //! The state that all parts of one virtual router share.
 
+use std::time::Duration;
+
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
 use cygnet_base::vip::{Mode, VipSettings};
 
 use super::input::{InterfaceState, RouterId};
 use super::node::Node;
+use super::terms::Terms;
 use crate::vip::assignment::{Assignment, Delivery};
 use crate::vip::election::Reason;
 use crate::vip::holder::Holder;
+use crate::vip::peers::{STATUS_INTERVAL, STATUS_MAX_AGE};
 use crate::vip::role::Role;
 use crate::vip::takeover::Blocker;
 
@@ -27,6 +31,7 @@ pub(crate) enum SpreadState {
 pub(crate) struct Vip {
     pub(crate) id: RouterId,
     pub(crate) holder: Holder,
+    pub(crate) terms: Terms,
     pub(crate) interface: InterfaceState,
     /// The holder's settings have the current priority, which the ranking may have lowered.
     pub(crate) configured_priority: u8,
@@ -43,6 +48,7 @@ impl Vip {
             id,
             configured_priority: holder.settings().priority,
             holder,
+            terms: Terms::default(),
             interface: InterfaceState::default(),
             assignment: None,
             spread: SpreadState::NotSpread,
@@ -80,6 +86,12 @@ impl Vip {
     /// Whether this node is Active, and the interval in which the previous holder sends its final advert is over.
     pub(crate) fn is_settled_holder(&self, now: Time) -> bool {
         self.is_active() && now.since(self.holder.since()) > self.settings().interval
+    }
+
+    /// A peer whose last status is older than this would have lost the address by a failover: a standby waits for less than
+    /// four intervals. Until then its silence proves nothing.
+    pub(crate) fn silence_max(&self) -> Duration {
+        (self.settings().interval * 4 + STATUS_INTERVAL).max(STATUS_MAX_AGE)
     }
 
     /// Whether the router sees no holder, and only its sync group keeps it from taking over.

@@ -270,7 +270,7 @@ impl Lab {
             strays: Vec::new(),
             takeover: cygnet_ha::vip::TakeoverView::default(),
             spread: None,
-            returns_after_upgrade: false,
+            is_moving: false,
             peer_terms: cygnet_ha::vip::PeerTerms::default(),
             split_ends: 0,
             ranking: cygnet_ha::vip::ranking::RankingView::default(),

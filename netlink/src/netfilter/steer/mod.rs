@@ -216,6 +216,16 @@ impl Steer {
         self.tables.listed_flows(FlowSet::KeptUdp).collect()
     }
 
+    /// Those of these addresses of which a datagram has left for the old holder within the last second.
+    pub fn active_udp_flows(&mut self, addresses: &[IpAddr]) -> io::Result<Vec<Flow>> {
+        if self.tables.listed_flows(FlowSet::KeptUdp).next().is_none() {
+            return Ok(Vec::new());
+        }
+        let mut flows = self.tables.flows(FlowSet::SentUdp, &addresses.iter().copied().collect())?;
+        flows.retain(|flow| self.tables.has_flow(FlowSet::KeptUdp, flow));
+        Ok(flows)
+    }
+
     /// Whether any connection to these addresses is forwarded to the old holder.
     #[must_use]
     pub fn forwards_connections(&self, addresses: &[IpAddr]) -> bool {

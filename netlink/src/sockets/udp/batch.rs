@@ -226,6 +226,26 @@ pub struct Flushed {
     pub sent: usize,
     /// Datagrams that the kernel refused: a full buffer, no route, or the source address is gone.
     pub dropped: usize,
+    /// A bit for each message that was refused for another reason than a full buffer.
+    pub(super) refused: u32,
+}
+
+impl Flushed {
+    /// The positions of the messages that have no way to their client: a firewall drops them, there is no route, or the
+    /// source address is gone.
+    pub fn refused(self) -> impl Iterator<Item = usize> {
+        const { assert!(BATCH <= u32::BITS as usize) };
+        let end = u32::BITS - self.refused.leading_zeros();
+        (0..end as usize).filter(move |at| self.refused & (1 << at) != 0)
+    }
+
+    fn count_failure(&mut self, at: usize, error: &io::Error) {
+        self.dropped += 1;
+        if !matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::ENOBUFS | libc::ENOMEM | libc::EMSGSIZE))
+        {
+            self.refused |= 1 << at;
+        }
+    }
 }
 
 /// Collects datagrams and sends them. One per worker; memory as for [`Inbox`].
@@ -310,7 +330,11 @@ impl Outbox {
                     self.send_singly(socket, next, &mut flushed);
                     next += 1;
                 }
-                _ => (flushed.dropped, next) = (flushed.dropped + 1, next + 1),
+                Ok(_) => (flushed.dropped, next) = (flushed.dropped + 1, next + 1),
+                Err(error) => {
+                    flushed.count_failure(next, &error);
+                    next += 1;
+                }
             }
         }
         self.filled = 0;
@@ -347,7 +371,7 @@ impl Outbox {
                 libc::iovec { iov_base: base, iov_len: step.min(whole.iov_len - from) };
             match self.send(socket, at, 1) {
                 Ok(sent) => flushed.sent += sent,
-                Err(_) => flushed.dropped += 1,
+                Err(error) => flushed.count_failure(at, &error),
             }
         }
         self.messages.vectors.items_mut()[at] = whole;

@@ -43,7 +43,7 @@ fn batch_is_received_whole_and_each_response_goes_to_its_client() {
             outbox.push(2, None, datagram.from, None);
         }
         assert!(inbox.datagram(BATCH).is_none() && outbox.room().is_none());
-        assert_eq!(outbox.flush(&listener), Flushed { sent: BATCH, dropped: 0 });
+        assert_eq!(outbox.flush(&listener), Flushed { sent: BATCH, ..Flushed::default() });
         for (n, client) in clients.iter().enumerate() {
             let mut answer = [0; 10];
             assert_eq!(uninterrupted(|| client.recv(&mut answer)).expect("an answer"), 2);
@@ -76,7 +76,8 @@ fn failed_response_does_not_hold_up_the_others() {
     for to in ["127.0.0.1:0".parse().unwrap(), client.local_addr().unwrap(), "[::1]:9".parse().unwrap()] {
         outbox.push(1, None, to, None);
     }
-    assert_eq!(outbox.flush(&listener), Flushed { sent: 1, dropped: 2 });
+    let flushed = outbox.flush(&listener);
+    assert_eq!((flushed.sent, flushed.dropped, Vec::from_iter(flushed.refused())), (1, 2, vec![0, 2]));
     assert_eq!(uninterrupted(|| client.recv(&mut [0; 4])).expect("an answer"), 1);
     assert!(outbox.is_empty());
 }

@@ -2,6 +2,8 @@
 
 mod plan;
 
+use std::time::{Duration, Instant};
+
 use clap::Args;
 use cygnet_ha::vip::driver::{Moved, NotMoved};
 use serde::Serialize;
@@ -12,9 +14,14 @@ use super::output::{Cell, Table};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::reporting::status::Status;
-use cygnet_daemon::types::facts::Facts;
+use cygnet_daemon::shared::view::UPGRADE_TIME;
+use cygnet_daemon::types::facts::{Facts, MemberFacts};
+use cygnet_daemon::types::report::Phase;
 use cygnet_daemon::types::switchover::{SwitchOver, SwitchedOver};
 use plan::Plan;
+
+/// How often to check whether an upgrade has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// `cygnet switchover`.
 #[derive(Debug, Args)]
@@ -134,8 +141,24 @@ fn addresses(result: &SwitchedOver) -> Vec<String> {
     moved.chain(result.refused.iter().map(|kept| &kept.vip)).cloned().collect()
 }
 
+/// The status, once no node is being upgraded. A move that meets an upgrade all the same waits for it, or is refused.
+pub(super) fn facts_after_upgrades(session: &Session<'_>) -> Result<Facts, ApiError> {
+    let deadline = Instant::now() + UPGRADE_TIME;
+    let is_upgrading = |member: &MemberFacts| {
+        member.is_upgrading()
+            || member.current_report().is_some_and(|report| report.phase == Phase::Upgrading)
+    };
+    loop {
+        let Status { facts, .. } = session.client.get("/v1/status")?;
+        if !facts.members.iter().any(is_upgrading) || Instant::now() >= deadline {
+            return Ok(facts);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
 pub(super) fn run(args: &SwitchoverArgs, session: &mut Session<'_>) -> CommandResult {
-    let Status { facts, .. } = session.client.get("/v1/status")?;
+    let facts = facts_after_upgrades(session)?;
     let requests = Requests { args, facts: &facts };
     let plan = plan::plan(&facts, args.to.as_deref(), &args.vip, |node| requests.held_by(node, session))?;
     let dry_run = |(holder, vips): &(String, Vec<String>)| {
@@ -145,8 +168,14 @@ pub(super) fn run(args: &SwitchoverArgs, session: &mut Session<'_>) -> CommandRe
     let planned: Vec<SwitchedOver> = plan.moves.iter().map(dry_run).collect::<Result<_, _>>()?;
     let moves_any = planned.iter().any(|result| !result.moved.is_empty());
     let exit = |results: &[SwitchedOver]| {
-        let is_complete = plan.unheld.is_empty() && results.iter().all(|result| result.refused.is_empty());
-        if is_complete { Exit::Ok } else { Exit::Refused }
+        let refused: Vec<&NotMoved> = results.iter().flat_map(|result| &result.refused).collect();
+        if refused.iter().any(|kept| kept.unknown) {
+            Exit::TimedOut
+        } else if refused.is_empty() && plan.unheld.is_empty() {
+            Exit::Ok
+        } else {
+            Exit::Refused
+        }
     };
     if args.dry_run || !moves_any {
         print_results(&planned, &plan, &requests, session)?;
@@ -272,7 +301,7 @@ fn print_results(
     requests: &Requests<'_>,
     session: &mut Session<'_>,
 ) -> Result<(), Stop> {
-    let unheld = plan.unheld.iter().map(|vip| NotMoved { vip: vip.clone(), why: plan::UNHELD.to_owned() });
+    let unheld = plan.unheld.iter().map(|vip| NotMoved::stays(vip, plan::UNHELD));
     let total = SwitchedOver {
         node: results.first().map_or(&requests.facts.node, |first| &first.node).clone(),
         connections: results.iter().map(|result| result.connections).sum(),
@@ -308,7 +337,8 @@ fn table(results: &[SwitchedOver], unheld: &[String], dry: bool) -> Table {
             row([&one.vip, node, &one.to, &took, &connection_effect(one, node, dry)]);
         }
         for kept in refused {
-            row([&kept.vip, node, "-", "-", &format!("stays: {}", kept.why)]);
+            let result = if kept.unknown { "unknown, see `cygnet status`" } else { "stays" };
+            row([&kept.vip, node, "-", "-", &format!("{result}: {}", kept.why)]);
         }
     }
     for vip in unheld {

@@ -11,7 +11,7 @@ use cygnet_daemon::base::exit::Exit;
 fn stuck() -> Served {
     let served = Served::start();
     let why = "lb2 did not take it within 1000 ms".to_owned();
-    served.node.world().refused = vec![NotMoved { vip: "www".into(), why }];
+    served.node.world().refused = vec![NotMoved::stays("www", why)];
     served
 }
 

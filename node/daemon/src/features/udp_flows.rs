@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-use cygnet_ha::vip::driver::{UdpFlow, UdpFlows};
+use cygnet_ha::vip::driver::{UdpFlow, UdpFlows, UdpTraffic};
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_traffic::proxy::UdpSession;
 
@@ -21,7 +21,12 @@ impl UdpFlows for ProxiedFlows {
     fn list(&self, addresses: &[IpAddr]) -> Vec<UdpFlow> {
         let sessions =
             self.0.upgrade().map(|traffic| traffic.workers.udp().sessions(addresses)).unwrap_or_default();
-        sessions.into_iter().map(|UdpSession { flow, age }| UdpFlow { flow, age }).collect()
+        let convert = |UdpSession { flow, age, requests, refused_response }| UdpFlow {
+            flow,
+            age,
+            traffic: UdpTraffic { requests, refused_response },
+        };
+        sessions.into_iter().map(convert).collect()
     }
 
     fn close(&self, flows: &[Flow]) {

@@ -116,7 +116,7 @@ pub(crate) fn vip() -> VipView {
         strays: Vec::new(),
         takeover: cygnet_ha::vip::TakeoverView::default(),
         spread: None,
-        returns_after_upgrade: false,
+        is_moving: false,
         peer_terms: cygnet_ha::vip::PeerTerms::default(),
         ranking: cygnet_ha::vip::ranking::RankingView::default(),
         split_ends: 0,

@@ -86,7 +86,12 @@ impl RuleWorker {
             RuleChange::Flows { add, remove, own } => {
                 RuleResult::without_flows(self.change_flows(steer, &add, &remove, own))
             }
-            RuleChange::Reconnected => RuleResult::of(steer.reconnected_flows(&self.addresses)),
+            RuleChange::Activity => RuleResult::of(self.list_activity(steer)),
+            RuleChange::ReleaseUdp => {
+                let mut flows = steer.forwarded_udp_flows();
+                flows.retain(|flow| self.addresses.contains(&flow.service.ip()));
+                RuleResult::without_flows(steer.remove_flows(&flows))
+            }
             RuleChange::Resets { withhold: false } => {
                 RuleResult::without_flows(steer.remove(Part::Reset, &self.addresses))
             }
@@ -95,6 +100,10 @@ impl RuleWorker {
                 RuleResult::without_flows(steer.set(effects))
             }
         }
+    }
+
+    fn list_activity(&self, steer: &mut Steer) -> io::Result<Vec<Flow>> {
+        Ok([steer.reconnected_flows(&self.addresses)?, steer.active_udp_flows(&self.addresses)?].concat())
     }
 
     /// Removes every rule of the addresses, and takes them off the loopback.

@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::vip::election::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, Preemption, ProtocolSettings};
+use crate::vip::election::{CLAIM_RESPONSE_SPACING, Preemption, ProtocolSettings};
 use crate::vip::role::Role;
 
 mod company;
@@ -66,18 +66,6 @@ fn sent(actions: &[Action]) -> Vec<(u8, u8)> {
         _ => None,
     });
     ranks.collect()
-}
-
-#[test]
-fn advert_of_the_predecessor_that_crossed_the_takeover_is_no_claim() {
-    let mut new_holder = backup(settings(128));
-    let taken = ms(2_000);
-    new_holder.advert(ms(1_900), LOW, &advert(0, 1, 0).into());
-    assert_eq!(new_holder.take(taken, LOW)[0], Action::BecomeActive(Reason::Requested(LOW)));
-    assert_eq!(new_holder.advert(taken + Duration::from_micros(400), LOW, &advert(0, 1, 0).into()), []);
-    assert_eq!(new_holder.role(), Role::Active);
-    new_holder.advert(taken + CROSSING_MAX, LOW, &advert(0, 1, 0).into());
-    assert_eq!(new_holder.role(), Role::Standby);
 }
 
 #[test]

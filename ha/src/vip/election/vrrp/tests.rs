@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::vip::election::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, ProtocolSettings, STALL_MIN};
+use crate::vip::election::{CLAIM_RESPONSE_SPACING, ProtocolSettings, STALL_MIN};
 
 mod retuned;
 mod simulated;
@@ -343,24 +343,6 @@ fn an_active_router_gives_way_to_a_higher_priority_and_repeats_its_claim() {
     assert_eq!(actions[0], Action::BecomeStandby(Reason::Higher { to: LOW, priority: 101 }));
     assert_eq!(sent(&actions), [100]);
     assert_eq!(election.poll_timeout(), Some(now + Duration::from_nanos(180_468_750)));
-}
-
-#[test]
-fn advert_of_the_predecessor_that_crossed_the_takeover_is_no_claim() {
-    let mut new_holder = backup(100);
-    let taken = ms(2_000);
-    new_holder.advert(ms(1_900), LOW, &advert(150, 100).into());
-    let actions = new_holder.take(taken, LOW);
-    assert_eq!(actions[0], Action::BecomeActive(Reason::Requested(LOW)));
-    // This advert crossed the successor's first one.
-    assert_eq!(new_holder.advert(taken + Duration::from_micros(400), LOW, &advert(150, 100).into()), []);
-    assert_eq!(new_holder.role(), Role::Active);
-    // A better advert from another router is a claim, and so is a later one of the predecessor.
-    let mut other = new_holder.clone();
-    assert_eq!(other.advert(taken + Duration::from_millis(1), HIGH, &advert(150, 100).into()).len(), 2);
-    assert_eq!(other.role(), Role::Standby);
-    new_holder.advert(taken + CROSSING_MAX, LOW, &advert(150, 100).into());
-    assert_eq!(new_holder.role(), Role::Standby);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! UDP flows in a planned move.
 
 use super::*;
+use crate::vip::shared::UdpTraffic;
 
 fn udp(port: u16) -> Flow {
     Flow::udp(flow(port).client, flow(port).service)
@@ -91,4 +92,36 @@ fn when_the_address_is_back_its_flows_go_on_and_the_move_ends_without_them() {
     (0..4).for_each(|_| look(&mut pair));
     assert_eq!(pair.live[0], BTreeSet::from([udp(1000), udp(1001)]));
     assert_eq!((pair.wanted(0), pair.wanted(1)), (MoveRules::default(), MoveRules::default()));
+}
+
+/// One poll. Both flows have had a datagram, and `first` is what the proxy has seen of the first one.
+fn poll_leases(pair: &mut Pair, number: u32, first: UdpTraffic) {
+    let second = UdpTraffic { requests: number, refused_response: None };
+    pair.give(|old_holder, _| old_holder.forwarded(&[udp(1000), udp(1001)]));
+    pair.give(|old_holder, _| old_holder.renew_leases(&[(udp(1000), first), (udp(1001), second)].into()));
+    look(pair);
+}
+
+#[test]
+fn a_lease_ends_only_for_the_flow_whose_datagrams_or_responses_keep_failing() {
+    let lost_requests = |_| UdpTraffic { requests: 0, refused_response: None };
+    let refused_responses = |number| UdpTraffic { requests: number, refused_response: Some(number) };
+    let failures: [fn(u32) -> UdpTraffic; 2] = [lost_requests, refused_responses];
+    for failure in failures {
+        let mut pair = moved_with_flows(policy(), |_| {});
+        (1..=2).for_each(|number| poll_leases(&mut pair, number, failure(number)));
+        assert!(pair.forwarded.contains(&udp(1000)));
+        poll_leases(&mut pair, 3, failure(3));
+        assert_eq!(pair.forwarded, BTreeSet::from([flow(1000), udp(1001)]));
+        assert_eq!((&pair.live[0], &pair.event[..]), (&pair.forwarded, &["LeasesEnded(1)".to_owned()][..]));
+    }
+}
+
+#[test]
+fn single_losses_and_one_refused_response_end_no_lease() {
+    let mut pair = moved_with_flows(policy(), |_| {});
+    for number in 1..20 {
+        poll_leases(&mut pair, number, UdpTraffic { requests: number / 3, refused_response: Some(1) });
+    }
+    assert_eq!((pair.forwarded.len(), pair.event.len()), (3, 0));
 }

@@ -121,7 +121,7 @@ pub(crate) fn planned_move(set: &NodeSet, change: &SetNode) -> Option<SwitchOver
 /// Stores the result of the planned move in `set`.
 ///
 /// # Errors
-/// [`ErrorCode::Refused`]: connections would break, and `force` is not set.
+/// Connections would break, and `force` is not set. [`ErrorCode::TimedOut`] if an address may have moved all the same.
 pub(crate) fn record_move(set: &mut NodeSet, mut done: SwitchedOver, force: bool) -> Result<(), ApiError> {
     // An address can leave while the drain is prepared. The drain then has nothing to hand over.
     done.refused.retain(|kept| !kept.is_not_held());
@@ -130,7 +130,12 @@ pub(crate) fn record_move(set: &mut NodeSet, mut done: SwitchedOver, force: bool
         let stays: Vec<String> = stays.collect();
         let error = format!("{} cannot hand over {}", set.node, stays.join(", "));
         let remedy = "try again; --force drains nevertheless, and the connections break";
-        return Err(ApiError::new(ErrorCode::Refused, error, remedy));
+        let is_unknown = done.refused.iter().any(|kept| kept.unknown);
+        return Err(ApiError::new(
+            if is_unknown { ErrorCode::TimedOut } else { ErrorCode::Refused },
+            error,
+            remedy,
+        ));
     }
     set.moved = done.moved;
     set.refused = done.refused;

@@ -138,7 +138,7 @@ pub(super) async fn move_and_wait_for_hooks(
                     "{} holds it, but its hook has not ended; see `cygnet hook list` there{remedy}",
                     one.to
                 );
-                reply.refused.push(NotMoved { vip: one.vip, why });
+                reply.refused.push(NotMoved::stays(one.vip, why));
                 continue;
             }
             Some(HookOutcome::Failed(error)) => {
@@ -148,7 +148,7 @@ pub(super) async fn move_and_wait_for_hooks(
                         format!("it is not assigned to {}, and has not moved back: {error}{remedy}", one.to)
                     }
                 };
-                reply.refused.push(NotMoved { vip: one.vip, why });
+                reply.refused.push(NotMoved::stays(one.vip, why));
                 continue;
             }
         }

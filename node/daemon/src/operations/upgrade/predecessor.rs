@@ -12,7 +12,7 @@ use cygnet_base::release::RELEASE;
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_base::vip::Mode;
 use cygnet_ha::vip::driver::VipHandle;
-use cygnet_ha::vip::moves::STALE_NEIGHBOUR_TIME;
+use cygnet_ha::vip::moves::{STALE_NEIGHBOUR_TIME, TAKE_MAX};
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_netlink::process::succession::OtherProcess;
 use tokio::process::{Child, Command};
@@ -75,7 +75,6 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         tokio::time::sleep(BUSY_POLL_INTERVAL).await;
     }
     wait_for_moves(&node).await;
-    let held = held_vips(&node);
     check_can_upgrade(&upgrader)?;
     check_server_files(&upgrader).await?;
     let program = request.binary.clone().unwrap_or_else(|| upgrader.state.started.program.clone());
@@ -98,6 +97,11 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
     let child = child.map_err(|error| {
         refusal(&format!("{} cannot be started: {error}", program.display()), "nothing was changed")
     })?;
+    let unlinked = describe_unlinked(&node);
+    let unusable = describe_unusable_files(&upgrader);
+    set_paused(&node, !request.dry_run).await;
+    wait_for_agreements(&node).await;
+    let held = held_vips(&node);
     let began = Instant::now();
     let services = node.running.borrow().cluster.services.len();
     let machine = PredecessorMachine::new(Time::ZERO, request.dry_run, services);
@@ -113,10 +117,6 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         held,
         sockets: 0,
     };
-    let unlinked = describe_unlinked(&node);
-    let returning = describe_returning(&node);
-    let unusable = describe_unusable_files(&upgrader);
-    set_paused(&node, !request.dry_run).await;
     let upgraded = predecessor.run(&request).await;
     if upgraded.is_err() {
         set_paused(&node, false).await;
@@ -127,24 +127,9 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         .map(|(what, why)| format!("{what}; {why}"))
         .into_iter()
         .chain(unlinked)
-        .chain(returning)
         .chain(unusable)
         .collect();
     Ok(Upgraded { binary: program, notes, ..upgraded })
-}
-
-/// The note for the addresses that this node has given away by a switchover, and would preempt again.
-fn describe_returning(node: &NodeContext) -> Option<String> {
-    let views = node.vip_views();
-    let returning: Vec<&str> =
-        views.iter().filter(|view| view.returns_after_upgrade).map(|view| view.name.as_str()).collect();
-    (!returning.is_empty()).then(|| {
-        format!(
-            "the new process forgets the switchover, so vip {} moves back to {}; to prevent that, drain the node first",
-            FirstNames(&returning),
-            node.config.name
-        )
-    })
 }
 
 /// Announces the silence of the hand-over to the other nodes, or its end.
@@ -207,6 +192,16 @@ fn describe_unusable_files(upgrader: &Upgrader) -> Option<String> {
         ));
     }
     (!notes.is_empty()).then(|| notes.join("; "))
+}
+
+/// Waits until no move is under way, because only its result can be passed on. No other one begins during the upgrade.
+async fn wait_for_agreements(node: &NodeContext) {
+    let Some(vips) = &node.vips else { return };
+    vips.wait_for_views().await;
+    let mut views = vips.views();
+    let is_settled = views.wait_for(|views| !views.iter().any(|view| view.is_moving));
+    // A move that takes longer fails with the upgrade.
+    let _ = tokio::time::timeout(TAKE_MAX, is_settled).await;
 }
 
 /// Waits for the end of moves that have no connections left. Others would take too long.

@@ -34,6 +34,8 @@ pub(super) struct Flow {
     /// Datagrams so far, from the client and from the server. Only whether it was one each matters.
     pub(super) requests: u32,
     pub(super) responses: u32,
+    /// The value of `responses` when the kernel last refused to send one.
+    pub(super) refused_response: Option<u32>,
     pub(super) begun: Time,
     /// The time that the flow had lasted in earlier processes, as far as the clock of this one cannot express it.
     inherited_age: Duration,
@@ -72,6 +74,7 @@ impl Flow {
             from_client: 0,
             requests: 0,
             responses: 0,
+            refused_response: None,
             begun,
             inherited_age: Duration::ZERO,
             response_time: Duration::ZERO,

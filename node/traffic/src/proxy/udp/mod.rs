@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_netlink::sockets::flows;
-use cygnet_netlink::sockets::udp::{Inbox, Listener, Outbox};
+use cygnet_netlink::sockets::udp::{BATCH, Inbox, Listener, Outbox};
 
 use self::flow::Flow;
 use self::host::LISTENER;
@@ -85,6 +85,10 @@ pub struct UdpSession {
     /// The addresses and ports in its client's datagrams.
     pub flow: flows::Flow,
     pub age: Duration,
+    /// The number of datagrams from the client.
+    pub requests: u32,
+    /// The number of the latest response, if the kernel has refused to send it.
+    pub refused_response: Option<u32>,
 }
 
 /// The UDP part of a worker.
@@ -115,6 +119,8 @@ struct Batches {
     outbox: Outbox,
     /// The listener through which the outbox is sent.
     through: usize,
+    /// The flow of each message in the outbox.
+    senders: [Option<FlowId>; BATCH],
 }
 
 /// The limits of a worker.
@@ -277,7 +283,12 @@ impl Udp {
         let mut sessions = Vec::new();
         for listening in self.listeners.iter().flatten() {
             for (_, key, _, flow) in listening.flows.iter().filter(|(.., flow)| flow.is_session()) {
-                sessions.push(UdpSession { flow: listening.on_the_wire(key), age: flow.age(now) });
+                sessions.push(UdpSession {
+                    flow: listening.on_the_wire(key),
+                    age: flow.age(now),
+                    requests: flow.requests,
+                    refused_response: flow.refused_response.filter(|number| *number == flow.responses),
+                });
             }
         }
         sessions.retain(|session| addresses.contains(&session.flow.service.ip()));
@@ -443,6 +454,7 @@ impl Udp {
         batches.through = index;
         let Some(room) = batches.outbox.room() else { return Ok(()) };
         let (length, segment) = self.sockets.receive(id, room)?;
+        batches.senders[batches.outbox.len()] = Some(flow);
         if let Some((key, flow)) = listening.flows.touch(flow, now) {
             let answers = segment.map_or(1, |segment| length.div_ceil(segment.get().into()));
             batches.outbox.push(length, segment, key.client, key.to);
@@ -470,8 +482,11 @@ impl Udp {
         let Some(batches) = self.batches.as_mut().filter(|batches| !batches.outbox.is_empty()) else {
             return;
         };
-        if let Some(Some(listening)) = self.listeners.get(batches.through) {
-            batches.outbox.flush(&listening.socket);
+        let Some(Some(listening)) = self.listeners.get_mut(batches.through) else { return };
+        for sender in batches.outbox.flush(&listening.socket).refused().filter_map(|at| batches.senders[at]) {
+            if let Some(flow) = listening.flows.get_mut(sender) {
+                flow.refused_response = Some(flow.responses);
+            }
         }
     }
 }

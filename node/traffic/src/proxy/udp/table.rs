@@ -90,6 +90,11 @@ impl<T> FlowTable<T> {
         self.entry(id.0).map(|entry| (&entry.key, &entry.value))
     }
 
+    /// The value of a flow, which is not marked as used.
+    pub(super) fn get_mut(&mut self, id: FlowId) -> Option<&mut T> {
+        self.entry_mut(id.0).map(|entry| &mut entry.value)
+    }
+
     /// Returns a flow, and marks it as used now.
     pub(super) fn touch(&mut self, id: FlowId, now: Time) -> Option<(&Key, &mut T)> {
         let entry = self.entry(id.0)?;
