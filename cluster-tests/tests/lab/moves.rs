@@ -2,6 +2,7 @@
 //! made to, new ones are handed to the new holder before the address moves. Afterwards no rules are left in any kernel, even
 //! after failures. CI makes a few moves, `make bars` fifty.
 
+mod agreement;
 mod both;
 mod bytes;
 mod flushed;

@@ -13,6 +13,9 @@ use crate::moves::in_node;
 use crate::moves::session::Session;
 use crate::probes::firewall;
 
+/// A flow whose path is broken starts again within this time.
+const LEASE: Duration = Duration::from_secs(5);
+
 /// Starts a pair, and leaves flows on lb1 by a switchover.
 fn flows_after_a_move(cluster: &ClusterSettings) -> Result<(CygnetPair, Server, Vec<Flow>)> {
     let (all, server) = start(cluster)?;
@@ -145,7 +148,7 @@ fn flows_start_again_when_the_switch_port_of_their_former_holder_falls_silent() 
     enter::lab(|| {
         let (all, server, flows) = flows_after_a_move(&cluster())?;
         all.pair.lab.cut_port("lb1", FRONT)?;
-        ensure_restart_within(Duration::from_secs(4), &server, &flows, "a silent port of the former holder")
+        ensure_restart_within(LEASE, &server, &flows, "a silent port of the former holder")
     })
 }
 
@@ -169,20 +172,35 @@ fn flows_start_again_when_the_firewall_of_the_new_holder_drops_what_it_forwards(
     })
 }
 
-/// A known limit: no node sees this fault.
+/// Gives the former holder a fault, and checks that the leases of its flows end.
+fn leases_end(cause: &str, command: &[&str]) -> Result<()> {
+    let (all, server, flows) = flows_after_a_move(&cluster())?;
+    in_node("lb1", command)?;
+    ensure_restart_within(LEASE, &server, &flows, cause)?;
+    all.node("lb1")?.wait_event("UDP flows that went on here are broken")?;
+    wait_until_nothing_remains(&all, "lb1")
+}
+
+fn dropping(hook: &str, port: &str) -> String {
+    format!(
+        "add table inet own; add chain inet own drops {{ type filter hook {hook} priority 0; }}; \
+         add rule inet own drops udp {port} {PORT} drop"
+    )
+}
+
 #[test]
-fn close_frees_flows_whose_responses_the_former_holder_drops() -> Result<()> {
-    enter::lab(|| {
-        let (all, server, flows) = flows_after_a_move(&cluster())?;
-        let rules = format!(
-            "add table inet own; add chain inet own out {{ type filter hook output priority 0; }}; \
-             add rule inet own out oifname {FRONT} meta l4proto udp drop"
-        );
-        in_node("lb1", &["nft", &rules])?;
-        ensure!(server.ensure_sources(&flows, &["lb1"]).is_err(), "the responses still arrive");
-        text_of(&all, "lb1", &["connections", "close", "--service", "calls", "--yes"])?;
-        ensure_restart(&server, &flows, "a close of flows that hang")
-    })
+fn leases_end_when_the_firewall_of_the_former_holder_drops_the_responses() -> Result<()> {
+    enter::lab(|| leases_end("a rule against responses", &["nft", &dropping("output", "sport")]))
+}
+
+#[test]
+fn leases_end_when_the_firewall_of_the_former_holder_drops_the_requests() -> Result<()> {
+    enter::lab(|| leases_end("a rule against requests", &["nft", &dropping("input", "dport")]))
+}
+
+#[test]
+fn leases_end_when_the_addresses_leave_the_loopback_of_the_former_holder() -> Result<()> {
+    enter::lab(|| leases_end("a flush of lo", &["ip", "address", "flush", "dev", "lo"]))
 }
 
 /// Datagrams that arrive while the rules are missing begin flows on the new holder, with the same ports.
