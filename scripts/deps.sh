@@ -104,6 +104,7 @@ want_lab() {
     want coturn have turnserver
     want dovecot-imapd have dovecot
     want php-fpm sh -c 'ls /usr/sbin/php-fpm*'
+    want uwsgi-plugin-python3 test -e /usr/lib/uwsgi/plugins/python3_plugin.so
     want nginx-light have nginx
     want libnginx-mod-stream test -e "$STREAM"
     # The oracle of the importer, and a client in the scripts that it generates.

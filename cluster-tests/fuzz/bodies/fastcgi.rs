@@ -49,7 +49,7 @@ fn read(bytes: &[u8], cuts: &[u8]) -> Read {
             break;
         }
     }
-    assert!(stderr <= STDERR_MAX);
+    assert!(stderr + reader.take_stderr_end().len() <= STDERR_MAX);
     assert_eq!(read.is_complete, reader.is_complete());
     assert!(!(read.is_complete && read.failure.is_some()));
     read

@@ -222,6 +222,51 @@ fn bans_reach_the_kernel_and_old_processes_and_keep_to_their_limits() -> Result<
 }
 
 #[test]
+fn a_changed_access_list_reaches_the_kernel_and_old_processes_like_a_ban() -> Result<()> {
+    enter::lab(|| {
+        let services = [83, 84].map(|port| SocketAddr::new(VIP, port));
+        let pair = Pair::build()?;
+        let _server = Backend::start("watch", FRONT_SERVER)?;
+        let settings = |denied: &str| {
+            let mut more = format!("[[acl]]\nname = 'list'\nentries = ['deny {denied}', 'permit all']\n");
+            for (forward, at) in ["proxy", "kernel"].into_iter().zip(services) {
+                more += &format!(
+                    "[[service]]\nname = '{forward}'\nlisten = ['{at}']\nforward = '{forward}'\n\
+                     servers = ['{FRONT_SERVER}']\nclients = 'list'\n"
+                );
+            }
+            ClusterSettings { more, ..ClusterSettings::default() }
+        };
+        let all = CygnetPair::start_on(pair, &NodeSettings::pair(), &settings(SECOND))?;
+        serves_only(services[1], &[GUESSER, THIRD])?;
+        let (old, unrestricted) = (session(services[0])?, session(SERVICE)?);
+        all.node("lb1")?.json(&["upgrade"])?;
+        all.redundant()?;
+        let sessions = [old, session(services[0])?, session(services[1])?];
+        let is_open = |session: &BufReader<TcpStream>| {
+            session.get_ref().set_nonblocking(true)?;
+            let result = session.get_ref().peek(&mut [0]).map_err(|error| error.kind());
+            session.get_ref().set_nonblocking(false)?;
+            anyhow::Ok(result == Err(ErrorKind::WouldBlock))
+        };
+
+        all.node("lb1")?.apply(&settings(THIRD).text())?;
+        serves_only(services[1], &[GUESSER, SECOND])?;
+        for session in &sessions {
+            ensure!(is_open(session)?, "{session:?} has ended");
+        }
+
+        all.node("lb1")?.apply(&settings(GUESSER).text())?;
+        for mut session in sessions {
+            let end = session.read_line(&mut String::new()).map_err(|error| error.kind());
+            ensure!(end == Err(ErrorKind::ConnectionReset), "{session:?}: {end:?}");
+        }
+        ensure!(is_open(&unrestricted)?);
+        Ok(())
+    })
+}
+
+#[test]
 fn a_kernel_that_refuses_the_bans_is_reported_until_it_takes_them() -> Result<()> {
     enter::lab(|| {
         let pair = Pair::build()?;

@@ -125,6 +125,11 @@ fn uploads_leave_room_for_the_log_and_a_full_disk_costs_only_large_buffered_ones
         let node = start()?;
         expect("/buffered", 4 * MIB, 200)?;
 
+        // One upload cannot take the room of all, and is refused before its body.
+        ensure!(status(send("/buffered", 17 * MIB, 17 * MIB)?)? == 413);
+        let shown = node.command()?.args(["status", "-o", "json"]).output()?.stdout;
+        ensure!(!String::from_utf8(shown)?.contains("cannot be buffered"));
+
         // These unfinished uploads exceed the disk.
         let uploads = (0..100).map(|_| send("/buffered", MIB, 1)).collect::<Result<Vec<_>>>()?;
         reports(&node, "request bodies cannot be buffered")?;

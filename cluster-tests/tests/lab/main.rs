@@ -86,6 +86,7 @@ mod switchover;
 mod takeover;
 mod tickets;
 mod upgrade;
+mod uwsgi;
 mod virtual_mac;
 mod watch;
 mod watch_examples;

@@ -93,9 +93,8 @@ fn draw_line(random: &mut Random) -> String {
 fn without_differences(mut report: Value) -> Result<Value> {
     let params = report["params"].as_object_mut().context("no parameters")?;
     let of_request = ["REMOTE_PORT", "SERVER_PORT", "REQUEST_TIME", "REQUEST_TIME_FLOAT"];
-    let of_cygnet = ["HTTP_X_FORWARDED_FOR", "HTTP_X_FORWARDED_PROTO", "HTTP_X_FORWARDED_HOST"];
     let of_framing = ["HTTP_CONNECTION", "HTTP_TRANSFER_ENCODING", "HTTP_CONTENT_LENGTH"];
-    for name in [&of_request[..], &of_cygnet, &of_framing, &["SERVER_SOFTWARE", "REMOTE_USER"]].concat() {
+    for name in [&of_request[..], &of_framing, &["SERVER_SOFTWARE", "REMOTE_USER"]].concat() {
         params.remove(name);
     }
     if params.get("PATH_INFO").is_some_and(|value| value == "") {

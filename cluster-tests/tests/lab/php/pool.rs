@@ -18,6 +18,11 @@ impl Pool {
         Self::start("php", Command::new(program()?), SOCKET, workers)
     }
 
+    /// A pool of one worker on the loopback.
+    pub(super) fn on_port(port: u16) -> Result<Self> {
+        Self::start("php-tcp", Command::new(program()?), &format!("127.0.0.1:{port}"), 1)
+    }
+
     pub(super) fn in_node(node: &str, listen: &str, workers: usize) -> Result<Self> {
         Self::start(&format!("php-{node}"), in_node(node, program()?), listen, workers)
     }

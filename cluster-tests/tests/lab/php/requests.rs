@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cygnet_http3_client::{Connector, Request, frame};
@@ -82,6 +83,57 @@ fn an_incomplete_body_reaches_no_script_and_occupies_no_worker() -> Result<()> {
         drop(slow);
         ensure!(client::send(SITE, "POST /store.php", &[], b"whole")?.status == 200);
         ensure!(std::fs::read_to_string("/run/lab/stored")? == "whole");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_script_gets_its_whole_body_although_its_request_has_ended() -> Result<()> {
+    enter::lab(|| {
+        let await_go = "while (!file_exists('/run/lab/go')) usleep(10000);";
+        let store = "file_put_contents('/run/lab/part', file_get_contents('php://input'));
+            rename('/run/lab/part', '/run/lab/stored');";
+        write("store.php", &format!("<?php touch('/run/lab/begun'); {await_go} {store}"))?;
+        write(
+            "early.php",
+            &format!("<?php http_response_code(204); echo 'ok'; flush(); {await_go} {store}"),
+        )?;
+        let _pools = (Pool::on_socket(1)?, Pool::on_port(9000)?);
+        let node = Solo::start(&site(&rule("")))?;
+        let await_file = |name: &str| {
+            wait::until(LIMIT, name, || {
+                let path = Path::new(enter::FILES).join(name);
+                Ok(std::fs::read(&path).ok().filter(|_| std::fs::remove_file(&path).is_ok()))
+            })
+        };
+        let stores = |body: &[u8]| {
+            write("../go", "")?;
+            let stored = await_file("stored")?;
+            ensure!(stored == body, "{} of {} bytes", stored.len(), body.len());
+            await_file("go").map(drop)
+        };
+        for server in [format!("unix:{SOCKET}"), "127.0.0.1:9000".to_owned()] {
+            let site = |keys: &str| {
+                site(&format!("{keys}\n{}", rule(""))).replace(&format!("unix:{SOCKET}"), &server)
+            };
+            for body in [250_000, 8_000_000].map(numbers) {
+                node.apply(&site(""))?;
+                let mut leaving = client::begin(SITE, "PUT /store.php", &[], body.len())?;
+                leaving.write_all(&body)?;
+                await_file("begun")?;
+                rustix::net::sockopt::set_socket_linger(&leaving, Some(Duration::ZERO))?;
+                drop(leaving);
+                stores(&body)?;
+
+                ensure!(client::send(SITE, "PUT /early.php", &[], &body)?.status == 204);
+                stores(&body)?;
+
+                node.apply(&site("http.response_timeout = '1s'\nhttp.retry = 'unsent'"))?;
+                ensure!(client::send(SITE, "PUT /store.php", &[], &body)?.status == 504);
+                await_file("begun")?;
+                stores(&body)?;
+            }
+        }
         Ok(())
     })
 }
@@ -168,6 +220,8 @@ fn a_client_sets_no_parameter_and_its_cookies_arrive() -> Result<()> {
             "X_Other: 1",
             "X-Role: admin",
             "Proxy: http://proxy.test",
+            "X-Forwarded-For: 10.0.0.1",
+            "X-Forwarded-Host: other.test",
             "Cookie: a=1",
             "Cookie: b=2",
             &long,
@@ -179,6 +233,7 @@ fn a_client_sets_no_parameter_and_its_cookies_arrive() -> Result<()> {
         for name in ["HTTP_X_OTHER", "HTTP_X_ROLE", "HTTP_PROXY", "SERVER_SOFTWARE"] {
             ensure!(params[name].is_null(), "{name}");
         }
+        ensure!(!params.to_string().contains("FORWARDED"), "{params}");
         ensure!(params["HTTP_X_LONG"] == long[8..] && params["HTTP_X_LONGER"] == long[8..]);
         ensure!(report["cookies"] == serde_json::json!({ "a": "1", "b": "2" }), "{}", report["cookies"]);
         let too_long = format!("X-Long: {}", "v".repeat(70_000));

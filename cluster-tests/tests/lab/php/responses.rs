@@ -28,7 +28,8 @@ fn a_broken_response_never_looks_complete() -> Result<()> {
         for (name, code, reason) in [
             ("crash", crash, "without a response"),
             ("long", "header('X-Long: ' . str_repeat('v', 70000));", "headers are too long"),
-            ("name", "header('no name: 1');", "invalid header name"),
+            ("accel", "header('X-Accel-Redirect: /private/a.pdf');", "named a file"),
+            ("sendfile", "header('X-Sendfile: /private/a.pdf');", "named a file"),
             ("status", "header('Status: fine');", "invalid status"),
         ] {
             let response = run(name, code)?;
@@ -43,6 +44,17 @@ fn a_broken_response_never_looks_complete() -> Result<()> {
         }
         ensure!(run("fine", "echo 'fine';")?.body == "fine");
         Ok(())
+    })
+}
+
+#[test]
+fn a_malformed_header_line_is_dropped_and_logged() -> Result<()> {
+    enter::lab(|| {
+        let (_pool, node) = start(&[], &rule())?;
+        let response = run("save", "header('X-Type', 'json'); header('Content-Length: '); echo 'saved';")?;
+        ensure!(response.status == 200 && response.body == "saved", "{response:?}");
+        let is_report = |line: &str| line.contains("/save.php") && line.contains("\"X-Type\"");
+        wait::until(LIMIT, "the log", || Ok(node.process.log().lines().any(is_report).then_some(())))
     })
 }
 
@@ -175,14 +187,11 @@ fn standard_error_is_logged_within_its_limits() -> Result<()> {
         ensure!(await_text("Undefined variable $unknown")?.contains("\"/warn.php\""));
         await_text(r"a\nb\u{1b}[0m")?;
 
-        ensure!(
-            run("flood", "for ($i = 0; $i < 1000; $i++) error_log(str_repeat('#', 500)); echo 'page';")?.body
-                == "page"
-        );
-        run("last", "error_log('the last one');")?;
-        await_text("the last one")?;
+        let flood = "for ($i = 0; $i < 1000; $i++) error_log(str_repeat('#', 500)); unknown();";
+        ensure!(run("flood", flood)?.status == 500);
+        ensure!(await_text("undefined function unknown()")?.contains("bytes omitted]"));
         let logged = lines().concat().matches('#').count();
-        ensure!((3500..=4096).contains(&logged), "{logged} bytes");
+        ensure!((7000..=8192).contains(&logged), "{logged} bytes");
         Ok(())
     })
 }

@@ -324,6 +324,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     /// A larger request gets status 413. With 0, no request may have a body.
+    /// Without this key, a body that Cygnet buffers may have 1 GiB, and any other has no limit. See docs/web/applications.md.
     ///
     ///     max_body = "10MiB"
     max_body = http::size, shape: Some(Shape::TEXT_OR_INTEGER), inheritable: true;

@@ -20,6 +20,10 @@ pub struct Quirks {
     pub numbered_servers: bool,
     /// Closes the connection of a refused client normally, instead of resetting it.
     pub closes_refused: bool,
+    /// A client keeps its connection when a changed access list or revocation list refuses it.
+    pub keeps_refused_clients: bool,
+    /// At the limit of UDP flows, a new flow replaces an old one even if that is active.
+    pub replaces_active_flows: bool,
 }
 
 impl Quirks {
@@ -33,5 +37,7 @@ impl Quirks {
         remembers_attempts: true,
         numbered_servers: true,
         closes_refused: true,
+        keeps_refused_clients: true,
+        replaces_active_flows: true,
     };
 }

@@ -3,10 +3,10 @@
 use cygnet_base::events::{EventLog, Severity};
 use cygnet_traffic::access::geo::Countries;
 
-/// Reads the country database if its file has changed, and reports the result.
-pub(crate) fn reload(events: &EventLog, countries: &Countries) {
+/// Reads the country database if its file has changed, and reports the result. Returns whether there was news.
+pub(crate) fn reload(events: &EventLog, countries: &Countries) -> bool {
     if !countries.refresh() {
-        return;
+        return false;
     }
     match problem(countries) {
         None => {
@@ -15,6 +15,7 @@ pub(crate) fn reload(events: &EventLog, countries: &Countries) {
         }
         Some((what, remedy)) => events.record(Severity::Alert, "node", what, remedy),
     }
+    true
 }
 
 /// Why the file of the country database cannot be used, with the consequence; and the remedy.

@@ -157,6 +157,11 @@ impl Stream<'_> {
         self.state.is_receiving()
     }
 
+    /// The bytes that were read or discarded so far.
+    pub(crate) fn received(&self) -> usize {
+        self.state.read
+    }
+
     /// Appends the data that has arrived. Returns `None` if the request is truncated after it.
     pub(crate) fn read_body(&mut self, data: &mut Vec<u8>) -> Option<Body> {
         let mut count = 0;

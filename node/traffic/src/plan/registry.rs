@@ -53,6 +53,7 @@ pub struct Registry {
     kept: Mutex<Kept>,
     countries: ArcSwapOption<Countries>,
     failures: Arc<Notify>,
+    file_changes: Arc<AtomicU64>,
 }
 
 /// Service, name and address. A slot of Pen keeps its state at any address, and has none here.
@@ -114,6 +115,7 @@ impl Registry {
             kept: Mutex::default(),
             countries: ArcSwapOption::empty(),
             failures: Arc::default(),
+            file_changes: Arc::default(),
         }
     }
 
@@ -204,7 +206,15 @@ impl Registry {
         let roots = self.kept.lock().roots.clone();
         roots.refresh();
         crate::tls::forget_parsed();
+        if found.changed > 0 || !found.rule_files.is_empty() {
+            self.record_file_change();
+        }
         found
+    }
+
+    /// Has the open connections reviewed, because a file that admits clients was read again.
+    pub fn record_file_change(&self) {
+        self.file_changes.fetch_add(1, Ordering::Release);
     }
 
     /// The digests of the pages, lists, password files, CAs and revocation lists in use. Reads no file.
@@ -296,6 +306,7 @@ impl Registry {
             rule_files: kept.rules.readers(),
             roots: kept.roots.clone(),
             request_limits: kept.rules.limits.clone(),
+            file_changes: Arc::clone(&self.file_changes),
         }
     }
 

@@ -88,6 +88,13 @@ impl Authorities {
         }
     }
 
+    /// Identifies the CAs of the file, and the lists.
+    pub(super) fn short_digest(&self) -> u64 {
+        let lists = self.revocations.as_ref().map_or([0; 32], |lists| lists.digest);
+        let digest = sha256(&[self.members_digest, lists].concat());
+        u64::from_be_bytes(std::array::from_fn(|at| digest[at]))
+    }
+
     pub(super) fn set_members(&mut self, members: Vec<X509>) -> Result<(), ErrorStack> {
         let encoded: Vec<_> = members.iter().map(|member| member.to_der()).collect::<Result<_, _>>()?;
         self.members_digest = digest_of_set(encoded);
@@ -105,6 +112,18 @@ impl Authorities {
 
     /// Builds a store of all CA certificates, for verification.
     pub(super) fn store(&self) -> Result<X509Store, ContextError> {
+        Ok(self.builder()?.build())
+    }
+
+    /// The store for the peers of open connections. It ignores dates, because an expiry would otherwise end a connection at
+    /// whatever time a list happens to change.
+    pub(super) fn store_for_open(&self) -> Option<X509Store> {
+        let mut store = self.builder().ok()?;
+        store.set_flags(X509VerifyFlags::NO_CHECK_TIME).ok()?;
+        Some(store.build())
+    }
+
+    fn builder(&self) -> Result<X509StoreBuilder, ContextError> {
         let mut store = self.members()?;
         if let Some(directory) = &self.directory {
             add_directory(&mut store, directory)?;
@@ -115,7 +134,7 @@ impl Authorities {
             }
             store.set_flags(X509VerifyFlags::CRL_CHECK | X509VerifyFlags::CRL_CHECK_ALL)?;
         }
-        Ok(store.build())
+        Ok(store)
     }
 
     /// The names that are sent to a client, so that it finds the right certificate.

@@ -4,13 +4,14 @@ use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use cygnet_base::clock::unix_s;
 use cygnet_config::model::TlsConnect;
 use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslMethod, SslVerifyMode, SslVersion};
 use openssl::x509::X509PurposeId;
+use openssl::x509::store::X509Store;
 use parking_lot::Mutex;
 
 use super::authorities::Authorities;
@@ -20,6 +21,7 @@ use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
 use super::flaws::Review;
 use super::needed::needed;
+use super::peer_chain::PeerChain;
 use super::replacement::Accepted;
 use super::rules::{harden, install};
 use super::server::Reload;
@@ -58,6 +60,10 @@ struct Loaded {
     stamp: Stamp,
     /// The authorities that verify servers, unless the system's do.
     accepted: Option<Accepted>,
+    /// Identifies those authorities and their lists.
+    digest: u64,
+    /// The result of [`Authorities::store_for_open`].
+    store_for_open: OnceLock<Option<X509Store>>,
 }
 
 impl ClientContext {
@@ -155,6 +161,19 @@ impl ClientContext {
         if let Some(accepted) = &self.inner.loaded.load().accepted {
             accepted.authorities.add_digests(digests);
         }
+    }
+
+    /// Identifies the CAs and revocation lists in use.
+    pub(super) fn digest(&self) -> u64 {
+        self.inner.loaded.load().digest
+    }
+
+    /// Why a server's chain from an earlier handshake is not accepted any more. The system's CAs are not applied again.
+    pub(crate) fn refusal(&self, chain: &PeerChain) -> Option<&'static str> {
+        let loaded = self.inner.loaded.load();
+        let authorities = &loaded.accepted.as_ref()?.authorities;
+        let store = || loaded.store_for_open.get_or_init(|| authorities.store_for_open()).as_deref();
+        chain.refusal(loaded.digest, store)
     }
 
     /// Adds the findings about the files at `now`.
@@ -260,7 +279,9 @@ impl Loaded {
             defect = LazyVerification::new(own, &chain, X509PurposeId::SSL_CLIENT).run()?;
             lifetime = Some(Lifetime::of(&own.certificate, chain)?);
         }
-        Ok(Self { context: context.build(), credentials, lifetime, defect, trust, stamp, accepted })
+        let digest = accepted.as_ref().map_or(0, |accepted| accepted.authorities.short_digest());
+        let (context, store_for_open) = (context.build(), OnceLock::new());
+        Ok(Self { context, credentials, lifetime, defect, trust, stamp, accepted, digest, store_for_open })
     }
 
     /// Loads the certificate again, unless it is worse than this one.

@@ -1,13 +1,14 @@
 //! One certificate of a service: where it comes from, and its contexts for handshakes.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use cygnet_base::clock::unix_s;
 use cygnet_config::model::{ACME_CERTIFICATE, Certificate, KeyType, TlsListen};
 use cygnet_netlink::tls::ssl::TicketKeys;
 use openssl::pkey::Id;
 use openssl::ssl::Ssl;
+use openssl::x509::store::X509Store;
 
 use super::acme::load_issued;
 use super::authorities::Authorities;
@@ -23,6 +24,7 @@ use super::local::LOCAL_CERTIFICATE_PREFIX;
 use super::names::Files;
 use super::ocsp::Staple;
 use super::peer::{ClientPolicy, Verification};
+use super::peer_chain::PeerChain;
 use super::replacement::Accepted;
 use super::rules::{Carrier, Rules};
 use super::session::server_ssl;
@@ -40,6 +42,8 @@ pub(super) struct Entry {
     pub(super) verification: Verification,
     pub(super) authorities: Option<Arc<Authorities>>,
     trust: Option<Trust>,
+    /// The result of [`Authorities::store_for_open`].
+    store_for_open: OnceLock<Option<X509Store>>,
     pub(super) file: PathBuf,
     pub(super) stamp: Stamp,
     /// The files of `stamp`.
@@ -71,6 +75,13 @@ impl Entry {
             cygnet_netlink::tls::ssl::set_ocsp_response(&mut ssl, response)?;
         }
         Ok(ssl)
+    }
+
+    /// Why a client's chain from an earlier handshake is not accepted any more.
+    pub(super) fn refusal(&self, chain: &PeerChain) -> Option<&'static str> {
+        let authorities = self.authorities.as_ref()?;
+        let store = || self.store_for_open.get_or_init(|| authorities.store_for_open()).as_deref();
+        chain.refusal(self.verification.content, store)
     }
 
     /// Why clients of these `names` would refuse this certificate, although they accept the `former` one.
@@ -324,6 +335,7 @@ impl Sources {
             verification,
             authorities: accepted,
             trust,
+            store_for_open: OnceLock::new(),
             file,
             stamp,
             files: self.files().map(Path::to_owned).collect(),

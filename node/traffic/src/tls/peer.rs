@@ -11,6 +11,8 @@ use openssl::nid::Nid;
 use openssl::ssl::SslRef;
 use openssl::x509::{X509NameRef, X509VerifyResult};
 
+use super::peer_chain::PeerChain;
+
 /// The facts of a client's TLS session that rules use.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClientFacts<'a> {
@@ -73,11 +75,14 @@ pub struct ClientCertificate {
     pub common_name: Option<String>,
     /// Whether the client has presented it in an earlier handshake, which this one resumes.
     pub is_resumed: bool,
+    pub chain: PeerChain,
 }
 
 impl ClientCertificate {
-    pub(super) fn of(ssl: &SslRef) -> Option<Self> {
+    pub(super) fn of(ssl: &SslRef, verification: Verification) -> Option<Self> {
         let certificate = ssl.peer_certificate().filter(|_| ssl.verify_result() == X509VerifyResult::OK)?;
+        #[cfg(not(feature = "fast-tls"))]
+        super::intermediates::learn(ssl);
         let digest = certificate.digest(MessageDigest::sha256()).ok()?;
         Some(Self {
             subject: distinguished_name(certificate.subject_name())?,
@@ -87,6 +92,7 @@ impl ClientCertificate {
             der_base64: openssl::base64::encode_block(&certificate.to_der().ok()?),
             common_name: common_name(certificate.subject_name()),
             is_resumed: ssl.session_reused(),
+            chain: PeerChain::of(ssl, verification.content),
         })
     }
 }

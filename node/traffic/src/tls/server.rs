@@ -28,6 +28,7 @@ use super::issued::{Assignment, CertificateIndex, IssuedCertificate};
 use super::kept::{Kept, KeptCertificates};
 use super::names::{Names, scan};
 use super::peer::Verification;
+use super::peer_chain::PeerChain;
 use super::rules::Carrier;
 use super::session::server_ssl;
 use super::stamp::{Reported, Stamp};
@@ -287,6 +288,18 @@ impl ServerContext {
     pub(crate) fn verification(&self, name: &str) -> Option<Verification> {
         let loaded = self.0.loaded.load();
         (!loaded.names.is_closed(name)).then(|| loaded.select(&self.0.listen, Some(name)).verification)
+    }
+
+    /// Why a handshake for a name in lower case would now refuse the client of an open connection, which has shown `chain`.
+    pub(crate) fn refusal(&self, name: &str, chain: Option<&PeerChain>) -> Option<&'static str> {
+        let loaded = self.0.loaded.load();
+        let entry = loaded.select(&self.0.listen, Some(name).filter(|name| !name.is_empty()));
+        match chain {
+            // The name's own CAs are unknown, and the default ones are not its.
+            _ if loaded.names.is_closed(name) => None,
+            Some(chain) => entry.refusal(chain),
+            None => self.0.listen.client_required.then_some("it has shown none"),
+        }
     }
 
     /// Reads changed files. New connections use them at once, open ones keep theirs; bad files leave the

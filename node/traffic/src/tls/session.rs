@@ -10,6 +10,7 @@ use super::client::ClientContext;
 use super::client_hello::{self, Fields, HELLO_MAX, Message};
 use super::error::TlsError;
 use super::peer::{ClientCertificate, ClientFacts, Verification};
+use super::peer_chain::PeerChain;
 use super::scratch::{INPUT_LEN, Input, Scratch};
 use super::server::ServerContext;
 use super::wire::Wire;
@@ -82,9 +83,10 @@ pub struct Session {
     closed: bool,
     /// The client's server name, until the handshake is complete. The library may fail before it has read it.
     requested: Option<String>,
-    /// How the client was verified, if we are the server.
+    /// How the peer is verified. Towards a server, only its `content` is set.
     verification: Verification,
     client_certificate: Option<Box<ClientCertificate>>,
+    server_chain: Option<PeerChain>,
 }
 
 impl Session {
@@ -114,8 +116,11 @@ impl Session {
         name: Option<&str>,
         alpn: Option<&[u8]>,
     ) -> Result<Self, TlsError> {
-        let ssl = context.ssl(name, alpn)?;
-        Ok(Self::new(State::Running(Channel::new(ssl)?)))
+        // The digest comes first: if the files change in between, the chain is only verified once more.
+        let digest = context.digest();
+        let mut session = Self::new(State::Running(Channel::new(context.ssl(name, alpn)?)?));
+        session.verification.content = digest;
+        Ok(session)
     }
 
     fn new(state: State) -> Self {
@@ -130,6 +135,7 @@ impl Session {
             requested: None,
             verification: Verification::default(),
             client_certificate: None,
+            server_chain: None,
         }
     }
 
@@ -175,9 +181,13 @@ impl Session {
         }
         if let State::Running(channel) = &self.state
             && self.handshake_done
-            && self.verification != Verification::default()
         {
-            self.client_certificate = ClientCertificate::of(channel.ssl()).map(Box::new);
+            let ssl = channel.ssl();
+            if !ssl.is_server() {
+                self.server_chain = Some(PeerChain::of(ssl, self.verification.content));
+            } else if self.verification != Verification::default() {
+                self.client_certificate = ClientCertificate::of(ssl, self.verification).map(Box::new);
+            }
         }
         self.settle(outcome)
     }
@@ -353,6 +363,11 @@ impl Session {
     #[must_use]
     pub fn client_facts(&self) -> ClientFacts<'_> {
         ClientFacts { verification: self.verification, certificate: self.client_certificate.as_deref() }
+    }
+
+    /// The certificates of the server, if we are the client.
+    pub(crate) fn server_chain(&self) -> Option<&PeerChain> {
+        self.server_chain.as_ref()
     }
 
     /// Returns the error of a failed session again.

@@ -128,8 +128,10 @@ fn review(
 /// Reports the results, reloads the country database, and rotates the ticket keys.
 fn finish(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, reloaded: Refreshed, rotate: bool) {
     publish(node, expiry, &reloaded);
-    if let Some(countries) = traffic.registry.countries() {
-        countries::reload(&node.events, &countries);
+    if let Some(countries) = traffic.registry.countries()
+        && countries::reload(&node.events, &countries)
+    {
+        traffic.registry.record_file_change();
     }
     if rotate && let Err(error) = traffic.registry.rotate_tickets() {
         let what = "the session ticket keys cannot be rotated; the old ones stay in use";

@@ -8,12 +8,13 @@
 //! | `ruleset` | installs the rules that `rules.rs` derives from the plan, repairs them, and moves UDP flows off failed servers |
 //! | `failures::tcp` | reports the servers that refuse connections |
 //! | `sync` | exchanges conntrack entries with the other nodes, frees source ports, and writes the log |
-//! | `sessions` | resets the connections of servers that are down, and ends the flows to removed ones |
+//! | `sessions` | resets the connections of servers that are down and of refused clients, and ends the flows to removed servers |
 //! | `keepalive` | keeps the entries of quiet connections from expiring, and ends those that are dead |
 //! | `readiness` | finds firewalls and a full table, which keep this node from forwarding |
 
 pub(crate) mod bans;
 mod clean;
+mod denied;
 mod failures;
 mod keepalive;
 mod ledger;

@@ -13,6 +13,7 @@ use cygnet_traffic::ending::By;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
+use super::denied::DeniedClients;
 use super::removed::RemovedServers;
 use super::rules::{self, Dead};
 use super::state::Services;
@@ -37,6 +38,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 pub(crate) async fn run(handles: Handles) {
     let (mut health, mut sessions) = (handles.health.changes(), Sessions::default());
     let mut removed = RemovedServers::default();
+    let mut denied = DeniedClients::default();
     loop {
         // `block_in_place` costs a thread, which a node without kernel services need not have.
         let mut services = match sessions.rejector {
@@ -45,7 +47,8 @@ pub(crate) async fn run(handles: Handles) {
         };
         let result = block_in_place(|| {
             sessions.update(&handles, &mut services)?;
-            removed.sweep(&handles, &sessions.held)
+            removed.sweep(&handles, &sessions.held)?;
+            denied.sweep(&handles, &sessions.held)
         });
         if let Err(error) = result {
             handles.node.events.raise(&NOT_RESET, error);

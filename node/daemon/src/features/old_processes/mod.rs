@@ -6,6 +6,7 @@
 pub(crate) mod admissions;
 pub(crate) mod names;
 pub(crate) mod query;
+mod review;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,6 +30,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use admissions::Sent;
 use names::{Sessions, by_current_names, former_filters, rename};
 use query::{Count, Filter, Link, Request, Response};
+use review::Reviewed;
 
 use crate::compat::ProcessFields;
 use crate::shared::context::Traffic;
@@ -167,6 +169,7 @@ impl Process {
         drop(theirs);
         let (mut link, mut sent, mut generation) = (Link::new(ours)?, Sent::default(), 0);
         let (mut tick, mut sent_routes) = (interval(COUNT_INTERVAL), None);
+        let mut reviewed = Reviewed::default();
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let call = tokio::select! {
@@ -183,6 +186,14 @@ impl Process {
             // Before any request: the sessions that it ends make room for queued clients.
             if let Some(admissions) = sent.update(&plan) {
                 link.call(&Request::Admit(admissions)).await?;
+            }
+            if let Some(traffic) = &self.traffic
+                && let count @ 1.. = reviewed.update(&mut link, &plan, traffic.workers.now()).await?
+            {
+                let pid = self.program.pid;
+                tracing::info!(
+                    "old process {pid} has closed {count} connections whose clients are refused now"
+                );
             }
             let routes = self.traffic.as_ref().and_then(|traffic| traffic.workers.quic().routes());
             if let Some(routes) = routes.filter(|routes| sent_routes.as_ref() != Some(routes)) {

@@ -14,7 +14,7 @@ use cygnet_base::time::milliseconds;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_traffic::access::bans::{BanList, NetworkSet};
 use cygnet_traffic::http3::steering::Routes;
-use cygnet_traffic::plan::Identities;
+use cygnet_traffic::plan::{Admitted, Identities};
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Sweep};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -48,6 +48,10 @@ pub(crate) enum Request {
     Services(Identities),
     /// Refuse these clients, and end their connections and requests.
     Ban { banned: Vec<String>, exempt: Vec<String> },
+    /// Describe what has admitted each connection and request, by the current names of the services.
+    Clients,
+    /// Reset the connections with these ids of [`Response::Clients`].
+    Disconnect(Vec<u64>),
     /// Send the packets of QUIC by these routes from now on.
     QuicRoutes(Routes),
     /// List the QUIC connections to these addresses.
@@ -65,6 +69,8 @@ pub(crate) enum Response {
     Growth(Tally),
     /// `None`: a worker has not replied.
     Flows(Option<Vec<Addresses>>),
+    /// `None`: a worker has not replied.
+    Clients(Option<Vec<(u64, Admitted)>>),
     Begun,
     /// The request is malformed, or of a later version.
     Unsupported,
@@ -246,6 +252,15 @@ fn respond(traffic: &Traffic, names: &mut ServiceNames, request: Request) -> Opt
             workers.set_bans(&Arc::new(bans), true).ok()?;
             Response::Begun
         }
+        Request::Clients => {
+            let mut clients = workers.admitted();
+            for (_, admitted) in clients.iter_mut().flatten() {
+                admitted.rename(|former| names.current(former).map(str::to_owned));
+            }
+            Response::Clients(clients)
+        }
+        // An old process accepts no clients, so no other connection has got one of these ids.
+        Request::Disconnect(ids) => Response::Ended(ids.into_iter().filter(|id| workers.close(*id)).count()),
         Request::QuicRoutes(routes) => {
             workers.quic().set_routes(routes);
             Response::Begun

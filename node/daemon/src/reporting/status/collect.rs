@@ -69,7 +69,13 @@ const REPORT_DELAY: Duration = Duration::from_millis(50);
 const UNBUFFERED: Fault = Fault::alert(
     "node",
     "request bodies cannot be buffered",
-    "free space on the disk of state_dir, or set `max_body`; `cygnet events --kind client-refused` shows the error",
+    "free space on the disk of state_dir, or lower `max_body`; `cygnet events --kind client-refused` shows the error",
+);
+
+const FLOWS_FULL: Fault = Fault::alert(
+    "node",
+    "the table of UDP flows is full",
+    "shorten the `idle_timeout` of the UDP services, or see the limits in docs/reference/udp.md",
 );
 
 /// Reads the state of every feature that has a part in the status.
@@ -350,6 +356,10 @@ impl StatusCollector {
         let unbuffered: Vec<String> = refusing(|state| &state.refused_body);
         if !unbuffered.is_empty() {
             open.push(UNBUFFERED.open("", format!("uploads to {} get status 503", FirstNames(&unbuffered))));
+        }
+        let crowded: Vec<String> = refusing(|state| &state.refused_flow);
+        if !crowded.is_empty() {
+            open.push(FLOWS_FULL.open("", format!("new clients of {} are refused", FirstNames(&crowded))));
         }
         let mut logs = traffic.workers.log_faults();
         logs.retain(|(to, _)| plan.services.iter().any(|service| service.settings.log.as_ref() == Some(to)));

@@ -8,12 +8,16 @@
 //!
 //! A connection carries one request. php-fpm dedicates a worker to each open connection, so idle ones would starve it.
 
+mod head;
 mod record;
 mod request;
 mod response;
+mod stderr;
 
+pub use head::DroppedLines;
 pub use request::{Connection, ScriptCall, write_body, write_end, write_head, write_params};
-pub use response::{Failure, ResponseReader, STDERR_MAX};
+pub use response::{Failure, ResponseReader};
+pub use stderr::STDERR_MAX;
 
 #[cfg(test)]
 mod tests;

@@ -1,13 +1,10 @@
 //! Reads a script's response, and gives it the form of an HTTP response (RFC 3875 section 6).
 
+use super::head::{self, DroppedLines};
 use super::record::{self, Output};
+use super::stderr::Stderr;
 use crate::http::message::{BodyLength, ParsedResponse, Part, RequestFacts};
 use crate::http::response::RESPONSE_HEAD_MAX;
-use crate::http::section::field;
-use crate::http::{lines, write_date};
-
-/// The most bytes of standard error that are kept of one request.
-pub const STDERR_MAX: usize = 4096;
 
 /// The values of `protocolStatus` (FastCGI section 5.5).
 const REQUEST_COMPLETE: u8 = 0;
@@ -27,10 +24,8 @@ pub struct ResponseReader {
     records: record::Reader,
     state: State,
     request: RequestFacts,
-    /// The part of standard error that is not taken yet.
-    stderr: Vec<u8>,
-    /// How much more of it is kept.
-    stderr_room: usize,
+    stderr: Stderr,
+    dropped: Option<DroppedLines>,
 }
 
 #[derive(Debug)]
@@ -52,8 +47,8 @@ impl ResponseReader {
             records: record::Reader::default(),
             state: State::Head(Vec::new()),
             request,
-            stderr: Vec::new(),
-            stderr_room: STDERR_MAX,
+            stderr: Stderr::default(),
+            dropped: None,
         }
     }
 
@@ -71,7 +66,7 @@ impl ResponseReader {
             match self.records.next(&mut input) {
                 Ok(None) => return Ok(()),
                 Ok(Some(Output::Stdout(bytes))) => self.read_stdout(bytes, date, deliver)?,
-                Ok(Some(Output::Stderr(bytes))) => self.keep_stderr(bytes),
+                Ok(Some(Output::Stderr(bytes))) => self.stderr.push(bytes),
                 Ok(Some(Output::End { protocol_status })) => return self.end(protocol_status, deliver),
                 Err(_) if self.is_complete() => {
                     self.state = State::Ended;
@@ -99,21 +94,31 @@ impl ResponseReader {
         matches!(self.state, State::Ended)
     }
 
-    /// What the script has written to standard error since the last call, up to [`STDERR_MAX`] in all.
+    /// Treats the response as complete, because nobody waits for it any more.
+    pub fn abandon(&mut self) {
+        if !self.is_complete() {
+            self.state = State::Complete;
+        }
+    }
+
+    /// What has arrived of the beginning of standard error since the last call.
     pub fn take_stderr(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.stderr)
+        self.stderr.take_beginning()
+    }
+
+    /// The end of a longer standard error. Call it once, after the last read.
+    pub fn take_stderr_end(&mut self) -> Vec<u8> {
+        self.stderr.take_end()
+    }
+
+    pub fn take_dropped_lines(&mut self) -> Option<DroppedLines> {
+        self.dropped.take()
     }
 
     /// The memory of an incomplete head, bytes.
     #[must_use]
     pub fn held(&self) -> usize {
         if let State::Head(held) = &self.state { held.capacity() } else { 0 }
-    }
-
-    fn keep_stderr(&mut self, bytes: &[u8]) {
-        let kept = &bytes[..bytes.len().min(self.stderr_room)];
-        self.stderr_room -= kept.len();
-        self.stderr.extend_from_slice(kept);
     }
 
     fn read_stdout(
@@ -126,7 +131,7 @@ impl ResponseReader {
             if !hold_head(held, &mut bytes)? {
                 return Ok(());
             }
-            let head = http_head(held, date)?;
+            let head = head::to_http(held, date, &mut self.dropped).map_err(Failure::Invalid)?;
             self.deliver_head(&head, deliver)?;
         }
         match self.state {
@@ -196,37 +201,4 @@ fn hold_head(held: &mut Vec<u8>, input: &mut &[u8]) -> Result<bool, Failure> {
         }
     }
     Ok(false)
-}
-
-/// The head of HTTP/1.1 for that of a script. The parser of HTTP then checks every line.
-fn http_head(script: &[u8], date: u32) -> Result<Vec<u8>, Failure> {
-    let is_named = |line: &[u8], wanted: &str| {
-        field(line).is_some_and(|(name, _)| name.eq_ignore_ascii_case(wanted.as_bytes()))
-    };
-    let status: &[u8] = match lines::value(script, "status") {
-        Some(status) if is_final_status(status) => status,
-        Some(_) => return Err(Failure::Invalid("the script sends an invalid status")),
-        None if lines::value(script, "location").is_some() => b"302 Found",
-        None => b"200 OK",
-    };
-    let mut head = Vec::with_capacity(script.len() + 128);
-    head.extend_from_slice(b"HTTP/1.1 ");
-    head.extend_from_slice(status);
-    head.extend_from_slice(b"\r\n");
-    if lines::value(script, "date").is_none() {
-        write_date(date, &mut head);
-    }
-    // The records frame the body. A script that copies another server's headers still sends plain data.
-    for line in script.split_inclusive(|byte| *byte == b'\n') {
-        if !is_named(line, "status") && !is_named(line, "transfer-encoding") {
-            head.extend_from_slice(line);
-        }
-    }
-    Ok(head)
-}
-
-/// Whether the value of `Status` is a code from 200 on, with or without a reason phrase.
-fn is_final_status(value: &[u8]) -> bool {
-    let code = value.split(|byte| *byte == b' ').next();
-    matches!(code, Some([b'2'..=b'9', b'0'..=b'9', b'0'..=b'9']))
 }

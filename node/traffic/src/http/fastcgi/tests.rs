@@ -99,6 +99,29 @@ fn the_head_of_a_script_becomes_one_of_http() {
 }
 
 #[test]
+fn a_malformed_line_is_dropped_and_named() {
+    let lines = [
+        "Content-Type",
+        "application/json",
+        "X-Debug[0]: 1",
+        " c",
+        "B: \x01",
+        "B: c\rSet-Cookie: d",
+        "Content-Length: ",
+    ];
+    for line in lines {
+        let stdout = format!("A: b\r\n{line}\r\nno colon\r\n\r\nbody");
+        assert_eq!(of_script(&stdout), ("HTTP/1.1 200 OK|A: b|body$".to_owned(), Ok(())), "{line}");
+        let mut reader = ResponseReader::new(RequestFacts::default());
+        reader.read(&records(STDOUT, &stdout), 0, &mut |_| {}).unwrap();
+        assert_eq!(reader.take_dropped_lines(), Some(DroppedLines { first: line.into(), count: 2 }));
+    }
+    for status in ["404Not Found", "404 \x01"] {
+        assert_eq!(of_script(&format!("Status: {status}\n\n")).0, "HTTP/1.1 404 |$");
+    }
+}
+
+#[test]
 fn a_malformed_head_is_not_delivered() {
     let long = format!("A: {}\r\n\r\n", "v".repeat(70_000));
     let heads = [
@@ -109,8 +132,8 @@ fn a_malformed_head_is_not_delivered() {
         "Status: ok\r\n\r\n",
         "Status: 101\r\n\r\n",
         "Status: 103\r\n\r\n",
-        "A: b\rSet-Cookie: c\r\n\r\n",
-        "A: b\r\n c\r\n\r\n",
+        "A: b\r\nContent-Length: 1\0\r\n\r\n",
+        "A: b\r\nX-Sendfile: /a\x01\r\n\r\n",
         "Content-Length: 1\r\nContent-Length: 2\r\n\r\n",
         &long,
     ];
@@ -139,13 +162,19 @@ fn only_a_request_without_any_response_counts_as_overloaded() {
 }
 
 #[test]
-fn standard_error_is_kept_up_to_its_limit() {
-    let mut reader = ResponseReader::new(RequestFacts::default());
-    let lengths = [3000, 3000, 3000].map(|length| {
-        reader.read(&records(STDERR, &"e".repeat(length)), 0, &mut |_| panic!("no part")).unwrap();
-        reader.take_stderr().len()
-    });
-    assert_eq!(lengths, [3000, STDERR_MAX - 3000, 0]);
+fn both_ends_of_standard_error_are_kept() {
+    let ends = |texts: &[&str]| {
+        let mut reader = ResponseReader::new(RequestFacts::default());
+        for text in texts {
+            reader.read(&records(STDERR, text), 0, &mut |_| panic!("no part")).unwrap();
+        }
+        [reader.take_stderr(), reader.take_stderr_end()].map(|text| String::from_utf8(text).unwrap())
+    };
+    let warnings = "w".repeat(4096);
+    assert_eq!(ends(&["short"]), ["short", ""]);
+    assert_eq!(ends(&[&warnings, "fatal"]), [&warnings, "fatal"]);
+    let end = format!("[4101 bytes omitted] {}fatal", &warnings[5..]);
+    assert_eq!(ends(&[&warnings, &warnings, &warnings, "fatal"]), [warnings, end]);
 }
 
 #[test]

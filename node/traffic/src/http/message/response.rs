@@ -7,10 +7,14 @@ use super::body::{BodyDecoder, BodyLength};
 use super::fields::{ListedHeaders, fields, listed_headers, split_line};
 use super::request::RequestFacts;
 use crate::http::body::Body;
+use crate::http::lines;
 use crate::http::pending::Kind;
 use crate::http::refusal::{Fault, bad_response};
 use crate::http::response::{Meaning, ResponseHead, could_begin};
 use crate::http::section::{Location, Section, content_length, elements};
+
+/// The headers by which a server asks its proxy to send a file as the body.
+pub const FILE_HEADERS: [&str; 2] = ["X-Accel-Redirect", "X-Sendfile"];
 
 /// The properties of a response that decide how it is forwarded, and what becomes of its connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,6 +28,7 @@ pub struct ResponseFacts {
     pub idle_timeout: Option<Duration>,
     /// Whether the response offers or continues NTLM or Negotiate.
     pub authenticates_connection: bool,
+    has_file_header: bool,
     lists_headers: bool,
     drops_length: bool,
 }
@@ -101,6 +106,11 @@ impl<'a> ParsedResponse<'a> {
                     facts.lists_headers |= listed_headers(field.value).next().is_some();
                 }
                 10 if field.is("keep-alive") => facts.idle_timeout = idle_timeout(field.value),
+                10 | 16
+                    if FILE_HEADERS.iter().any(|name| field.name.eq_ignore_ascii_case(name.as_bytes())) =>
+                {
+                    facts.has_file_header = true;
+                }
                 16 | 18 if field.is("www-authenticate") || field.is("proxy-authenticate") => {
                     facts.authenticates_connection |= field.names_connection_scheme();
                 }
@@ -118,6 +128,17 @@ impl<'a> ParsedResponse<'a> {
     #[must_use]
     pub fn lines(&self) -> &'a [u8] {
         split_line(self.head).1
+    }
+
+    /// The first of the [`FILE_HEADERS`] that names a file, and for which `is_exempt` returns false.
+    pub fn file_header(&self, is_exempt: impl Fn(&[u8]) -> bool) -> Option<&'static str> {
+        if !self.facts.has_file_header {
+            return None;
+        }
+        FILE_HEADERS.into_iter().find(|name| {
+            lines::values(self.lines(), name.as_bytes()).any(|file| !file.is_empty())
+                && !is_exempt(name.as_bytes())
+        })
     }
 
     /// Appends the status line and the header lines for a client, without the empty line. Headers that concern only

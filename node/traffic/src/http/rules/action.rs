@@ -11,6 +11,7 @@ use super::{History, LocalResponse, PolicySet, Subrequest};
 use crate::http::fastcgi::ScriptCall;
 use crate::http::files::Wanted;
 use crate::http::message::CheckedHeaders;
+use crate::http::section::is_forwarding;
 
 /// The rule and the policies that a request has matched.
 #[derive(Clone, Copy, Debug, Default)]
@@ -68,6 +69,14 @@ pub struct Forward<'a, T> {
 }
 
 impl<T> Forward<'_, T> {
+    /// Whether a header is dropped, be it the client's or the proxy's own. A script has its client in its parameters, and
+    /// would take `X-Forwarded-*` for the sign of a proxy that it has to trust.
+    #[must_use]
+    pub fn removes(&self, name: &[u8]) -> bool {
+        let needs_none = self.script.is_some() && self.forwarded == Forwarded::Replace;
+        self.request_edits.removes(name) || (needs_none && is_forwarding(name) && self.filters(name))
+    }
+
     /// Whether the client's header is dropped because it is reserved, or matches a pattern.
     #[must_use]
     pub fn filters(&self, name: &[u8]) -> bool {

@@ -12,6 +12,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
@@ -84,6 +85,8 @@ pub struct Plan {
     pub roots: roots::Roots,
     /// The counters of each `request_rate` and `total_rate`.
     pub request_limits: RequestLimits,
+    /// Counts the reloads of files, which take effect without a new plan.
+    pub(super) file_changes: Arc<AtomicU64>,
 }
 
 /// An address to listen on, with its transport.

@@ -6,3 +6,4 @@
 
 pub(crate) mod admission;
 pub(super) mod dispatch;
+pub(crate) mod review;

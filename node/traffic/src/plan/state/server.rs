@@ -127,6 +127,7 @@ pub struct ServerState {
     queue: Arc<Queue>,
     /// When the server last got a request of a client that is bound to it, by a cookie or a sticky entry.
     pub bound_request: crate::plan::counters::last_time::LastTime,
+    keeps_connections: AtomicBool,
     /// Limits the events about this server.
     pub reports: EventLimiter,
     shards: Shards<ServerShard>,
@@ -153,9 +154,22 @@ impl ServerState {
             changed: Arc::clone(changed),
             slow_start: SlowStart::new(late),
             bound_request: crate::plan::counters::last_time::LastTime::default(),
+            keeps_connections: AtomicBool::new(false),
             reports: EventLimiter::default(),
             shards: Shards::new(shards),
         })
+    }
+
+    /// Whether the server has responded on a pooled connection since it last closed one without announcing that.
+    pub(crate) fn keeps_connections(&self) -> bool {
+        self.keeps_connections.load(Ordering::Relaxed)
+    }
+
+    /// Writes only a change, so that the workers share the cache line.
+    pub(crate) fn set_keeps_connections(&self, keeps: bool) {
+        if self.keeps_connections() != keeps {
+            self.keeps_connections.store(keeps, Ordering::Relaxed);
+        }
     }
 
     /// Connections now, including those whose connect is in progress (with Pen's rules: without them).

@@ -98,11 +98,15 @@ pub struct ServiceState {
     current: AtomicUsize,
     /// Limits the events about refused clients.
     pub refusals: EventLimiter,
+    /// Limits the events about clients that are no longer admitted.
+    pub disconnect_reports: EventLimiter,
     /// When a client was last refused because of a connection limit, and because of an error on this node.
     pub refused_full: crate::plan::counters::last_time::LastTime,
     pub refused_locally: crate::plan::counters::last_time::LastTime,
     /// When a request was last refused because the disk did not take its body.
     pub refused_body: crate::plan::counters::last_time::LastTime,
+    /// When a new UDP flow was last refused at the limit of flows.
+    pub refused_flow: crate::plan::counters::last_time::LastTime,
     has_responded: AtomicBool,
     /// The process that has taken over has a usable server that this one cannot select.
     pub is_outdated: AtomicBool,
@@ -133,9 +137,11 @@ impl ServiceState {
             last: AtomicUsize::new(0),
             current: AtomicUsize::new(0),
             refusals: EventLimiter::default(),
+            disconnect_reports: EventLimiter::default(),
             refused_full: crate::plan::counters::last_time::LastTime::default(),
             refused_body: crate::plan::counters::last_time::LastTime::default(),
             refused_locally: crate::plan::counters::last_time::LastTime::default(),
+            refused_flow: crate::plan::counters::last_time::LastTime::default(),
             has_responded: AtomicBool::new(false),
             is_outdated: AtomicBool::new(false),
             lost_lines_logged: Counter::default(),

@@ -35,7 +35,7 @@ use self::udp::UdpControl;
 use crate::access::bans::BanList;
 use crate::clients::ClientTable;
 use crate::log::{Log, Queue, WriterContext};
-use crate::plan::{ListenAt, Plan, ServerState, ServicePlan};
+use crate::plan::{Admitted, ListenAt, Plan, ServerState, ServicePlan};
 use crate::proxy::disk::DirectoryId;
 use crate::proxy::disk::spool::SpoolSpace;
 use crate::proxy::dsr;
@@ -424,6 +424,20 @@ impl Workers {
             all.extend(thread.query(|reply| Command::List(filter.clone(), left, reply)).unwrap_or_default());
         }
         all
+    }
+
+    /// What has admitted each connection and request, with the id for [`Workers::close`]. `None` if a worker does not reply.
+    #[must_use]
+    pub fn admitted(&self) -> Option<Vec<(u64, Admitted)>> {
+        let mut all = Vec::new();
+        for (worker, thread) in (0_u64..)
+            .zip(&self.threads)
+            .filter(|(_, it)| it.worker.counters.connections.load(Ordering::Relaxed) > 0)
+        {
+            let described = thread.query(Command::Describe)?.into_iter();
+            all.extend(described.map(|(slot, admitted)| (worker << 32 | slot as u64, admitted)));
+        }
+        Some(all)
     }
 
     /// Resets the matching connections, and ends the matching flows. Returns their number.

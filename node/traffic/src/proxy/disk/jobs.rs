@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use super::directory::OpenDirectory;
 use crate::http2::Wakeups;
 use crate::proxy::io::reactor::{Token, Waker};
-use crate::proxy::io::slots::Key;
 use crate::proxy::io::timeouts::TICK;
 
 /// After this time without a result, a directory takes no new requests.
@@ -43,14 +42,14 @@ pub(crate) struct Disk {
 
 #[derive(Default)]
 struct Queue {
-    /// Each with the exchange that waits for it.
-    jobs: VecDeque<(Job, Option<Key>)>,
+    /// Each with the exchange or connection that waits for it.
+    jobs: VecDeque<(Job, Option<Token>)>,
     running_since: Option<Time>,
 }
 
 struct Batch {
     directory: Arc<Path>,
-    exchanges: Vec<Option<Key>>,
+    waiters: Vec<Option<Token>>,
     since: Time,
     thread: Thread,
 }
@@ -89,14 +88,14 @@ impl Disk {
         })
     }
 
-    /// Queues a job, after which `exchange` is woken.
+    /// Queues a job, after which `waiter` is woken.
     pub(crate) fn run<T: Send + 'static>(
         &mut self,
         directory: &Arc<Path>,
-        exchange: Key,
+        waiter: Token,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Task<T> {
-        self.run_in(directory, exchange, |_| job())
+        self.run_in(directory, waiter, |_| job())
     }
 
     /// Like [`Self::run`], for a job that opens the directory and leaves it to the next ones. They are all older than the
@@ -104,7 +103,7 @@ impl Disk {
     pub(crate) fn run_in<T: Send + 'static>(
         &mut self,
         directory: &Arc<Path>,
-        exchange: Key,
+        waiter: Token,
         job: impl FnOnce(&mut Option<OpenDirectory>) -> T + Send + 'static,
     ) -> Task<T> {
         let slot = Arc::new(Slot { result: Mutex::new(None), is_cancelled: AtomicBool::new(false) });
@@ -116,7 +115,7 @@ impl Disk {
             let result = job(opened);
             *slot.result.lock() = Some(result);
         };
-        self.push(directory, Box::new(job), Some(exchange));
+        self.push(directory, Box::new(job), Some(waiter));
         task
     }
 
@@ -131,12 +130,12 @@ impl Disk {
         self.push(directory, Box::new(move |_| drop(value)), None);
     }
 
-    fn push(&mut self, directory: &Arc<Path>, job: Job, exchange: Option<Key>) {
+    fn push(&mut self, directory: &Arc<Path>, job: Job, waiter: Option<Token>) {
         let queue = self.queues.entry(Arc::clone(directory)).or_insert_with(|| {
             self.ready.push_back(Arc::clone(directory));
             Queue::default()
         });
-        queue.jobs.push_back((job, exchange));
+        queue.jobs.push_back((job, waiter));
     }
 
     /// Hands waiting jobs to threads, at the end of a turn.
@@ -146,23 +145,19 @@ impl Disk {
             && let Some(directory) = self.ready.pop_front()
             && let Some(queue) = self.queues.get_mut(&directory)
         {
-            let (jobs, exchanges) = queue.jobs.drain(..queue.jobs.len().min(BATCH_MAX)).unzip();
+            let (jobs, waiters) = queue.jobs.drain(..queue.jobs.len().min(BATCH_MAX)).unzip();
             queue.running_since = Some(now);
             // The channel of a free thread is empty.
             let _ = thread.batches.try_send(jobs);
-            self.running.push(Batch { directory, exchanges, since: now, thread });
+            self.running.push(Batch { directory, waiters, since: now, thread });
         }
     }
 
-    /// Wakes the exchanges whose jobs have ended.
+    /// Wakes those whose jobs have ended.
     pub(crate) fn collect(&mut self, wakeups: &Wakeups) {
         for batch in self.running.extract_if(.., |batch| batch.thread.is_done.swap(false, Ordering::Acquire))
         {
-            batch
-                .exchanges
-                .into_iter()
-                .flatten()
-                .for_each(|key| wakeups.wake(Token::Exchange(key).to_bits()));
+            batch.waiters.into_iter().flatten().for_each(|waiter| wakeups.wake(waiter.to_bits()));
             match self.queues.get_mut(&batch.directory).filter(|queue| !queue.jobs.is_empty()) {
                 Some(queue) => {
                     queue.running_since = None;

@@ -11,6 +11,7 @@ use rustix::io::{ReadWriteFlags, preadv2};
 use super::jobs::{Disk, Task};
 use super::open_file::OpenFile;
 use super::splicer::Splicer;
+use crate::proxy::io::reactor::Token;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::{FilledPipe, PipePool};
 
@@ -46,6 +47,11 @@ impl Reader {
         Self { directory, open, rest: bytes, task: None, splicer: Splicer::default() }
     }
 
+    /// Another reader of the same part, which begins at this offset in the file.
+    pub(crate) fn fork(&self, offset: u64) -> Self {
+        Self::new(Arc::clone(&self.directory), Arc::clone(&self.open), offset..self.rest.end)
+    }
+
     /// Adds bytes that were appended to the file.
     pub(crate) fn extend(&mut self, length: u64) {
         self.rest.end += length;
@@ -72,12 +78,12 @@ impl Reader {
         self.task.is_some() || self.splicer.is_waiting()
     }
 
-    /// Reads about `limit` bytes into `buffer`, which has room for a block. After `None`, `exchange` will be woken.
+    /// Reads about `limit` bytes into `buffer`, which has room for a block. After `None`, `waiter` will be woken.
     pub(crate) fn read<'b>(
         &mut self,
         limit: usize,
         buffer: &'b mut [u8],
-        exchange: Key,
+        waiter: Token,
         disk: &mut Disk,
     ) -> io::Result<Option<&'b [u8]>> {
         let count = match &self.task {
@@ -90,7 +96,7 @@ impl Reader {
             None => {
                 let length = (self.rest.end - self.rest.start).min(limit.min(BLOCK) as u64) as usize;
                 let Some(count) = self.read_cached(&mut buffer[..length]) else {
-                    self.start_read(length, exchange, disk);
+                    self.start_read(length, waiter, disk);
                     return Ok(None);
                 };
                 count
@@ -134,9 +140,9 @@ impl Reader {
         read.ok().filter(|count| *count > 0)
     }
 
-    fn start_read(&mut self, length: usize, exchange: Key, disk: &mut Disk) {
+    fn start_read(&mut self, length: usize, waiter: Token, disk: &mut Disk) {
         let (open, offset) = (Arc::clone(&self.open), self.rest.start);
-        self.task = Some(disk.run(&self.directory, exchange, move || {
+        self.task = Some(disk.run(&self.directory, waiter, move || {
             let mut block = vec![0; length];
             match open.file.read_exact_at(&mut block, offset) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {

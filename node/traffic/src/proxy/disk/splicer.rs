@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::jobs::{Disk, Task};
 use super::open_file::OpenFile;
+use crate::proxy::io::reactor::Token;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::{FilledPipe, Pipe};
 
@@ -42,8 +43,9 @@ impl Splicer {
         disk: &mut Disk,
     ) {
         let length = self.length_max.map_or(length, |most| most.min(length));
-        self.task =
-            Some(disk.run(directory, exchange, move || pipe.fill_from_file(&open.file, offset, length)));
+        self.task = Some(disk.run(directory, Token::Exchange(exchange), move || {
+            pipe.fill_from_file(&open.file, offset, length)
+        }));
     }
 
     /// The pipe, once it is filled.

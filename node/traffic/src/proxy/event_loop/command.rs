@@ -11,7 +11,7 @@ use super::listeners::Listener;
 use super::open::{ConnectionFilter, OpenConnection};
 use super::quic::QuicCommand;
 use crate::access::bans::BanList;
-use crate::plan::{ListenAt, ServerState};
+use crate::plan::{Admitted, ListenAt, ServerState};
 use crate::proxy::tcp::connection::ConnectionInfo;
 use crate::proxy::tcp::sweep::Sweep;
 
@@ -35,6 +35,8 @@ pub(crate) enum Command {
     List(ConnectionFilter, usize, SyncSender<Vec<OpenConnection>>),
     /// Close the matching connections and flows, and return their number.
     CloseMatching(ConnectionFilter, SyncSender<usize>),
+    /// Describe what has admitted each connection and request, with the slot of the connection.
+    Describe(SyncSender<Vec<(usize, Admitted)>>),
     /// Copy the sockets on which the worker listens.
     Sockets(SyncSender<io::Result<Vec<(ListenAt, OwnedFd)>>>),
     /// Close the connection in this slot, and return whether there was one.

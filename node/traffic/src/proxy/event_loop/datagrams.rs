@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 use crate::access::bans::BanList;
 use crate::balance::NoServer;
 use crate::log::ClientText;
-use crate::plan::{ListenAt, Plan, ServicePlan, Standing};
+use crate::outcome::Outcome;
+use crate::plan::{ListenAt, Plan, ServicePlan, Standing, review};
 use crate::proxy::io::reactor;
 use crate::proxy::reporting::{events, outcomes};
 use crate::proxy::udp::passed::PassedFlow;
@@ -94,6 +95,11 @@ impl Host for WorkerHost<'_> {
             let outcome = outcomes::of_refusal(why, false, None);
             outcomes::record_client((outcome, 0), client.ip(), (service, None), self.worker.index, now);
         }
+    }
+
+    fn lacks_room(&self, service: &ServicePlan, client: SocketAddr, now: Time) {
+        events::flows_full(service, self.worker, now, client);
+        outcomes::record(Outcome::Overloaded, service, self.worker.index, now);
     }
 
     fn failed(&self, service: &ServicePlan, position: usize, error: &io::Error, now: Time) {
@@ -224,6 +230,13 @@ impl Datagrams {
     pub(super) fn follow(&mut self, plan: &Plan, now: Time) {
         // When the plan lacks an address, its listener is about to be closed.
         self.udp.serve(|at| plan.service_at(&ListenAt::udp(at)), now);
+    }
+
+    /// Ends the flows whose clients the access lists refuse.
+    pub(super) fn end_refused(&mut self, local: &WorkerLocal) {
+        self.udp.end_refused(local.now, |service, client| {
+            events::client_disconnected(service, &local.worker, local.now, client, review::DENIED);
+        });
     }
 
     fn log_ended_flows(&mut self, local: &mut WorkerLocal) {

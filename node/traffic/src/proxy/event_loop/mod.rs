@@ -7,6 +7,7 @@ mod entry;
 pub(crate) mod listeners;
 pub(crate) mod open;
 pub(crate) mod quic;
+mod review;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use self::datagrams::Datagrams;
 use self::entry::Entry;
 use self::listeners::Listeners;
 use self::open::ConnectionFilter;
+use self::review::Reviewer;
 use crate::local_arc;
 use crate::log::Queue;
 use crate::plan::{self, ServerState, ServicePlan};
@@ -71,6 +73,7 @@ pub(crate) struct EventLoop {
     /// Connections that an operator ends.
     to_end: Vec<Key>,
     sweeper: Sweeper,
+    reviewer: Reviewer,
     /// The connections whose sticky entries are renewed next.
     visit_cursor: Cursor,
     plans: Arc<Plans>,
@@ -106,6 +109,7 @@ impl EventLoop {
             to_close: Vec::new(),
             to_end: Vec::new(),
             sweeper: Sweeper::default(),
+            reviewer: Reviewer::default(),
             visit_cursor: Cursor::default(),
             generation: 0,
             plans,
@@ -187,6 +191,9 @@ impl EventLoop {
         self.close_some();
         self.end_some();
         self.sweep_some();
+        if self.reviewer.is_due() {
+            self.reviewer.advance(&self.plans.current(), &mut self.connections, &mut self.local);
+        }
         if self.connections.quic.is_some() {
             quic::run_timers(&mut self.connections, &mut self.local);
         }
@@ -239,6 +246,7 @@ impl EventLoop {
             || !self.to_close.is_empty()
             || !self.to_end.is_empty()
             || self.sweeper.is_due(self.local.now)
+            || self.reviewer.is_due()
             || self.listeners.is_draining();
         if is_busy {
             return Some(Duration::ZERO);
@@ -258,8 +266,9 @@ impl EventLoop {
         if let Some(exchange) = self.local.requests.pool.user_of(key) {
             self.connections.signal(exchange, Signal::Ready(ready), &mut self.local);
         } else {
-            self.local
-                .with_buffers(|buffers, local| local.requests.pool.on_event(key, ready, buffers, local.now));
+            self.local.with_buffers(|buffers, local| {
+                local.requests.pool.on_event(key, ready, buffers, &mut local.disk, local.now)
+            });
         }
     }
 
@@ -335,6 +344,10 @@ impl EventLoop {
         self.connections.limit_responses(&mut self.local);
         self.visit_connections();
         self.follow_plan();
+        if self.reviewer.tick(&plan, &self.connections) {
+            self.datagrams.end_refused(&self.local);
+            self.local.requests.pool.close_distrusted(&plan);
+        }
         self.datagrams.tick(&mut self.local);
         quic::tick(&mut self.connections, &self.local);
         self.local.log.queue.tick();
@@ -440,6 +453,9 @@ impl EventLoop {
                 }
                 Command::CloseMatching(filter, reply) => {
                     let _ = reply.try_send(self.close_matching(&filter));
+                }
+                Command::Describe(reply) => {
+                    let _ = reply.try_send(review::describe_all(&self.plans.current(), &self.connections));
                 }
                 Command::Sockets(reply) => {
                     let quic = self.connections.quic.iter().flat_map(|quic| quic.network.ports.sockets());

@@ -14,6 +14,6 @@ pub(crate) mod response_budget;
 use std::time::Duration;
 
 /// How long a request's body is read and dropped after an early response. Some clients read no response until they have
-/// sent all of it, and a reset makes them fail or hang.
+/// sent all of it, and a reset makes them fail or hang. In HTTP/3 it is the longest pause of that body.
 pub(crate) const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) mod window_growth;

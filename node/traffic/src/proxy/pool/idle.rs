@@ -113,6 +113,11 @@ impl Idle {
         &self.service.servers[self.position]
     }
 
+    /// Whether `plan` no longer accepts the server's certificate.
+    pub(crate) fn is_distrusted(&self, plan: &Plan) -> bool {
+        self.stream.tls().is_some_and(|tls| plan.server_refusal(&self.service, self.position, tls).is_some())
+    }
+
     /// Moves the connection to `plan`. Returns false if its server is gone, was drained or made ready, or is now
     /// connected to in another way.
     pub(crate) fn follow(&mut self, plan: &Plan) -> bool {

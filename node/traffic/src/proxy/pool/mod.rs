@@ -2,6 +2,10 @@
 //!
 //! A connection has one entry, and so one epoll token, for its whole life: passing it from one request to the next
 //! needs no system call. Idle connections are used newest first, so that a surplus expires.
+//!
+//! Some servers, such as uWSGI, close each connection soon after its response without announcing that. A request that cannot be
+//! retried would fail there. So it reuses a connection only once its server has shown that it keeps them: by a second response
+//! on one, or by leaving one open for [`PROBATION`].
 
 pub(crate) mod finishing;
 pub(crate) mod host;
@@ -20,6 +24,7 @@ use self::sessions::Sessions;
 
 use crate::http2::Wakeups;
 use crate::plan::{Plan, ServerState, ServicePlan};
+use crate::proxy::disk::Disk;
 use crate::proxy::io::buffers::{Buffers, Read};
 use crate::proxy::io::reactor::{Reactor, Ready, Token};
 use crate::proxy::io::slots::{Key, Slots};
@@ -28,6 +33,8 @@ use crate::proxy::io::timeouts::Timeouts;
 
 /// The most idle connections of a worker to one server.
 const IDLE_MAX: usize = 1024;
+/// Longer than the work that a server does between its response and its close, and shorter than the default `pool_timeout`.
+const PROBATION: Duration = Duration::from_secs(3);
 
 pub(crate) struct Pool {
     /// The connections to servers with `http2`. All other fields are for HTTP/1 and FastCGI.
@@ -98,12 +105,18 @@ impl Pool {
         let keys =
             self.idle.get_mut(&Scope::of(service, server, reuse.client).group(&server.state, reuse.host))?;
         let key = *keys.back()?;
+        let may_close = !reuse.is_repeatable && !server.state.keeps_connections() && {
+            let oldest = self.entries.peek(*keys.front()?);
+            !matches!(oldest, Some(Entry::Idle(oldest)) if now.since(oldest.since) >= PROBATION)
+        };
         let Entry::Idle(newest) = self.entries.get(key)? else { return None };
-        if newest.is_suspect && !reuse.is_repeatable {
-            // The request's new connection replaces this one. The reset keeps a series of errors from using up the
-            // source ports.
-            newest.stream.socket.reset_on_close();
-            self.close(key);
+        if may_close || (newest.is_suspect && !reuse.is_repeatable) {
+            // The request's new connection replaces this one, unless it is the one on probation. The reset keeps a series of
+            // such requests from using up the source ports.
+            if newest.is_suspect || keys.len() > 1 {
+                newest.stream.socket.reset_on_close();
+                self.close(key);
+            }
             return None;
         }
         let max_idle = reuse.max_idle().min(newest.timeout.unwrap_or(Duration::MAX));
@@ -141,17 +154,18 @@ impl Pool {
         }
     }
 
-    /// Takes a FastCGI connection back after a complete response, and reads it until its script ends or `timeout` is over.
-    pub(crate) fn finish(&mut self, key: Key, mut connection: Finishing, timeout: Option<Duration>) {
+    /// Takes a FastCGI connection back from its exchange, and keeps it until its script no longer needs it.
+    pub(crate) fn finish(&mut self, key: Key, mut connection: Finishing) {
         let Some(entry) = self.entries.get(key) else { return };
         // No event follows for input, or for an end of stream, that the exchange has seen.
         connection.stream.socket.mark_ready(Ready::READ);
         self.wakeups.wake(Token::Pooled(key).to_bits());
-        self.timeouts.set(key.index(), timeout);
+        connection.running_timeout = connection.timeout();
+        self.timeouts.set(key.index(), connection.running_timeout);
         *entry = Entry::Finishing(Box::new(connection));
     }
 
-    /// Whether a script still runs after its response.
+    /// Whether a script still needs its connection.
     pub(crate) fn has_finishing(&self) -> bool {
         self.entries.iter().any(|(_, entry)| matches!(entry, Entry::Finishing(_)))
     }
@@ -193,32 +207,50 @@ impl Pool {
 
     /// Handles an event of a connection without an exchange. An idle one is closed if its server has closed it, or has sent
     /// data.
-    pub(crate) fn on_event(&mut self, key: Key, ready: Ready, buffers: &mut Buffers, now: Time) {
+    pub(crate) fn on_event(
+        &mut self,
+        key: Key,
+        ready: Ready,
+        buffers: &mut Buffers,
+        disk: &mut Disk,
+        now: Time,
+    ) {
         match self.entries.get(key) {
             Some(Entry::Idle(idle)) => {
                 idle.stream.socket.mark_ready(ready);
                 if !is_quiet(&mut idle.stream, buffers) {
+                    if !idle.is_suspect {
+                        idle.server().state.set_keeps_connections(false);
+                    }
                     self.close(key);
                 }
             }
-            Some(Entry::Finishing(connection)) => match connection.on_event(ready, buffers, now) {
-                Output::More => self.wakeups.wake(Token::Pooled(key).to_bits()),
-                Output::Pending => {}
-                Output::Ended => self.close(key),
-            },
+            Some(Entry::Finishing(connection)) => {
+                match connection.on_event((Token::Pooled(key), ready), buffers, disk, now) {
+                    Output::More => self.wakeups.wake(Token::Pooled(key).to_bits()),
+                    Output::Pending => {}
+                    Output::Ended => return self.close_finishing(key, disk, now),
+                }
+                let timeout = connection.timeout();
+                if std::mem::replace(&mut connection.running_timeout, timeout) != timeout {
+                    self.timeouts.set(key.index(), timeout);
+                }
+            }
             Some(Entry::Busy(_)) | None => {}
         }
     }
 
     /// Closes the connections that were idle, or were finishing, for too long.
-    pub(crate) fn tick(&mut self) {
+    pub(crate) fn tick(&mut self, disk: &mut Disk, now: Time) {
         self.sessions.tick();
         let mut expired = Vec::new();
         self.timeouts.tick();
         self.timeouts.take_expired(&mut expired);
         for slot in expired {
-            if let Some(key) = self.entries.key_at(slot) {
-                self.close(key);
+            let Some(key) = self.entries.key_at(slot) else { continue };
+            match self.entries.peek(key) {
+                Some(Entry::Finishing(_)) => self.close_finishing(key, disk, now),
+                _ => self.close(key),
             }
         }
     }
@@ -228,6 +260,12 @@ impl Pool {
         self.sessions.follow(plan);
         self.close_where(|idle| !idle.follow(plan));
         self.idle.retain(|_, keys| !keys.is_empty());
+    }
+
+    /// Closes the idle connections whose servers have a certificate that is not accepted any more.
+    pub(crate) fn close_distrusted(&mut self, plan: &Plan) {
+        self.sessions.retire_distrusted(plan);
+        self.close_where(|idle| idle.is_distrusted(plan));
     }
 
     /// Closes the idle connections to a server.
@@ -267,16 +305,16 @@ impl Pool {
         }
     }
 
-    /// Closes a connection that no exchange uses.
+    fn close_finishing(&mut self, key: Key, disk: &mut Disk, now: Time) {
+        self.timeouts.set(key.index(), None);
+        if let Some(Entry::Finishing(connection)) = self.entries.remove(key) {
+            connection.close(disk, now);
+        }
+    }
+
+    /// Closes an idle connection.
     fn close(&mut self, key: Key) {
-        let idle = match self.entries.get(key) {
-            Some(Entry::Idle(idle)) => idle,
-            Some(Entry::Finishing(_)) => {
-                self.timeouts.set(key.index(), None);
-                return self.discard(key, Scope::Shared);
-            }
-            Some(Entry::Busy(_)) | None => return,
-        };
+        let Some(Entry::Idle(idle)) = self.entries.get(key) else { return };
         let scope = idle.scope;
         // The oldest connections close most often, and they are at the front.
         if let Some(keys) = self.idle.get_mut(&idle.group())

@@ -20,6 +20,7 @@ use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::{Reactor, Ready, Token};
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::io::timeouts::Timeouts;
+use crate::tls;
 
 /// How long sent bytes may stay unacknowledged, ms. A busy connection never becomes idle, so without this one that a
 /// firewall has forgotten would swallow new requests for a quarter of an hour, while the health checks pass.
@@ -178,6 +179,14 @@ impl Sessions {
     /// Retires the connections that do not fit a new plan.
     pub(crate) fn follow(&mut self, plan: &Plan) {
         self.retire_where(.., |entry| !entry.connection.follow(plan));
+    }
+
+    pub(super) fn retire_distrusted(&mut self, plan: &Plan) {
+        self.retire_where(.., |entry| entry.connection.is_distrusted(plan));
+    }
+
+    pub(crate) fn tls(&self, key: Key) -> Option<&tls::Session> {
+        self.entries.peek(key)?.connection.stream.tls()
     }
 
     pub(crate) fn close_server(&mut self, server: &Arc<ServerState>) {

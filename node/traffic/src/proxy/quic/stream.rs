@@ -45,6 +45,11 @@ impl ClientStream for Stream<'_> {
         Self::discard_body(self);
     }
 
+    /// Chromium reads no response before it has sent its body, and repeats even a POST if the stream is stopped.
+    fn upload_progress(&self) -> Option<usize> {
+        Some(self.received())
+    }
+
     fn send_head(&mut self, text: &[u8], is_last: bool) -> Result<(), Untranslatable> {
         Self::send_head(self, text, is_last).ok_or(Untranslatable)
     }

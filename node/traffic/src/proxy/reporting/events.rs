@@ -10,6 +10,7 @@ use cygnet_base::names::{server_label, server_with_address};
 use cygnet_base::time::Time;
 
 use crate::balance::NoServer;
+use crate::http::fastcgi::DroppedLines;
 use crate::plan::{ServerPlan, ServicePlan, SourceAddress};
 use crate::proxy::worker_shared::WorkerShared;
 use crate::tls::TlsError;
@@ -110,6 +111,28 @@ pub(crate) fn client_affected(
     if let Some(suppressed) = service.state.refusals.pass(now, REPORT_INTERVAL) {
         let what = format!("{} {effect}{}", client(peer), more(suppressed));
         worker.events.record_kind(Severity::Warning, &subject(service), CLIENT_REFUSED, what, reason);
+    }
+}
+
+/// Reports a client that has lost its connection, flow or request, because it would now be refused.
+pub(crate) fn client_disconnected(
+    service: &ServicePlan,
+    worker: &WorkerShared,
+    now: Time,
+    peer: SocketAddr,
+    reason: &str,
+) {
+    if let Some(suppressed) = service.state.disconnect_reports.pass(now, REPORT_INTERVAL) {
+        let what = format!("{} was disconnected{}", client(peer), more(suppressed));
+        worker.events.record_kind(Severity::Info, &subject(service), CLIENT_REFUSED, what, reason);
+    }
+}
+
+pub(crate) fn server_distrusted(service: &ServicePlan, worker: &WorkerShared, now: Time, reason: &str) {
+    if let Some(suppressed) = service.state.disconnect_reports.pass(now, REPORT_INTERVAL) {
+        let what = format!("a connection to a server was closed{}", more(suppressed));
+        let why = format!("its certificate is no longer accepted: {reason}");
+        worker.events.record(Severity::Warning, &subject(service), what, why);
     }
 }
 
@@ -235,6 +258,32 @@ pub(crate) fn script_stderr(
             more(suppressed)
         );
     }
+}
+
+/// Logs the header lines of a script that its client does not get. They may have secrets too.
+pub(crate) fn script_dropped_lines(
+    service: &ServicePlan,
+    server: &ServerPlan,
+    now: Time,
+    script: &[u8],
+    DroppedLines { first, count }: &DroppedLines,
+) {
+    if let Some(suppressed) = service.state.script_reports.pass_burst(now, STDERR_INTERVAL, STDERR_BURST) {
+        let (script, first) = (String::from_utf8_lossy(script), String::from_utf8_lossy(first));
+        tracing::warn!(
+            "{}: script {script:?} on server {} sent a malformed header line, which was dropped{}: {first:?}",
+            subject(service),
+            server.name,
+            more(suppressed + *count as u64 - 1)
+        );
+    }
+}
+
+/// Reports a new UDP flow that is refused because all flows are active.
+pub(crate) fn flows_full(service: &ServicePlan, worker: &WorkerShared, now: Time, peer: SocketAddr) {
+    service.state.shard(worker.index).refused.add(1);
+    service.state.refused_flow.set_coarsely(now);
+    client_refused(service, worker, now, peer, "the table of UDP flows is full, and its flows are in use");
 }
 
 /// Reports that the kernel has chosen the source address, because the configured one is unusable.

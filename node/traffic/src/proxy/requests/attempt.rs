@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::handle::Owner;
 use super::route::Route;
+use super::transaction::Transaction;
 use super::transport::Transport;
 use super::transport::any::AnyTransport;
 use super::transport::fastcgi::FastCgiServer;
@@ -22,6 +22,7 @@ use crate::proxy::pool::Pool;
 use crate::proxy::pool::idle::{Idle, Scope};
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
+use crate::tls::Session;
 
 pub(super) struct Attempt {
     server: AnyTransport,
@@ -84,6 +85,7 @@ impl Request<'_> {
         let plan = local.requests.plan();
         let is_reusable = timeout != Some(Duration::ZERO)
             && !self.facts.authenticates_connection
+            && !connection.is_distrusted(plan)
             && (self.route.generation == plan.generation || connection.follow(plan));
         local.requests.pool.sessions.add(connection, is_reusable, &local.reactor)
     }
@@ -132,13 +134,23 @@ impl Attempt {
         &mut self.server
     }
 
-    /// Ends the attempt after a complete response.
-    pub(super) fn release(self, owner: Owner, route: &Route, buffers: &mut Buffers, local: &mut WorkerLocal) {
-        self.server.release(owner, route, self.position, buffers, local);
+    pub(super) fn tls<'a>(&'a self, pool: &'a Pool) -> Option<&'a Session> {
+        self.server.tls(pool)
     }
 
-    pub(super) fn abort(self, pool: &mut Pool) {
-        self.server.abort(pool);
+    /// Ends the attempt after a complete response.
+    pub(super) fn release(
+        self,
+        tx: &Transaction,
+        route: &Route,
+        buffers: &mut Buffers,
+        local: &mut WorkerLocal,
+    ) {
+        self.server.release(tx, route, self.position, buffers, local);
+    }
+
+    pub(super) fn abort(self, tx: &Transaction, local: &mut WorkerLocal) {
+        self.server.abort(tx, self.position, local);
     }
 
     /// Takes the connection out of the pool, for the relay of `client`.

@@ -14,12 +14,12 @@ use cygnet_base::time::Time;
 
 use super::authentication::Authentication;
 use super::buffering::response::ResponseBuffer;
-use super::buffering::{Buffering, SpooledBody};
+use super::buffering::{self, BODY_TOO_LARGE, Buffering};
 use super::client::{ClientFacts, ClientState, Transferred};
 use super::compression::Compression;
 use super::files::Serving;
 use super::forwarding::Forwarding;
-use super::handle::{InFlight, Owner, Signal, Version};
+use super::handle::{InFlight, Owner, Passed, Signal, Version};
 use super::outgoing::{Outgoing, Stored};
 use super::own_response::OwnResponse;
 use super::route::{Route, RouteDecision, Router, Routing};
@@ -31,14 +31,15 @@ use crate::ending::{By, End, Phase};
 use crate::http::message::{ParsedRequest, fields, is_login_handshake};
 use crate::http::{Fault, NO_ROOM_FOR_HEAD};
 use crate::outcome::Outcome;
-use crate::plan::{ServerState, ServicePlan};
+use crate::plan::{Plan, ServerState, ServicePlan};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::slots::Key;
+use crate::proxy::pool::Pool;
 use crate::proxy::reporting::events;
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 
-const BODY_TOO_LARGE: Fault = Fault { status: 413, reason: "the request's body is too large" };
+const NO_LONGER_ADMITTED: Fault = Fault { status: 403, reason: "access denied" };
 const BANNED: Fault = Fault { status: 403, reason: "the client is banned" };
 
 pub(super) struct Exchange {
@@ -47,8 +48,6 @@ pub(super) struct Exchange {
     /// The share of the head budget that the head takes.
     charged: u32,
     forwarding: Forwarding,
-    /// A buffered body on the disk, until it is sent and no retry can need it.
-    spooled: Option<Box<SpooledBody>>,
     response_buffer: Option<Box<ResponseBuffer>>,
     compression: Option<Box<Compression>>,
     /// The bytes of a tunnel from and to the client; while it is open, the connection's bytes before it.
@@ -77,7 +76,6 @@ impl Exchange {
             state: State::Routing,
             charged: 0,
             forwarding: Forwarding::default(),
-            spooled: None,
             response_buffer: None,
             compression: None,
             tunnel_bytes: Transferred::default(),
@@ -140,6 +138,11 @@ impl Exchange {
 
     pub(super) fn has_lease_of(&self, server: &Arc<ServerState>) -> bool {
         self.upstream().0.has_lease_of(server)
+    }
+
+    pub(super) fn server_refusal(&self, plan: &Plan, pool: &Pool) -> Option<&'static str> {
+        let (forwarding, tx) = self.upstream();
+        forwarding.server_refusal(tx, plan, pool)
     }
 
     pub(super) fn in_flight(&self) -> Option<InFlight<'_>> {
@@ -302,7 +305,7 @@ impl Exchange {
         match &mut self.state {
             State::Routing => Step::Yield(Progress::Pending),
             State::Authenticating(stage) => stage.advance(tx, client, buffers, local),
-            State::Buffering(stage) => stage.advance(tx, &mut self.spooled, sink, local),
+            State::Buffering(stage) => stage.advance(tx, sink, local),
             State::Forwarding => self.forward(sink, client, buffers, local),
             State::Serving(stage) => stage.advance(tx, sink, buffers, local),
             &mut State::Failing(fault) => {
@@ -332,7 +335,7 @@ impl Exchange {
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Step {
-        let Self { tx, forwarding, spooled, response_buffer, .. } = self;
+        let Self { tx, forwarding, response_buffer, .. } = self;
         if response_buffer.is_none() && sink.capacity() == 0 && ResponseBuffer::suits(tx) {
             *response_buffer = Some(Box::default());
         }
@@ -342,9 +345,11 @@ impl Exchange {
                 forwarding.advance(tx, inlet, client, buffers, local)
             }),
         };
-        let Some(body) = spooled.as_mut() else { return step };
+        if tx.spooled.is_none() {
+            return step;
+        }
         if !tx.outgoing.has_ended() && forwarding.wants_body(tx) {
-            match body.feed(tx, buffers, local) {
+            match buffering::feed(tx, buffers, local) {
                 Ok(false) => return step,
                 Ok(true) => {}
                 Err(fault) => forwarding.fail(tx, fault, End::new(By::Exhausted, Phase::Data), local),
@@ -352,9 +357,10 @@ impl Exchange {
             step = Step::Yield(Progress::Again);
         }
         let may_retry = tx.outgoing.stored() == Stored::OnDisk && !tx.responder.has_begun();
-        if let Some(body) = spooled.take_if(|_| tx.outgoing.has_ended() && !may_retry) {
+        let is_sent = tx.outgoing.has_ended() && tx.outgoing.unsent_end().is_none();
+        if let Some(body) = tx.spooled.take_if(|_| is_sent && !may_retry) {
             tx.outgoing.set_stored(Stored::Nowhere);
-            body.close(local);
+            body.close(&mut local.disk);
         }
         step
     }
@@ -388,10 +394,31 @@ impl Exchange {
         let origin = self.tx.route.as_ref().map(|route| route.origin);
         let is_banned = origin.is_some_and(|it| it.is_proxied && local.bans.refuses(it.client.ip()));
         if is_banned {
-            self.tx.outcome = Some(Outcome::Denied);
-            self.fail(BANNED, End::new(By::Operator, self.phase()), local);
+            self.deny(BANNED, local);
         }
         is_banned
+    }
+
+    pub(super) fn passed(&self) -> Option<Passed<'_>> {
+        let has_passed =
+            matches!(self.state, State::Forwarding | State::Serving(_) | State::Ended(Progress::Upgraded));
+        let route = self.tx.route.as_ref().filter(|_| has_passed)?;
+        Some(Passed {
+            connection: self.tx.owner.connection,
+            head: &self.tx.head,
+            site: &route.site,
+            service: &route.service,
+            server: self.tx.trace.server.map(|position| position as usize),
+        })
+    }
+
+    pub(super) fn fail_as_refused(&mut self, local: &mut WorkerLocal) {
+        self.deny(NO_LONGER_ADMITTED, local);
+    }
+
+    fn deny(&mut self, fault: Fault, local: &mut WorkerLocal) {
+        self.tx.outcome = Some(Outcome::Denied);
+        self.fail(fault, End::new(By::Operator, self.phase()), local);
     }
 
     fn error_response(
@@ -443,8 +470,8 @@ impl Exchange {
         let outcome = outcome::record(&mut self.tx, client, local);
         self.enter(State::Ended(Progress::Truncated), local);
         self.forwarding.release_server(&self.tx, local);
-        if let Some(body) = self.spooled.take() {
-            body.close(local);
+        if let Some(body) = self.tx.spooled.take() {
+            body.close(&mut local.disk);
         }
         if let Some(buffer) = self.response_buffer.take() {
             buffer.close(&mut self.tx, local);

@@ -28,8 +28,9 @@ use crate::http::message::ParsedRequest;
 use crate::http::message::cookie::SetCookie;
 use crate::http::{Fault, NO_SERVER};
 use crate::outcome::Outcome;
-use crate::plan::{RequestFailure, Role, ServerState};
+use crate::plan::{Plan, RequestFailure, Role, ServerState};
 use crate::proxy::io::buffers::Buffers;
+use crate::proxy::pool::Pool;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::Stage;
 use crate::proxy::upstream::downstream::Downstream;
@@ -38,6 +39,8 @@ use crate::proxy::upstream::{self, Upstream};
 use crate::proxy::worker_local::WorkerLocal;
 
 const RESPONSE_TIMEOUT: Fault = Fault { status: 504, reason: "the server did not respond in time" };
+const FILE_NOT_SENT: Fault =
+    Fault { status: 502, reason: "the server has named a file instead of sending its content" };
 /// The first read of a response whose body may be spliced. A longer one would copy the body as well.
 const FIRST_READ: usize = 16 * 1024;
 
@@ -138,6 +141,12 @@ impl Forwarding {
 
     pub(super) fn has_lease_of(&self, server: &Arc<ServerState>) -> bool {
         self.attempt.as_ref().is_some_and(|attempt| Arc::ptr_eq(attempt.lease.server(), server))
+    }
+
+    /// Why `plan` no longer accepts the certificate of the request's server.
+    pub(super) fn server_refusal(&self, tx: &Transaction, plan: &Plan, pool: &Pool) -> Option<&'static str> {
+        let attempt = self.attempt.as_ref()?;
+        plan.server_refusal(tx.service()?, attempt.position, attempt.tls(pool)?)
     }
 
     pub(super) fn in_flight<'t>(&self, tx: &'t Transaction) -> Option<InFlight<'t>> {
@@ -300,7 +309,7 @@ impl Forwarding {
         let has_drained = before.2 < self.backlog;
         let had_begun = tx.responder.has_begun();
         let result = self.move_bytes(tx, sink, buffers, local);
-        self.log_stderr(tx, local);
+        self.log_script(tx, local);
         self.backlog = self.unsent(tx);
         let has_moved =
             has_drained || before != (tx.sent_bytes_of_client(), tx.responder.bytes, self.backlog);
@@ -309,7 +318,10 @@ impl Forwarding {
             shard.count_bytes(tx.sent_bytes_of_client() - before.0, tx.responder.bytes - before.1);
         }
         if let Some(response) = tx.responder.discarded.take() {
-            self.retry_after_status(tx, response, client, buffers, local);
+            match response.file_header {
+                Some(header) => self.refuse_file(tx, header, local),
+                None => self.retry_after_status(tx, response, client, buffers, local),
+            }
             return None;
         }
         if tx.responder.has_begun() && !had_begun {
@@ -351,14 +363,11 @@ impl Forwarding {
         None
     }
 
-    fn log_stderr(&mut self, tx: &Transaction, local: &WorkerLocal) {
-        let (Some(Route { script: Some(script), service, .. }), Some(attempt)) =
-            (&tx.route, &mut self.attempt)
-        else {
-            return;
-        };
-        let text = attempt.transport().take_stderr();
-        events::script_stderr(service, &service.servers[attempt.position], local.now, script, &text);
+    fn log_script(&mut self, tx: &Transaction, local: &WorkerLocal) {
+        if let (Some(route), Some(attempt)) = (&tx.route, &mut self.attempt) {
+            let position = attempt.position;
+            attempt.transport().log_script(route, position, local.now);
+        }
     }
 
     /// Whether the server has sent a challenge before the end of the request, and reads the rest.
@@ -446,6 +455,9 @@ impl Forwarding {
             service.state.shard(worker).first_byte.add(waited);
             if let Some(attempt) = &self.attempt {
                 attempt.lease.server().shard(worker).count_first_byte(waited);
+                if attempt.is_reused {
+                    attempt.lease.server().set_keeps_connections(true);
+                }
             }
         }
         tx.count_status(local);
@@ -565,7 +577,7 @@ impl Forwarding {
 
     fn complete(&mut self, tx: &mut Transaction, buffers: &mut Buffers, local: &mut WorkerLocal) {
         if let (Some(route), Some(attempt)) = (&tx.route, self.attempt.take()) {
-            attempt.release(tx.owner, route, buffers, local);
+            attempt.release(tx, route, buffers, local);
         }
         tx.trace.end = Some(End::NORMAL);
         self.state = State::Ended(Step::End(Progress::Complete));
@@ -592,6 +604,9 @@ impl Forwarding {
         }
         let may_be_idle_close =
             broken == Broken::Closed && self.attempt.as_ref().is_some_and(|it| it.is_reused);
+        if may_be_idle_close && let Some(attempt) = &self.attempt {
+            attempt.lease.server().set_keeps_connections(false);
+        }
         if by != By::ServerDown
             && broken != Broken::Unprocessed
             && !may_be_idle_close
@@ -631,7 +646,7 @@ impl Forwarding {
         local: &mut WorkerLocal,
     ) {
         let was_reused = self.attempt.as_ref().is_some_and(|attempt| attempt.is_reused);
-        self.abort_attempt(local);
+        self.abort_attempt(tx, local);
         self.follow_plan(tx, local);
         let is_probe = tx.route.as_ref().zip(tx.trace.server).is_some_and(|(route, failed)| {
             self.selection.prepare_retry(&route.service, failed as usize, was_reused, local.now)
@@ -640,11 +655,29 @@ impl Forwarding {
         self.connect(tx, client, local);
     }
 
+    /// Fails a request whose response leaves its body to the proxy. The server works, so that does not count against it.
+    fn refuse_file(&mut self, tx: &mut Transaction, header: &str, local: &mut WorkerLocal) {
+        if let (Some(service), Some(attempt)) = (tx.service(), &self.attempt) {
+            let reason = format!(
+                "its response has {header}, which Cygnet does not follow; let the application send the file itself, or pass \
+                 the header to a proxy in front with `response_headers = {{ {header} = true }}`"
+            );
+            events::request_failed(
+                service,
+                &service.servers[attempt.position],
+                &local.worker,
+                local.now,
+                &reason,
+            );
+        }
+        self.fail(tx, FILE_NOT_SENT, End::new(By::Server, Phase::Response), local);
+    }
+
     /// Counts a discarded response against its server, and sends the request to another one.
     fn retry_after_status(
         &mut self,
         tx: &mut Transaction,
-        Discarded { status, is_complete }: Discarded,
+        Discarded { status, is_complete, .. }: Discarded,
         client: &impl ClientFacts,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
@@ -656,9 +689,9 @@ impl Forwarding {
             shard.responses.count(status);
             shard.count_first_byte(local.now.since(tx.trace.connected.unwrap_or(local.now)));
             if is_complete {
-                attempt.release(tx.owner, route, buffers, local);
+                attempt.release(tx, route, buffers, local);
             } else {
-                attempt.abort(&mut local.requests.pool);
+                attempt.abort(tx, local);
             }
         }
         let has_body = tx.outgoing.rewind();
@@ -696,13 +729,13 @@ impl Forwarding {
         if let Some(route) = &tx.route {
             self.selection.cancel(&route.service, local);
         }
-        self.abort_attempt(local);
+        self.abort_attempt(tx, local);
         local.requests.timeouts.set(tx.key.index(), None);
     }
 
-    fn abort_attempt(&mut self, local: &mut WorkerLocal) {
+    fn abort_attempt(&mut self, tx: &Transaction, local: &mut WorkerLocal) {
         if let Some(attempt) = self.attempt.take() {
-            attempt.abort(&mut local.requests.pool);
+            attempt.abort(tx, local);
         }
     }
 }

@@ -49,3 +49,13 @@ pub(crate) struct InFlight<'a> {
     pub(crate) service: &'a ServicePlan,
     pub(crate) server: Option<&'a ServerPlan>,
 }
+
+/// A request that the rules have let through to a server or a file, and on which they do not decide again.
+pub(crate) struct Passed<'a> {
+    pub(crate) connection: Key,
+    pub(crate) head: &'a [u8],
+    pub(crate) site: &'a ServicePlan,
+    pub(crate) service: &'a ServicePlan,
+    /// The position of its server in `service`.
+    pub(crate) server: Option<usize>,
+}

@@ -39,11 +39,13 @@ pub(super) struct Responder {
     pub(super) discarded: Option<Discarded>,
 }
 
-/// A response that the client does not get, because its request is retried.
+/// A response that the client does not get.
 #[derive(Clone, Copy)]
 pub(super) struct Discarded {
     pub(super) status: u16,
     pub(super) is_complete: bool,
+    /// The header by which it names a file in place of its body. Without one, the request is retried for its status.
+    pub(super) file_header: Option<&'static str>,
 }
 
 /// The facts about a request that the head of its response depends on.
@@ -99,7 +101,7 @@ impl Responder {
             Part::Head(response)
                 if context.retry_statuses.contains(&response.facts.status) && !self.has_interim =>
             {
-                self.discarded = Some(Discarded { status: response.facts.status, is_complete: false });
+                self.discard(response.facts.status, None);
             }
             Part::Head(response) if response.facts.is_interim() => {
                 let Self { edits, lines, .. } = self;
@@ -116,6 +118,10 @@ impl Responder {
         }
     }
 
+    fn discard(&mut self, status: u16, file_header: Option<&'static str>) {
+        self.discarded = Some(Discarded { status, is_complete: false, file_header });
+    }
+
     fn forward_head(
         &mut self,
         response: &ParsedResponse<'_>,
@@ -125,6 +131,9 @@ impl Responder {
         let Self { edits, lines, .. } = self;
         lines.clear();
         edits.select(response.facts.status, response.lines());
+        if let header @ Some(_) = response.file_header(|name| edits.exempts(name)) {
+            return self.discard(response.facts.status, header);
+        }
         response.write(|name| edits.keeps(name), lines);
         edits.apply(response.facts.status, lines);
         // A browser keeps the last of two cookies with one name, which must be that of this server.

@@ -460,10 +460,9 @@ fn write_head(
     client: &impl ClientFacts,
     out: &mut Vec<u8>,
 ) {
-    let edits = forward.request_edits;
     let changes = RequestChanges {
         target: forward.target,
-        removes: &|name| edits.removes(name),
+        removes: &|name| forward.removes(name),
         filters: &|name| forward.filters(name),
         checked: forward.checked,
         edit: &|head| forward.edit(history, head),

@@ -6,7 +6,7 @@ use cygnet_base::time::Time;
 
 use super::client::{ClientFacts, ClientState};
 use super::exchange::Exchange;
-use super::handle::{ExchangeId, InFlight, Owner, Signal, Version};
+use super::handle::{ExchangeId, InFlight, Owner, Passed, Signal, Version};
 use super::route::Router;
 use super::sink::{Progress, ResponseSink};
 use super::trace::{Finished, Trace};
@@ -15,9 +15,10 @@ use crate::http::Fault;
 use crate::http::message::ParsedRequest;
 use crate::http::rules::History;
 use crate::outcome::Outcome;
-use crate::plan::{ServerState, ServicePlan};
+use crate::plan::{Plan, ServerState, ServicePlan};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::slots::{Key, Slots};
+use crate::proxy::pool::Pool;
 use crate::proxy::reporting::{events, outcomes};
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
@@ -243,7 +244,7 @@ impl ExchangeTable {
     /// Does the periodic work, and returns the signals that are due.
     pub(crate) fn tick(&self, local: &mut WorkerLocal) -> Vec<(Key, Signal)> {
         local.requests.follow_plan();
-        local.requests.pool.tick();
+        local.requests.pool.tick(&mut local.disk, local.now);
         let mut expired = Vec::new();
         local.requests.timeouts.take_expired(&mut expired);
         let expired = expired.into_iter().filter_map(|slot| self.entries.key_at(slot));
@@ -287,6 +288,30 @@ impl ExchangeTable {
             }
         }
         (failed, tunnels)
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
+        self.entries.iter().map(|(key, _)| key)
+    }
+
+    /// Why `plan` no longer accepts the certificate of the request's server.
+    pub(crate) fn server_refusal(&self, key: Key, plan: &Plan, pool: &Pool) -> Option<&'static str> {
+        self.entries.peek(key)?.server_refusal(plan, pool)
+    }
+
+    pub(crate) fn passed(&self, key: Key) -> Option<Passed<'_>> {
+        self.entries.peek(key)?.passed()
+    }
+
+    /// Fails a request whose client is not admitted any more. It has to be advanced, unless it has become a tunnel.
+    pub(crate) fn fail_as_refused(&mut self, key: Key, local: &mut WorkerLocal) {
+        if let Some(exchange) = self.entries.get(key) {
+            exchange.fail_as_refused(local);
+        }
+    }
+
+    pub(crate) fn is_tunnel(&self, connection: Key) -> bool {
+        self.router.is_tunnel(connection)
     }
 
     pub(crate) fn in_flight(&self) -> impl Iterator<Item = InFlight<'_>> {

@@ -16,6 +16,7 @@ use crate::http::message::{ParsedRequest, RequestFacts};
 use crate::http::rules::History;
 use crate::outcome::Outcome;
 use crate::plan::ServicePlan;
+use crate::proxy::disk::spool::SpooledBody;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::events;
@@ -34,6 +35,8 @@ pub(super) struct Transaction {
     /// Shortens the timeouts of the service.
     pub(super) timeout_max: Option<Duration>,
     pub(super) outgoing: Outgoing,
+    /// A buffered body on the disk, until it is sent and no retry can need it.
+    pub(super) spooled: Option<Box<SpooledBody>>,
     pub(super) responder: Responder,
     pub(super) trace: Trace,
     /// Set by a stage that knows more than the status and the end show.
@@ -81,6 +84,7 @@ impl Transaction {
             route: None,
             timeout_max: None,
             outgoing,
+            spooled: None,
             responder,
             trace: Trace { begun: now, parsed: now, ..Trace::default() },
             outcome: None,

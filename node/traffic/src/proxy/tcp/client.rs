@@ -51,6 +51,9 @@ struct Details {
     /// The port of the listener, for servers with the port `*`.
     port: Option<u16>,
     sticky_key: Option<IpAddr>,
+    /// The service whose TLS route the client has taken.
+    routed_from: Option<Arc<ServicePlan>>,
+    /// The service whose TLS routes decide which hosts the client may request.
     routed_by: Option<Arc<ServicePlan>>,
 }
 
@@ -69,6 +72,16 @@ impl Client {
             self.peer = source;
             details.destination = Some(destination);
         }
+    }
+
+    /// Hands the client to the service that a TLS route names.
+    pub(super) fn take_route(&mut self, service: Arc<ServicePlan>) {
+        self.details.get_or_insert_default().routed_from =
+            Some(std::mem::replace(&mut self.service, service));
+    }
+
+    pub(crate) fn routed_from(&self) -> Option<&Arc<ServicePlan>> {
+        self.details.as_ref()?.routed_from.as_ref()
     }
 
     /// Looks up the listener's port. The port in a PROXY protocol header does not count: it could be any port of a server.

@@ -581,10 +581,20 @@ impl Connection {
         matches!(&self.state, State::Relay(relay) if relay.has_lease_of(server))
     }
 
+    /// Why `plan` no longer accepts the certificate of the relay's server.
+    pub(crate) fn server_refusal(&self, plan: &Plan) -> Option<&'static str> {
+        let State::Relay(relay) = &self.state else { return None };
+        let server = relay.server();
+        plan.server_refusal(&self.client.service, server.position() as usize, server.stream.tls()?)
+    }
+
     /// The server, once one is selected.
     pub(crate) fn server(&self) -> Option<&ServerPlan> {
-        let position = self.state.status(&self.client).server?;
-        self.client.service.servers.get(position as usize)
+        self.client.service.servers.get(self.server_position()?)
+    }
+
+    pub(crate) fn server_position(&self) -> Option<usize> {
+        self.state.status(&self.client).server.map(|position| position as usize)
     }
 
     pub(crate) fn info(&self, key: Key, worker: usize) -> ConnectionInfo {

@@ -232,7 +232,7 @@ impl Handshake {
         if let Some(routed) = routed.filter(|_| denial.is_none()) {
             service.state.shard(local.worker.index).routed.add(1);
             routed.state.shard(local.worker.index).accepted.add(1);
-            client.service = routed;
+            client.take_route(routed);
         } else if has_only_routes && is_tls {
             // If the socket fails here, the closing stage finds out.
             let _ = client.stream.send_raw(&UNRECOGNIZED_NAME, true);

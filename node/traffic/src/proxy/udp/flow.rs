@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::recent::Saved;
 use super::sockets::SocketId;
+use super::table::FlowKind;
 use crate::availability::RESOLUTION;
 use crate::balance::FlowFacts;
 use crate::outcome::{ClientResult, FailureCause};
@@ -31,7 +32,7 @@ pub(super) struct Flow {
     /// Bytes so far.
     pub(super) to_client: u64,
     pub(super) from_client: u64,
-    /// Datagrams so far, from the client and from the server. Only whether it was one each matters.
+    /// Datagrams so far, from the client and from the server.
     pub(super) requests: u32,
     pub(super) responses: u32,
     /// The value of `responses` when the kernel last refused to send one.
@@ -179,9 +180,12 @@ impl Flow {
         (self.requests, self.responses) == (1, 1)
     }
 
-    /// Whether nothing more is expected after `idle`: there was one request, and its response has arrived or
-    /// is overdue.
-    pub(super) fn is_done(&self, idle: Duration) -> bool {
-        self.is_settled() || self.requests == 1 && idle >= RESPONSE_TIMEOUT
+    /// Resolvers send the queries for A and AAAA from one port.
+    pub(super) fn kind(&self) -> FlowKind {
+        match (self.requests, self.responses) {
+            (_, 0) | (2, 1) => FlowKind::Waiting,
+            (1, 1) | (2, 2) => FlowKind::Answered,
+            _ => FlowKind::Session,
+        }
     }
 }

@@ -45,6 +45,9 @@ pub(in crate::proxy) trait Host {
     /// Counts and logs that there is no server for a client.
     fn refused(&self, service: &ServicePlan, client: SocketAddr, why: &NoServer, now: Time);
 
+    /// Counts and logs that a client is refused at the limit of flows.
+    fn lacks_room(&self, service: &ServicePlan, client: SocketAddr, now: Time);
+
     /// Logs that a flow to this server could not be started, or that the server refuses its datagrams.
     fn failed(&self, service: &ServicePlan, server: usize, error: &io::Error, now: Time);
 

@@ -9,10 +9,10 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_netlink::sockets::udp::{Origin, Train};
 
-use super::flow::Flow;
+use super::flow::{Flow, RESPONSE_TIMEOUT};
 use super::recent::DATAGRAM_BYTES_MAX;
 use super::sockets::{AfterFlow, Peer, SocketId, Sockets};
-use super::table::{FlowId, GRAIN, Key};
+use super::table::{FlowId, FlowKind, FlowTable, GRAIN, Key};
 use super::{Host, Token, Udp, is_transient};
 use crate::availability::{Evidence, ServerFailure};
 use crate::balance::{Choice, NoServer, Pick, may_retry_datagram, refresh};
@@ -82,6 +82,8 @@ impl Udp {
                 flow.requests = flow.requests.saturating_add(train.count() as u32);
                 flow.from_client += train.bytes.len() as u64;
                 flow.lease.server().shard(self.worker).to_server.add(train.bytes.len() as u64);
+                let kind = flow.kind();
+                listening.flows.set_kind(id, kind, now);
             }
             Err(error) if is_transient(&error) => {}
             Err(error) => {
@@ -108,20 +110,21 @@ impl Udp {
         if let Some(observer) = &service.observer {
             observer.opened(self.worker, key.client);
         }
+        let mut end = End::new(By::Server, Phase::Connect);
         let flow = if host.is_banned(key.client) {
             host.refused(&service, key.client, &NoServer::banned(), now);
             None
+        } else if continuation.is_none() && self.flows >= self.flows_max && !self.make_room(&service, now) {
+            host.lacks_room(&service, key.client, now);
+            end.by = By::Exhausted;
+            None
         } else {
-            if self.flows >= self.flows_max {
-                self.recycle(now);
-            }
             self.choose(&service, key, port, continuation, host, now)
         };
         let Some(flow) = flow else {
             if let Some(observer) = &service.observer {
                 observer.closed(self.worker, key.client, None, 0, 0);
             }
-            let end = End::new(By::Server, Phase::Connect);
             service.state.shard(self.worker).count_end(Duration::ZERO, end);
             if service.is_logged {
                 self.log_records.push((service, record(key.client, None, end, now)));
@@ -198,7 +201,7 @@ impl Udp {
     }
 
     /// Returns a connected and registered socket. If descriptors or ports are used up, it closes a socket in
-    /// quarantine, or else ends the oldest flow, and tries once more.
+    /// quarantine, or else ends a flow that is not in use, and tries once more.
     fn connect(
         &mut self,
         server: &ServerPlan,
@@ -217,7 +220,7 @@ impl Udp {
         let mut connected = connect(&mut self.sockets);
         if connected.as_ref().is_err_and(is_used_up) {
             if !self.sockets.close_quarantined() {
-                self.recycle(now);
+                self.make_room(service, now);
                 self.sockets.close_quarantined();
             }
             connected = connect(&mut self.sockets);
@@ -233,18 +236,29 @@ impl Udp {
         Ok(id)
     }
 
-    /// Evicts a flow for a new one: the oldest of the listener that has the most, so that a flood at one service ends
-    /// no idle flow of another. Listeners whose oldest flow expects no more responses are preferred.
-    fn recycle(&mut self, now: Time) {
-        let oldest = self.listeners.iter().enumerate().filter_map(|(index, listening)| {
+    /// Ends a flow to make room for a new one of `service`. Returns false if all flows are in use.
+    fn make_room(&mut self, service: &ServicePlan, now: Time) -> bool {
+        let is_overdue = |(_, seen): &(FlowId, Time)| now.since(*seen) >= RESPONSE_TIMEOUT;
+        let replaces_any = service.settings.quirks.replaces_active_flows;
+        let spare = self
+            .find_flow(|flows| flows.oldest_of(FlowKind::Answered))
+            .or_else(|| self.find_flow(|flows| flows.oldest_of(FlowKind::Waiting).filter(is_overdue)))
+            .or_else(|| self.find_flow(|flows| flows.oldest().filter(|_| replaces_any)));
+        let Some((index, flow)) = spare else { return false };
+        self.end(index, flow, now);
+        true
+    }
+
+    /// The flow that `find` selects at the listener with the most flows, so that a flood pays for its own room.
+    fn find_flow(
+        &self,
+        find: impl Fn(&FlowTable<Flow>) -> Option<(FlowId, Time)>,
+    ) -> Option<(usize, FlowId)> {
+        let found = self.listeners.iter().enumerate().filter_map(|(index, listening)| {
             let flows = &listening.as_ref()?.flows;
-            let (id, seen) = flows.oldest()?;
-            let is_done = flows.get(id).is_some_and(|(_, flow)| flow.is_done(now.since(seen)));
-            Some(((is_done, flows.len()), index, id))
+            Some((flows.len(), index, find(flows)?.0))
         });
-        if let Some((_, index, flow)) = oldest.max_by_key(|(worth, ..)| *worth) {
-            self.end(index, flow, now);
-        }
+        found.max_by_key(|(count, ..)| *count).map(|(_, index, flow)| (index, flow))
     }
 
     /// Handles an error of a flow's socket, usually from ICMP.

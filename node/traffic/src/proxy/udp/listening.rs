@@ -85,7 +85,7 @@ impl Listening {
     }
 
     /// Continues the flows of the previous process, and returns how many go on. `index`: the position of this listener.
-    /// A flow ends if its server is gone.
+    /// A flow ends if its server is gone, or its client is refused now.
     pub(super) fn resume(
         &mut self,
         mut flows: Vec<PassedFlow>,
@@ -101,6 +101,9 @@ impl Listening {
         let port = service.has_same_port.then_some(self.at.port());
         for PassedFlow { state, socket } in flows {
             let Some(server) = find_server(service, &state, port) else { continue };
+            if service.refuses(state.client, Some(server)) {
+                continue;
+            }
             // The flow exists already, so no limit of the server refuses it.
             let Some(lease) = service.servers[server].state.reserve(0) else { continue };
             let Ok(id) = sockets.adopt(socket.into(), state.target, state.coalesces, now) else { continue };
@@ -110,8 +113,12 @@ impl Listening {
             flow.is_data = service.is_data_port(server, port);
             let key = Key { client: state.client, to: state.to };
             let seen = now - state.idle.min(now.since(Time::ZERO));
+            let kind = flow.kind();
             match is_watched.then(|| self.flows.insert(key, seen, flow)).flatten() {
-                Some(flow) => sockets.set_owner(id, (index, flow)),
+                Some(flow) => {
+                    self.flows.set_kind(flow, kind, seen);
+                    sockets.set_owner(id, (index, flow));
+                }
                 None => sockets.close(id),
             }
         }

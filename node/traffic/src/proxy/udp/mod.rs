@@ -12,7 +12,7 @@
 //! the flow too, and responses are sent from it. A flow keeps its server and its socket for its whole life, so a
 //! response can only reach the client whose datagrams went out through this socket. Sockets are used again for later
 //! flows, after a quarantine in which nothing arrived (`quarantine.rs`). The number of flows per worker is limited; a
-//! new one evicts an old one (`life.rs`). An upgrade passes the flows with their sockets to the new process (`passed.rs`).
+//! new one replaces a finished one, or is refused (`life.rs`). An upgrade passes the flows with their sockets to the new process (`passed.rs`).
 //!
 //! If a server refuses a datagram (ICMP), the flow ends, and a copy of the datagram (`recent.rs`) opens a new one.
 //! A flow that has had responses first waits for the restart of its server ([`crate::balance::FlowFacts`]).
@@ -354,6 +354,21 @@ impl Udp {
         (0..count).map(per_worker).sum()
     }
 
+    /// Ends the flows whose clients the access lists refuse, and reports each.
+    pub(super) fn end_refused(&mut self, now: Time, report: impl Fn(&ServicePlan, SocketAddr)) {
+        for index in 0..self.listeners.len() {
+            let Some(listening) = &self.listeners[index] else { continue };
+            let service = Arc::clone(&listening.service);
+            self.end_matching(index, now, |key, flow| {
+                let is_refused = service.refuses(key.client, Some(flow.server));
+                if is_refused {
+                    report(&service, key.client);
+                }
+                is_refused
+            });
+        }
+    }
+
     fn end_matching(&mut self, index: usize, now: Time, which: impl Fn(&Key, &Flow) -> bool) -> usize {
         let mut those = Vec::new();
         if let Some(listening) = &self.listeners[index] {
@@ -443,7 +458,7 @@ impl Udp {
     }
 
     /// Forwards one response, or several that the kernel has coalesced (`UDP_GRO`).
-    fn forward_response(&mut self, index: usize, flow: FlowId, id: SocketId, now: Time) -> io::Result<()> {
+    fn forward_response(&mut self, index: usize, flow_id: FlowId, id: SocketId, now: Time) -> io::Result<()> {
         if self.batches.as_ref().is_some_and(|batches| batches.through != index || batches.outbox.is_full()) {
             self.flush();
         }
@@ -454,8 +469,8 @@ impl Udp {
         batches.through = index;
         let Some(room) = batches.outbox.room() else { return Ok(()) };
         let (length, segment) = self.sockets.receive(id, room)?;
-        batches.senders[batches.outbox.len()] = Some(flow);
-        if let Some((key, flow)) = listening.flows.touch(flow, now) {
+        batches.senders[batches.outbox.len()] = Some(flow_id);
+        if let Some((key, flow)) = listening.flows.touch(flow_id, now) {
             let answers = segment.map_or(1, |segment| length.div_ceil(segment.get().into()));
             batches.outbox.push(length, segment, key.client, key.to);
             if flow.responses == 0 {
@@ -474,6 +489,8 @@ impl Udp {
             flow.responses = flow.responses.saturating_add(answers as u32);
             flow.to_client += length as u64;
             flow.lease.server().shard(self.worker).to_client.add(length as u64);
+            let kind = flow.kind();
+            listening.flows.set_kind(flow_id, kind, now);
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Finds the flow of a datagram: one table per listener and worker.
 //!
-//! The flows are linked in the order in which they were last used, so the oldest is found at once. A busy
-//! flow moves in that list once per [`GRAIN`], not once per datagram.
+//! The flows of each [`FlowKind`] are linked in the order in which they were last used, so the oldest is found at once. A busy
+//! flow moves in its list once per [`GRAIN`], not once per datagram.
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -51,6 +51,24 @@ fn write(address: SocketAddr, state: &mut impl Hasher) {
     }
 }
 
+/// What the datagrams of a flow show of its future. That decides whether a new flow may replace it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FlowKind {
+    /// Its client has got no response, or not all of them.
+    Waiting,
+    /// It had one or two queries, each with its response.
+    Answered,
+    /// Any other, such as a call or a tunnel.
+    Session,
+}
+
+/// The ends of the list of one [`FlowKind`].
+#[derive(Clone, Copy, Debug)]
+struct List {
+    oldest: u32,
+    newest: u32,
+}
+
 /// A flow's position in its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FlowId(u32);
@@ -58,6 +76,7 @@ pub(super) struct FlowId(u32);
 #[derive(Debug)]
 struct Entry<T> {
     key: Key,
+    kind: FlowKind,
     seen: Time,
     older: u32,
     newer: u32,
@@ -70,13 +89,14 @@ pub(super) struct FlowTable<T> {
     positions: HashMap<Key, u32>,
     entries: Vec<Option<Entry<T>>>,
     free: Vec<u32>,
-    oldest: u32,
-    newest: u32,
+    /// Indexed by [`FlowKind`].
+    lists: [List; 3],
 }
 
 impl<T> Default for FlowTable<T> {
     fn default() -> Self {
-        Self { positions: HashMap::new(), entries: Vec::new(), free: Vec::new(), oldest: NONE, newest: NONE }
+        let lists = [List { oldest: NONE, newest: NONE }; 3];
+        Self { positions: HashMap::new(), entries: Vec::new(), free: Vec::new(), lists }
     }
 }
 
@@ -105,12 +125,24 @@ impl<T> FlowTable<T> {
         self.entry_mut(id.0).map(|entry| (&entry.key, &mut entry.value))
     }
 
-    /// Adds a flow. `None` if there is one with this key already, or 2^32 - 1 of them.
+    /// Sets the kind of a flow that was used just now.
+    pub(super) fn set_kind(&mut self, id: FlowId, kind: FlowKind, now: Time) {
+        if self.entry(id.0).is_none_or(|entry| entry.kind == kind) {
+            return;
+        }
+        self.unlink(id.0);
+        if let Some(entry) = self.entry_mut(id.0) {
+            entry.kind = kind;
+        }
+        self.link(id.0, now);
+    }
+
+    /// Adds a waiting flow. `None` if there is one with this key already, or 2^32 - 1 of them.
     pub(super) fn insert(&mut self, key: Key, now: Time, value: T) -> Option<FlowId> {
         if self.positions.contains_key(&key) {
             return None;
         }
-        let entry = Some(Entry { key, seen: now, older: NONE, newer: NONE, value });
+        let entry = Some(Entry { key, kind: FlowKind::Waiting, seen: now, older: NONE, newer: NONE, value });
         let at = match self.free.pop() {
             Some(at) => {
                 self.entries[at as usize] = entry;
@@ -139,7 +171,14 @@ impl<T> FlowTable<T> {
 
     /// The flow that was unused for the longest time, and since when.
     pub(super) fn oldest(&self) -> Option<(FlowId, Time)> {
-        self.entry(self.oldest).map(|entry| (FlowId(self.oldest), entry.seen))
+        let kinds = [FlowKind::Waiting, FlowKind::Answered, FlowKind::Session].into_iter();
+        kinds.filter_map(|kind| self.oldest_of(kind)).min_by_key(|(_, seen)| *seen)
+    }
+
+    /// The same among the flows of one kind.
+    pub(super) fn oldest_of(&self, kind: FlowKind) -> Option<(FlowId, Time)> {
+        let at = self.lists[kind as usize].oldest;
+        self.entry(at).map(|entry| (FlowId(at), entry.seen))
     }
 
     /// When the flow was last used, or up to [`GRAIN`] before that.
@@ -182,26 +221,27 @@ impl<T> FlowTable<T> {
 
     /// Links a flow in as the most recently used.
     fn link(&mut self, at: u32, now: Time) {
-        let older = self.newest;
+        let Some(list) = self.entry(at).map(|entry| entry.kind as usize) else { return };
+        let older = self.lists[list].newest;
         if let Some(entry) = self.entry_mut(at) {
             (entry.seen, entry.older, entry.newer) = (now, older, NONE);
         }
         match self.entry_mut(older) {
             Some(before) => before.newer = at,
-            None => self.oldest = at,
+            None => self.lists[list].oldest = at,
         }
-        self.newest = at;
+        self.lists[list].newest = at;
     }
 
     fn unlink(&mut self, at: u32) {
-        let Some((older, newer)) = self.entry(at).map(|entry| (entry.older, entry.newer)) else { return };
+        let Some(&Entry { kind, older, newer, .. }) = self.entry(at) else { return };
         match self.entry_mut(older) {
             Some(before) => before.newer = newer,
-            None => self.oldest = newer,
+            None => self.lists[kind as usize].oldest = newer,
         }
         match self.entry_mut(newer) {
             Some(after) => after.older = older,
-            None => self.newest = older,
+            None => self.lists[kind as usize].newest = older,
         }
     }
 }
@@ -291,6 +331,8 @@ mod tests {
                             Some(flow) => prop_assert_eq!(table.touch(flow, at(now)), Some((&key(client), &mut client.clone()))),
                             None => prop_assert!(table.insert(key(client), at(now), client).is_some()),
                         }
+                        let kind = [FlowKind::Waiting, FlowKind::Answered, FlowKind::Session][now as usize / 100 % 3];
+                        table.set_kind(table.find(&key(client)).unwrap(), kind, at(now));
                         model.retain(|known| *known != client);
                         model.push(client);
                     }

@@ -159,7 +159,10 @@ impl Progress {
         let established = Established {
             server_name: ssl.servername(NameType::HOST_NAME).unwrap_or_default().to_owned(),
             verification: self.verification,
-            certificate: verifies.then(|| ClientCertificate::of(ssl)).flatten().map(Box::new),
+            certificate: verifies
+                .then(|| ClientCertificate::of(ssl, self.verification))
+                .flatten()
+                .map(Box::new),
         };
         self.state = State::Done;
         Ok(Some(established))

@@ -100,7 +100,7 @@ impl HeaderEdits {
     }
 
     fn is_empty(&self) -> bool {
-        self.names.is_empty() && self.patterns.is_empty() && self.steps.is_empty()
+        self.names.is_empty() && self.patterns.is_empty() && self.exempt.is_empty() && self.steps.is_empty()
     }
 
     /// Whether a header is dropped, be it the sender's or the proxy's own.

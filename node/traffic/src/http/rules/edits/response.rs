@@ -55,6 +55,12 @@ impl ResponseEdits {
         self.edits().is_none_or(|edits| !edits.removes(name) && !edits.filters(name))
     }
 
+    /// Whether an edit with the value `true` passes a server's header on.
+    #[must_use]
+    pub fn exempts(&self, name: &[u8]) -> bool {
+        self.edits().is_some_and(|edits| edits.exempts(name)) && self.keeps(name)
+    }
+
     #[must_use]
     pub fn removes_trailer(&self, name: &[u8]) -> bool {
         self.edits().is_some_and(|edits| edits.removes_trailer(name))

@@ -14,9 +14,10 @@ use crate::ending::{By, End, Phase};
 use crate::http::Fault;
 use crate::http::message::BodyLength;
 use crate::outcome::Outcome;
-use crate::proxy::disk::spool::{Share, Spool};
-use crate::proxy::disk::{Reader, Task};
+use crate::proxy::disk::Task;
+use crate::proxy::disk::spool::{Spool, SpooledBody};
 use crate::proxy::io::buffers::Buffers;
+use crate::proxy::io::reactor::Token;
 use crate::proxy::worker_local::WorkerLocal;
 
 /// The longest body that stays in memory.
@@ -24,6 +25,7 @@ const MEMORY_MAX: usize = 256 * 1024;
 /// The memory for incomplete bodies over all workers. Beyond it, shorter ones go to the disk too.
 const ALL_MEMORY_MAX: usize = 64 * 1024 * 1024;
 
+pub(super) const BODY_TOO_LARGE: Fault = Fault { status: 413, reason: "the request's body is too large" };
 const NO_ROOM: Fault = Fault { status: 503, reason: "the request's body cannot be stored; try again later" };
 
 pub(super) struct Buffering {
@@ -41,13 +43,6 @@ enum Store {
     Written(Spool),
 }
 
-/// A complete body on the disk, on its way to a server.
-pub(super) struct SpooledBody {
-    reader: Reader,
-    _share: Share,
-    _counted: Option<Rc<()>>,
-}
-
 impl Buffering {
     pub(super) fn begin(tx: &mut Transaction, local: &mut WorkerLocal) -> Box<Self> {
         restart_timeout(tx, local);
@@ -59,14 +54,16 @@ impl Buffering {
         if let Store::Writing(_, length) = self.store { length } else { 0 }
     }
 
-    /// A complete body is left in `tx`, or in `spooled`.
+    /// A complete body is left in `tx`.
     pub(super) fn advance(
         &mut self,
         tx: &mut Transaction,
-        spooled: &mut Option<Box<SpooledBody>>,
         sink: &mut impl ResponseSink,
         local: &mut WorkerLocal,
     ) -> Step {
+        if let Err(fault) = check_length(tx, local) {
+            return tx.fail(fault, End::new(By::Proxy, Phase::Request));
+        }
         if std::mem::take(&mut tx.facts.expects_continue) && !tx.outgoing.has_ended() {
             sink.interim(b"HTTP/1.1 100 Continue\r\n");
         }
@@ -86,9 +83,8 @@ impl Buffering {
         let mut stored = Stored::InMemory;
         if let Store::Memory(body) = &mut self.store {
             tx.outgoing.restart(std::mem::take(body), true);
-        } else if let Store::Written(Spool { open, share }) = self.take_store() {
-            let reader = Reader::new(Arc::clone(&local.worker.spool.directory), open, 0..length);
-            *spooled = Some(Box::new(SpooledBody { reader, _share: share, _counted: self.counted.take() }));
+        } else if let Store::Written(spool) = self.take_store() {
+            tx.spooled = Some(Box::new(SpooledBody::new(spool, self.counted.take())));
             tx.outgoing.restart(Vec::new(), false);
             stored = Stored::OnDisk;
         }
@@ -137,7 +133,7 @@ impl Buffering {
         tx: &Transaction,
         local: &mut WorkerLocal,
     ) -> io::Result<Store> {
-        let expected = if let BodyLength::Known(length) = tx.facts.body { length } else { body.len() as u64 };
+        let expected = expected_length(tx);
         self.charge(body.capacity(), local);
         let has_room = local.requests.buffered <= ALL_MEMORY_MAX / local.worker.count;
         if expected <= MEMORY_MAX as u64 && (has_room || tx.outgoing.has_ended()) {
@@ -150,7 +146,12 @@ impl Buffering {
         }
         let permit = local.worker.capacity.acquire_descriptor().ok_or(rustix::io::Errno::MFILE)?;
         self.counted = Some(Rc::clone(&local.requests.spooled_uploads));
-        Ok(write(move || Spool::create(space, permit), body, tx, local))
+        let create = move || {
+            let spool = Spool::create(space, permit)?;
+            spool.expect(expected)?;
+            Ok(spool)
+        };
+        Ok(write(create, body, tx, local))
     }
 
     fn take_store(&mut self) -> Store {
@@ -163,29 +164,44 @@ impl Buffering {
     }
 }
 
-impl SpooledBody {
-    /// Passes the next block on. Returns false if the disk is awaited.
-    pub(super) fn feed(
-        &mut self,
-        tx: &mut Transaction,
-        buffers: &mut Buffers,
-        local: &mut WorkerLocal,
-    ) -> Result<bool, Fault> {
-        // A retry begins the body again.
-        self.reader.seek(tx.outgoing.received());
-        let block =
-            self.reader.read(local.requests.upload_block(), &mut buffers.plain, tx.key, &mut local.disk);
-        let Some(block) = block.map_err(|error| report(&error, tx, local))? else { return Ok(false) };
-        tx.outgoing.push(block);
-        if self.reader.is_done() {
-            tx.outgoing.push_end(b"");
-        }
-        Ok(true)
+/// Passes the next block of a body on the disk to `tx.outgoing`. Returns false if the disk is awaited.
+pub(super) fn feed(
+    tx: &mut Transaction,
+    buffers: &mut Buffers,
+    local: &mut WorkerLocal,
+) -> Result<bool, Fault> {
+    let Some(SpooledBody { reader, .. }) = tx.spooled.as_deref_mut() else { return Ok(false) };
+    // A retry begins the body again.
+    reader.seek(tx.outgoing.received());
+    let limit = local.requests.upload_block();
+    match reader.read(limit, &mut buffers.plain, Token::Exchange(tx.key), &mut local.disk) {
+        Ok(Some(block)) => tx.outgoing.push(block),
+        Ok(None) => return Ok(false),
+        Err(error) => return Err(report(&error, tx, local)),
     }
+    if reader.is_done() {
+        tx.outgoing.push_end(b"");
+    }
+    Ok(true)
+}
 
-    pub(super) fn close(self, local: &mut WorkerLocal) {
-        self.reader.close(&mut local.disk);
+/// The declared length of the body, or else its length so far.
+fn expected_length(tx: &Transaction) -> u64 {
+    if let BodyLength::Known(length) = tx.facts.body { length } else { tx.outgoing.received() }
+}
+
+/// Refuses a body that is too large for any buffer. That is the client's fault, and no lack of space.
+fn check_length(tx: &Transaction, local: &WorkerLocal) -> Result<(), Fault> {
+    let max_body = tx.route.as_ref().and_then(|route| route.max_body);
+    let limit = local.worker.spool.body_max(max_body).max(MEMORY_MAX as u64);
+    if expected_length(tx) <= limit {
+        return Ok(());
     }
+    let remedy = if max_body.is_some() { "give state_dir a larger disk" } else { "set `max_body`" };
+    let cause =
+        format!("its body exceeds the {} MiB that are buffered; to accept more, {remedy}", limit >> 20);
+    tx.report(&cause, local);
+    Err(BODY_TOO_LARGE)
 }
 
 fn write(
@@ -196,7 +212,7 @@ fn write(
 ) -> Store {
     let length = data.len();
     Store::Writing(
-        local.disk.run(&local.worker.spool.directory, tx.key, move || {
+        local.disk.run(&local.worker.spool.directory, Token::Exchange(tx.key), move || {
             spool().and_then(|mut spool| spool.append(&data, 100).map(|()| spool))
         }),
         length,

@@ -18,6 +18,7 @@ use crate::outcome::Outcome;
 use crate::proxy::disk::spool::Spool;
 use crate::proxy::disk::{Reader, Task};
 use crate::proxy::io::buffers::Buffers;
+use crate::proxy::io::reactor::Token;
 use crate::proxy::requests::route::Route;
 use crate::proxy::requests::sink::{Progress, ResponseHead, ResponseSink};
 use crate::proxy::requests::transaction::{Step, Transaction};
@@ -175,7 +176,8 @@ impl ResponseBuffer {
         match self.reader.as_mut().filter(|reader| !reader.is_done()) {
             _ if limit == 0 => Ok(false),
             Some(reader) => {
-                let block = reader.read(limit, &mut buffers.plain, tx.key, &mut local.disk)?;
+                let block =
+                    reader.read(limit, &mut buffers.plain, Token::Exchange(tx.key), &mut local.disk)?;
                 Ok(block.map(|block| sink.data(block)).is_some())
             }
             None if self.writing.is_some() || self.inlet.block.is_empty() => Ok(false),
@@ -195,7 +197,7 @@ impl ResponseBuffer {
         let permit = spool.is_none().then(|| local.worker.capacity.acquire_descriptor()).flatten();
         let block = std::mem::take(&mut self.inlet.block);
         self.in_flight = block.len();
-        self.writing = Some(local.disk.run(&directory, tx.key, move || {
+        self.writing = Some(local.disk.run(&directory, Token::Exchange(tx.key), move || {
             let create = || Spool::create(space, permit.ok_or(rustix::io::Errno::MFILE)?);
             match spool.map_or_else(create, Ok) {
                 Ok(mut spool) => {

@@ -20,6 +20,7 @@ use crate::http::rules::FileRequest;
 use crate::outcome::Outcome;
 use crate::proxy::disk::{OpenFile, Reader, STALL_TIMEOUT, Spliced, Task};
 use crate::proxy::io::buffers::Buffers;
+use crate::proxy::io::reactor::Token;
 use crate::proxy::worker_local::WorkerLocal;
 
 /// How long a response that has begun waits for the disk.
@@ -53,11 +54,9 @@ impl Serving {
         let mut state = State::Stalled;
         if local.disk.admits(&root, local.now) {
             let (path, state_dir) = (Arc::clone(&root), local.worker.state_dir);
-            state = State::Opening(
-                local
-                    .disk
-                    .run_in(&root, tx.key, move |opened| lookup::find(&path, opened, &wanted, state_dir)),
-            );
+            state = State::Opening(local.disk.run_in(&root, Token::Exchange(tx.key), move |opened| {
+                lookup::find(&path, opened, &wanted, state_dir)
+            }));
             tx.set_timeout(Some(STALL_TIMEOUT), local);
         }
         Box::new(Self { root, has_servers, permitted, state })
@@ -250,7 +249,10 @@ fn send_block(
                 Spliced::Unavailable(most) => limit = limit.min(most),
             }
         }
-        match reader.read(limit, &mut buffers.plain, tx.key, &mut local.disk).map_err(FileFailure::File)? {
+        match reader
+            .read(limit, &mut buffers.plain, Token::Exchange(tx.key), &mut local.disk)
+            .map_err(FileFailure::File)?
+        {
             Some(block) => tx.send_own_data(block, sink, local),
             None => return wait_for_disk(was_waiting, tx, local),
         }

@@ -42,6 +42,9 @@ pub(crate) trait ClientStream {
     /// Drops the unread data of the request, and all that follows it. The client can go on sending.
     fn discard_body(&mut self);
 
+    /// The bytes of the request so far, if its clients miss an early response unless they can send the whole body.
+    fn upload_progress(&self) -> Option<usize>;
+
     /// Sends an interim or final head, which is given as the text of HTTP/1.1.
     fn send_head(&mut self, text: &[u8], is_last: bool) -> Result<(), Untranslatable>;
 

@@ -39,6 +39,8 @@ pub(super) struct Request {
     reset: Option<Reset>,
     /// Until when the rest of the body is dropped, after an early response.
     lingers_until: Option<Time>,
+    /// [`ClientStream::upload_progress`] when that time was last extended.
+    upload_progress: Option<usize>,
     /// The pending bytes at the last output, and since when they have not changed.
     stall: Option<(usize, Time)>,
 }
@@ -64,6 +66,7 @@ impl Request {
             charge,
             reset: None,
             lingers_until: None,
+            upload_progress: None,
             stall: None,
         }
     }
@@ -194,6 +197,12 @@ impl Request {
 
     /// Whether nothing is left to do. Sends the reset of a truncated response when that is due.
     pub(super) fn settle(&mut self, stream: &mut impl ClientStream, now: Time) -> bool {
+        if let Some(until) = &mut self.lingers_until
+            && self.upload_progress != stream.upload_progress()
+        {
+            self.upload_progress = stream.upload_progress();
+            *until = now + DISCARD_TIMEOUT;
+        }
         self.lingers_until.take_if(|until| now >= *until || !stream.is_receiving());
         if self.exchange.is_some() || self.lingers_until.is_some() || stream.pending() > 0 {
             return false;

@@ -1,5 +1,7 @@
 //! The transport of an attempt, whichever protocol its server speaks.
 
+use cygnet_base::time::Time;
+
 use super::fastcgi::FastCgiServer;
 use super::http1::Http1Server;
 use super::http2::Http2Server;
@@ -10,10 +12,11 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::splice::{FilledPipe, PipePool};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::Pool;
-use crate::proxy::requests::handle::Owner;
 use crate::proxy::requests::outgoing::Outgoing;
 use crate::proxy::requests::route::Route;
+use crate::proxy::requests::transaction::Transaction;
 use crate::proxy::worker_local::WorkerLocal;
+use crate::tls::Session;
 
 /// An enum, because a trait object would cost each request an allocation.
 pub(in crate::proxy::requests) enum AnyTransport {
@@ -64,8 +67,12 @@ impl Transport for AnyTransport {
         delegate!(self.receive(limit, buffers, local, deliver))
     }
 
-    fn take_stderr(&mut self) -> Vec<u8> {
-        delegate!(self.take_stderr())
+    fn log_script(&mut self, route: &Route, position: usize, now: Time) {
+        delegate!(self.log_script(route, position, now));
+    }
+
+    fn tls<'a>(&'a self, pool: &'a Pool) -> Option<&'a Session> {
+        delegate!(self.tls(pool))
     }
 
     fn on_ready(&mut self, ready: Ready) {
@@ -98,17 +105,17 @@ impl Transport for AnyTransport {
 
     fn release(
         self,
-        owner: Owner,
+        tx: &Transaction,
         route: &Route,
         position: usize,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) {
-        delegate!(self.release(owner, route, position, buffers, local));
+        delegate!(self.release(tx, route, position, buffers, local));
     }
 
-    fn abort(self, pool: &mut Pool) {
-        delegate!(self.abort(pool));
+    fn abort(self, tx: &Transaction, position: usize, local: &mut WorkerLocal) {
+        delegate!(self.abort(tx, position, local));
     }
 
     fn into_stream(self, pool: &mut Pool) -> Option<Stream> {

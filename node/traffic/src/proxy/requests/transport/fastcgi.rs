@@ -1,5 +1,7 @@
 //! A FastCGI connection to a server. It carries one attempt of an exchange, and then ends.
 
+use cygnet_base::time::Time;
+
 use super::{Broken, Transport};
 use crate::http::fastcgi::{self, Failure, ResponseReader};
 use crate::http::message::{ParsedResponse, Part, RequestFacts};
@@ -9,13 +11,15 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::{FilledPipe, PipePool};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::Pool;
-use crate::proxy::pool::finishing::Finishing;
+use crate::proxy::pool::finishing::{Afterwards, Finishing};
 use crate::proxy::pool::idle::Scope;
+use crate::proxy::reporting::events;
 use crate::proxy::requests::awaited::Awaited;
-use crate::proxy::requests::handle::Owner;
 use crate::proxy::requests::outgoing::Outgoing;
 use crate::proxy::requests::route::Route;
+use crate::proxy::requests::transaction::Transaction;
 use crate::proxy::worker_local::WorkerLocal;
+use crate::tls::Session;
 
 pub(in crate::proxy::requests) struct FastCgiServer {
     /// The connection's entry in the pool, which directs its events.
@@ -23,6 +27,8 @@ pub(in crate::proxy::requests) struct FastCgiServer {
     stream: Stream,
     reader: ResponseReader,
     sending: Sending,
+    /// The bytes of the body that the stream has got.
+    body_sent: u64,
     has_received: bool,
     /// Whether the client waits for status 100 before it sends its body. FastCGI has no such response.
     owes_continue: bool,
@@ -45,6 +51,7 @@ impl FastCgiServer {
             stream,
             reader: ResponseReader::new(request),
             sending: Sending::Unsent,
+            body_sent: 0,
             has_received: false,
             owes_continue: request.expects_continue,
         }
@@ -55,6 +62,36 @@ impl FastCgiServer {
         let _ = self.stream.write(b"", true, &mut buffers.scratch);
         let _ = self.stream.socket.shutdown_write();
         self.sending = Sending::Closed;
+    }
+
+    fn close(mut self, route: &Route, position: usize, local: &mut WorkerLocal) {
+        let (service, script) = (&route.service, route.script.as_deref().unwrap_or_default());
+        let end = self.reader.take_stderr_end();
+        events::script_stderr(service, &service.servers[position], local.now, script, &end);
+        local.requests.pool.discard(self.key, Scope::Shared);
+    }
+
+    /// Hands the connection to the pool, with the unsent part of a buffered body.
+    fn finish(
+        self,
+        afterwards: Afterwards,
+        tx: &Transaction,
+        route: &Route,
+        position: usize,
+        local: &mut WorkerLocal,
+    ) {
+        let unsent = tx.spooled.as_ref().filter(|_| self.sending == Sending::Partial);
+        let connection = Finishing {
+            stream: self.stream,
+            reader: self.reader,
+            service: route.service.clone(),
+            position,
+            script: route.script.clone().unwrap_or_default(),
+            rest: unsent.map(|body| body.rest(self.body_sent)),
+            afterwards,
+            running_timeout: None,
+        };
+        local.requests.pool.finish(self.key, connection);
     }
 
     fn broken(&self) -> Broken {
@@ -89,6 +126,7 @@ impl Transport for FastCgiServer {
             Err(_) if self.sending == Sending::Unsent => return Err(Broken::Unprocessed),
             Err(_) => Sending::Closed,
         };
+        self.body_sent += request.unsent_data().len() as u64;
         request.mark_sent();
         Ok(())
     }
@@ -131,8 +169,17 @@ impl Transport for FastCgiServer {
         }
     }
 
-    fn take_stderr(&mut self) -> Vec<u8> {
-        self.reader.take_stderr()
+    fn log_script(&mut self, route: &Route, position: usize, now: Time) {
+        let (service, script) = (&route.service, route.script.as_deref().unwrap_or_default());
+        let server = &service.servers[position];
+        events::script_stderr(service, server, now, script, &self.reader.take_stderr());
+        if let Some(dropped) = self.reader.take_dropped_lines() {
+            events::script_dropped_lines(service, server, now, script, &dropped);
+        }
+    }
+
+    fn tls<'a>(&'a self, _: &'a Pool) -> Option<&'a Session> {
+        self.stream.tls()
     }
 
     fn on_ready(&mut self, ready: Ready) {
@@ -168,7 +215,7 @@ impl Transport for FastCgiServer {
     /// Leaves the connection to the pool while the script still runs.
     fn release(
         mut self,
-        _: Owner,
+        tx: &Transaction,
         route: &Route,
         position: usize,
         buffers: &mut Buffers,
@@ -178,31 +225,31 @@ impl Transport for FastCgiServer {
         if !route.service.servers[position].address.is_unix() {
             self.stream.socket.reset_on_close();
         }
-        if self.reader.has_ended() {
-            return local.requests.pool.discard(self.key, Scope::Shared);
-        }
-        // The rest of the body does not follow, and PHP would keep its worker waiting for it.
-        if self.sending == Sending::Partial {
+        // The rest of a streamed body does not follow, and PHP would keep its worker waiting for it.
+        if self.sending == Sending::Partial && tx.spooled.is_none() && !self.reader.has_ended() {
             self.shut_down(buffers);
         }
+        if self.reader.has_ended() {
+            return self.close(route, position, local);
+        }
         let timeout = Awaited::ResponseHead.timeout(&RequestFacts::default(), &route.service.settings);
-        let connection = Finishing {
-            stream: self.stream,
-            reader: self.reader,
-            service: route.service.clone(),
-            position,
-            script: route.script.clone().unwrap_or_default(),
-        };
-        local.requests.pool.finish(self.key, connection, timeout);
+        self.finish(Afterwards::Read(timeout), tx, route, position, local);
     }
 
-    fn abort(self, pool: &mut Pool) {
+    /// Leaves the connection to the pool while a buffered body is on its way.
+    fn abort(mut self, tx: &Transaction, position: usize, local: &mut WorkerLocal) {
         self.stream.socket.reset_on_close();
-        pool.discard(self.key, Scope::Shared);
+        let Some(route) = &tx.route else { return local.requests.pool.discard(self.key, Scope::Shared) };
+        if tx.history.buffered.is_none() || self.sending == Sending::Unsent {
+            return self.close(route, position, local);
+        }
+        self.reader.abandon();
+        self.finish(Afterwards::Close, tx, route, position, local);
     }
 
     fn into_stream(self, pool: &mut Pool) -> Option<Stream> {
-        self.abort(pool);
+        self.stream.socket.reset_on_close();
+        pool.discard(self.key, Scope::Shared);
         None
     }
 }

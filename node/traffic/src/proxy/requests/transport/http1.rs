@@ -13,10 +13,11 @@ use crate::proxy::io::splice::{FilledPipe, PipePool};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::idle::{Idle, Scope};
 use crate::proxy::pool::{Pool, is_quiet};
-use crate::proxy::requests::handle::Owner;
 use crate::proxy::requests::outgoing::Outgoing;
 use crate::proxy::requests::route::Route;
+use crate::proxy::requests::transaction::Transaction;
 use crate::proxy::worker_local::WorkerLocal;
+use crate::tls::Session;
 
 /// How long before the server's own `Keep-Alive` timeout a connection is closed.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
@@ -160,6 +161,10 @@ impl Transport for Http1Server {
         Ok(self.stream.may_have_input())
     }
 
+    fn tls<'a>(&'a self, _: &'a Pool) -> Option<&'a Session> {
+        self.stream.tls()
+    }
+
     fn on_ready(&mut self, ready: Ready) {
         self.stream.socket.mark_ready(ready);
     }
@@ -203,12 +208,13 @@ impl Transport for Http1Server {
     /// Returns the connection to the pool if it is fit for another request, or closes it.
     fn release(
         mut self,
-        owner: Owner,
+        tx: &Transaction,
         route: &Route,
         position: usize,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) {
+        let owner = tx.owner;
         let response = self.reader.facts().copied().unwrap_or_default();
         if self.request.authenticates_connection || response.authenticates_connection {
             // The server may take the next request for the same user's, and the next stream may be another's.
@@ -222,7 +228,7 @@ impl Transport for Http1Server {
             response.idle_timeout.map_or(Duration::MAX, |time| time.saturating_sub(TIMEOUT_MARGIN));
         let timeout = (!self.is_pinned()).then_some(pool_timeout.min(by_server));
         if !self.has_sent_all() && self.sending != Sending::Closed {
-            return self.abort(&mut local.requests.pool);
+            return self.abort(tx, position, local);
         }
         let is_fit = self.is_reusable
             && response.keep_alive
@@ -240,16 +246,16 @@ impl Transport for Http1Server {
         };
         let requests = &mut local.requests;
         let plan = requests.plan();
-        if is_fit && (route.generation == plan.generation || idle.follow(plan)) {
+        if is_fit && (route.generation == plan.generation || idle.follow(plan)) && !idle.is_distrusted(plan) {
             requests.pool.checkin(self.key, idle);
         } else {
             requests.pool.discard(self.key, self.scope);
         }
     }
 
-    fn abort(self, pool: &mut Pool) {
+    fn abort(self, _: &Transaction, _: usize, local: &mut WorkerLocal) {
         self.stream.socket.reset_on_close();
-        pool.discard(self.key, self.scope);
+        local.requests.pool.discard(self.key, self.scope);
     }
 
     fn into_stream(self, pool: &mut Pool) -> Option<Stream> {

@@ -11,10 +11,11 @@ use crate::proxy::io::stream;
 use crate::proxy::limits::window_growth::WindowGrowth;
 use crate::proxy::pool::Pool;
 use crate::proxy::pool::sessions::Traffic;
-use crate::proxy::requests::handle::Owner;
 use crate::proxy::requests::outgoing::Outgoing;
 use crate::proxy::requests::route::Route;
+use crate::proxy::requests::transaction::Transaction;
 use crate::proxy::worker_local::WorkerLocal;
+use crate::tls::Session;
 
 /// Dropping it cancels the stream, and leaves the connection to the other requests.
 pub(in crate::proxy::requests) struct Http2Server {
@@ -135,6 +136,10 @@ impl Transport for Http2Server {
     }
 
     /// The session has the socket, and wakes its streams.
+    fn tls<'a>(&'a self, pool: &'a Pool) -> Option<&'a Session> {
+        pool.sessions.tls(self.session)
+    }
+
     fn on_ready(&mut self, _: Ready) {}
 
     fn can_half_close(&self) -> bool {
@@ -159,9 +164,9 @@ impl Transport for Http2Server {
         None
     }
 
-    fn release(self, _: Owner, _: &Route, _: usize, _: &mut Buffers, _: &mut WorkerLocal) {}
+    fn release(self, _: &Transaction, _: &Route, _: usize, _: &mut Buffers, _: &mut WorkerLocal) {}
 
-    fn abort(self, _: &mut Pool) {}
+    fn abort(self, _: &Transaction, _: usize, _: &mut WorkerLocal) {}
 
     fn into_stream(self, _: &mut Pool) -> Option<stream::Stream> {
         None

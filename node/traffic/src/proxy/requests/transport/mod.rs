@@ -5,9 +5,11 @@ pub(super) mod fastcgi;
 pub(super) mod http1;
 pub(super) mod http2;
 
-use super::handle::Owner;
+use cygnet_base::time::Time;
+
 use super::outgoing::Outgoing;
 use super::route::Route;
+use super::transaction::Transaction;
 use crate::http::message::Part;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Ready;
@@ -15,6 +17,7 @@ use crate::proxy::io::splice::{FilledPipe, PipePool};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::Pool;
 use crate::proxy::worker_local::WorkerLocal;
+use crate::tls::Session;
 
 /// Carries one attempt of an exchange.
 pub(super) trait Transport {
@@ -46,10 +49,11 @@ pub(super) trait Transport {
         deliver: &mut dyn FnMut(Part<'_>),
     ) -> Result<bool, Broken>;
 
-    /// What a script has written to standard error since the last call.
-    fn take_stderr(&mut self) -> Vec<u8> {
-        Vec::new()
-    }
+    /// Logs what a script has written to standard error since the last call, and its malformed header lines.
+    fn log_script(&mut self, _route: &Route, _position: usize, _now: Time) {}
+
+    /// The TLS of the connection, if it has any.
+    fn tls<'a>(&'a self, pool: &'a Pool) -> Option<&'a Session>;
 
     /// Records an event of the socket, which the pool has directed to the exchange.
     fn on_ready(&mut self, ready: Ready);
@@ -76,7 +80,7 @@ pub(super) trait Transport {
     /// Ends the attempt after a complete response from the server at `position`.
     fn release(
         self,
-        owner: Owner,
+        tx: &Transaction,
         route: &Route,
         position: usize,
         buffers: &mut Buffers,
@@ -84,7 +88,7 @@ pub(super) trait Transport {
     );
 
     /// Ends the attempt so that the server does not take half a request for a whole one.
-    fn abort(self, pool: &mut Pool);
+    fn abort(self, tx: &Transaction, position: usize, local: &mut WorkerLocal);
 
     /// Takes the connection out of the pool for a tunnel; `None` if other requests share it.
     fn into_stream(self, pool: &mut Pool) -> Option<Stream>;

@@ -47,6 +47,10 @@ impl ClientStream for ServerStream<'_> {
         Self::discard_body(self);
     }
 
+    fn upload_progress(&self) -> Option<usize> {
+        None
+    }
+
     fn send_head(&mut self, text: &[u8], is_last: bool) -> Result<(), Untranslatable> {
         Self::send_head(self, text, is_last).map_err(|_| Untranslatable)
     }

@@ -188,6 +188,10 @@ impl Relay {
         }
     }
 
+    pub(super) fn server(&self) -> &ServerConnection {
+        &self.duplex.server
+    }
+
     pub(super) fn has_lease_of(&self, server: &Arc<ServerState>) -> bool {
         self.duplex.server.leased().is_some_and(|leased| Arc::ptr_eq(leased, server))
     }

@@ -102,6 +102,7 @@ fn large_bodies_pass_in_both_directions_over_tls_on_both_sides() {
     let (name, authorities) = (Some("web.test".to_owned()), Some(path.clone()));
     stand.server(0).tls = Some(Box::new(TlsConnect { name, authorities, ..TlsConnect::default() }));
     stand.apply();
+    stand.skip_probation();
     let mut acceptor = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).unwrap();
     acceptor.set_certificate_chain_file(&path).unwrap();
     acceptor.set_private_key_file(&path, SslFiletype::PEM).unwrap();
@@ -143,6 +144,7 @@ fn a_client_that_does_not_read_slows_its_server_down() {
 #[test]
 fn the_server_decides_on_100_continue() {
     let (stand, [origin]) = running(|_| {});
+    stand.skip_probation();
     let expecting = "POST / HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n";
     let mut client = stand.client(expecting);
     let mut server = origin.accept();

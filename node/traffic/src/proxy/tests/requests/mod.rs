@@ -15,6 +15,7 @@ mod passwords;
 mod pool;
 mod reconnects;
 mod retries;
+mod reviews;
 mod server_names;
 mod timeouts;
 mod visibility;
@@ -60,6 +61,12 @@ fn running<const N: usize>(change: impl FnOnce(&mut Http)) -> (Stand, [Origin; N
 impl Stand {
     fn http(&mut self) -> &mut Http {
         self.service().http.as_mut().unwrap()
+    }
+
+    /// Lets requests that cannot be retried reuse connections from the start.
+    fn skip_probation(&self) {
+        let plan = self.workers.plan();
+        plan.services[0].servers.iter().for_each(|server| server.state.set_keeps_connections(true));
     }
 
     /// A new client that has sent `request`.

@@ -6,7 +6,7 @@ use super::fail2ban::basic;
 use super::*;
 
 /// bcrypt of `secret`, at a cost with which the thread is slower than the clients.
-const HASH: &str = "$2y$06$qGxFw33yDpVa.WKdwmldGeH2NPSCn73YNqir00OLg2YunqWsdd7ni";
+pub(super) const HASH: &str = "$2y$06$qGxFw33yDpVa.WKdwmldGeH2NPSCn73YNqir00OLg2YunqWsdd7ni";
 
 #[test]
 fn more_users_than_the_queue_holds_all_get_in() {

@@ -40,12 +40,68 @@ fn an_idle_connection_is_closed_after_pool_timeout_or_before_the_servers_own() {
 fn a_request_that_cannot_be_retried_avoids_a_connection_that_was_idle_for_a_second() {
     let (stand, [origin]) = running(|_| {});
     let (mut client, mut old) = stand.warm(&origin);
+    client.send(GET);
+    old.serve(OK);
+    client.message();
     std::thread::sleep(Duration::from_millis(1050));
     client.send(POST);
     let mut new = origin.accept();
     assert_eq!(new.message().body, "data");
     let _other = stand.client(GET);
     assert!(old.serve(OK).head.starts_with("GET"));
+}
+
+/// Sends a POST that has to get a new connection, and returns that.
+fn post_anew(client: &mut Peer, origin: &Origin) -> Peer {
+    client.send(POST);
+    let mut server = origin.accept();
+    server.serve(OK);
+    assert_eq!(client.message().status(), 200);
+    server
+}
+
+/// Whether a POST gets this pooled connection. One that a stall of the machine has made too old gets the next request.
+fn post_reuses(client: &mut Peer, server: &mut Peer, origin: &Origin) -> bool {
+    client.send(POST);
+    server.0.get_ref().set_nonblocking(true).unwrap();
+    let mut new = None;
+    wait_for("the request", || {
+        new = origin.0.accept().ok();
+        new.is_some() || server.0.get_ref().peek(&mut [0]).is_ok_and(|count| count > 0)
+    });
+    server.0.get_ref().set_nonblocking(false).unwrap();
+    let is_reused = new.is_none();
+    if let Some((stream, _)) = new {
+        *server = Peer::new(stream);
+    }
+    server.serve(OK);
+    assert_eq!(client.message().status(), 200);
+    is_reused
+}
+
+#[test]
+fn a_post_reuses_no_connection_of_a_server_that_closes_them_unannounced() {
+    let (stand, [origin]) = running(|_| {});
+    let (mut client, mut server) = stand.warm(&origin);
+    client.send(GET);
+    server.serve(OK);
+    client.message();
+    assert!((0..5).any(|_| post_reuses(&mut client, &mut server, &origin)));
+    for _ in 0..3 {
+        server.half_close();
+        server.expect_end();
+        let _closing_soon = post_anew(&mut client, &origin);
+        server = post_anew(&mut client, &origin);
+    }
+}
+
+#[test]
+fn posts_alone_reuse_connections_once_one_has_stayed_open() {
+    let (stand, [origin]) = running(|_| {});
+    let mut client = stand.client("");
+    let _on_probation = post_anew(&mut client, &origin);
+    let mut server = post_anew(&mut client, &origin);
+    wait_for("a reused connection", || post_reuses(&mut client, &mut server, &origin));
 }
 
 #[test]

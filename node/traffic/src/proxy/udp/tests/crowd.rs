@@ -46,57 +46,91 @@ fn each_of_many_clients_gets_its_own_answers_and_no_others() {
     }
 }
 
-#[test]
-fn new_clients_replace_those_that_were_idle_longest() {
-    const MAX: usize = 8;
-    let server = peer();
-    let mut stand = Stand::new(&[address(&server)], MAX);
-    let faithful = peer();
-    let flow = stand.say(&faithful, b"0", &server);
-    for n in 0..50_u8 {
-        stand.pass(table::GRAIN);
-        stand.say(&peer(), &[n], &server);
-        assert_eq!(stand.say(&faithful, b"still here", &server), flow, "after {n} others");
-        assert!(stand.udp.len() <= MAX);
-        let connections = stand.service().servers[0].state.connections() as usize;
-        assert_eq!(connections, stand.udp.len());
+/// Whether a new client is refused. One that is not has left its datagram at the server.
+fn is_refused(stand: &mut Stand, client: &UdpSocket) -> bool {
+    let figures = |stand: &Stand| [stand.figure(|it| it.accepted.get()), stand.figure(|it| it.refused.get())];
+    let ([accepted, refused], start) = (figures(stand), Instant::now());
+    client.send_to(b"new", stand.listen).expect("sent");
+    while figures(stand)[0] == accepted {
+        assert!(start.elapsed() < DEADLINE, "nothing came");
+        stand.turn();
     }
-    assert!(stand.udp.sockets.open() <= MAX + RESTING, "{}", stand.udp.sockets.open());
+    figures(stand)[1] > refused
+}
+
+/// A client that has had three exchanges, with the address of its flow.
+fn call(stand: &mut Stand, server: &UdpSocket) -> (UdpSocket, SocketAddr) {
+    let client = peer();
+    let [.., flow] = [(); 3].map(|()| stand.ask(&client, b"call", server));
+    (client, flow)
 }
 
 #[test]
-fn a_flood_at_one_service_evicts_no_idle_flow_of_another() {
-    const MAX: usize = 8;
-    // The number of quiet flows, and whether the others get responses. Without responses a flood can only be recognized
-    // by its number of flows.
-    for (quiet, answered) in [(1, true), (1, false), (6, true)] {
-        let server = peer();
-        let mut stand = Stand::new(&[address(&server)], MAX);
-        let listener = cygnet_netlink::sockets::udp::listen(own_address(), true).expect("listening");
-        let (at, service) = (listener.local_addr().expect("bound"), stand.service());
-        stand.udp.open(at, listener, &service, &stand.poll).expect("registered");
-        let speak = |stand: &mut Stand, client: &UdpSocket| {
-            client.send_to(b"x", at).expect("sent");
-            stand.receive(&server).1
-        };
-        let clients: Vec<UdpSocket> = (0..quiet).map(|_| peer()).collect();
-        let flows: Vec<_> =
-            clients.iter().map(|client| [speak(&mut stand, client), speak(&mut stand, client)][1]).collect();
-        // All stay open: a port that the kernel reused would continue an earlier flow.
-        let others: Vec<UdpSocket> = (0..50).map(|_| peer()).collect();
-        for (n, other) in (0..).zip(&others) {
-            stand.pass(table::GRAIN);
-            if answered {
-                stand.ask(other, &[n], &server)
-            } else {
-                stand.say(other, &[n], &server)
-            };
-        }
-        for (client, flow) in clients.iter().zip(flows) {
-            assert_eq!(speak(&mut stand, client), flow, "{quiet} {answered}");
-        }
-        assert!(stand.udp.len() <= MAX);
+fn at_the_limit_a_new_flow_is_refused_and_sessions_stay() {
+    let server = peer();
+    let mut stand = Stand::new(&[address(&server)], 4);
+    let calls = [(); 4].map(|()| call(&mut stand, &server));
+    stand.pass(Duration::from_secs(30));
+    assert!(is_refused(&mut stand, &peer()) && is_silent(&server));
+    for (client, flow) in &calls {
+        assert_eq!(stand.ask(client, b"still here", &server), *flow);
     }
+}
+
+#[test]
+fn pen_replaces_a_session_at_the_limit() {
+    let server = peer();
+    let mut stand = Stand::new(&[address(&server)], 1);
+    stand.config.services[0].quirks.replaces_active_flows = true;
+    stand.apply();
+    let _call = call(&mut stand, &server);
+    assert!(!is_refused(&mut stand, &peer()));
+}
+
+#[test]
+fn answered_queries_make_room_behind_older_sessions_and_lost_queries() {
+    let server = peer();
+    let mut stand = Stand::new(&[address(&server)], 4);
+    let calls = [(); 2].map(|()| call(&mut stand, &server));
+    let slow = peer();
+    let waiting = stand.say(&slow, b"slow", &server);
+    // All stay open: a port that the kernel reused would continue an earlier flow.
+    let resolvers: Vec<UdpSocket> = (0..20).map(|_| peer()).collect();
+    for (number, resolver) in resolvers.iter().enumerate() {
+        stand.pass(table::GRAIN);
+        for _ in 0..=number % 2 {
+            stand.ask(resolver, b"query", &server);
+        }
+        assert_eq!(stand.udp.len(), 4);
+    }
+    assert!(stand.udp.sockets.open() <= 4 + RESTING, "{}", stand.udp.sockets.open());
+    server.send_to(b"late", waiting).expect("sent");
+    assert_eq!(stand.receive(&slow).0, b"late");
+    for (client, flow) in &calls {
+        assert_eq!(stand.ask(client, b"still here", &server), *flow);
+    }
+}
+
+#[test]
+fn a_flow_without_a_response_makes_room_only_after_its_silence_and_at_the_fullest_listener() {
+    let server = peer();
+    let mut stand = Stand::new(&[address(&server)], 3);
+    let listener = cygnet_netlink::sockets::udp::listen(own_address(), true).expect("listening");
+    let (at, service) = (listener.local_addr().expect("bound"), stand.service());
+    stand.udp.open(at, listener, &service, &stand.poll).expect("registered");
+    let quiet = peer();
+    let speak = |stand: &mut Stand| {
+        quiet.send_to(b"x", at).expect("sent");
+        stand.receive(&server).1
+    };
+    let flow = speak(&mut stand);
+    let [first, second, third] = [(); 3].map(|()| peer());
+    stand.say(&first, b"1", &server);
+    stand.say(&second, b"2", &server);
+    assert!(is_refused(&mut stand, &third));
+    stand.pass(flow::RESPONSE_TIMEOUT);
+    stand.say(&third, b"3", &server);
+    assert_eq!((speak(&mut stand), stand.udp.len()), (flow, 3));
 }
 
 #[test]

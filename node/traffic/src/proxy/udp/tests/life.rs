@@ -26,7 +26,11 @@ fn a_flow_keeps_its_server_and_responses_come_from_the_destination_address() {
 
 /// One flow at a time and few sockets, so that ports have to be used again soon.
 fn pressed(server: &UdpSocket) -> Stand {
-    Stand::limited(&own_address().to_string(), &[address(server)], Limits { flows: 1, quarantine: 3 })
+    let mut stand =
+        Stand::limited(&own_address().to_string(), &[address(server)], Limits { flows: 1, quarantine: 3 });
+    stand.config.services[0].quirks.replaces_active_flows = true;
+    stand.apply();
+    stand
 }
 
 #[test]

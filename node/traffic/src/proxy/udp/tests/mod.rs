@@ -61,6 +61,10 @@ impl Host for Poll {
         service.state.shard(0).refused.add(1);
     }
 
+    fn lacks_room(&self, service: &ServicePlan, _client: SocketAddr, _now: Time) {
+        service.state.shard(0).refused.add(1);
+    }
+
     fn failed(&self, _service: &ServicePlan, _server: usize, error: &io::Error, _now: Time) {
         self.failures.borrow_mut().push(error.to_string());
     }

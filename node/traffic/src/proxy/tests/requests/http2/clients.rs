@@ -61,6 +61,7 @@ fn a_preface_in_pieces_is_recognized_and_a_later_one_is_not() {
 #[test]
 fn a_body_without_a_length_is_chunked_and_a_reset_one_gets_no_last_chunk() {
     let (stand, [origin]) = running(|_| {});
+    stand.skip_probation();
     let mut client = Client::connect(&stand);
     let mut stream = client.request(CHUNKED_POST);
     stream.send_data("data", false);
@@ -196,6 +197,7 @@ fn an_upload_gets_a_window_only_for_bytes_that_a_server_has_taken() {
     let (mut stand, [origin]) = balancer();
     (stand.server(0).max, stand.service().queue) = (1, 9);
     stand.apply();
+    stand.skip_probation();
     let (_first, mut server) = (stand.client(GET), origin.accept());
     let mut client = Client::connect(&stand);
     let mut stream =

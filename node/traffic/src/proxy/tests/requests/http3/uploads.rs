@@ -221,6 +221,23 @@ fn an_upload_that_ends_soon_after_its_early_response_keeps_the_connection() {
     }
 }
 
+/// Chromium reads the response only then, and would repeat a request that is stopped.
+#[test]
+fn an_upload_goes_on_after_its_early_response_for_as_long_as_it_flows() {
+    let site = Site::new(settings(1));
+    let mut client = site.connect();
+    let upload = client.send(Request::post(HOST, "/fixed", &vec![0; 64 * MIB]).encode()).unwrap();
+    client.wait(LIMIT, |client| client.has_ended(upload).then_some(Ok(()))).unwrap();
+    let until = Instant::now() + DISCARD_TIMEOUT + Duration::from_secs(2);
+    while Instant::now() < until {
+        let before = client.pending(upload);
+        client.wait(LIMIT, |client| (client.pending(upload) < before).then_some(Ok(()))).unwrap();
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    assert_eq!(fixed(&mut client).unwrap(), 200);
+    assert_eq!((client.status(upload), client.go_away()), (200, None));
+}
+
 /// Chromium would wait for as long as the connection is open.
 #[test]
 fn an_upload_that_is_stopped_ends_the_connection_after_its_other_requests() {

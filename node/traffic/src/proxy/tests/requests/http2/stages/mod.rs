@@ -5,6 +5,7 @@ mod bans;
 mod buffering;
 mod compression;
 mod edits;
+mod file_headers;
 mod files;
 mod ntlm;
 mod policies;
