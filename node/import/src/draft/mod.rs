@@ -16,6 +16,9 @@ use crate::report::Directive;
 /// The directory on the nodes to which the user copies the folder `files` of the output, unless all of it is shared.
 pub const INSTALL_DIRECTORY: &str = "/etc/cygnet";
 
+/// The `max_body` for a program without a limit. Without the key, Cygnet limits the bodies that it buffers.
+pub(crate) const ANY_BODY: &str = "1000GB";
+
 /// The tables that accept clients.
 pub(crate) const SERVICES: [&str; 2] = ["service", "site"];
 /// A cluster file with more services and sites is large: it is parsed as a whole as seldom as possible.

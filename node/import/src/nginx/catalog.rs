@@ -148,7 +148,7 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     (Lost, "the server gets the client's method, headers and body", "proxy_method *_pass_request_*"),
     (
         Lost,
-        "`X-Accel-Redirect` has no effect, so what the servers send to this location is not delivered",
+        "`X-Accel-Redirect` is not followed, so a response that leads to this location gets status 502",
         "internal",
     ),
     (

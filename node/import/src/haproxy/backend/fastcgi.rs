@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::server::Server;
 use crate::draft::edits::{REMOVE, escape, header_value};
-use crate::draft::{Table, Value};
+use crate::draft::{ANY_BODY, Table, Value};
 use crate::haproxy::read::{Config, Line, Section};
 use crate::haproxy::translation::Translation;
 
@@ -12,7 +12,7 @@ use crate::haproxy::translation::Translation;
 const PHP_PATHS: [&str; 3] = [r"^(/.+\.php)(/.*)?$", r"^(/.+?\.php)(/.*)?$", r"^(/.+\.php)"];
 
 /// The keys of a rule that only a forwarded request has a use for.
-const FORWARDING: [&str; 5] = ["service", "rewrite", "request_headers", "buffer", "compress"];
+const FORWARDING: [&str; 6] = ["service", "rewrite", "request_headers", "buffer", "max_body", "compress"];
 
 /// The keys of an HTTP check that a FastCGI check lacks.
 const OF_HTTP_CHECKS: [&str; 7] =
@@ -114,5 +114,5 @@ pub(crate) fn add(cx: &mut Translation<'_>, backend: &Section, rule: &mut Table)
     let mut settings = vec![("root", Value::from(root))];
     settings.extend((!params.is_empty()).then(|| ("params", Value::map(params))));
     rule.set("scripts", vec!["**.php"], [line.id]).set("try_files", names, None);
-    rule.set("fastcgi", Value::map(settings), [app.head.id]);
+    rule.set("fastcgi", Value::map(settings), [app.head.id]).set("max_body", ANY_BODY, None);
 }

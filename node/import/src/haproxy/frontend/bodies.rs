@@ -1,16 +1,16 @@
 //! Translates `compression` and `option http-buffer-request`, which a frontend or a backend can have.
 
-use crate::draft::{Table, Value};
+use crate::draft::{ANY_BODY, Table, Value};
 use crate::haproxy::read::Section;
 use crate::haproxy::translation::Translation;
 
-/// The keys `buffer` and `compress` for the requests that a frontend sends to a backend.
+/// The keys `buffer`, `max_body` and `compress` for the requests that a frontend sends to a backend.
 pub(super) fn keys(cx: &mut Translation<'_>, frontend: &Section, backend: &Section) -> Table {
     let mut keys = Table::default();
     let last = |keyword: &str| backend.last(keyword).or(frontend.last(keyword));
     if let Some(line) = backend.option("http-buffer-request").or(frontend.option("http-buffer-request")) {
         cx.notes.different(line.id, "Cygnet waits for the whole body, and sends it with `Content-Length`");
-        keys.set("buffer", true, [line.id]);
+        keys.set("buffer", true, [line.id]).set("max_body", ANY_BODY, None);
     }
     let Some(algorithms) = last("compression algo").or(last("compression algo-res")) else { return keys };
     if !algorithms.has("gzip") {

@@ -63,6 +63,10 @@ impl Action {
         self.pool.is_some() || self.get("files").is_some()
     }
 
+    pub(super) fn buffers_bodies(&self) -> bool {
+        self.get("scripts").is_some() || self.get("buffer") == Some(&Value::Boolean(true))
+    }
+
     pub(super) fn refuses(&self) -> bool {
         matches!(self.get("respond"), Some(Value::Integer(400..)))
     }

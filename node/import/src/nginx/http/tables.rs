@@ -10,7 +10,7 @@ use super::rules::{self, Action, Rule};
 use super::{limits, responses};
 use crate::context::Context;
 use crate::draft::edits::{self, Edit};
-use crate::draft::{Item, Table, Value, same_values};
+use crate::draft::{ANY_BODY, Item, Table, Value, same_values};
 use crate::nginx::listen;
 use crate::report::{Directive, Notes};
 
@@ -198,6 +198,8 @@ fn frontend_table(
     for action in rules.iter_mut().map(|rule| &mut rule.action) {
         if let Some(bytes) = action.max_body.take() {
             action.set("max_body", limits::size_text(bytes));
+        } else if action.buffers_bodies() {
+            action.set("max_body", ANY_BODY);
         }
     }
     hoist(&mut rules, &mut http);
