@@ -21,7 +21,7 @@ sim: ## simulated clusters under random faults
 		$(if $(SEED),--seed $(SEED),--seeds $(SEEDS) --from $(FROM)) $(ARGS)
 
 move-faults: ## every pair of faults at every step of a move
-## (half an hour; CYGNET_SAMPLE=10 tries every tenth)
+## (15 CPU minutes; CYGNET_SAMPLE=10 tries every tenth)
 	@scripts/deps.sh build
 	cargo test --locked --profile $(PROFILE) --workspace --test moves -- --ignored --nocapture
 

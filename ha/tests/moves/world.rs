@@ -48,6 +48,7 @@ enum Payload {
 enum Event {
     Arrive {
         from: usize,
+        connection: u8,
         payload: Payload,
     },
     /// The kernel of a node executes the order of this process.
@@ -120,6 +121,8 @@ pub(crate) struct World<'s> {
     machines: [Machine; 2],
     kernels: [Kernel; 2],
     lives: u8,
+    /// Counts the connections of the cluster link. An upgrade closes one, with the messages on their way.
+    connection: u8,
     clients: Clients,
     /// When the clients send next: at once after a change of a kernel or of their router.
     clients_due: Time,
@@ -146,6 +149,7 @@ impl<'s> World<'s> {
             machines: Default::default(),
             kernels: Default::default(),
             lives: 0,
+            connection: 0,
             clients: Clients::default(),
             clients_due: Time::ZERO,
             promises: Promises::default(),
@@ -278,7 +282,8 @@ impl<'s> World<'s> {
 
     fn happen(&mut self, event: Event) {
         match event {
-            Event::Arrive { from, payload } => self.arrive(from, payload),
+            Event::Arrive { connection, payload: Payload::Link(_), .. } if connection != self.connection => {}
+            Event::Arrive { from, payload, .. } => self.arrive(from, payload),
             Event::Kernel { node, life, order } => self.in_kernel(node, life, order),
             Event::Input { node, input } => self.give_all(node, &input),
             Event::Resume(node) => self.resume(node),
@@ -445,7 +450,11 @@ impl<'s> World<'s> {
     }
 
     fn send(&mut self, from: usize, payload: Payload) {
-        let faults = self.step(from, &payload);
+        let mut faults = self.step(from, &payload);
+        if matches!(payload, Payload::Announcement) && from == OLD {
+            // No node could keep a late announcement from taking the clients, and no switch keeps one for so long.
+            faults.retain(|fault| !matches!(fault, Fault::Delay | Fault::Repeat));
+        }
         let mut arrival = self.now + LATENCY;
         if faults.contains(&Fault::Delay) {
             arrival = arrival + DELAY;
@@ -456,10 +465,14 @@ impl<'s> World<'s> {
             self.machines[from].link_busy_until = arrival;
         }
         if faults.contains(&Fault::Repeat) {
-            self.at(arrival + DELAY, Event::Arrive { from, payload: payload.clone() });
+            self.promises.interrupt_contact(arrival + DELAY);
+            self.at(
+                arrival + DELAY,
+                Event::Arrive { from, connection: self.connection, payload: payload.clone() },
+            );
         }
         if !faults.contains(&Fault::Lose) {
-            self.at(arrival, Event::Arrive { from, payload });
+            self.at(arrival, Event::Arrive { from, connection: self.connection, payload });
         }
         self.due_faults.extend(faults);
     }
@@ -472,7 +485,6 @@ impl<'s> World<'s> {
         }
         let Some(router) = self.machines[to].processes.first().map(Process::router) else { return };
         let input = match payload {
-            Payload::Link(_) if !self.machines[to].has_link() => return,
             Payload::Link(message) => Input::PeerMessage { from: id_of(from), message },
             Payload::Advert(message) => Input::Advert { router, source: source_of(from), message },
             Payload::Announcement => Input::Claimed { router, address: ADDRESS, mac: mac_of(from) },
@@ -543,7 +555,10 @@ impl<'s> World<'s> {
             }
             Upgrade::Announced if machine.processes[0].view(self.now).is_moving => stage,
             Upgrade::Announced => Upgrade::Prepares,
-            Upgrade::Prepares => Upgrade::Opens,
+            Upgrade::Prepares => {
+                self.connection += 1;
+                Upgrade::Opens
+            }
             Upgrade::Opens => {
                 self.start_process(node);
                 Upgrade::Takes

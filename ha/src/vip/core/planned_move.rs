@@ -134,7 +134,9 @@ impl Planner<'_> {
         let timeout = PREPARE_MAX + TAKEOVER_TIME + self.node.extra_time;
         let not_moved = match planned.stage() {
             MoveStage::Offered => return None,
-            MoveStage::Preparing(progress) if is_here && now.since(*progress) < timeout => return None,
+            MoveStage::Preparing(progress) if is_here && self.node.waited(now, *progress) < timeout => {
+                return None;
+            }
             // The kernel is still busy, and the remaining connections are counted afterwards.
             MoveStage::Taken if !is_here && !router.has_given_up() => return None,
             MoveStage::Taken if !is_here => {

@@ -465,6 +465,9 @@ impl KeptConnections {
     /// Runs the timers, and ends the moves with lost peers.
     pub(crate) fn poll(&mut self, now: Time, vip: &mut Vip, node: &mut Node) {
         self.update_resets(now, vip, node);
+        if let Some(side) = &mut self.outgoing {
+            side.machine.stalled_until(node.last_stall.end);
+        }
         let is_due = self.poll_timeout().is_some_and(|due| due <= now);
         self.rules.end_retry_delay(now);
         let ended = Ended {

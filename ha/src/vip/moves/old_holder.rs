@@ -366,6 +366,11 @@ impl OldHolder {
         waits
     }
 
+    /// Handles a stall of this process that has ended then. A confirmation may be in the queue.
+    pub fn stalled_until(&mut self, end: Time) {
+        self.transfer.excuse(end);
+    }
+
     /// Handles the sorted list of the address's connections.
     pub fn listed(&mut self, now: Time, list: Result<Vec<Flow>, String>) -> Vec<OldHolderAction> {
         if let Poll::At(_) = self.poll {

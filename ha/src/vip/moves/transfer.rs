@@ -99,9 +99,9 @@ impl Transfer {
         self.progress
     }
 
-    /// Lets the time since the last progress count for nothing.
-    pub(super) fn excuse(&mut self, now: Time) {
-        self.progress = now;
+    /// Lets the wait until then count for nothing.
+    pub(super) fn excuse(&mut self, until: Time) {
+        self.progress = self.progress.max(until);
     }
 
     /// When to repeat the first message, while a confirmation is missing.

@@ -54,8 +54,6 @@ struct Known {
     sequence: u64,
     /// That process has sent its death notice.
     has_died: bool,
-    /// The process before it.
-    former_process: Option<u64>,
 }
 
 /// A virtual router that a dead node may have held.
@@ -122,15 +120,11 @@ impl Peers {
     /// lost, so that no other part needs to know about the order.
     pub fn admit(&mut self, from: u64, message: &PeerMessage) -> bool {
         let Some(known) = self.known.get_mut(&from) else { return true };
-        let is_late = known.former_process == Some(message.process)
-            || known.process == message.process && message.sequence <= known.sequence;
-        if is_late && compat::is_numbered(message) {
-            return false;
-        }
         if known.process != message.process {
-            known.former_process = Some(known.process);
             known.process = message.process;
             known.has_died = false;
+        } else if message.sequence <= known.sequence && compat::is_numbered(message) {
+            return false;
         }
         known.sequence = message.sequence;
         true

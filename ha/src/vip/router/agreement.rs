@@ -122,8 +122,10 @@ impl VirtualRouter {
         } else if offer.has_given_way && self.vip.is_active() {
             let why = format!("no advertisement of {name} has arrived, so this node has taken it back");
             self.end_offer(MoveStage::Unknown(why), node);
-        } else if silence > limit || node.waited(now, offer.made) > limit + node.extra_time {
-            let why = format!("{name} has not confirmed the move within {} ms", limit.as_millis());
+        } else if silence > limit || node.waited(now, offer.made) > 2 * limit + node.extra_time {
+            // The second limit is for a peer whose statuses arrive, while our messages do not.
+            let why =
+                format!("{name} has not confirmed the move in {} ms", now.since(offer.made).as_millis());
             self.end_offer(MoveStage::Unknown(why), node);
         } else if let Some(offer) = self.vip.terms.due_offer(now) {
             let router = node.peers.status(offer.to).and_then(|status| status.router(self.name()));
