@@ -2,6 +2,9 @@
 
 use std::thread::{scope, sleep};
 
+use cygnet_lab::inside;
+use socket2::{Domain, Socket, Type};
+
 use super::*;
 
 /// New clients after a change: its last steps come two seconds later.
@@ -159,4 +162,54 @@ fn no_connection_is_lost_in_an_upgrade_or_a_restart() -> Result<()> {
         under_new_clients(&mut standing, || both_on(&all, "lb2"))?;
         standing.finish().map(drop)
     })
+}
+
+/// Neighbours keep the MAC of a holder that reboots, until another node takes over.
+#[test]
+fn a_standby_forwards_no_new_connection() -> Result<()> {
+    enter::lab(|| {
+        let mut pair = cygnet_lab::forwarding::Forwarding::start(300)?;
+        // Both nodes have their rules then.
+        pair.connect(4)?;
+        pair.told("lb1")?;
+        let lab = &pair.all.pair.lab;
+        let count = "add table inet arrivals\n\
+                     add chain inet arrivals in { type filter hook prerouting priority -500; }\n\
+                     add rule inet arrivals in th sport 4711 counter\n\
+                     add chain inet arrivals out { type filter hook forward priority -500; }\n\
+                     add rule inet arrivals out th sport 4711 counter";
+        cygnet_lab::net::nft("lb2", count)?;
+        for (vip, standby) in [(VIP, "192.0.2.2"), (VIP6.parse()?, "fd00:2::2")] {
+            lab.ip(CLIENT, &format!("route add {vip} via {standby}"))?;
+            for kind in [Type::STREAM, Type::DGRAM] {
+                let before = packets("in")?;
+                let _socket = inside::call(CLIENT, || send_first_packet(SocketAddr::new(vip, PORT), kind))?;
+                until(LIMIT, "the packet to reach lb2", || Ok((packets("in")? > before).then_some(())))?;
+                ensure!(packets("out")? == 0, "lb2 has forwarded a new client of {vip} ({kind:?})");
+            }
+            lab.ip(CLIENT, &format!("route delete {vip}"))?;
+        }
+        pair.finish().map(drop)
+    })
+}
+
+/// The value of the counter in a chain of lb2's table `arrivals`.
+fn packets(chain: &str) -> Result<u64> {
+    let listed = cygnet_lab::net::nft("lb2", &format!("list chain inet arrivals {chain}"))?;
+    let count = listed.split_whitespace().skip_while(|word| *word != "packets").nth(1);
+    Ok(count.context("no counter")?.parse()?)
+}
+
+/// Sends a SYN or a datagram from port 4711, without waiting for a response.
+fn send_first_packet(to: SocketAddr, kind: Type) -> Result<Socket> {
+    let socket = Socket::new(Domain::for_address(to), kind, None)?;
+    let any = if to.is_ipv4() { "0.0.0.0:4711" } else { "[::]:4711" };
+    socket.bind(&any.parse::<SocketAddr>()?.into())?;
+    socket.set_nonblocking(true)?;
+    if kind == Type::DGRAM {
+        socket.send_to(b"?", &to.into())?;
+    } else {
+        ensure!(socket.connect(&to.into()).is_err(), "the handshake is over at once");
+    }
+    Ok(socket)
 }

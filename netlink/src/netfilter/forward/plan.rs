@@ -5,7 +5,7 @@
 //! | `in` | nat prerouting | goes to `services` |
 //! | `own` | nat output | the same for clients on this host, if it has the address |
 //! | `services` | | goes to the chain of the packet's service |
-//! | `clients_NAME` | | applies the access list and the rate limit |
+//! | `clients_NAME` | | drops new clients on a standby; applies the access list and the rate limit |
 //! | `await_copy` | | holds back segments of connections without an entry (`unknown.rs`) |
 //! | `servers_NAME` | | chooses the server |
 //! | `out` | nat postrouting | servers see the virtual address as their client |
@@ -86,7 +86,7 @@ pub(super) enum RuleSpec {
     AcceptOwnSockets,
     /// Accepts packets for any local socket, also one that listens.
     AcceptAnySocket,
-    /// Drops TCP segments to an address that this host does not have, unless they begin a connection.
+    /// Drops packets to an address that this host does not have.
     DropMisdirected,
     /// Runs the chain with TCP segments that do not begin a connection.
     JumpUnlessSyn(String),
@@ -381,16 +381,17 @@ impl Plan {
         };
         let name_of_servers = format!("servers_{name}");
         self.chain(&name_of_servers, servers);
+        // A node that has just rebooted still gets the packets that were meant for it. Only the holder's entries are copied, so
+        // a standby creates none. The test is the kernel's, so a take-over waits for no change of the rules.
         let mut clients = match transport {
             // The proxy may still have connections that are older than these rules. A segment of an unknown connection
-            // goes to the server of its bucket once its copy is overdue. Only the holder may risk that: a node that has
-            // just rebooted still gets the segments that were meant for it.
+            // goes to the server of its bucket once its copy is overdue.
             Transport::Tcp => vec![
                 RuleSpec::AcceptOwnSockets,
                 RuleSpec::DropMisdirected,
                 RuleSpec::JumpUnlessSyn(AWAIT_COPY.to_owned()),
             ],
-            Transport::Udp => Vec::new(),
+            Transport::Udp => vec![RuleSpec::DropMisdirected],
         };
         if let Some(access) = &service.clients {
             clients.push(RuleSpec::Permit(permitted(access, family), refused.clone()));

@@ -82,7 +82,7 @@ impl Writer<'_, '_> {
             RuleSpec::AcceptOwnSockets => self.accept_own_sockets(),
             RuleSpec::AcceptAnySocket => self.accept_any_socket(),
             RuleSpec::DropMisdirected => self.rule(|it| {
-                it.not_syn().address_type(End::Destination, Is::NotEqual).verdict(Verdict::Drop);
+                it.address_type(End::Destination, Is::NotEqual).verdict(Verdict::Drop);
             }),
             RuleSpec::JumpUnlessSyn(chain) => self.rule(|it| _ = it.not_syn().jump(chain)),
             RuleSpec::AwaitCopy(time) => unknown::write_rules(self.batch, self.family, self.chain, *time),

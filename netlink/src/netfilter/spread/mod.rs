@@ -51,6 +51,8 @@ pub struct Spread {
     pub ports: BTreeSet<(Transport, u16)>,
     /// The TCP ports that only the holder serves, if this node is not the holder. It resets none of their connections.
     pub holder_ports: Vec<RangeInclusive<u16>>,
+    /// No node is known to be the holder, so `holder_ports` take no new connection.
+    pub is_vacant: bool,
     /// Whether the hash includes the client's port.
     pub with_port: bool,
     /// The interface on which the clients' packets arrive.

@@ -6,7 +6,7 @@
 //! | netdev | `spread_ADDRESS` | sends those of proxied services to their owner |
 //! | netdev | `rest_ADDRESS` | leaves all others to the holder, fragments too: one node must reassemble them |
 //! | ip, ip6 | `arrive` | prerouting, before connection tracking |
-//! | ip, ip6 | `here_ADDRESS` | sends reassembled datagrams to their owner, and ICMP errors to all nodes |
+//! | ip, ip6 | `here_ADDRESS` | sends reassembled datagrams to their owner, and ICMP errors to all nodes; drops SYNs for a missing holder |
 //! | ip, ip6 | `whose_ADDRESS` | accepts a TCP packet for which there is a socket |
 //! | ip, ip6 | `walk_DIGEST` | sends any other to the next node |
 //! | ip, ip6 | `deliver`, `stray_ADDRESS` | input: drops the segments of the holder's connections, which this node would reset |
@@ -209,6 +209,12 @@ impl<'s> Planner<'s> {
         if let Some(ports) = self.ports(&[Transport::Udp]) {
             // The ingress has left this datagram alone, as it does with fragments.
             rules.push(vec![TtlAbove(AT_OWNER + 1), ToAny(ports), SetTtl(AT_OWNER + 1), Goto(owner)]);
+        }
+        if self.spread.is_vacant {
+            // The address is local, so kernel forwarding would begin a connection of which the next holder gets no copy.
+            for ports in &self.spread.holder_ports {
+                rules.push(vec![TtlAbove(AT_OWNER), TcpPorts(ports.clone()), Syn, Drop]);
+            }
         }
         // The error may be about a connection of any node, and this node keeps the original.
         let copies = self.spread.others.iter().map(|other| vec![Hop(*other), Duplicate(self.link)]);

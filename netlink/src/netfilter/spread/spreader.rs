@@ -308,6 +308,7 @@ pub fn check() -> io::Result<()> {
             address,
             ports: [(Transport::Tcp, 0), (Transport::Udp, 0)].into(),
             holder_ports: vec![1..=2],
+            is_vacant: true,
             with_port: true,
             interface: "lo".to_owned(),
             link: "lo".to_owned(),

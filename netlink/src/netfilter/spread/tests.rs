@@ -4,6 +4,7 @@ mod lab;
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::time::Duration;
 
 use super::*;
 use crate::testns::{DEADLINE, in_namespace, inside, ip, run, settle, uninterrupted, until};
@@ -166,6 +167,28 @@ fn a_node_does_not_reset_the_connections_of_the_holder() {
 
             ip(&format!("route delete {vip}"));
             accepted.read_exact(&mut [0]).expect("the retransmission");
+        }
+    });
+}
+
+#[test]
+fn without_a_holder_no_connection_to_its_ports_begins() {
+    in_namespace(|| {
+        let mut lab = Lab::new();
+        lab.set_ready(&NODES);
+        let mut view = lab.view(2, &NODES);
+        for spread in &mut view {
+            spread.holder = None;
+            spread.is_vacant = true;
+        }
+        lab.apply(2, &view);
+        for (client, vip) in clients(1000..1001) {
+            let node_2 = if vip.is_ipv4() { "192.0.2.2" } else { "2001:db8::2" };
+            ip(&format!("route add {vip} via {node_2}"));
+            // The clients of the proxy are served, and the neighbours are known afterwards.
+            assert!(request(&connect_to(client, (vip, PORT).into())).is_ok());
+            let connected = TcpStream::connect_timeout(&(vip, OTHER_PORT).into(), Duration::from_millis(300));
+            assert_eq!(connected.map(drop).map_err(|error| error.kind()), Err(ErrorKind::TimedOut));
         }
     });
 }

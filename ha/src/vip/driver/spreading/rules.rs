@@ -79,6 +79,7 @@ fn describe(layout: &Layout, address: IpAddr, (maps, hops): (&Maps, &Hops), snap
         address,
         ports: ports.map(|(transport, port)| (*transport, port.port())).collect(),
         holder_ports: holder_ports.map(|range| range.ports()).collect(),
+        is_vacant: !layout.holds && layout.holder.is_none(),
         with_port: layout.with_port,
         link: if layout.location.is_tunnelled { TUNNEL.to_owned() } else { interface.clone() },
         echo: layout.location.mac.filter(|_| layout.location.is_tunnelled || interface == settings.interface),
@@ -139,7 +140,7 @@ mod tests {
             ports: Ports { of_holder: of_holder.into(), ..Ports::default() },
             ..VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, addresses)
         });
-        let dropped_ports = |holds: bool| {
+        let spreads = |holds: bool, holder: Option<u64>| {
             let layout = Layout {
                 settings: Arc::clone(&settings),
                 node: 1,
@@ -150,15 +151,19 @@ mod tests {
                 syn_walk: false,
                 drops_unknown: false,
                 holds,
-                holder: None,
+                holder,
                 offers_route: false,
                 location: Location::default(),
                 peers: BTreeMap::new(),
             };
-            let (spreads, _) = Tables::default().describe(&[layout], &Snapshot::default());
-            spreads.into_iter().map(|spread| spread.holder_ports).collect::<Vec<_>>()
+            Tables::default().describe(&[layout], &Snapshot::default()).0
         };
+        let dropped_ports =
+            |holds| Vec::from_iter(spreads(holds, None).into_iter().map(|it| it.holder_ports));
         assert_eq!(dropped_ports(false), [[5432..=5432], [7000..=7009]]);
         assert_eq!(dropped_ports(true), [[], []]);
+        assert!(spreads(false, None)[0].is_vacant);
+        assert!(!spreads(false, Some(2))[0].is_vacant);
+        assert!(!spreads(true, None)[0].is_vacant);
     }
 }

@@ -94,6 +94,7 @@ impl Lab {
                 address,
                 ports: [(Transport::Tcp, PORT), (Transport::Udp, PORT)].into(),
                 holder_ports: if node == NODES[0] { Vec::new() } else { vec![OTHER_PORT..=OTHER_PORT + 1] },
+                is_vacant: false,
                 with_port: true,
                 interface: "eth0".to_owned(),
                 link: self.tunnel.map_or("eth0", |_| TUNNEL).to_owned(),
