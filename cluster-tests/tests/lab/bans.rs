@@ -157,6 +157,33 @@ fn a_guesser_that_fail2ban_finds_on_one_node_is_refused_by_the_other() -> Result
     })
 }
 
+#[test]
+fn a_ban_and_a_drain_that_wait_on_an_absent_node_can_be_ended_on_the_other_one() -> Result<()> {
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        all.node_mut("lb2")?.stop()?;
+        until(LIMIT, "the loss of the quorum", || {
+            Ok((all.node("lb1")?.get("/v1/status")?["quorum"]["reachable"] == 1).then_some(()))
+        })?;
+        run("lb1", &format!("ban add {GUESSER} {SECOND}"), 0)?;
+        run("lb1", "server drain 10.1.0.11", 0)?;
+        all.node_mut("lb1")?.stop()?;
+
+        all.restart("lb2")?;
+        all.holder_is("lb2")?;
+        let removed = run("lb2", &format!("ban remove {GUESSER}"), 0)?;
+        ensure!(removed.contains("0 networks unbanned"), "{removed}");
+        run("lb2", "server ready 10.1.0.11", 0)?;
+
+        all.restart("lb1")?;
+        all.holder_is("lb1")?;
+        serves_only(SERVICE, &[GUESSER, THIRD])?;
+        until(LIMIT, "the machine to be ready", || {
+            Ok((!run("lb1", "server list", 0)?.contains("drain")).then_some(()))
+        })
+    })
+}
+
 /// A connection of [`GUESSER`] that has got its server's greeting.
 fn session(target: SocketAddr) -> Result<BufReader<TcpStream>> {
     let mut stream = BufReader::new(inside::call(CLIENT, || Ok(TcpStream::connect(target)?))?);

@@ -246,6 +246,13 @@ fn a_ban_holds_through_an_upgrade_a_switchover_and_a_kill() -> Result<()> {
     keeps_its_promises_in_full(&format!("{steps}\njudge").parse()?)
 }
 
+#[test]
+fn a_ban_ends_although_the_node_that_has_made_it_cannot_write_its_disk() -> Result<()> {
+    let steps = "300ms read-only-disk standby until judged\n800ms fill-disk holder for 2500ms\n\
+                 1800ms ban standby for 1500ms\n3300ms fail-requests web2";
+    keeps_its_promises(&format!("cluster pair routed\n{steps}\njudge").parse()?)
+}
+
 /// In these, lb1 runs the previous release until its first upgrade.
 mod previous_release {
     use super::*;

@@ -28,6 +28,20 @@ pub(crate) fn is_deferring(node: &NodeContext) -> bool {
     status.reachable.max(missing) < status.needed && status.stopped.is_none() && node.reaches_all_holders()
 }
 
+/// Waits until this node has the committed changes, unless writes become pending.
+///
+/// # Errors
+/// See [`NodeContext::refresh`].
+pub(crate) async fn refresh(node: &NodeContext) -> ApiResult<()> {
+    if is_deferring(node) { Ok(()) } else { node.refresh().await }
+}
+
+/// Whether a write that this node does not know may wait on another one. A command must then be written even if it seems
+/// to change nothing, so that its stamp voids that write.
+pub(crate) fn may_lack_writes(node: &NodeContext) -> bool {
+    is_deferring(node) || !node.log.status().quorum || node.view().balancers().any(|peer| !peer.has_link)
+}
+
 /// The stamp of a new write: the time, or more than the `last` stamp that this node knows.
 pub(crate) fn next_stamp(last: u64) -> u64 {
     unix_ms().max(last.saturating_add(1))

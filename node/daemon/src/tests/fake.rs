@@ -304,6 +304,10 @@ impl ServersApi for FakeNode {
         Ok(())
     }
 
+    fn may_lack_settings(&self) -> bool {
+        false
+    }
+
     async fn set_server(&self, change: SetServer) -> ApiResult<()> {
         let mut world = self.world();
         world.refuse()?;

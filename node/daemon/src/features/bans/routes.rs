@@ -95,9 +95,13 @@ async fn remove(State(bans): State<Arc<BanCommands>>, request: Body<RemoveBans>)
         let now = unix_ms();
         let is_meant = |ban: &Ban| if_comment.as_ref().is_none_or(|comment| *comment == ban.comment);
         networks.retain(|network| change.bans.get(*network, now).is_some_and(is_meant));
+        let changed = networks.len() as u64;
+        if if_comment.is_none() {
+            add_unknown(&mut networks, &targets);
+        }
         let done = bans.write(enforcer, change, Ban { author, ..Ban::default() }, &networks).await?;
         let kept = bans.views(|network| named.overlaps(network), KEPT_LISTED_MAX);
-        Ok(BansChanged { kept, ..done })
+        Ok(BansChanged { changed, kept, ..done })
     })
     .await
 }
@@ -188,6 +192,15 @@ fn networks_to_ban(protected: &Protected, targets: &[BanTarget]) -> ApiResult<(V
         });
     }
     Ok((networks.into_iter().collect(), warning))
+}
+
+/// Adds the targets that this node knows no ban of to the sorted `networks` of a removal, as far as they fit into one write.
+/// Their ban may wait for a quorum on another node, and only a newer write voids it.
+fn add_unknown(networks: &mut Vec<IpNet>, targets: &[BanTarget]) {
+    let all = targets.iter().flat_map(|target| [target.widened, target.named]);
+    let unknown: BTreeSet<IpNet> = all.filter(|network| networks.binary_search(network).is_err()).collect();
+    let room = BANS_MAX.saturating_sub(networks.len());
+    networks.extend(unknown.into_iter().take(room));
 }
 
 /// The targets of a request, each once.

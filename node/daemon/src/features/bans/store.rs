@@ -137,9 +137,7 @@ impl BanStore {
     /// Waits until this node has all earlier changes.
     pub(super) async fn begin_change(&self) -> ApiResult<Change<'_>> {
         let lock = self.changing.lock().await;
-        if !deferred::is_deferring(&self.node) {
-            self.node.refresh().await?;
-        }
+        deferred::refresh(&self.node).await?;
         Ok(Change { store: self, bans: self.known().merged, _lock: lock })
     }
 

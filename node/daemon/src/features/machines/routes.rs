@@ -43,7 +43,7 @@ async fn set_machine<A: ServersApi, C: ConnectionsApi>(
             (found, _) => found?,
         };
         let set = predict(&servers, &drained, &request, address);
-        if set.changed && !request.dry_run {
+        if (set.changed || api.may_lack_settings()) && !request.dry_run {
             api.set_machine(set.address, SetMachine { machine: set.machine.clone(), ..request }).await?;
         }
         Ok(set)

@@ -40,7 +40,7 @@ use crate::features::spread::holder_problem;
 use crate::features::verdict::Verdicts;
 use crate::shared::ability::{Inabilities, Inputs, inabilities_of};
 use crate::shared::context::{NodeContext, Traffic};
-use crate::shared::deferred::is_deferring;
+use crate::shared::deferred;
 use crate::shared::drained_machines;
 use crate::shared::peer::Peers;
 use crate::shared::running::Running;
@@ -227,7 +227,11 @@ impl ServersApi for Servers {
     }
 
     async fn refresh(&self) -> ApiResult<()> {
-        if is_deferring(&self.node) { Ok(()) } else { self.node.refresh().await }
+        deferred::refresh(&self.node).await
+    }
+
+    fn may_lack_settings(&self) -> bool {
+        deferred::may_lack_writes(&self.node)
     }
 
     async fn set_server(&self, change: SetServer) -> ApiResult<()> {
@@ -237,11 +241,7 @@ impl ServersApi for Servers {
         };
         let setting =
             DrainSetting::Server { service: change.service, server: change.server, admin, stamp: 0 };
-        // Without a quorum, this node's state may be outdated. An absent node may return with an older, deferred write.
-        if is_deferring(&self.node)
-            || self.node.view().balancers().any(|peer| !peer.has_link)
-            || !self.node.running.borrow().made_from.has(&setting)
-        {
+        if self.may_lack_settings() || !self.node.running.borrow().made_from.has(&setting) {
             self.drains.set(setting).await?;
         }
         self.forward.wait_for_rules(&self.node).await;

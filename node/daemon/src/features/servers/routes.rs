@@ -33,6 +33,9 @@ pub trait ServersApi: Send + Sync + 'static {
     /// Waits until this node has the settings that were committed before the call.
     fn refresh(&self) -> impl Future<Output = ApiResult<()>> + Send;
 
+    /// Whether another node may have a setting that waits for a quorum, and that this one does not know.
+    fn may_lack_settings(&self) -> bool;
+
     /// Commits the operator's setting for a server, unless it has that one. The router has checked that the server exists.
     fn set_server(&self, change: SetServer) -> impl Future<Output = ApiResult<()>> + Send;
 
