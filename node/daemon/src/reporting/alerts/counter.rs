@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use cygnet_base::coverage;
 use serde::{Deserialize, Serialize};
 
-use super::marks::{Mark, PeerMark};
+use super::marks::{Mark, PeerMark, Standing};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -18,6 +18,9 @@ pub(super) struct Counter {
     pub(super) announced: bool,
     /// The peers that have reported this count. A higher one of theirs has followed it.
     agreed: BTreeSet<u64>,
+    /// The peers that were connected, and had a lower count, when this node got this one.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    behind: BTreeSet<u64>,
     /// The last announcement may contradict the count.
     #[serde(alias = "owes_end")]
     pub(super) is_in_doubt: bool,
@@ -56,26 +59,42 @@ impl Counter {
     }
 
     /// Counts an announcement, which may repeat the last one.
-    pub(super) fn advance(&mut self, is_open: bool) {
-        self.set(self.count + if self.is_open() == is_open { 2 } else { 1 });
+    pub(super) fn advance(&mut self, is_open: bool, peers: &[PeerMark]) {
+        self.set(self.count + if self.is_open() == is_open { 2 } else { 1 }, peers);
         self.is_in_doubt = false;
     }
 
-    fn set(&mut self, count: u64) {
+    fn set(&mut self, count: u64, peers: &[PeerMark]) {
         self.count = count;
         self.announced = false;
         self.agreed.clear();
+        let behind =
+            peers.iter().filter(|peer| peer.standing == Standing::Reports && peer.mark.count < count);
+        self.behind = behind.map(|peer| peer.id).collect();
     }
 
-    pub(super) fn merge(&mut self, peers: &[PeerMark]) {
+    /// Whether the announcement that has led to the higher `count` is known to be later than that of this count.
+    fn precedes(&self, count: u64, peers: &[PeerMark], is_restored: bool) -> bool {
+        let mut ahead = peers.iter().filter(|peer| peer.mark.count == count).map(|peer| peer.id);
+        if ahead.clone().any(|id| self.agreed.contains(&id)) {
+            return true;
+        }
+        // A process can end before the peers have confirmed its count. While it runs, a peer that skips the
+        // confirmation has announced at the same time.
+        let was_first = is_restored && ahead.all(|id| self.behind.contains(&id));
+        coverage::mark_if("alerts: a node has left before its count was confirmed", || was_first);
+        was_first
+    }
+
+    /// `is_restored`: the count is from an earlier process.
+    pub(super) fn merge(&mut self, peers: &[PeerMark], is_restored: bool) {
         let highest = peers.iter().map(|peer| peer.mark.count).fold(self.count, u64::max);
         if highest > self.count {
-            let follows =
-                peers.iter().any(|peer| peer.mark.count == highest && self.agreed.contains(&peer.id));
+            let follows = self.precedes(highest, peers, is_restored);
             let differs = self.count > 0 && highest % 2 != self.count % 2;
             coverage::mark_if("alerts: two nodes have counted apart", || differs && !follows);
             self.is_in_doubt = !follows && (differs || self.is_in_doubt);
-            self.set(highest);
+            self.set(highest, peers);
         }
         for peer in peers.iter().filter(|peer| peer.has_marks && highest > 0) {
             if peer.mark.count == highest {

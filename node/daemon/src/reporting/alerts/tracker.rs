@@ -129,6 +129,8 @@ struct Entry {
     is_flapping: bool,
     /// It was open when this process started.
     is_inherited: bool,
+    /// It has neither begun nor ended since this process has read its record.
+    is_restored: bool,
     /// Since when the shared history contradicts the counter.
     contradicted: Option<Time>,
 }
@@ -152,7 +154,16 @@ impl Tracker {
             record.counter.migrate();
             let is_inherited = record.counter.is_open();
             let mark = Mark { seen: is_inherited, ..record.counter.mark() };
-            (key, Entry { record, mark, is_inherited, last_seen: now, last_needed: now, ..Entry::default() })
+            let entry = Entry {
+                record,
+                mark,
+                is_inherited,
+                is_restored: true,
+                last_seen: now,
+                last_needed: now,
+                ..Entry::default()
+            };
+            (key, entry)
         };
         let entries = records.into_iter().map(entry).collect();
         Self { started: now, in_contact_since: None, last_step: now, entries, marks: BTreeMap::new() }
@@ -193,12 +204,13 @@ impl Tracker {
             let is_warm = now.since(warm_up_start) + END_AFTER > entry.warm_up_time();
             entry.is_inherited &= !is_warm;
             entry.observe(&marks, counts && is_warm && own_loss != Some(*key), now);
-            due.extend(entry.due(&marks, now).filter(|_| counts).map(|begins| (*key, begins)));
+            due.extend(entry.due(&marks, now).filter(|_| counts).map(|begins| (*key, begins, marks)));
         }
-        due.sort_by_cached_key(|(key, _)| !self.entries[key].is_alert());
+        due.sort_by_cached_key(|(key, ..)| !self.entries[key].is_alert());
         let due = due.iter().take(ANNOUNCEMENTS_MAX);
-        let announcements =
-            due.filter_map(|(key, begins)| self.entries.get_mut(key)?.announce(*begins, now)).collect();
+        let announcements = due
+            .filter_map(|(key, begins, peers)| self.entries.get_mut(key)?.announce(*begins, peers, now))
+            .collect();
         self.entries.retain(|_, entry| entry.is_needed(now));
         announcements
     }
@@ -283,7 +295,7 @@ impl Entry {
     /// Brings the counter up to date with the peers.
     fn merge(&mut self, peers: &[PeerMark], now: Time) {
         let was_open = self.is_open();
-        self.record.counter.merge(peers);
+        self.record.counter.merge(peers, self.is_restored);
         if self.is_open() != was_open {
             self.on_change(now);
         }
@@ -357,10 +369,10 @@ impl Entry {
         (is_settled && self.lasted >= wait + self.seen?).then_some(true)
     }
 
-    fn announce(&mut self, begins: bool, now: Time) -> Option<Announcement> {
+    fn announce(&mut self, begins: bool, peers: &[PeerMark], now: Time) -> Option<Announcement> {
         debug_assert_eq!(begins, self.seen.is_some(), "an announcement agrees with what this node sees");
         let description = self.record.description.clone()?;
-        self.record.counter.advance(begins);
+        self.record.counter.advance(begins, peers);
         self.record.counter.announced = true;
         self.mark = Mark { seen: begins, ..self.record.counter.mark() };
         self.on_change(now);
@@ -368,7 +380,10 @@ impl Entry {
     }
 
     fn on_change(&mut self, now: Time) {
-        (self.contradicted, self.is_inherited, self.last_seen) = (None, false, now);
+        self.contradicted = None;
+        self.is_inherited = false;
+        self.is_restored = false;
+        self.last_seen = now;
         self.beginnings.extend(self.is_open().then_some(now));
         self.is_flapping = self.is_open() && self.beginnings.len() >= FLAP_THRESHOLD;
     }
