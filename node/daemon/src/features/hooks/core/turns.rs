@@ -80,8 +80,12 @@ impl<'t> Turns<'t> {
         lacks_leader || self.connected().next().is_none()
     }
 
+    /// A report can arrive over a new link before its node counts as connected. Its ticket holds then, and so must its run.
     pub(super) fn is_running_elsewhere(&self) -> bool {
-        self.connected().any(|progress| progress.running)
+        let returning = self.peers.iter().filter(|(peer, _)| peer.has_link && peer.is_expected());
+        let runs_there = returning.filter_map(|(_, last)| *last).any(|(_, progress)| progress.running);
+        coverage::mark_if("hooks: a node runs a hook as its link returns", || runs_there);
+        runs_there || self.connected().any(|progress| progress.running)
     }
 
     /// The highest ticket of another node for the committed event of this number.
@@ -147,6 +151,10 @@ impl<'t> Turns<'t> {
         }
         if peer.presence == Presence::Lost || peer.has_stopped() {
             return Standing::Absent;
+        }
+        // After such a silence, as in a failed upgrade of this node, the other one may have taken the turn.
+        if peer.presence == Presence::Restarting && peer.report_age >= CHANGE_TIME {
+            return Standing::Unknown;
         }
         let Some((report, progress)) = last else {
             let will_report = is_new || peer.is_expected() || peer.is_starting(self.now);
