@@ -36,7 +36,7 @@ pub const REPEATED_HOOK: Budget =
 
 pub const EXTRA_CERTIFICATE: Budget = Budget {
     name: "an extra certificate is issued",
-    subject: "set of names",
+    subject: "set of names and node, and for each renewal of that node's own certificate",
     faults: &[Network, Pause, Disk, Absences, Crash, Authority],
 };
 

@@ -23,6 +23,8 @@ pub struct Clock {
     shown: Time,
     /// The clock's drift, parts per million.
     ppm: i64,
+    /// The moment of the simulation at which it has last jumped.
+    jumped: Option<Time>,
 }
 
 impl Clock {
@@ -51,11 +53,16 @@ impl Clock {
 
     /// Sets the drift from now on.
     pub fn set_rate(&mut self, now: Time, ppm: i64) {
-        *self = Self { base: now, shown: self.at(now), ppm };
+        *self = Self { base: now, shown: self.at(now), ppm, ..*self };
     }
 
     /// Skips the clock forward.
     pub fn jump(&mut self, now: Time, by: Duration) {
-        *self = Self { base: now, shown: self.at(now) + by, ppm: self.ppm };
+        *self = Self { base: now, shown: self.at(now) + by, ppm: self.ppm, jumped: Some(now) };
+    }
+
+    /// When the clock has last jumped. Its node cannot tell that from a pause in which all its input was lost.
+    pub fn last_jump(&self) -> Option<Time> {
+        self.jumped
     }
 }

@@ -66,8 +66,11 @@ impl Directory {
         }
     }
 
-    pub(crate) fn lose_unwritten(&mut self) {
+    /// Returns whether there was anything to lose.
+    pub(crate) fn lose_unwritten(&mut self) -> bool {
+        let is_loss = !self.unwritten.get_mut().is_empty();
         self.lost.get_mut().append(self.unwritten.get_mut());
+        is_loss
     }
 
     pub(crate) fn wipe(&mut self) {

@@ -20,7 +20,7 @@ pub enum Fault {
     Network,
     /// A node is frozen, or its clock jumps.
     Pause,
-    /// A disk is slow, fails or was lost, or a log has stopped.
+    /// A disk is slow, fails or was lost, or a log has stopped. Each restart that loses unwritten files is a further fault.
     Disk,
     /// A node is killed, loses its power, or is away until it counts as lost.
     Crash,

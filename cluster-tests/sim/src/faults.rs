@@ -330,15 +330,19 @@ impl World {
         let by = self.ms(10, 5000);
         let ppm = i64::try_from(self.random.below(40_000)).unwrap_or(0) - 20_000;
         let time = self.ms(1000, 10_000);
-        let now = self.now;
-        let clock = &mut self.machine(node).clock;
         if jump {
-            clock.jump(now, by);
-            self.faults.strike(Fault::Pause, node, now);
-        } else {
-            clock.set_rate(now, ppm);
-            self.after(time, Event::End(Ending::Rate { node }));
+            return self.jump_clock(node, by);
         }
+        let now = self.now;
+        self.machine(node).clock.set_rate(now, ppm);
+        self.after(time, Event::End(Ending::Rate { node }));
+        self.clock_changed(node);
+    }
+
+    pub fn jump_clock(&mut self, node: u64, by: Duration) {
+        let now = self.now;
+        self.machine(node).clock.jump(now, by);
+        self.faults.strike(Fault::Pause, node, now);
         self.clock_changed(node);
     }
 

@@ -177,7 +177,9 @@ impl World {
         let machine = self.machine(node);
         (machine.process, machine.elections, machine.daemon) = (None, None, None);
         (machine.predecessor, machine.operation) = (None, None);
-        machine.directory.lose_unwritten();
+        if machine.directory.lose_unwritten() {
+            self.faults.strike(Fault::Disk, node, self.now);
+        }
         self.disturb();
         self.close_links(node);
     }

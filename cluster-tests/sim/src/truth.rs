@@ -27,6 +27,11 @@ impl World {
         self.node(node).clock.at(self.now)
     }
 
+    /// When the clock of any machine has last jumped.
+    pub fn last_jump(&self) -> Option<Time> {
+        self.machines.iter().filter_map(|machine| machine.clock.last_jump()).max()
+    }
+
     /// The machines that the operator runs as members.
     pub fn members(&self) -> impl Iterator<Item = &Machine> {
         self.machines.iter().filter(|machine| machine.admitted)

@@ -166,7 +166,9 @@ impl Fitness {
 
     /// The time for which nothing but fitness has been a reason to move the address.
     fn steady_for(&self, world: &World) -> Duration {
-        world.now.since(self.steady_since.max(world.watch.commanded))
+        // A standby whose clock jumps has heard no advertisement for that long, and must take the address.
+        let jumped = world.last_jump().unwrap_or_default();
+        world.now.since(self.steady_since.max(world.watch.commanded).max(jumped))
     }
 
     fn check_holder(&self, holder: u64, held_since: Time, world: &World) -> Checked {

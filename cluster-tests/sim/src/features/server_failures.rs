@@ -33,6 +33,9 @@ use crate::world::World;
 /// The planted fault: the port of a refusing server is not tested.
 const SKIP_PORT_TESTS: &str = "SkipPortTests";
 
+/// The name of the count of long flows that have left their server.
+pub const LONG_FLOW_MOVES: &str = "server-failures: a long flow moves";
+
 const VIP: &str = "www";
 /// The position of the server that fails.
 const FIRST: usize = 0;
@@ -46,6 +49,7 @@ pub struct ServerFailures {
     config: ClusterConfig,
     /// Counts the starts and the stops of the server. It runs in the even phases.
     phase: u64,
+    phase_began: Time,
     phase_ends: Time,
     is_quick_restart: bool,
     /// The last report of each node. The field in the nodes' own reports belongs to [`super::primary`].
@@ -91,6 +95,7 @@ impl Feature for ServerFailures {
         Some(Self {
             config: parse_cluster(&text, "simulated").ok()?,
             phase: 0,
+            phase_began: Time::ZERO,
             phase_ends: Time::ZERO + random.ms(5000, 10_000),
             is_quick_restart: false,
             reports: BTreeMap::new(),
@@ -144,12 +149,25 @@ impl Feature for ServerFailures {
         } else {
             self.random.ms(6000, STOP_MS_MAX)
         };
+        self.phase_began = world.now;
         self.phase_ends = world.now + length;
         Ok(())
     }
 }
 
 impl ServerFailures {
+    /// Whether the server is away for a quick restart.
+    #[must_use]
+    pub fn restarts(&self) -> bool {
+        self.is_quick_restart
+    }
+
+    /// Whether the nodes see this phase in its true length. By a clock that has jumped, a restart is a long outage, and a
+    /// stop outlasts `blacklist`. Other nodes inherit that view.
+    fn has_true_length(&self, world: &World) -> bool {
+        world.last_jump() < Some(self.phase_began)
+    }
+
     fn is_running(&self) -> bool {
         self.phase.is_multiple_of(2)
     }
@@ -203,7 +221,7 @@ impl ServerFailures {
         let server = &service.servers[FIRST];
         process.seen.steps_without_return = 0;
         let gets_new_flow = process.selects_first(host.now);
-        if process.seen.refused == Some(self.phase) {
+        if process.seen.refused == Some(self.phase) && self.has_true_length(host.world) {
             host.world.count("server-failures: a stopped server is avoided");
             ensure(!gets_new_flow, || format!("node {node} sends a further flow to a stopped server"))?;
             let health = process.core.decision(&service.name, &server.name).health;
@@ -217,7 +235,8 @@ impl ServerFailures {
         let flow = FlowFacts { has_responses: true, waited: Duration::ZERO };
         if has_long_flow && flow.leaves(&service, server, host.now) {
             process.seen.responded = None;
-            return ensure(!self.is_quick_restart, || {
+            host.world.count(LONG_FLOW_MOVES);
+            return ensure(!self.is_quick_restart || !self.has_true_length(host.world), || {
                 format!("a quick restart moves a long flow on node {node}")
             });
         }

@@ -529,6 +529,36 @@ fn the_certificate_of_a_survivor_does_not_expire() {
 }
 
 #[test]
+fn a_survivor_renews_after_an_upgrade_in_which_its_certificate_has_expired() {
+    let mut cluster = Cluster::pair();
+    cluster.authority().lifetime = 42;
+    cluster = cluster.with_certificate();
+    cluster.world.stop(2, true);
+    // The upgrade covers the last sixth of the lifetime.
+    let left = cluster.state(1).left_s.unwrap().cast_unsigned();
+    cluster.run(left - 8);
+    cluster.world.upgrade(1, Upgrade { opens: Duration::from_secs(9), ..Upgrade::USUAL });
+    cluster.run(9);
+    assert_eq!(cluster.issued(), 1);
+    cluster.run(11);
+    assert_eq!((cluster.issued(), cluster.state(1).not_after), (2, cluster.newest()));
+}
+
+#[test]
+fn nodes_that_stay_apart_each_renew_their_own_certificate() {
+    let mut cluster = Cluster::pair().with_certificate();
+    let links = [(1, 2), (2, 1)];
+    cluster.world.part(&links);
+    cluster.authority().reuses_validations = true;
+    cluster.world.segment.cuts = links.into();
+    cluster.run(10);
+    for (day, issued) in [(80, 3), (160, 5)] {
+        cluster.run_at(day * DAY);
+        assert_eq!(cluster.issued(), issued);
+    }
+}
+
+#[test]
 fn the_next_holder_downloads_the_certificate_of_a_dead_one() {
     assert_found(DROP_ORDERS, "3 certificates", |cluster| {
         cluster.skip_to(80 * DAY);

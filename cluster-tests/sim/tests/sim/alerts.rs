@@ -8,7 +8,7 @@ use cygnet_ha::vip::Role;
 use cygnet_sim::disk::Health;
 use cygnet_sim::features::alerts::{self, Alerts, HOST_NAME, Reach};
 use cygnet_sim::ledger::{Checked, ensure};
-use cygnet_sim::operation::Upgrade;
+use cygnet_sim::operation::{Upgrade, UpgradeFailure};
 use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
 use cygnet_sim::{Options, Violation};
@@ -146,6 +146,31 @@ fn the_full_disk_of_one_node_excuses_no_lost_all_clear_of_another() {
     });
 }
 
+/// Both nodes know of an alert, and those in `unwritable` cannot store it. It ends while both restart.
+fn restart_both_after_an_alert(pair: &mut Pair, unwritable: &[u64]) -> Checked {
+    for node in unwritable {
+        pair.0.fail_disk(*node, Health::ReadOnly, Duration::from_secs(9));
+    }
+    pair.set_outage(true);
+    pair.run(8000)?;
+    pair.expect_chat(&[ALERT])?;
+    [1, 2].into_iter().for_each(|node| pair.0.stop(node, false));
+    pair.set_outage(false);
+    pair.run(2000)?;
+    pair.0.finish().map(drop)
+}
+
+#[test]
+fn an_all_clear_is_owed_until_the_last_node_has_lost_its_record() {
+    for unwritable in [1, 2] {
+        check(&[alerts::FORGET_CONDITIONS], |pair, _| restart_both_after_an_alert(pair, &[unwritable]));
+    }
+    check(&[], |pair, _| {
+        restart_both_after_an_alert(pair, &[1, 2])?;
+        pair.expect_chat(&[ALERT])
+    });
+}
+
 #[test]
 fn an_alert_is_cleared_although_its_node_dies_just_after_the_commit() {
     check(&[alerts::HIDE_HISTORY], |pair, seed| {
@@ -162,6 +187,67 @@ fn an_alert_is_cleared_although_its_node_dies_just_after_the_commit() {
         pair.run(15_000)?;
         pair.expect_chat(&[ALERT, ALL_CLEAR])
     });
+}
+
+#[test]
+fn a_node_that_leaves_just_after_its_all_clear_does_not_repeat_the_next_alert() {
+    let ((), marks) = coverage::record(|| {
+        check(&[], |pair, seed| {
+            pair.set_outage(true);
+            pair.run(10_000 + seed * 500)?;
+            pair.set_outage(false);
+            for _ in 0..1000 {
+                let ms = if pair.chat() == [ALERT] { 10 } else { 0 };
+                pair.run(ms)?;
+            }
+            // The other node has heard of the all-clear by then.
+            pair.run(600)?;
+            pair.0.stop(1, false);
+            pair.set_outage(true);
+            pair.run(15_000)?;
+            pair.0.start(1)?;
+            pair.run(10_000)?;
+            pair.expect_chat(&[ALERT, ALL_CLEAR, ALERT])
+        });
+    });
+    assert!(marks.contains("alerts: a node has left before its count was confirmed"));
+}
+
+#[test]
+fn each_restart_that_loses_a_record_repeats_its_alert_at_most_once() {
+    check(&[], |pair, _| {
+        pair.0.fail_disk(2, Health::ReadOnly, Duration::from_secs(600));
+        pair.set_outage(true);
+        pair.run(12_000)?;
+        for _ in 0..2 {
+            pair.0.stop(2, false);
+            pair.0.start(2)?;
+            pair.run(8000)?;
+        }
+        let chat = pair.chat();
+        ensure(!chat.is_empty() && chat.len() <= 3 && !chat.contains(&ALL_CLEAR), || format!("{chat:?}"))
+    });
+}
+
+#[test]
+fn a_process_that_resumes_after_a_failed_upgrade_does_not_repeat_a_running_hook() {
+    let ((), marks) = coverage::record(|| {
+        for ms in (3400..4400).step_by(200) {
+            check(&[], |pair, _| {
+                // After a failure, node 2 draws a ticket for its next event, so node 1 would have the turn.
+                let now = pair.0.now;
+                pair.alerts().surroundings.set_reach(2, Reach::TimesOut, now);
+                pair.warn(2, "earlier");
+                pair.run(4000)?;
+                let failure = Some(UpgradeFailure::Crashes);
+                pair.0.upgrade(1, Upgrade { opens: Duration::from_millis(ms), failure, ..Upgrade::USUAL });
+                pair.run(600)?;
+                pair.warn(2, "later");
+                pair.run(15_000)
+            });
+        }
+    });
+    assert!(marks.contains("hooks: a node runs a hook as its link returns"));
 }
 
 #[test]

@@ -75,6 +75,22 @@ fn an_unfit_node_preempts_neither_after_a_restart_nor_after_an_upgrade_nor_witho
     }
 }
 
+#[test]
+fn an_unfit_node_that_takes_the_address_at_a_jump_of_its_clock_gives_it_back() {
+    let mut was_taken = false;
+    for mut world in clusters() {
+        stop_log(&mut world, 1);
+        world.run_for(YIELDS_WITHIN).unwrap();
+        assert_stays_on(&mut world, 2);
+        world.jump_clock(1, Duration::from_secs(5));
+        world.run_for(Duration::from_millis(500)).unwrap();
+        was_taken |= world.holders() == [1];
+        world.run_for(2 * YIELDS_WITHIN).unwrap();
+        assert_eq!(world.holders(), [2], "{:?}", world.plan.protocol);
+    }
+    assert!(was_taken);
+}
+
 /// Node 1 has missed a change, and has returned with links that work in one direction, or in the other.
 fn one_way_clusters() -> impl Iterator<Item = World> {
     [&[1][..], &[2, 3]].into_iter().flat_map(|blocked| {

@@ -16,5 +16,6 @@ mod primary;
 mod probes;
 mod races;
 mod rows;
+mod server_failures;
 mod takeover;
 mod verdict;

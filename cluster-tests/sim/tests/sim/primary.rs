@@ -140,6 +140,22 @@ fn a_lone_holder_serves_one_of_two_primaries_throughout_an_upgrade() {
 }
 
 #[test]
+fn writers_wait_through_an_upgrade_that_begins_before_the_other_node_could_connect() {
+    play(ON_BOTH_NODES, &[], |pair| {
+        pair.0.stop(2, true);
+        pair.change(&[Change::Set(1, State::Primary)], 10)?;
+        pair.0.stop(1, false);
+        pair.0.start(1)?;
+        pair.run(2)?;
+        pair.0.upgrade(1, Upgrade { opens: Duration::from_secs(7), ..Upgrade::USUAL });
+        pair.run(7)?;
+        pair.expect_writer(1, None)?;
+        pair.run(8)?;
+        pair.expect_writer(1, Some(0))
+    });
+}
+
+#[test]
 fn a_standby_keeps_its_choice_among_two_primaries_through_an_upgrade() {
     play(BEHIND_VIP, &[primary::UPGRADE_DOUBT], |pair| {
         pair.change(&[Change::Set(1, State::Primary)], 5)?;

@@ -157,8 +157,8 @@ impl Promises {
         }
         let order_of = |url: &str| authority.orders.iter().find(|order| order.url == url);
         let series = order_of(url).map(|order| &order.series);
-        let former =
-            self.issued.iter().rev().find(|it| order_of(&it.url).map(|order| &order.series) == series);
+        let is_of_series = |it: &Issue| order_of(&it.url).map(|order| &order.series) == series;
+        let former = self.issued.iter().rev().find(|it| is_of_series(it));
         let issue = Issue { url: url.to_owned(), node: host.id.node, at: world.now };
         let clock = world.balancers().map(|node| unix_ms(world.local(node.id) + skipped) / 1000).max();
         let is_due = |former: &Issue| {
@@ -166,10 +166,13 @@ impl Promises {
             let half = chain.map_or(0, |chain| chain.not_before.midpoint(chain.not_after));
             clock.unwrap_or(0).cast_signed() >= authority.window.map_or(half, |(start, _)| start.min(half))
         };
+        // Nodes that stay apart each renew their own certificate, so the extra ones recur.
+        let own = self.issued.iter().rev().find(|it| it.node == issue.node && is_of_series(it));
+        let renewed = own.filter(|own| is_due(own)).map(|own| &own.url);
         match former {
             _ if self.commands > 0 => self.commands -= 1,
             Some(former) if !is_due(former) => {
-                EXTRA_CERTIFICATE.spend(world, series, former.at, || {
+                EXTRA_CERTIFICATE.spend(world, (series, issue.node, renewed), former.at, || {
                     format!(
                         "{} of node {} was followed by {url} of node {}",
                         former.url, former.node, issue.node
@@ -212,7 +215,9 @@ impl Promises {
             ));
             let is_target =
                 !has_vip || world.balancers().all(|other| other.holds() == (other.id == machine.id));
-            let role = daemon.map(|daemon| (daemon.id, is_target, daemon.view.leader.is_some()));
+            // A process that stops or hands over begins no step.
+            let renewer = daemon.filter(|_| machine.operation.is_none());
+            let role = renewer.map(|daemon| (daemon.id, is_target, daemon.view.leader.is_some()));
             let node = self.nodes.entry(machine.id).or_default();
             if node.role.0 != role {
                 node.role = (role, now);

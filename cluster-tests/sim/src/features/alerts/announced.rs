@@ -46,7 +46,7 @@ struct Entry {
     time: Time,
     /// Whether the node's disk has worked.
     is_stored: bool,
-    /// The node that owed the all-clear has lost its record of that.
+    /// All nodes that owed the all-clear have lost their record of that.
     is_forgotten: bool,
 }
 
@@ -113,7 +113,7 @@ impl Announced {
         })
     }
 
-    /// The node that owes the all-clear of this kind and subject has lost its record of that.
+    /// The last record of the all-clear that is owed for this kind and subject is lost.
     pub(super) fn forget(&mut self, condition: &(String, String)) {
         if let Some(last) = self.all.get_mut(condition).and_then(|entries| entries.last_mut()) {
             last.is_forgotten = true;

@@ -28,6 +28,7 @@ use cygnet_ha::vip::Role;
 
 use announced::Announced;
 use delivered::Delivered;
+use files::OwedAllClear;
 use history::History;
 pub use surroundings::{HOST_NAME, Reach, Surroundings};
 
@@ -36,6 +37,7 @@ use crate::fault_log::Fault;
 use crate::feature::{End, Feature, ProcessId, Processes};
 use crate::host::{Host, Ticket};
 use crate::ledger::Checked;
+use crate::machine::Machine;
 use crate::members::name;
 use crate::operation::Stage;
 use crate::plan::Plan;
@@ -286,14 +288,17 @@ impl Alerts {
         self.mutation == Some(mutation)
     }
 
-    /// Releases each node from the duties that only a lost file had recorded.
+    /// Releases the nodes from the duties that only lost files had recorded.
     fn note_lost_files(&mut self, world: &World) {
         for machine in world.balancers() {
             let directory = &machine.directory;
             if let Some(lost) = directory.take_lost(files::CONDITIONS) {
-                let kept = files::owed_all_clears(&directory.read_json(files::CONDITIONS));
-                for condition in files::owed_all_clears(&lost).difference(&kept) {
-                    self.announced.forget(condition);
+                let owed_by = |it: &Machine| OwedAllClear::all_in(&it.directory.read_json(files::CONDITIONS));
+                for owed in OwedAllClear::all_in(&lost) {
+                    let keepers = world.balancers().filter(|it| owed.is_shared || it.id == machine.id);
+                    if !keepers.flat_map(owed_by).any(|record| record.replaces(&owed)) {
+                        self.announced.forget(&owed.condition);
+                    }
                 }
             }
             if directory.take_lost(files::HOOKS).is_some() {

@@ -334,7 +334,11 @@ impl Promises {
         ensure(admission != Admission::Closed || !is_current, || {
             format!("node {id} refuses the writers of the healthy primary {db}")
         })?;
-        node.waits_since = (admission == Admission::Pending).then(|| node.waits_since.unwrap_or(now));
+        // A process that has closed its links for an upgrade has given an awaited node no chance to connect.
+        let is_prolonged = !host.world.node(id).has_log(host.id)
+            && host.view.balancers().any(|peer| peer.presence == Presence::Awaited);
+        let waits = admission == Admission::Pending && !is_prolonged;
+        node.waits_since = waits.then(|| node.waits_since.unwrap_or(now));
         let waited = node.waits_since.map_or(Duration::ZERO, |since| now.since(since));
         // A split can end just before a new process has stopped awaiting its peers.
         ensure(waited <= CONNECT_TIME + RETURN_TIME + PAUSE, || {
