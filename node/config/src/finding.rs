@@ -37,9 +37,7 @@ pub enum Cause {
     OverruledDenial,
     /// A rule or policy looks like a restriction, and keeps nobody out.
     VoidRestriction,
-    /// A rule serves what another one restricts.
-    BypassedRestriction,
-    /// A rule for a limit or a header takes requests from a later route.
+    /// A rule takes requests from a later route or rate, and was not written for that.
     DivertedRequests,
     /// A link can extend the host of a redirect.
     OpenRedirect,
@@ -156,7 +154,6 @@ impl Cause {
             | Self::OpenAccessList
             | Self::OverruledDenial
             | Self::VoidRestriction
-            | Self::BypassedRestriction
             | Self::DivertedRequests
             | Self::OpenRedirect
             | Self::ForeignSyntax

@@ -196,6 +196,37 @@ fn a_front_script_gets_all_routes_and_their_policies_hold() -> Result<()> {
 }
 
 #[test]
+fn a_rule_restricts_the_script_that_runs_and_spares_the_front_controller() -> Result<()> {
+    enter::lab(|| {
+        write("uploads/lesson.pl.vtt", "WEBVTT")?;
+        write("../users", "anna:$apr1$cygnet$s9m4ApL4hthofIckqFq0U0\n")?;
+        let serving = format!("files = '{ROOT}', scripts = '**.php', fallback = '/index.php'");
+        let keys = format!(
+            "rule = [
+                {{ path_is = '/staff/index.php', basic_auth = '/run/lab/users', {serving} }},
+                {{ path = '/admin', respond = 403 }},
+                {{ path_ends = '.php', respond = 410 }},
+                {{ {serving} }},
+            ]"
+        );
+        let _running = start(&["index.php", "xmlrpc.php", "staff/index.php"], &keys)?;
+        expect(&[
+            ("/", "/index.php"),
+            ("POST /orders/7", "/index.php"),
+            ("/uploads/lesson.pl.vtt", "200"),
+            ("/index.php", "410"),
+            ("/xmlrpc.php/x", "410"),
+            ("/index.phpadmin", "403"),
+            ("/staff/", "401"),
+            ("/staff/index.php/x", "401"),
+        ])?;
+        let response = client::send(SITE, "GET /staff/", &["Authorization: Basic YW5uYTpzZWNyZXQ="], b"")?;
+        ensure!(response.report()?["params"]["REMOTE_USER"] == "anna");
+        Ok(())
+    })
+}
+
+#[test]
 fn a_switched_link_reaches_php_and_the_node_need_not_read_a_script() -> Result<()> {
     enter::lab(|| {
         for release in ["v1", "v2"] {

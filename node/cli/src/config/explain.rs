@@ -78,9 +78,11 @@ fn rows(found: Explanation) -> Vec<(&'static str, String)> {
         Some((number, text)) => ("rule", format!("{number}: {text}")),
         None => ("rule", "none".to_owned()),
     });
-    for ExplainedPolicy { number, text, file } in found.policies {
+    let restrictions = found.restrictions.into_iter().map(|rule| ("also rule", rule));
+    let policies = found.policies.into_iter().map(|policy| ("policy", policy));
+    for (label, ExplainedPolicy { number, text, file }) in restrictions.chain(policies) {
         let condition = file.map(|file| format!("; only if {file} is sent")).unwrap_or_default();
-        rows.push(("policy", format!("{number}: {text}{condition}")));
+        rows.push((label, format!("{number}: {text}{condition}")));
     }
     rows.extend(
         found.auth.into_iter().map(|request| ("login", format!("{request}; the rest follows a 2xx"))),

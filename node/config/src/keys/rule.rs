@@ -139,6 +139,16 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///     ignore_case = true
     ignore_case = boolean;
 
+    /// Limits `respond`, `basic_auth` and `auth` to the requests for which this rule is the first that matches.
+    /// Values: `true` or `false`.
+    ///
+    /// Otherwise they also hold for rewritten paths and for files, whichever rule routes the request (docs/reference/rules.md).
+    /// Use it to hide a URL whose content is public under another one.
+    ///
+    ///     respond = 404
+    ///     first_match = true
+    first_match = boolean;
+
     /// Sends the request to the servers of another service.
     /// Values: the name of a service that has `balance = "request"` and no rules.
     ///
@@ -199,6 +209,13 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///     media_types = { gmi = "text/gemini" }
     media_types = static_files::media_types, shape: Some(Shape::Map(&Shape::Text));
 
+    /// Sends `a.css.br` or `a.css.gz` for `a.css`, if the client accepts that encoding and the copy is not older.
+    /// Values: `"br"`, `"gzip"`, or a list of both.
+    ///
+    ///     files = "/srv/www"
+    ///     precompressed = ["br", "gzip"]
+    precompressed = static_files::precompressed;
+
     /// Permits symbolic links from `files` into these directories.
     /// Values: up to 16 absolute paths of directories that each node has.
     ///
@@ -252,7 +269,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Responds with this status, without contacting a server.
     /// Values: 200 to 599.
     ///
-    /// The body is `text`, `file`, or the page for this status in `pages`.
+    /// The body is `text`, `file`, or the page for this status in `pages`. From 400 on, the rule is a restriction (docs/reference/rules.md).
     ///
     ///     respond = 403
     respond = |v| integer(v, 200..=599_u16, "status");

@@ -13,7 +13,7 @@ use super::{
 /// The prefix of a file in a condition's list.
 pub const LIST_FILE: &str = "file:";
 
-/// A rule. The first one that matches a request decides.
+/// A rule. The first one that matches a request routes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rule {
     /// The conditions that a request must meet.
@@ -24,6 +24,8 @@ pub struct Rule {
     pub unless_clients: Vec<Listed<Clients>>,
     /// Whether paths are compared without regard to case.
     pub ignore_case: bool,
+    /// Whether the rule's restriction holds only for the requests that the rule itself routes.
+    pub first_match: bool,
     /// The service whose servers get the request, or that `health` reports on; `None` for the rule's own.
     pub service: Option<String>,
     /// Whether the rule's own servers are usually absent.
@@ -36,6 +38,8 @@ pub struct Rule {
     pub try_files: Vec<TryFile>,
     /// Media types by extension, which is in lower case.
     pub media_types: BTreeMap<String, String>,
+    /// The content codings in which a file may be stored beside its original.
+    pub precompressed: Vec<String>,
     /// The other directories into which symbolic links may lead.
     pub link_targets: Vec<PathBuf>,
     /// The response if there is no such file; `None` for status 404.
@@ -133,10 +137,27 @@ impl Rule {
     /// Whether the rule keeps clients out. Such a rule ignores the case of paths, because many servers do.
     #[must_use]
     pub fn restricts(&self) -> bool {
-        self.refuses()
+        self.refuses() || self.request_rate.is_some() || self.requires_login()
+    }
+
+    /// Whether the rule itself names a password file or an authentication service.
+    #[must_use]
+    pub fn requires_login(&self) -> bool {
+        matches!(self.basic_auth, Some(BasicAuth::File(_))) || self.own_auth().is_some()
+    }
+
+    /// Whether the rule has keys other than conditions and actions.
+    #[must_use]
+    pub fn modifies(&self) -> bool {
+        self.basic_auth.is_some()
+            || self.auth.is_some()
             || self.request_rate.is_some()
-            || matches!(self.basic_auth, Some(BasicAuth::File(_)))
-            || self.own_auth().is_some()
+            || self.max_body.is_some()
+            || self.buffer.is_some()
+            || self.buffer_responses.is_some()
+            || self.compress.is_some()
+            || !self.request_headers.is_empty()
+            || !self.response_headers.is_empty()
     }
 
     /// The forward authentication that the rule itself names.

@@ -79,6 +79,7 @@ fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report
         ("file", "respond"),
         ("fastcgi", "scripts"),
         ("media_types", "files"),
+        ("precompressed", "files"),
         ("link_targets", "files"),
     ];
     let of_static_files = [("fallback", "files"), ("try_files", "files")];
@@ -87,6 +88,10 @@ fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report
     for (key, required) in requirements.filter(|(key, it)| section.has(key) && !section.has(it)) {
         let what = format!("this has no effect without `{required}`");
         section.fault(report, key, Fault::new(what, format!("add `{required}`, or remove it")));
+    }
+    if rule.first_match && !rule.refuses() && !rule.requires_login() {
+        let what = "this has no effect without `basic_auth`, `auth`, or `respond` from 400 on";
+        section.fault(report, "first_match", Fault::new(what, "remove it"));
     }
     if let Some(status @ (204 | 205 | 304)) =
         rule.respond.filter(|_| rule.text.is_some() || rule.file.is_some())

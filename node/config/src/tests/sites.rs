@@ -283,7 +283,7 @@ fn the_settings_of_all_stages_are_printed_as_they_were_read() {
     let config = parsed(&site(&format!(
         "http.auth = {{ service = 'api', path = '/a?b', headers = 'X-*', login = '/l?{{url}}' }}
         http.response_headers = {{ A = [{{ set = '1', errors = false }}, {{ regex = 'a', to = '' }}], B = true }}
-        rule = [{{ path_regex = '(.*)', query = {{ 'a[]' = true }}, rewrite = '/{{1}}', files = '/srv/', try_files = '{{path}}/', media_types.a = 'b/c', link_targets = '/mnt', compress = false, auth = false }}]
+        rule = [{{ path_regex = '(.*)', query = {{ 'a[]' = true }}, rewrite = '/{{1}}', files = '/srv/', try_files = '{{path}}/', media_types.a = 'b/c', link_targets = '/mnt', precompressed = ['br', 'gzip'], compress = false, auth = false }}]
         {API}http.balance = 'request'
         [defaults.http]
         compress = ['text/*']

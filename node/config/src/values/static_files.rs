@@ -44,6 +44,16 @@ fn try_file(given: &str) -> Result<TryFile, Fault> {
     Ok(TryFile::Suffix(suffix.to_owned()))
 }
 
+pub(crate) fn precompressed(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
+    let remedy = r#"write "gzip" for files that end in .gz, "br" for .br, or ["br", "gzip"]"#;
+    let coding = |entry: &DeValue<'_>| match entry.as_str() {
+        Some(coding @ ("br" | "gzip")) => Ok(coding.to_owned()),
+        Some(other) => Err(Fault::new(format!("{} is not a known encoding", quoted(other)), remedy)),
+        None => Err(wrong_type("the name of an encoding", entry, remedy)),
+    };
+    list(value, 2, coding)
+}
+
 pub(crate) fn link_targets(value: &DeValue<'_>) -> Result<Vec<PathBuf>, Fault> {
     list(value, LINK_TARGETS_MAX, directory)
 }

@@ -1,6 +1,7 @@
 //! Makes the drafts valid, each by itself and against each other, and prints them.
 
 mod certificates;
+mod first_match;
 mod hashed_names;
 mod mistakes;
 pub(crate) mod outcome;
@@ -48,6 +49,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<ImportRes
         node.table.for_each_source(&mut |directive| notes.translated(directive));
     }
     draft.cluster.for_each_source(&mut |directive| notes.translated(directive));
+    first_match::keep(&mut draft.cluster)?;
     mistakes::check(&mut draft.cluster, &files, &mut notes)?;
     certificates::check(&mut draft, &files, &mut notes);
     add_socket_steps(&mut draft);

@@ -41,7 +41,7 @@ const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basi
     ssl_trusted_certificate ssl_verify_client ssl_verify_depth sticky try_files upstream valid_referers \
     error_page http stream stub_status check check_http_send check_http_expect_alive check_status \
     vhost_traffic_status_display auth_request autoindex* default_type disable_symlinks expires grpc_pass_header gzip \
-    gzip_types ignore_invalid_headers index proxy_cookie_* proxy_pass_header proxy_redirect proxy_request_buffering \
+    gzip_static brotli_static gzip_types ignore_invalid_headers index proxy_cookie_* proxy_pass_header proxy_redirect proxy_request_buffering \
     underscores_in_headers charset etag types fastcgi_bind fastcgi_buffering fastcgi_connect_timeout fastcgi_hide_header \
     fastcgi_next_upstream fastcgi_param fastcgi_pass fastcgi_pass_header fastcgi_read_timeout fastcgi_request_buffering \
     fastcgi_socket_keepalive fastcgi_split_path_info";
@@ -50,11 +50,9 @@ const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basi
 const ON_BY_DEFAULT: &str = "chunked_transfer_encoding if_modified_since merge_slashes";
 
 /// The values with which a directive says what Cygnet does anyway.
-const AS_CYGNET: [(&str, &str); 6] = [
+const AS_CYGNET: [(&str, &str); 4] = [
     ("if_modified_since", "exact"),
     ("max_ranges", "1"),
-    ("gzip_static", "on"),
-    ("brotli_static", "on"),
     ("chunked_transfer_encoding", "on"),
     ("merge_slashes", "on"),
 ];
@@ -86,7 +84,6 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     (NotNeeded, "a format has no effect by itself", "log_format"),
     (NotNeeded, "a path that ends with a script needs no index", "fastcgi_index"),
     (Broken, "Cygnet passes requests on over HTTP or FastCGI only", "uwsgi_pass scgi_pass"),
-    (Minor, "a client that accepts it gets a file's compressed sibling", "gzip_static brotli_static"),
     (Lost, "a file counts as unmodified if its time equals that in the request", "if_modified_since"),
     (Lost, "a request for one range gets it, and one for several gets the whole file", "max_ranges"),
     (Different, "Cygnet's own limit on the size of a request's head applies", "large_client_header_buffers"),

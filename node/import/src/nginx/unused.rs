@@ -16,7 +16,8 @@ const OF_OTHERS: &str = "server upstream location include if return rewrite brea
     http stream error_page access_log keepalive_timeout";
 
 /// The directives that only concern the files which a location sends.
-const OF_FILES: &str = "root alias types default_type etag autoindex disable_symlinks";
+const OF_FILES: &str =
+    "root alias types default_type etag autoindex disable_symlinks gzip_static brotli_static";
 
 /// Settings, each with the directive without which they do nothing.
 const DEPENDENT: [(&str, &str); 6] = [

@@ -5,7 +5,7 @@ use std::fs;
 use cygnet_config::model::{ByteSize, Change};
 
 use super::{import, imported, losses, rules};
-use crate::{File, Severity, Sources};
+use crate::{File, Sources};
 
 #[test]
 fn an_error_page_is_a_file_only_if_its_location_sends_it() {
@@ -190,22 +190,32 @@ fn a_site_that_is_added_later_inherits_nothing_that_weakens_it() {
 }
 
 #[test]
-fn a_compressed_copy_that_nginx_would_not_send_is_reported() {
-    let root = tempfile::tempdir().unwrap();
-    fs::create_dir(root.path().join("www")).unwrap();
-    for name in ["www/a.txt", "www/a.txt.gz"] {
-        fs::write(root.path().join(name), "text").unwrap();
+fn a_compressed_copy_is_sent_only_where_nginx_sends_it() {
+    for (directives, codings) in [
+        ("location /a/ { }", &[][..]),
+        ("gzip_static on; location /a/ { }", &["gzip"]),
+        ("gzip_static on; location /a/ { brotli_static on; }", &["br", "gzip"]),
+        ("gzip_static on; location /a/ { gzip_static off; }", &[]),
+    ] {
+        let (outcome, rules) = rules(&format!("root /www; {directives}"));
+        let serving = rules.iter().find(|rule| rule.files.is_some()).unwrap();
+        assert!(serving.precompressed == codings && losses(&outcome).is_empty(), "{directives}: {rules:?}");
     }
-    let severity = |directives: &str| {
-        let mut sources = Sources::new(root.path());
-        let text = format!("http {{ server {{ root /www; {directives} }} }}");
-        sources.add(File::decode("nginx.conf", text.as_bytes()).unwrap(), None).unwrap();
-        let notes = crate::import(&sources).unwrap().notes;
-        notes.iter().find(|note| note.message.contains("compressed copy")).map(|note| note.severity)
-    };
-    assert_eq!(severity("gzip_static on;"), None);
-    assert_eq!(severity(""), Some(Severity::Different));
-    assert_eq!(severity(r"location ~ \.gz$ { deny all; }"), Some(Severity::Open));
+}
+
+#[test]
+fn a_restriction_holds_only_for_the_requests_of_its_location() {
+    let admin = "location /admin/ { return 403; }";
+    for (other, is_needed) in [
+        ("location /en/ { proxy_pass http://10.0.0.1/; }", true),
+        (r"location ~ \.js$ { proxy_pass http://10.0.0.1; }", true),
+        ("location /static/ { alias /www/; }", true),
+        ("location /static/ { proxy_pass http://10.0.0.1; }", false),
+    ] {
+        let (outcome, rules) = rules(&format!("{admin} {other}"));
+        let refusal = rules.iter().find(|rule| rule.respond == Some(403)).unwrap();
+        assert!(refusal.first_match == is_needed && losses(&outcome).is_empty(), "{other}: {rules:?}");
+    }
 }
 
 #[test]

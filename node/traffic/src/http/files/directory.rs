@@ -7,11 +7,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cygnet_config::model::{Fallback, FastCgi, Rule, TryFile};
+use cygnet_config::model::{Fallback, FastCgi, Rule, ScriptPattern, TryFile};
 use percent_encoding::percent_decode;
 
 use super::script_list::{PathInfo, Script, ScriptList};
-use super::{PRECOMPRESSED, media_types, scripts};
+use super::scripts::Sources;
+use super::{PRECOMPRESSED, Precompressed, media_types};
 use crate::http::rules::path::{Reading, is_plain};
 use crate::http::{compression, lines};
 
@@ -27,6 +28,9 @@ pub struct Directory {
     /// The `fallback`, if it is a static file.
     pub fallback: Option<PathBuf>,
     scripts: ScriptList,
+    sources: Sources,
+    /// Whether files may have a copy in each of [`PRECOMPRESSED`].
+    stores: [bool; 2],
     /// The `fallback` if it is a script, and whether it gets the request's path.
     fallback_script: Option<(PathBuf, bool)>,
     pub fastcgi: FastCgi,
@@ -44,6 +48,22 @@ pub struct Wanted {
     pub candidates: Vec<Candidate>,
     /// Whether the client accepts each of [`PRECOMPRESSED`].
     pub accepts: [bool; 2],
+    /// The directories whose restrictions hold for a file if it lies in them, however they are spelled.
+    pub other_roots: Option<Arc<[PathBuf]>>,
+}
+
+impl Wanted {
+    /// The codings in which the rule sends stored copies, each with whether the client accepts it.
+    pub fn codings(&self) -> impl Iterator<Item = (Precompressed, bool)> {
+        let all = PRECOMPRESSED.into_iter().zip(self.accepts).zip(self.directory.stores);
+        all.filter_map(|(coding, is_stored)| is_stored.then_some(coding))
+    }
+
+    /// The compressed copies that may be sent for a file.
+    pub fn copies_of(&self, file: &Path) -> impl Iterator<Item = PathBuf> {
+        let accepted = self.codings().filter(|(_, is_accepted)| *is_accepted);
+        accepted.map(|(coding, _)| file.with_added_extension(coding.extension))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +89,7 @@ impl Candidate {
         (self.role != Role::Index).then(|| Script {
             root: root.to_owned(),
             path: self.path.clone(),
-            resolved: None,
+            other_names: Vec::new(),
             path_info: path_info.clone(),
             is_fallback: self.role != Role::File,
         })
@@ -104,14 +124,19 @@ impl Directory {
             Some(Fallback::File(file)) if fallback_script.is_none() => relative(file.as_bytes()),
             _ => None,
         };
+        let has_servers = rule.fallback == Some(Fallback::Servers);
+        // A script without an extension may be written in any language.
+        let is_any_language = has_servers || rule.scripts.iter().any(|script| script.extension().is_none());
         Arc::new(Self {
             try_files,
             media_types: rule.media_types.clone(),
             fallback,
             scripts: ScriptList::of(rule),
+            sources: Sources::new(rule.scripts.iter().filter_map(ScriptPattern::extension), is_any_language),
+            stores: PRECOMPRESSED.map(|stored| rule.precompressed.iter().any(|it| it == stored.coding)),
             fallback_script,
             fastcgi: rule.fastcgi.clone(),
-            has_servers: rule.fallback == Some(Fallback::Servers),
+            has_servers,
             link_targets: rule.link_targets.clone(),
         })
     }
@@ -147,6 +172,7 @@ impl Directory {
             path: decoded.as_deref().and_then(relative),
             candidates,
             accepts: PRECOMPRESSED.map(|stored| compression::accepts(fields, stored.coding)),
+            other_roots: None,
         }
     }
 
@@ -188,9 +214,14 @@ impl Directory {
     /// Whether a script gets the requests for paths that name no file, and so has routes of its own.
     #[must_use]
     pub fn is_front_script(&self, script: &Path) -> bool {
-        let is_script = |name: &TryFile| matches!(name, TryFile::Fixed(file) if Path::new(file).strip_prefix("/") == Ok(script));
-        self.fallback_script.as_ref().is_some_and(|(path, _)| path == script)
-            || self.try_files.iter().any(is_script)
+        self.fallback_script.as_ref().is_some_and(|(path, _)| path == script) || self.is_fallback(script)
+    }
+
+    /// Whether the rule itself names a file, for the paths that name none.
+    #[must_use]
+    pub fn is_fallback(&self, file: &Path) -> bool {
+        let is_file = |name: &TryFile| matches!(name, TryFile::Fixed(fixed) if Path::new(fixed).strip_prefix("/") == Ok(file));
+        self.fallback.as_deref() == Some(file) || self.try_files.iter().any(is_file)
     }
 
     /// Whether a candidate may be a link to `target`, which is absolute if it lies outside of the root. A link must neither
@@ -238,8 +269,7 @@ impl Directory {
 
     /// Whether a file is the source of a program, which may have passwords. A configured type declares it public.
     fn is_source(&self, file: &Path) -> bool {
-        let known = scripts::extension(file, self.has_servers || self.runs_scripts());
-        known.or_else(|| self.scripts.extension_of(file)).is_some_and(|it| !self.media_types.contains_key(it))
+        self.sources.extension(file).is_some_and(|extension| !self.media_types.contains_key(extension))
     }
 
     #[must_use]

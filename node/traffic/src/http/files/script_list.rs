@@ -15,11 +15,17 @@ pub struct Script {
     pub root: PathBuf,
     /// Relative to the root.
     pub path: PathBuf,
-    /// The path without links, if it has any: relative within the root, and otherwise absolute.
-    pub resolved: Option<PathBuf>,
+    /// Its names without links, and in the directories of other rules: relative within the root, and otherwise absolute.
+    pub other_names: Vec<PathBuf>,
     pub path_info: PathInfo,
     /// Whether the request's path does not name it.
     pub is_fallback: bool,
+}
+
+impl Script {
+    pub fn names(&self) -> impl Iterator<Item = &PathBuf> {
+        self.other_names.iter().chain([&self.path])
+    }
 }
 
 /// What follows the script in a request's path.
@@ -81,14 +87,5 @@ impl ScriptList {
     /// Like [`Self::has`], for a path that is relative to the root.
     pub(super) fn has_file(&self, file: &Path) -> bool {
         !self.is_empty() && self.has(&[b"/", file.as_os_str().as_bytes()].concat())
-    }
-
-    /// The extension of a file, if listed scripts have it in any case.
-    pub(super) fn extension_of(&self, file: &Path) -> Option<&str> {
-        let extension = file.extension()?;
-        self.patterns
-            .iter()
-            .filter_map(ScriptPattern::extension)
-            .find(|it| extension.eq_ignore_ascii_case(it))
     }
 }

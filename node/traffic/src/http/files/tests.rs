@@ -1,8 +1,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::Directory;
 use super::media_types::{is_utf8, lacks_charset};
+use super::{Directory, Role, Usage};
 
 fn directory(keys: &str) -> Arc<Directory> {
     let site = "[[site]]\nnames = ['a.test']\nservers = ['10.0.0.1:80']\ntls = false";
@@ -88,6 +88,28 @@ fn scripts_and_their_copies_are_left_to_the_servers() {
         assert_eq!(tried(keys, &format!("/{name}")), [name]);
     }
     assert_eq!(tried("fallback = 'servers'\nmedia_types.py = 'text/plain'", "/a.py"), ["a.py"]);
+}
+
+#[test]
+fn only_what_a_rule_could_run_is_hidden_with_its_copies() {
+    let documents = "lesson.pl.vtt lesson.pl.sbv cv.pl.odt Acme%20Co.,%20Inc.xlsx acme.inc.dwg intro.php.docx v1.2%20php.key";
+    for (keys, hidden, sent) in [
+        ("scripts = '/index.php'", "a.php a.php.off a.inc a.inc.bak a.inc~ a.phar", "tool.py notes.pl"),
+        ("scripts = '/app.lua'", "a.lua a.LUA a.lua.off a.lua~ a.php a.pm a.py.orig.2", "a.lua.txt"),
+        ("fallback = 'servers'", "a.py a.py.bak2 a.pl.gz a.cgi.dpkg-old a.rb_old", "a.py.txt"),
+        ("", "a.php a.php.off", "a.inc a.py"),
+    ] {
+        let is_sent = |name: &str| {
+            let wanted = directory(keys).wanted(format!("/d/{name}").as_bytes(), b"");
+            wanted.candidates.iter().any(|it| it.usage == Usage::Send && it.role == Role::File)
+        };
+        for name in hidden.split(' ') {
+            assert!(!is_sent(name), "{keys}: {name}");
+        }
+        for name in sent.split(' ').chain(documents.split(' ')) {
+            assert!(is_sent(name), "{keys}: {name}");
+        }
+    }
 }
 
 #[test]

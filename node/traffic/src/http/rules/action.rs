@@ -7,7 +7,7 @@ use std::time::Duration;
 use cygnet_config::model::Forwarded;
 
 use super::edits::{Edits, ExpandedEdits, Reserved};
-use super::{History, LocalResponse, PolicySet, Subrequest};
+use super::{History, LocalResponse, PolicySet, RuleSet, Subrequest};
 use crate::http::fastcgi::ScriptCall;
 use crate::http::files::Wanted;
 use crate::http::message::CheckedHeaders;
@@ -19,6 +19,8 @@ pub struct Matched {
     /// The position of the rule.
     pub rule: Option<usize>,
     pub policies: PolicySet,
+    /// The other rules whose logins it needs.
+    pub restrictions: RuleSet,
 }
 
 #[derive(Debug)]

@@ -18,6 +18,7 @@ use crate::access::{Permits, is_unix};
 use crate::text_map::TextMap;
 
 /// The request, with one reading of its path.
+#[derive(Clone, Copy)]
 pub(super) struct Subject<'a> {
     pub(super) request: &'a Request<'a>,
     pub(super) host: &'a [u8],
@@ -67,6 +68,25 @@ impl Matcher {
         groups
             .map(|group| &original[group.map_or(0..0, |group| offset(group.start())..offset(group.end()))])
             .collect()
+    }
+
+    /// Whether a condition or an exception is on the path.
+    pub(super) fn reads_path(&self) -> bool {
+        self.unless.iter().chain([&self.when]).flat_map(|all| &all.conditions).any(Condition::is_on_path)
+    }
+
+    /// Whether each condition on the path holds for one of these texts in place of the request's path.
+    pub(super) fn has_paths<'t>(
+        &self,
+        subject: &Subject<'_>,
+        texts: impl Iterator<Item = &'t [u8]> + Clone,
+    ) -> bool {
+        self.when.conditions.iter().filter(|condition| condition.is_on_path()).all(|condition| {
+            let holds = |path| {
+                matches!(condition.find(&Subject { path, ..*subject }, self.when.ignore_case), Ok(Some(_)))
+            };
+            texts.clone().any(holds)
+        })
     }
 
     /// Whether an exception is certain to apply.
@@ -161,6 +181,13 @@ impl AllOf {
 }
 
 impl Condition {
+    fn is_on_path(&self) -> bool {
+        matches!(
+            self,
+            Self::PathIs(_) | Self::Path(_) | Self::PathEnds(_) | Self::PathRegex(_) | Self::UriRegex(_)
+        )
+    }
+
     /// Like [`Matcher::find`].
     fn find(&self, subject: &Subject<'_>, ignore_case: bool) -> Result<Option<usize>, Denial> {
         let Subject { request, host, path } = *subject;

@@ -21,7 +21,12 @@ pub(super) struct RateLimit {
 
 /// Counts a request against a limit, if there is one.
 pub(super) fn count(limit: Option<&RateLimit>, request: &Request<'_>, now: Time) -> Result<(), Denial> {
-    match limit.filter(|_| !request.history.is_resumed && !is_unix(request.origin.client)) {
+    count_again(limit.filter(|_| !request.history.is_resumed), request, now)
+}
+
+/// Like [`count`], also for a request that the rules have seen before.
+pub(super) fn count_again(limit: Option<&RateLimit>, request: &Request<'_>, now: Time) -> Result<(), Denial> {
+    match limit.filter(|_| !is_unix(request.origin.client)) {
         Some(RateLimit { rate, counters }) if !counters.admit(request.origin.client.ip(), *rate, now) => {
             Err(Denial::TooManyRequests(rate.within))
         }

@@ -250,7 +250,7 @@ impl<T: Target> Handling<T> {
         let (request, Output { text, values }) = (variables.request, out);
         // The host in an absolute target would override an edited `Host`.
         let is_absolute = !matches!(request.target, [b'/' | b'*', ..]) && !request.host.is_empty();
-        if text.is_empty() && (is_absolute || variables.url.has_merged_slashes) {
+        if text.is_empty() && (is_absolute || variables.url.is_normalised) {
             variables.write(Variable::Uri, text);
         }
         let hash = hash(service.settings(), variables, values);

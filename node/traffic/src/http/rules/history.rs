@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::PolicySet;
 use super::authentication::AuthResponse;
 use super::server_counts::ServerCounts;
+use super::{PolicySet, RuleSet};
 use crate::access::passwords::PasswordResult;
 use crate::http::files::{Directory, Script};
 
@@ -20,10 +20,14 @@ pub struct History {
     pub is_resumed: bool,
     /// The policies whose rates have counted it. The file that it gets can add some after the first decision.
     pub counted: Cell<PolicySet>,
-    /// The time from which those rates permit it.
+    /// The same for the rules that restrict it and do not route it.
+    pub counted_rules: Cell<RuleSet>,
+    /// The time from which the rates of the policies permit it.
     pub delayed_until: Cell<Time>,
-    /// The names of the files that were found for it, but that the policies had not permitted yet.
+    /// The names of the files that were found for it, but that the rules had not permitted yet.
     pub files: Vec<PathBuf>,
+    /// The same for their compressed copies.
+    pub copies: Vec<PathBuf>,
     /// The verdict of the last password file that has checked the request's credentials.
     pub password: Cell<Option<PasswordResult>>,
     /// When the request began to wait for that verdict.
@@ -44,7 +48,12 @@ impl History {
     /// The history of a request that counts against no rate.
     #[must_use]
     pub fn uncounted() -> Self {
-        Self { is_resumed: true, counted: Cell::new(PolicySet::ALL), ..Self::default() }
+        Self {
+            is_resumed: true,
+            counted: Cell::new(PolicySet::ALL),
+            counted_rules: Cell::new(RuleSet::ALL),
+            ..Self::default()
+        }
     }
 
     /// How much longer a rate limit delays the request.

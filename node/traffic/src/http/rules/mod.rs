@@ -5,7 +5,8 @@
 //!
 //! 1. the service's access list, request rate and `refuse_trace`;
 //! 2. the first rule that matches, which must be the same for all readings of the [`path`];
-//! 3. the policies that match the request or its script, and the clients that they admit;
+//! 3. the policies and the [`restrictions`] of other rules that match a path that the request [reaches](reach), and the
+//!    clients that they admit;
 //! 4. the rule's request rate, and the client certificates, the access list and request rate of the service that it names;
 //! 5. the request rates of the policies, which may delay the request;
 //! 6. the passwords, after the rates so that guessing is limited too;
@@ -26,19 +27,26 @@ mod guards;
 mod handling;
 mod history;
 pub(crate) mod lint;
+mod literals;
 mod login;
+mod mounts;
 pub mod path;
+mod permission;
 mod policies;
 mod policy_set;
 mod proxies;
+mod reach;
 mod request;
 mod response;
+mod restrictions;
 mod rewrite;
+mod rule_set;
 mod script_call;
 mod server_counts;
 mod variables;
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,14 +64,20 @@ use edits::{PolicyLayers, Reserved};
 use guards::RateLimit;
 use handling::{Body, Handling, Step};
 pub use history::History;
+use literals::Stem;
 pub use login::Login;
+use mounts::Mount;
 use path::Reading;
 use policies::Policies;
 pub use policy_set::PolicySet;
 use proxies::TrustedProxies;
+use reach::Reach;
 pub use request::{Origin, Request, Url, host_in};
 use response::Responder;
 pub use response::{Denial, LocalResponse};
+pub use restrictions::reaching_other_routes;
+use restrictions::{Restrictions, Search};
+pub use rule_set::RuleSet;
 pub use server_counts::ServerGroup;
 use variables::Variables;
 
@@ -128,6 +142,11 @@ pub struct Rules<T> {
     /// For the requests that match no rule.
     default: Handling<T>,
     policies: Option<Box<Policies<T>>>,
+    restrictions: Option<Box<Restrictions>>,
+    /// The directories that rules publish under paths which a policy or a rule restricts.
+    mounts: Box<[Mount]>,
+    /// Their distinct names, if there are any.
+    restricted_roots: Option<Arc<[PathBuf]>>,
     /// The headers that the conditions compare, and those that select a server.
     checked: CheckedHeaders,
     reserved: Reserved,
@@ -176,7 +195,17 @@ impl<T: Target> Rules<T> {
             .flat_map(|hashed| hashed.names(Lookup::Header));
         let checked = CheckedHeaders::new(compared.chain(hashed));
         let reserved = Reserved::new(service, &settings, others().any(|other| other.clients.is_some()));
+        let restrictions = Restrictions::new(service, &rules).map(Box::new);
+        let of_policies = service.policies.iter().filter(|policy| policies::names_paths(policy));
+        let mut stems: Vec<Stem> = of_policies.map(|policy| Stem::of(&policy.when)).collect();
+        stems.extend(restrictions.iter().flat_map(|restrictions| restrictions.stems(&service.rules)));
+        let mounts = Mount::all(service, &stems, resources);
+        let roots: BTreeSet<&PathBuf> = mounts.iter().map(|mount| &mount.directory).collect();
+        let restricted_roots = (!roots.is_empty()).then(|| roots.into_iter().cloned().collect());
         Self {
+            restrictions,
+            mounts,
+            restricted_roots,
             reserved,
             proxies: TrustedProxies::new(http, resources).map(Box::new),
             rules,
@@ -260,22 +289,27 @@ impl<T: Target> Rules<T> {
         now: Time,
     ) -> (Matched, Action<'a, T>) {
         let Scratch { path: buffer, out } = scratch;
+        let reads_path =
+            self.reads_path || self.policies.as_ref().is_some_and(|policies| policies.reads_path);
+        let shortened = reads_path.then(|| path::without_single_dots(url.path)).flatten();
+        let url = shortened.as_ref().map_or(url, |path| Url { path, is_normalised: true, ..url });
         let mut selected = self.admit(request, now).and_then(|()| self.select(request, url, buffer));
         let merged;
         let mut routed = url;
         if self.merges_slashes && selected == Err(Denial::AmbiguousPath) {
             merged = path::merge_slashes(url.path);
-            routed = Url { path: &merged, has_merged_slashes: true, ..url };
+            routed = Url { path: &merged, is_normalised: true, ..url };
             selected = self.select(request, routed, buffer);
         }
         let (position, prefix) = selected.ok().flatten().unzip();
-        let handling = self.handling(position);
+        let mut handling = self.handling(position);
         let captures = match position {
             Some(position) if handling.uses_captures => self.rules[position].0.captures(routed.path, buffer),
             _ => Vec::new(),
         };
         let rest = path::after(routed.path, prefix.unwrap_or(0));
-        let mut variables = Variables { rest, captures: &captures, ..Variables::new(request, routed) };
+        let mut variables =
+            Variables { rule: position, rest, captures: &captures, ..Variables::new(request, routed) };
         let script = handling.script(&variables, &mut out.text);
         variables.script = script.as_deref();
         let mut passed = selected.map(drop);
@@ -283,10 +317,24 @@ impl<T: Target> Rules<T> {
         if let Some(policies) = &self.policies {
             let matching = policies.of_url(request, url, buffer).and_then(|found| {
                 variables.policies = found;
-                variables.policies = policies.of_route(handling, &variables, buffer, &mut out.text)?;
+                variables.policies = policies.of_route(&self.reach(&variables), buffer, &mut out.text)?;
                 Ok(())
             });
             passed = passed.and(matching);
+        }
+        if let Some(restrictions) = &self.restrictions {
+            let found =
+                self.search(&self.reach(&variables)).map(|search| search.of_route(buffer, &mut out.text));
+            match found.unwrap_or(Ok(RuleSet::default())) {
+                Ok(held) => variables.restrictions = held,
+                Err(denial) => passed = passed.and(Err(denial)),
+            }
+            // The client gets the same response as for the restricted path itself.
+            if let rule @ Some(_) = restrictions.refusal(variables.restrictions) {
+                handling = self.handling(rule);
+                variables =
+                    Variables { rule, policies: variables.policies, ..Variables::new(request, routed) };
+            }
         }
         let target = handling.target.as_ref().unwrap_or(own);
         out.clear();
@@ -302,7 +350,18 @@ impl<T: Target> Rules<T> {
             }
             Err(denial) => self.deny(denial, own, handling, &variables, out),
         };
-        (Matched { rule: position, policies: variables.policies }, action)
+        let Variables { rule, policies, restrictions, .. } = variables;
+        (Matched { rule, policies, restrictions }, action)
+    }
+
+    fn reach<'v>(&'v self, variables: &'v Variables<'v>) -> Reach<'v, T> {
+        Reach { handling: self.handling(variables.rule), variables, mounts: &self.mounts }
+    }
+
+    /// `None` if no other rule can restrict the request. Without a rule, it has matched none and keeps its path.
+    fn search<'v>(&'v self, reach: &'v Reach<'v, T>) -> Option<Search<'v, T>> {
+        let restrictions = self.restrictions.as_deref()?;
+        Some(Search { restrictions, rules: &self.rules, position: reach.variables.rule?, reach })
     }
 
     /// Checks whether a request may take the action of its rule. `target` is the service that the rule leads to.
@@ -329,6 +388,9 @@ impl<T: Target> Rules<T> {
         if let Some(policies) = &self.policies {
             policies.count(matched, request, now)?;
             policies.authenticate(matched, request)?;
+        }
+        if let Some(restrictions) = &self.restrictions {
+            restrictions.authenticate(variables.restrictions, &self.rules, request, now)?;
         }
         guards::authenticate(handling.passwords.as_ref(), request)?;
         guards::authenticate(other.and_then(|other| other.default.passwords.as_ref()), request)?;
@@ -373,7 +435,9 @@ impl<T: Target> Rules<T> {
         let deny = |denial, out| self.deny(denial, own, handling, variables, out);
         let of_policies =
             self.policies.iter().flat_map(|policies| policies.authenticators(variables.policies));
-        for authenticator in handling.authenticators.iter().chain(of_policies) {
+        let of_rules =
+            self.restrictions.iter().flat_map(|it| it.authenticators(variables.restrictions, &self.rules));
+        for authenticator in handling.authenticators.iter().chain(of_rules).chain(of_policies) {
             let service =
                 authenticator.service.as_ref().and_then(|service| Some((service, service.rules()?)));
             return match (authenticator.response(request.history), service) {
@@ -398,10 +462,7 @@ impl<T: Target> Rules<T> {
             Step::Files(files) if !handling.forwards(variables) => {
                 match handling.file_request(files, variables, &mut out.text) {
                     Ok(mut file) => {
-                        if let Some(policies) = &self.policies {
-                            file.permitted =
-                                policies.permitted_files(&file, handling, variables, &mut out.text);
-                        }
+                        self.permit_files(&mut file, &self.reach(variables), &mut out.text);
                         Action::Serve(file, handling.expand_response_edits(variables, &mut out.values))
                     }
                     Err(denial) => deny(denial, out),

@@ -3,7 +3,7 @@
 //! A rule against `/admin` is worthless if the server takes `//admin`, `/%61dmin` or `/admin;x` for the same path. So rules
 //! are matched against each [`Reading`], and a request is refused if they lead to different rules. The server still gets the
 //! original bytes. Where no rule restricts paths, repeated slashes are merged instead of being refused. Parameters at the end
-//! of a path are refused only if one of the two rules is a guard.
+//! of a path are refused only if one of the two rules is a guard. A segment `.` is removed, unless it is encoded.
 
 /// One way of reading a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +85,19 @@ pub fn after(path: &[u8], length: usize) -> &[u8] {
 pub(super) fn without_final_parameters(path: &[u8]) -> Option<&[u8]> {
     let (bare, parameters) = path.split_at(path.iter().position(|byte| *byte == b';')?);
     (!parameters.iter().any(|byte| matches!(byte, b'/' | b'%' | b'\\' | b'#' | 0))).then_some(bare)
+}
+
+/// The path without its segments `.` (RFC 3986 section 5.2.4), as apt sends them. `None` if it has none.
+pub(super) fn without_single_dots(path: &[u8]) -> Option<Vec<u8>> {
+    if !path.ends_with(b"/.") && !path.windows(3).any(|part| part == b"/./") {
+        return None;
+    }
+    let segments: Vec<&[u8]> = path.split(|byte| *byte == b'/').filter(|segment| *segment != b".").collect();
+    let mut shortened = segments.join(&b'/');
+    if path.ends_with(b"/.") {
+        shortened.push(b'/');
+    }
+    Some(shortened)
 }
 
 /// The path without repeated slashes.

@@ -56,8 +56,8 @@ pub struct Url<'a> {
     pub path: &'a [u8],
     /// The query with its `?`, or nothing.
     pub query: &'a [u8],
-    /// Whether `path` lacks repeated slashes that the request target has.
-    pub(super) has_merged_slashes: bool,
+    /// Whether `path` lacks repeated slashes or segments `.` that the request target has.
+    pub(super) is_normalised: bool,
 }
 
 impl<'a> Request<'a> {
@@ -108,7 +108,7 @@ impl<'a> Url<'a> {
             path: if path.is_empty() { b"/" } else { path },
             query,
             authority,
-            has_merged_slashes: false,
+            is_normalised: false,
         })
     }
 

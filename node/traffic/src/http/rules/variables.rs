@@ -5,8 +5,8 @@ use std::io::Write;
 use cygnet_config::model::{Lookup, Piece, Template, Variable};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_encode};
 
-use super::PolicySet;
 use super::request::{Request, Url};
+use super::{PolicySet, RuleSet};
 use crate::http::files::Script;
 use crate::http::section::trim;
 
@@ -26,8 +26,12 @@ pub(super) struct Variables<'a> {
     pub(super) rest: &'a [u8],
     /// The groups of `path_regex` from the first on, in the path's original bytes.
     pub(super) captures: &'a [&'a [u8]],
+    /// The position of the rule that the request has matched.
+    pub(super) rule: Option<usize>,
     /// The policies that the request has matched.
     pub(super) policies: PolicySet,
+    /// The other rules whose restrictions hold for it.
+    pub(super) restrictions: RuleSet,
     /// The script that the request runs, once that is known.
     pub(super) script: Option<&'a Script>,
 }
@@ -35,7 +39,16 @@ pub(super) struct Variables<'a> {
 impl<'a> Variables<'a> {
     /// The variables of a request that no rule has matched.
     pub(super) fn new(request: &'a Request<'a>, url: Url<'a>) -> Self {
-        Self { request, url, rest: url.path, captures: &[], policies: PolicySet::default(), script: None }
+        Self {
+            request,
+            url,
+            rest: url.path,
+            captures: &[],
+            rule: None,
+            policies: PolicySet::default(),
+            restrictions: RuleSet::default(),
+            script: None,
+        }
     }
 
     /// Appends a template with its variables replaced. Returns whether the request has them all.

@@ -16,7 +16,7 @@ use crate::clients::ClientTable;
 use crate::http::compression::Negotiation;
 use crate::http::files::{Candidate, Directory, Script, Usage};
 use crate::http::message::fields as fields_of;
-use crate::http::rules::{AuthResponse, FileRequest, History, Origin, Request, Scratch};
+use crate::http::rules::{AuthResponse, FileRequest, History, Matched, Origin, Request, Scratch};
 use crate::plan::files::rule_state::check_rule_files;
 use crate::plan::model::{Admin, Plan, ServicePlan, SourceAddress};
 use crate::plan::registry::Registry;
@@ -47,6 +47,8 @@ pub struct Explanation {
     pub rule_text: Option<String>,
     /// The policies that match.
     pub policies: Vec<ExplainedPolicy>,
+    /// The other rules whose restrictions hold for the request.
+    pub restrictions: Vec<ExplainedPolicy>,
     /// The client, if the request comes from a trusted proxy.
     pub client: Option<IpAddr>,
     /// The requests to authentication services. The other fields assume that these permit the request.
@@ -140,7 +142,7 @@ pub fn explain(config: &ClusterConfig, query: &Query<'_>) -> Result<Explanation,
         found.rule_text =
             decision.matched.rule.map(|position| describe_rule(&decision.site.settings.rules[position]));
         if !history.lacks_file && history.script.is_none() {
-            found.policies = policies(entry, &request, &decision);
+            explain_restrictions(entry, &request, &decision, &mut found);
         }
         found.client = decision.origin.is_proxied.then(|| decision.origin.client.ip());
         let compress = decision.site.rules.as_ref().and_then(|rules| rules.compress(decision.matched.rule));
@@ -197,20 +199,31 @@ fn as_found(
     Some(Box::new((Arc::clone(directory), script)))
 }
 
-/// The policies of a decision, and those that one of its files would add.
-fn policies(
+/// Sets the policies and the restricting rules of a decision, and those that one of its files would add.
+fn explain_restrictions(
     entry: &Arc<ServicePlan>,
     request: &Request<'_>,
     decision: &Decision<'_>,
-) -> Vec<ExplainedPolicy> {
-    let explained = |position: usize, file| ExplainedPolicy {
-        number: position + 1,
-        text: describe_policy(&decision.site.settings.policies[position]),
-        file,
+    found: &mut Explanation,
+) {
+    let settings = &decision.site.settings;
+    found.policies.clear();
+    found.restrictions.clear();
+    let mut add = |matched: Matched, known: Matched, file: Option<String>| {
+        let explained =
+            |position: usize, text| ExplainedPolicy { number: position + 1, text, file: file.clone() };
+        for position in matched.policies.positions().filter(|at| !known.policies.contains(*at)) {
+            found.policies.push(explained(position, describe_policy(&settings.policies[position])));
+        }
+        // A rule that refuses a file takes the place of the one that has found it.
+        let refusal = matched.rule.filter(|_| matched.rule != decision.matched.rule);
+        let logins = matched.restrictions.positions().filter(|at| !known.restrictions.contains(*at));
+        for position in logins.chain(refusal) {
+            found.restrictions.push(explained(position, describe_rule(&settings.rules[position])));
+        }
     };
-    let certain = decision.matched.policies;
-    let mut all: Vec<_> = certain.positions().map(|position| explained(position, None)).collect();
-    let Action::Serve(FileRequest { root, wanted, .. }, _) = &decision.action else { return all };
+    add(decision.matched, Matched::default(), None);
+    let Action::Serve(FileRequest { root, wanted, .. }, _) = &decision.action else { return };
     let mut files: Vec<_> = wanted.candidates.iter().collect();
     files.dedup_by_key(|candidate| &candidate.path);
     for candidate in files {
@@ -221,12 +234,9 @@ fn policies(
         };
         let request = Request { history: &history, ..*request };
         let with_file =
-            dispatch(entry, &request, &BanList::default(), &mut Scratch::default(), Time(0)).matched.policies;
-        for position in with_file.positions().filter(|position| !certain.contains(*position)) {
-            all.push(explained(position, Some(root.join(file).display().to_string())));
-        }
+            dispatch(entry, &request, &BanList::default(), &mut Scratch::default(), Time(0)).matched;
+        add(with_file, decision.matched, Some(root.join(file).display().to_string()));
     }
-    all
 }
 
 /// The header lines of the request, and its `Content-Length`.

@@ -6,11 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use cygnet_config::model::{Clients, Conditions, HeaderCondition, HeaderTest, Listed, Policy, Service};
 use cygnet_config::{Place, conditions_line};
-use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Class, Hir, HirKind};
 
 use crate::access::leaks::STRANGERS;
 use crate::http::rules::conditions::{Matcher, Subject};
+use crate::http::rules::literals::parse;
 use crate::http::rules::variables::Variables;
 use crate::http::rules::{History, Origin, Request, Resources, path};
 
@@ -235,10 +235,6 @@ fn named_values<'c>(conditions: impl Iterator<Item = &'c HeaderCondition>) -> Ve
         all.extend(value.map(|value| (name.clone(), value)));
     }
     all
-}
-
-fn parse(pattern: &str) -> Option<Hir> {
-    ParserBuilder::new().unicode(false).utf8(false).build().parse(pattern).ok()
 }
 
 /// A short text that an expression probably matches. `group` gives the number and the text of one of its groups.

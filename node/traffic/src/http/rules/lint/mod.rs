@@ -1,4 +1,4 @@
-//! Finds rules that do more than they seem to: they open a guard, divert requests, redirect to any host, or serve a secret.
+//! Finds rules that do more than they seem to: they divert requests, redirect to any host, or serve a secret.
 //!
 //! Example requests are made from the conditions of the rules, and tried on the real matchers. So each finding is true,
 //! but those that need a list file, or an unusual match of a regular expression, are missed.
@@ -6,13 +6,12 @@
 mod examples;
 mod order;
 mod redirects;
-mod rewrites;
 pub(crate) mod served;
 
 use std::cell::LazyCell;
 
 use cygnet_config::finding::{Finding, Kind};
-use cygnet_config::model::{ClusterConfig, Rule, Service};
+use cygnet_config::model::{Rule, Service};
 
 use super::Resources;
 use examples::Site;
@@ -21,21 +20,15 @@ use examples::Site;
 const PAIRS_TRIED: usize = 1024;
 
 /// All findings for the rules of a service. With only the first, a known mistake would hide a new one.
-pub(crate) fn find(
-    config: &ClusterConfig,
-    service: &Service,
-    resources: &mut impl Resources,
-) -> Vec<Finding> {
+pub(crate) fn find(service: &Service, resources: &mut impl Resources) -> Vec<Finding> {
     let rules = &service.rules;
     // Most services have no suspect rule, and need no matchers.
     let site = LazyCell::new(|| Site::new(service, resources));
     let overlaps = overlaps(rules, || &site).into_iter().map(|(_, finding)| finding);
-    let rewrites = pairs(rules, |rule, guard| rewrites::may_bypass(&rules[rule], &rules[guard]))
-        .filter_map(|(rule, guard)| rewrites::bypass(config, &site, rule, guard));
     let redirects = (0..rules.len())
         .filter(|rule| redirects::may_be_open(&rules[*rule]))
         .filter_map(|rule| redirects::open_redirect(&site, rule));
-    overlaps.chain(rewrites).chain(redirects).collect()
+    overlaps.chain(redirects).collect()
 }
 
 /// The positions of each rule and a later one for which a file is refused, because the first takes requests of the second.
@@ -49,12 +42,13 @@ pub(crate) fn undeclared_exceptions(
 }
 
 fn overlaps<'s>(rules: &[Rule], site: impl Fn() -> &'s Site<'s>) -> Vec<((usize, usize), Finding)> {
-    let bypasses = pairs(rules, |rule, guard| rule < guard && order::may_bypass(&rules[rule], &rules[guard]))
-        .filter_map(|(rule, guard)| Some(((rule, guard), order::bypass(site(), rule, guard)?)));
+    let skipped_rates =
+        pairs(rules, |rule, rate| rule < rate && order::may_skip_rate(&rules[rule], &rules[rate]))
+            .filter_map(|(rule, rate)| Some(((rule, rate), order::skipped_rate(site(), rule, rate)?)));
     let diversions =
         pairs(rules, |rule, route| rule < route && order::may_divert(rules, &rules[rule], &rules[route]))
             .filter_map(|(rule, route)| Some(((rule, route), order::diversion(site(), rule, route)?)));
-    bypasses.chain(diversions).collect()
+    skipped_rates.chain(diversions).collect()
 }
 
 fn pairs(rules: &[Rule], is_suspect: impl Fn(usize, usize) -> bool) -> impl Iterator<Item = (usize, usize)> {

@@ -4,9 +4,9 @@ use cygnet_config::model::{Conditions, Listed, Policy, Rule, Service, TryFile};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::examples::{Example, Site, paths_with};
-use super::rewrites::resource_of;
 use crate::http::files::is_public;
 use crate::http::rules::Resources;
+use crate::http::rules::rewrite::Rewrite;
 
 /// The bytes that a client must encode in a path.
 const IN_PATH: &AsciiSet = &CONTROLS.add(b' ').add(b'#').add(b'%').add(b'?');
@@ -49,9 +49,23 @@ pub(crate) fn path_of(
             let example = Example { path: path.clone(), ..usual.clone() };
             !path.contains("//")
                 && site.selects(last, &example)
-                && resource_of(&site, Some(last), &example).as_ref() == Some(&resource)
+                && file_of(&site, last, &example).as_ref() == Some(&resource)
         })
     })
+}
+
+/// The file that a request names in the directory of the rule at `position`.
+fn file_of(site: &Site<'_>, position: usize, example: &Example) -> Option<String> {
+    let rule = &site.service.rules[position];
+    let path = site.expand(position, example, |variables, out| match Rewrite::of(rule) {
+        Some(rewrite) => {
+            let length = rewrite.write(variables, out).unwrap_or(0);
+            out.truncate(length);
+        }
+        None if rule.when.path_is.is_empty() => out.extend_from_slice(variables.rest),
+        None => out.extend_from_slice(variables.url.path),
+    })?;
+    Some(format!("{}{path}", rule.files.as_ref()?.display()))
 }
 
 /// The paths below the directory that `try_files` turns into `file`.

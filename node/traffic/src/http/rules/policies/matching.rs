@@ -1,44 +1,15 @@
 //! Finds the policies of a request.
 //!
 //! A policy applies if it matches any reading of the client's path. A restriction or an edit of the request also applies if
-//! it matches the rewritten target, or a path of the file that is served or runs. So a route can add restrictions, but cannot remove one.
+//! it matches another path that the request [reaches](Reach). So a route can add restrictions, but cannot remove one.
 
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
-
-use percent_encoding::percent_decode;
+use std::path::Path;
 
 use super::Policies;
-use super::mounts::{Mount, join};
-use crate::http::files::{Directory, Script};
+use crate::http::files::Script;
 use crate::http::rules::conditions::Subject;
-use crate::http::rules::handling::Handling;
-use crate::http::rules::path::{self, Reading};
-use crate::http::rules::variables::Variables;
-use crate::http::rules::{Denial, FileRequest, PolicySet, Request, Target, Url};
-
-/// The route that a front script finds behind its own name. Symfony and Laravel take both `/index.php/admin` and
-/// `/index.phpadmin` for `/admin`.
-fn hidden_route<T: Target>(
-    handling: &Handling<T>,
-    variables: &Variables<'_>,
-    script: &Script,
-) -> Option<Vec<u8>> {
-    if !handling.directory()?.is_front_script(&script.path) {
-        return None;
-    }
-    let (_, prefix) = handling.root_and_prefix(variables)?;
-    if !script.is_fallback {
-        let path_info = script.path_info.encoded();
-        return (!path_info.is_empty()).then(|| [prefix, path_info].concat());
-    }
-    let path = &variables.url.path[prefix.len()..];
-    let name = [b"/", script.path.as_os_str().as_bytes()].concat();
-    // Each byte of the name takes one byte of the path, or three if it is encoded.
-    let mut lengths = name.len()..=path.len().min(3 * name.len());
-    let length = lengths.find(|length| percent_decode(&path[..*length]).eq(name.iter().copied()))?;
-    Some([prefix, b"/", &path[length..]].concat())
-}
+use crate::http::rules::reach::{Reach, for_each_reading, holds_for_all_readings};
+use crate::http::rules::{Denial, PolicySet, Request, Target, Url};
 
 impl<T: Target> Policies<T> {
     /// The policies for the URL that the client has sent. `reading` is overwritten.
@@ -48,215 +19,112 @@ impl<T: Target> Policies<T> {
         url: Url<'_>,
         reading: &mut Vec<u8>,
     ) -> Result<PolicySet, Denial> {
-        self.add_readings(
-            PolicySet::default(),
-            PolicySet::ALL.without(self.name_file),
-            &Subject { request, host: url.name(), path: url.path },
-            reading,
-        )
+        let mut found = PolicySet::default();
+        let subject = Subject { request, host: url.name(), path: url.path };
+        self.add_readings(&mut found, PolicySet::ALL.without(self.name_file), &subject, reading)?;
+        Ok(found)
     }
 
-    /// The policies in `variables`, and those that the rule's `handling` leads into. The buffers are overwritten.
+    /// The policies that a request has already, and those that its rule leads into. The buffers are overwritten.
     pub(in crate::http::rules) fn of_route(
         &self,
-        handling: &Handling<T>,
-        variables: &Variables<'_>,
+        reach: &Reach<'_, T>,
         reading: &mut Vec<u8>,
         target: &mut Vec<u8>,
     ) -> Result<PolicySet, Denial> {
-        let Variables { request, url, policies: mut found, .. } = *variables;
-        let host = url.name();
-        if url.has_merged_slashes {
-            found = self.add_readings(
-                found,
-                PolicySet::ALL.without(self.name_file),
-                &Subject { request, host, path: url.path },
-                reading,
-            )?;
+        let variables = reach.variables;
+        let mut found = variables.policies;
+        if variables.url.is_normalised {
+            self.add_readings(&mut found, PolicySet::ALL.without(self.name_file), &reach.subject(), reading)?;
         }
-        if self.follow_route == PolicySet::default() && self.name_file == PolicySet::default() {
+        if !self.may_add_to(PolicySet::default()) {
             return Ok(found);
         }
-        if let Some(rewrite) = &handling.rewrite {
-            target.clear();
-            let length = rewrite.write(variables, target)?;
-            let rewritten = Request { target: target.as_slice(), ..*request };
-            let subject = Subject { request: &rewritten, host, path: &target[..length] };
-            found = self.add_readings(found, self.follow_route, &subject, reading)?;
+        reach.with_rewritten(target, |subject| {
+            self.add_readings(&mut found, self.follow_route, subject, reading)
+        })?;
+        for file in &variables.request.history.files {
+            self.add_file(&mut found, reach, file, reading)?;
         }
-        for file in &request.history.files {
-            found = self.add_file(found, handling, variables, file, reading)?;
+        if let Some(script) = variables.script {
+            self.add_script(&mut found, reach, script, reading)?;
         }
-        match variables.script {
-            Some(script) => self.add_script(found, handling, variables, script, reading),
-            None => Ok(found),
-        }
+        Ok(found)
+    }
+
+    /// Whether some rewrite or file can add a policy to those that a request has.
+    pub(in crate::http::rules) fn may_add_to(&self, found: PolicySet) -> bool {
+        [self.follow_route, self.name_file].iter().any(|all| all.without(found) != PolicySet::default())
     }
 
     fn add_script(
         &self,
-        found: PolicySet,
-        handling: &Handling<T>,
-        variables: &Variables<'_>,
+        found: &mut PolicySet,
+        reach: &Reach<'_, T>,
         script: &Script,
         buffer: &mut Vec<u8>,
-    ) -> Result<PolicySet, Denial> {
-        let subject =
-            Subject { request: variables.request, host: variables.url.name(), path: variables.url.path };
-        let mut with_script = found;
-        for file in script.resolved.iter().chain([&script.path]) {
-            with_script = self.add_file(with_script, handling, variables, file, buffer)?;
+    ) -> Result<(), Denial> {
+        let subject = reach.subject();
+        let before = *found;
+        for file in script.names() {
+            self.add_file(found, reach, file, buffer)?;
         }
         // A front script serves all routes, so an exception for one of them would otherwise never apply.
         if script.is_fallback {
-            let added = with_script.without(found).positions();
-            with_script =
-                with_script.without(added.filter(|at| self.exempts(*at, &subject, buffer)).collect());
+            let is_exempt = |at: &usize| {
+                holds_for_all_readings(&subject, buffer, |it| self.entries[*at].matcher.exempts(it))
+            };
+            *found = found.without(found.without(before).positions().filter(is_exempt).collect());
         }
-        match hidden_route(handling, variables, script) {
-            Some(route) => self.add_readings(
-                with_script,
-                self.follow_route,
-                &Subject { path: &route, ..subject },
-                buffer,
-            ),
-            None => Ok(with_script),
-        }
+        let Some(route) = reach.hidden_route(script) else { return Ok(()) };
+        self.add_readings(found, self.follow_route, &Subject { path: &route, ..subject }, buffer)
     }
 
-    /// Whether a policy has an exception for all readings of a path.
-    fn exempts(&self, position: usize, subject: &Subject<'_>, buffer: &mut Vec<u8>) -> bool {
-        Reading::ALL.iter().all(|reading| {
-            reading.read(subject.path, buffer);
-            self.entries[position].matcher.exempts(&Subject { path: buffer, ..*subject })
-        })
-    }
-
-    /// The value for [`FileRequest::permitted`], once the request has passed the policies in `variables`.
-    pub(in crate::http::rules) fn permitted_files(
+    /// Adds the policies of a file, which is below the rule's directory or absolute. `buffer` is overwritten.
+    pub(in crate::http::rules) fn add_file(
         &self,
-        file: &FileRequest,
-        handling: &Handling<T>,
-        variables: &Variables<'_>,
-        buffer: &mut Vec<u8>,
-    ) -> Option<Vec<PathBuf>> {
-        let passed = variables.policies;
-        if self
-            .follow_route
-            .positions()
-            .chain(self.name_file.positions())
-            .all(|position| passed.contains(position))
-        {
-            return None;
-        }
-        let mut permitted = variables.request.history.files.clone();
-        for candidate in &file.wanted.candidates {
-            if self.add_file(passed, handling, variables, &candidate.path, buffer) == Ok(passed) {
-                permitted.push(candidate.path.clone());
-            }
-        }
-        Some(permitted)
-    }
-
-    /// `file` is below the rule's directory, or absolute if a link has left that.
-    fn add_file(
-        &self,
-        mut found: PolicySet,
-        handling: &Handling<T>,
-        variables: &Variables<'_>,
+        found: &mut PolicySet,
+        reach: &Reach<'_, T>,
         file: &Path,
-        path: &mut Vec<u8>,
-    ) -> Result<PolicySet, Denial> {
-        let Some((root, prefix)) = handling.root_and_prefix(variables) else { return Ok(found) };
-        let request = variables.request;
-        let host = variables.url.name();
-        if let Some(directory) = handling.directory()
-            && file.is_relative()
-        {
-            Reading::Literal.read(prefix, path);
-            join(path, file);
-            let subject = Subject { request, host, path };
-            let among = self.without_exempting(self.follow_route, directory, &subject);
-            found = self.add(found, among, &subject)?;
-        }
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), Denial> {
+        let Some((root, _)) = reach.handling.root_and_prefix(reach.variables) else { return Ok(()) };
+        reach.for_each_path(file, buffer, |path| {
+            let among = if path.mount.is_some() { self.name_paths } else { self.follow_route };
+            let is_exempt = |at: &usize| path.aliases().any(|it| self.entries[*at].matcher.exempts(&it));
+            let among = among.without(among.positions().filter(is_exempt).collect());
+            path.for_each_request(|subject| self.add(found, among, subject))
+        })?;
         let file = root.join(file);
         let names_file = |at: &usize| self.entries[*at].response_file.as_ref() == Some(&file);
         let of_file = self.name_file.positions().filter(names_file).collect();
-        found =
-            self.add_readings(found, of_file, &Subject { request, host, path: variables.url.path }, path)?;
-        for mount in &self.mounts {
-            let Ok(below) = file.strip_prefix(&mount.directory) else { continue };
-            for prefix in &mount.prefixes {
-                prefix.as_bytes().clone_into(path);
-                join(path, below);
-                found = self.add_published(found, mount, &Subject { request, host, path })?;
-            }
-        }
-        Ok(found)
-    }
-
-    /// Adds the restrictions of each path under which `mount` serves a file.
-    fn add_published(
-        &self,
-        mut found: PolicySet,
-        mount: &Mount,
-        file: &Subject<'_>,
-    ) -> Result<PolicySet, Denial> {
-        let among = self.without_exempting(self.name_paths, &mount.settings, file);
-        for path in mount.settings.aliases(file.path).chain([file.path]) {
-            let subject = Subject { path, ..*file };
-            if mount.paths.find(&subject)?.is_some() {
-                found = self.add(found, among, &subject)?;
-            }
-        }
-        Ok(found)
-    }
-
-    /// Leaves out the policies with an exception for one of a file's paths, such as `/login` for `/login.html`.
-    fn without_exempting(&self, among: PolicySet, directory: &Directory, file: &Subject<'_>) -> PolicySet {
-        let is_exempt = |at: usize| {
-            let mut paths = directory.aliases(file.path).chain([file.path]);
-            paths.any(|path| self.entries[at].matcher.exempts(&Subject { path, ..*file }))
-        };
-        among.positions().filter(|at| !is_exempt(*at)).collect()
+        self.add_readings(found, of_file, &reach.subject(), buffer)
     }
 
     /// Like [`Self::add`], for a path that is still encoded.
     fn add_readings(
         &self,
-        mut found: PolicySet,
+        found: &mut PolicySet,
         among: PolicySet,
         subject: &Subject<'_>,
         buffer: &mut Vec<u8>,
-    ) -> Result<PolicySet, Denial> {
-        if !self.reads_path || path::is_plain(subject.path) {
+    ) -> Result<(), Denial> {
+        if !self.reads_path {
             return self.add(found, among, subject);
         }
-        for reading in Reading::ALL {
-            reading.read(subject.path, buffer);
-            if path::has_dot_segment(buffer) {
-                return Err(Denial::DotSegment);
-            }
-            found = self.add(found, among, &Subject { path: buffer, ..*subject })?;
-        }
-        Ok(found)
+        for_each_reading(subject, buffer, |reading| self.add(found, among, reading))
     }
 
     /// Adds those policies of `among` that match.
-    fn add(
-        &self,
-        mut found: PolicySet,
-        among: PolicySet,
-        subject: &Subject<'_>,
-    ) -> Result<PolicySet, Denial> {
+    fn add(&self, found: &mut PolicySet, among: PolicySet, subject: &Subject<'_>) -> Result<(), Denial> {
         for (position, policy) in self.entries.iter().enumerate() {
             if among.contains(position)
                 && !found.contains(position)
                 && policy.matcher.find(subject)?.is_some()
             {
-                found = found.with(position);
+                *found = found.with(position);
             }
         }
-        Ok(found)
+        Ok(())
     }
 }

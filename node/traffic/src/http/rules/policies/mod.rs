@@ -4,7 +4,6 @@
 //! applies their restrictions. Their header edits are layers of [`Edits`](super::Edits).
 
 mod matching;
-mod mounts;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,8 +11,6 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_config::model::{self, HttpFile, Service};
-
-use mounts::Mount;
 
 use super::authentication::Authenticator;
 use super::conditions::{ClientSet, Matcher};
@@ -34,8 +31,7 @@ pub(super) struct Policies<T> {
     /// The policies with `response_file`, which apply only once that file is found.
     name_file: PolicySet,
     /// Whether a condition or a login depends on the path.
-    reads_path: bool,
-    mounts: Box<[Mount]>,
+    pub(super) reads_path: bool,
 }
 
 #[derive(Debug)]
@@ -51,6 +47,10 @@ struct Policy<T> {
     authenticator: Option<Authenticator<T>>,
     max_body: Option<u64>,
     response_file: Option<PathBuf>,
+}
+
+pub(super) fn names_paths(policy: &model::Policy) -> bool {
+    policy.restricts() && policy.when.has_path()
 }
 
 /// An exception keeps a request's headers unchanged also after a rewrite, but lifts no restriction of the new path.
@@ -78,9 +78,6 @@ impl<T> Policies<T> {
         let all_that = |fits: fn(&model::Policy) -> bool| -> PolicySet {
             (0..policies.len()).filter(|at| fits(&policies[*at])).collect()
         };
-        let name_paths = all_that(|policy| policy.restricts() && policy.when.has_path());
-        let mounts =
-            if name_paths == PolicySet::default() { Vec::new() } else { Mount::all(service, resources) };
         let entries = policies.iter().enumerate().map(|(position, policy)| Policy {
             matcher: Matcher::new(policy.selector(), resources),
             denies: policy.deny,
@@ -102,10 +99,9 @@ impl<T> Policies<T> {
         Some(Self {
             entries: entries.collect(),
             follow_route: all_that(follows_route),
-            name_paths,
+            name_paths: all_that(names_paths),
             name_file: (0..policies.len()).filter(|at| policies[*at].response_file.is_some()).collect(),
             reads_path: policies.iter().any(|policy| policy.selector().has_path() || policy.auth.is_some()),
-            mounts: mounts.into(),
         })
     }
 

@@ -68,7 +68,7 @@ fn of_text(config: &ClusterConfig, paths: &RealPaths) -> Vec<Finding> {
     let mut found = of_secrets(config, paths);
     found.extend(config.acls.iter().flat_map(leaks::findings));
     for service in &config.services {
-        found.extend(lint::find(config, service, &mut state.resources(service, &lists, &|_| None)));
+        found.extend(lint::find(service, &mut state.resources(service, &lists, &|_| None)));
     }
     found.extend(cygnet_config::findings(config));
     found.extend(listeners::findings(config));

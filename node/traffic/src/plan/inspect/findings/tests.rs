@@ -47,35 +47,16 @@ fn a_list_that_leaks_is_reported_with_a_client() {
 }
 
 #[test]
-fn a_rule_that_opens_a_later_guard_is_reported_with_a_request() {
-    let (admin, login) = (
-        "path = '/admin', unless_clients = '10.0.0.0/8', respond = 403",
-        "path = '/', basic_auth = '/users'",
-    );
-    for (rule, guard, request) in [
-        ("method = 'POST', request_rate = '9/1m'", admin, "POST a.test/admin from 203.0.113.9"),
-        ("method = 'POST', request_rate = '9/1m'", login, "POST a.test/ "),
-        ("path = '/admin/login', request_rate = '9/1m'", admin, "GET a.test/admin/login"),
-        ("path_ends = '.js', response_headers = { A = 'b' }", admin, "/admin/a.js"),
-        ("path = '/api'", "clients = '192.0.2.6', respond = 403", "/api from 192.0.2.6"),
-        ("path_regex = '[.]js$', rewrite = '/b'", admin, "/admin/a.js"),
-        ("header.Origin = 'a', response_headers.A = 'b'", admin, "with header Origin"),
-        ("header.Token = 'a'", admin, ""),
-        ("path = '/api', request_rate = '9/1m'", admin, ""),
-        ("path_regex = '^/(admin|api)', rewrite = '/b'", admin, "GET a.test/admin "),
-        ("path = '/admin/status'", admin, ""),
-        ("path = '/public', response_headers = { A = 'b' }", login, ""),
-        ("method = 'OPTIONS'", login, ""),
-        ("clients = '203.0.113.0/24'", admin, ""),
-        ("method = 'POST', respond = 405", admin, ""),
-        ("method = 'GET'", "path = '/admin', unless = { method = 'GET' }, respond = 403", ""),
+fn a_rule_that_skips_a_later_rate_is_reported_with_a_request() {
+    let limit = "path = '/login', request_rate = '9/1m'";
+    for (rule, request) in [
+        ("method = 'POST', servers = ['10.1.0.2:80']", "POST a.test/login from 203.0.113.9 without the rate"),
+        ("path_ends = '.js', files = '/srv'", r#"policy = [{ path = "/login", request_rate = "9/1m" }]"#),
+        ("path = '/login/status'", ""),
+        ("method = 'POST', request_rate = '1/1m'", ""),
+        ("clients = '203.0.113.0/24'", ""),
     ] {
-        expect(
-            &format!(
-                "[[site]]\nnames = ['a.test']\nservers = ['10.1.0.1:80']\nrule = [{{ {rule} }}, {{ {guard} }}]"
-            ),
-            request,
-        );
+        expect(&site(&format!("{{ {rule} }}, {{ {limit} }}")), request);
     }
 }
 
@@ -100,40 +81,6 @@ fn a_rule_that_diverts_requests_is_reported_with_its_policy() {
         ("path = '/api', max_body = 1", "files = '/srv'", ""),
     ] {
         expect(&site(&format!("{{ {rule} }}, {{ {route} }}")), text);
-    }
-}
-
-#[test]
-fn a_rewrite_past_a_guard_is_reported_with_the_guards_policy() {
-    for (rules, text) in [
-        ("{ path_regex = '^/(en|de)/(.*)', rewrite = '/{2}' }", "a.test/en/admin "),
-        (
-            "{ path = '/v1', rewrite = '/' }",
-            r#"policy = [{ path = "/admin", allow_clients = "10.0.0.0/8" }]"#,
-        ),
-        ("{ path = '/v1', rewrite = '/', servers = ['10.1.0.1:80'] }", "a.test/v1/admin "),
-        ("{ path = '/panel', rewrite = '/admin' }", "a.test/panel "),
-        ("{ path = '/en', files = '/srv' }, { files = '/srv' }", "a.test/en/admin "),
-        ("{ path = '/en', files = '/en' }, { files = '/srv' }", ""),
-        ("{ path = '/v1', rewrite = '/', servers = ['10.1.0.2:80'] }", ""),
-        ("{ path_regex = '^/u/([0-9]+)$', rewrite = '/{1}' }", ""),
-        ("{ path = '/v1', rewrite = '/v2' }", ""),
-    ] {
-        let guard = "{ path = '/admin', unless_clients = '10.0.0.0/8', respond = 403 }";
-        expect(&site(&format!("{guard}, {rules}")), text);
-    }
-}
-
-#[test]
-fn the_printed_policy_keeps_the_exceptions_of_earlier_rules() {
-    for (exception, text) in [
-        ("path = '/admin', clients = '10.0.0.0/8'", "10.0.0.0/8"),
-        ("path = '/admin', header.X-Key = 'secret'", "own value for (hidden)"),
-        ("path = '/admin/health'", r#""/admin/health""#),
-        ("path = '/admin/health', unless.method = 'POST'", "for the requests of rule 1"),
-    ] {
-        let rest = "{ path = '/admin', respond = 403 }, { path = '/en', rewrite = '/' }";
-        expect(&site(&format!("{{ {exception} }}, {rest}")), text);
     }
 }
 
@@ -225,40 +172,25 @@ fn ordinary_exceptions_and_routes_are_accepted() {
 }
 
 #[test]
-fn the_printed_exception_and_the_printed_policy_are_accepted() {
-    let guard = "path = '/admin', unless_clients = '10.0.0.0/8', respond = 403";
-    for (rule, other, exception) in [
-        ("path_ends = '.js', servers = ['10.1.0.2:80']", guard, r#"unless = { path_ends = ".js" }"#),
-        ("path = '/admin/login', request_rate = '9/1m'", guard, r#"unless = { path = "/admin/login" }"#),
-        ("path = '/panel', rewrite = '/admin'", guard, r#"unless = { path = "/panel" }"#),
-        (
-            "method = 'PUT', max_body = 1",
-            "path = '/api', servers = ['10.1.0.2:80']",
-            r#"unless = { method = "PUT" }"#,
-        ),
-    ] {
-        let wrong = site(&format!("{{ {rule} }}, {{ {other} }}"));
-        expect(&wrong, exception);
+fn the_printed_exception_is_accepted() {
+    let rule = "method = 'PUT', max_body = 1";
+    let exception = r#"unless = { method = "PUT" }"#;
+    for other in ["path = '/api', servers = ['10.1.0.2:80']", "path = '/api', request_rate = '9/1m'"] {
+        expect(&site(&format!("{{ {rule} }}, {{ {other} }}")), exception);
         expect(&site(&format!("{{ {rule} }}, {{ {other}, {exception} }}")), "");
-        if other == guard {
-            let policy = r#"policy = [{ path = "/admin", allow_clients = "10.0.0.0/8" }]"#;
-            expect(&wrong, policy);
-            expect(&format!("{wrong}\n{policy}"), "");
-            expect(&format!("{wrong}\n{}", policy.replace("10.0.0.0/8", "192.0.0.0/2")), exception);
-        }
     }
 }
 
 #[test]
-fn a_known_bypass_neither_hides_a_new_one_nor_becomes_new() {
+fn a_known_mistake_neither_hides_a_new_one_nor_becomes_new() {
     let [scripts, styles] =
         ["js", "css"].map(|end| format!("{{ path_ends = '.{end}', servers = ['10.1.0.2:80'] }}"));
-    let guard = "{ path = '/admin', respond = 403 }";
-    let one = refusals(&site(&format!("{scripts}, {guard}")));
-    let both = refusals(&site(&format!("{scripts}, {styles}, {guard}")));
+    let limit = "{ path = '/admin', request_rate = '9/1m' }";
+    let one = refusals(&site(&format!("{scripts}, {limit}")));
+    let both = refusals(&site(&format!("{scripts}, {styles}, {limit}")));
     let kinds = |new, running| Vec::from_iter(worsened(new, running).iter().map(|it| it.kind));
     assert_eq!(kinds(both.clone(), &one), [Kind::Fact, Kind::Mistake]);
-    assert_eq!(kinds(refusals(&site(&format!("{styles}, {guard}"))), &both), [Kind::Fact]);
+    assert_eq!(kinds(refusals(&site(&format!("{styles}, {limit}"))), &both), [Kind::Fact]);
 }
 
 #[test]

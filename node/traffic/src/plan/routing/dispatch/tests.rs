@@ -2,6 +2,7 @@
 
 mod policies;
 mod policy_properties;
+mod restrictions;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -171,7 +172,7 @@ fn no_spelling_of_a_path_gets_past_a_rule_that_refuses() {
     let mut node = Node::new(&site(
         "rule = [{ path = ['/admin', '/a/b'], unless = { path = '/admin/public' }, unless_clients = 'office', respond = 403 }]",
     ));
-    for path in ["/admin", "/admin/y", "/ADMIN/y", "/admin/PUBLIC", "/admin//y", "/admin/%79"] {
+    for path in ["/admin", "/./admin", "/admin/y", "/ADMIN/y", "/admin/PUBLIC", "/admin//y", "/admin/%79"] {
         node.expect(&[(&format!("GET {path}"), "403")]);
     }
     let ambiguous = [
@@ -194,7 +195,7 @@ fn no_spelling_of_a_path_gets_past_a_rule_that_refuses() {
         "/x/%2e%2E/admin",
         "/x/..;/admin",
         "/x%2f..%2fadmin",
-        "/./admin",
+        "/%2e/admin",
         "/x\\..\\admin",
         "/x/..",
     ];
@@ -256,6 +257,22 @@ fn a_dot_segment_is_refused_only_where_a_rule_reads_the_path() {
             node.expect(&[(&format!("GET {path}"), outcome)]);
         }
     }
+}
+
+#[test]
+fn a_single_dot_is_removed_where_the_path_is_read() {
+    Node::new(&site("rule = [{ path = '/debian', files = '/srv' }, { path = '/a/b', respond = 403 }]"))
+        .expect(&[
+            ("GET /debian/./Packages", "/srv/Packages"),
+            ("GET /./debian/././Packages", "/srv/Packages"),
+            ("GET /x/./y/.?q=/./", "www.test /x/y/?q=/./"),
+            ("GET /.", "www.test /"),
+            ("GET /a/./b", "403"),
+            ("GET /a/./../b", "400"),
+        ]);
+    Node::new(&site("policy = [{ path = '/a/b', deny = true }]"))
+        .expect(&[("GET /a/./b", "403"), ("GET /a/./c", "www.test /a/c")]);
+    Node::new(&site("")).expect(&[("GET /a/./b", "www.test")]);
 }
 
 #[test]

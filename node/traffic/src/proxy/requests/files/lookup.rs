@@ -14,9 +14,7 @@ use bytes::Bytes;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, fstat, openat, statat};
 use rustix::io::Errno;
 
-use crate::http::files::{
-    Candidate, Directory, PRECOMPRESSED, Representation, Role, Script, Usage, Wanted, media_types,
-};
+use crate::http::files::{Candidate, Directory, Representation, Role, Script, Usage, Wanted, media_types};
 use crate::proxy::disk::{DirectoryId, OpenDirectory};
 
 /// A file of up to this size is read and closed at once.
@@ -41,8 +39,10 @@ pub(super) struct Found {
     pub(super) content: Content,
     /// Whether the request names a directory, and this is its index.
     pub(super) is_index: bool,
-    /// The file's path below the root, and [`Opened::resolved`] if a link has led to it.
+    /// The file's path below the root, and its [other names](Root::other_names).
     pub(super) names: Vec<PathBuf>,
+    /// The same for the compressed copy that is sent in its place.
+    pub(super) copy_names: Vec<PathBuf>,
 }
 
 pub(super) enum Content {
@@ -93,7 +93,7 @@ impl Root<'_> {
         for candidate in &wanted.candidates {
             let entry = match candidate.usage {
                 Usage::Send => self.load(candidate, wanted)?.map(Entry::File),
-                Usage::Run(_) => self.locate(candidate, &wanted.directory)?,
+                Usage::Run(_) => self.locate(candidate, wanted)?,
             };
             if entry.is_some() {
                 return Ok(entry);
@@ -103,17 +103,44 @@ impl Root<'_> {
     }
 
     /// Verifies that a script is a regular file.
-    fn locate(&self, candidate: &Candidate, directory: &Arc<Directory>) -> io::Result<Option<Entry>> {
+    fn locate(&self, candidate: &Candidate, wanted: &Wanted) -> io::Result<Option<Entry>> {
+        let directory = &wanted.directory;
         let Some(Opened { resolved, .. }) = self.open_candidate(candidate, directory, LOCATE)? else {
             return Ok(None);
         };
         // PHP caches a script by its path, so it would miss a link that a deployment has switched.
         let root =
             directory.fastcgi.root.as_deref().map_or_else(|| self.directory.real_path(self.path), Ok)?;
+        let other_names = self.other_names(&candidate.path, resolved, wanted)?;
         Ok(Some(match candidate.script(root) {
-            Some(script) => Entry::Script(Box::new((Arc::clone(directory), Script { resolved, ..script }))),
+            Some(script) => {
+                Entry::Script(Box::new((Arc::clone(directory), Script { other_names, ..script })))
+            }
             None => Entry::ScriptDirectory,
         }))
+    }
+
+    /// The names that the file at `path` also has: [`Opened::resolved`], and those in the directories of other rules.
+    ///
+    /// These directories are resolved for each request, because a deployment can switch their links at any time.
+    fn other_names(
+        &self,
+        path: &Path,
+        resolved: Option<PathBuf>,
+        wanted: &Wanted,
+    ) -> io::Result<Vec<PathBuf>> {
+        let without_links = resolved.as_deref().unwrap_or(path);
+        let mut names = Vec::new();
+        let other_roots = wanted.other_roots.as_deref().unwrap_or_default();
+        for other in other_roots.iter().filter(|other| *other != self.path) {
+            // A rule whose directory cannot be reached publishes nothing.
+            let Ok(real_other) = fs::canonicalize(other) else { continue };
+            let real = self.directory.real_path(self.path)?.join(without_links);
+            let name = real.strip_prefix(real_other).ok().map(|below| other.join(below));
+            names.extend(name.filter(|name| *name != self.path.join(without_links)));
+        }
+        names.extend(resolved);
+        Ok(names)
     }
 
     fn open_candidate(
@@ -151,17 +178,21 @@ impl Root<'_> {
                 representation.checksum = Some(checksum.sum());
             }
         }
-        for (coding, is_accepted) in PRECOMPRESSED.into_iter().zip(wanted.accepts) {
-            let sibling = path.with_added_extension(coding.extension);
-            if resolved.is_none() && lacks(parent.as_ref().unwrap_or(self.directory), &sibling) {
+        let mut copy_names = Vec::new();
+        for (coding, is_accepted) in wanted.codings() {
+            let copy = path.with_added_extension(coding.extension);
+            if resolved.is_none() && lacks(parent.as_ref().unwrap_or(self.directory), &copy) {
                 continue;
             }
             // An older sibling has the content from before an edit.
-            if let Ok(Some(sibling)) = self.open_regular(&sibling, READ)
+            if let Ok(Some(sibling)) = self.open_regular(&copy, READ)
+                && sibling.resolved.as_ref().is_none_or(|target| wanted.directory.may_link(candidate, target))
                 && sibling.metadata.mtime() >= metadata.mtime()
             {
                 representation.has_variants = true;
                 if is_accepted {
+                    copy_names = self.other_names(&copy, sibling.resolved, wanted)?;
+                    copy_names.push(copy);
                     file = sibling.file;
                     metadata = sibling.metadata;
                     representation.stored = Some(coding);
@@ -177,8 +208,9 @@ impl Root<'_> {
             Some(bytes) => Content::Small(bytes),
             None => Content::Small(read_start(&file, &metadata)?),
         };
-        let names = std::iter::once(path.clone()).chain(resolved).collect();
-        Ok(Some(Found { representation, content, is_index: *role == Role::Index, names }))
+        let mut names = self.other_names(path, resolved, wanted)?;
+        names.push(path.clone());
+        Ok(Some(Found { representation, content, is_index: *role == Role::Index, names, copy_names }))
     }
 
     /// `None` unless the path leads to a regular file.

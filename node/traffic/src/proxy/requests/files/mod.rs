@@ -25,7 +25,7 @@ use crate::proxy::worker_local::WorkerLocal;
 
 /// How long a response that has begun waits for the disk.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// How many names of files the policies check for one request. It takes more only while links keep changing.
+/// How many names of files the rules check for one request. It takes more only while links keep changing.
 const NAMES_CHECKED_MAX: usize = 8;
 
 const NOT_FOUND: Fault = Fault { status: 404, reason: "there is no such file" };
@@ -72,7 +72,7 @@ impl Serving {
         let result = match &mut self.state {
             State::Opening(task) => match task.take() {
                 Some(Ok(Some(Entry::File(found)))) if !self.permits(&found) => {
-                    self.refer_to_policies(found, tx, local)
+                    self.refer_to_rules(found, tx, local)
                 }
                 Some(Ok(Some(Entry::Script(script)))) => {
                     tx.history.script = Some(script);
@@ -114,13 +114,13 @@ impl Serving {
     }
 
     fn permits(&self, found: &Found) -> bool {
-        self.permitted
-            .as_ref()
-            .is_none_or(|permitted| found.names.iter().all(|name| permitted.contains(name)))
+        self.permitted.as_ref().is_none_or(|permitted| {
+            found.names.iter().chain(&found.copy_names).all(|name| permitted.contains(name))
+        })
     }
 
     /// Has the rules decide again with the file's names. It is closed meanwhile, because a login can take long.
-    fn refer_to_policies(
+    fn refer_to_rules(
         &self,
         found: Found,
         tx: &mut Transaction,
@@ -129,10 +129,11 @@ impl Serving {
         if let Content::Large(file) = found.content {
             local.disk.discard(&self.root, file);
         }
-        if tx.history.files.len() >= NAMES_CHECKED_MAX {
+        if tx.history.files.len() + tx.history.copies.len() >= NAMES_CHECKED_MAX {
             return Err(FileFailure::File(io::Error::other("its links keep changing")));
         }
         tx.history.files.extend(found.names);
+        tx.history.copies.extend(found.copy_names);
         Ok(Step::Decide)
     }
 

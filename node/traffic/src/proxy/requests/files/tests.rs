@@ -40,7 +40,8 @@ fn tree() -> tempfile::TempDir {
 }
 
 fn content(top: &tempfile::TempDir, path: &str) -> Option<String> {
-    let wanted = Directory::of(&Rule::default()).wanted(path.as_bytes(), b"Accept-Encoding: gzip\r\n");
+    let rule = Rule { precompressed: vec!["gzip".to_owned()], ..Rule::default() };
+    let wanted = Directory::of(&rule).wanted(path.as_bytes(), b"Accept-Encoding: gzip\r\n");
     let found = match find(&top.path().join("root"), &mut None, &wanted, None) {
         Err(FileFailure::File(error)) if error.to_string().starts_with("a link leaves the directory") => None,
         found => found.unwrap_or_else(|_| panic!("{path} fails")),

@@ -4,17 +4,14 @@ use std::path::Path;
 use std::rc::Rc;
 
 use cygnet_config::LINK_TARGETS_MAX;
-use cygnet_traffic::http::files::scripts;
+use cygnet_traffic::http::files::scripts::Sources;
 
-use super::indexes::is_as_open;
 use crate::draft::Value;
 use crate::nginx::http::locations::Route;
 use crate::nginx::http::survey::{self, Tree};
 use crate::nginx::tree::Statement;
 use crate::report::{Notes, Severity};
 
-/// Maximum number of compressed files for which the original is looked up.
-const COPIES_MAX: usize = 1000;
 /// Applications ship these for Apache and Git, and no ordinary client requests them.
 const FILES_OF_TOOLS: [&str; 3] = ["/.htaccess", "/.gitignore", "/.gitkeep"];
 
@@ -80,37 +77,31 @@ impl Holdings<'_, '_> {
         (!targets.is_empty()).then(|| Value::list(targets.iter().map(|it| it.display().to_string())))
     }
 
-    /// Reports the compressed copies that Cygnet sends in place of a file, although nginx does not.
-    pub(super) fn judge_compressed(&self, root: &Statement, notes: &mut Notes) {
-        for (extension, directive) in [("gz", "gzip_static"), ("br", "brotli_static")] {
-            let is_sent_instead = |copy: &&String| {
-                let original = &copy[..copy.len() - extension.len() - 1];
-                let namesakes = self.tree.files.get(&survey::extension(original));
-                namesakes.is_some_and(|all| all.iter().any(|it| it == original)) && self.gets(original)
-            };
-            let copies =
-                self.tree.files.get(extension).filter(|_| self.route.scope.enabled(directive).is_none());
-            let Some(copy) = copies.into_iter().flatten().take(COPIES_MAX).find(is_sent_instead) else {
-                continue;
-            };
-            let how = format!(
-                "as with `{directive}`, a client that accepts it gets a compressed copy, such as {}{copy}",
-                self.directory
-            );
-            let path = format!("{}{copy}", self.prefix.unwrap_or_default());
-            match self.routes.iter().find(|route| route.when.matches_path(&path)) {
-                Some(other) if !is_as_open(other, self.route) && !self.gets(copy) => {
-                    notes.open(other.statement.directive, how);
-                }
-                _ => notes.different(root.directive, how),
+    /// The value of `precompressed`.
+    pub(super) fn precompressed(&self, notes: &mut Notes) -> Option<Value> {
+        let mut codings = Vec::new();
+        for (coding, name) in [("br", "brotli_static"), ("gzip", "gzip_static")] {
+            let Some(statement) = self.route.scope.get(name) else { continue };
+            notes.translated(statement.directive);
+            if statement.arg(0) == "always" {
+                let consequence = "a compressed copy is sent only if its original exists, and the client accepts the encoding";
+                notes.different(statement.directive, consequence);
             }
+            codings.extend((!statement.is_off()).then_some(coding));
         }
+        (!codings.is_empty()).then(|| Value::list(codings))
     }
 
-    /// Reports the further files that a rule with `scripts` hides.
-    pub(super) fn judge_beside_scripts(&self, root: &Statement, notes: &mut Notes) {
-        let is_script =
-            |extension: &str| scripts::extension(Path::new(&format!("a.{extension}")), true).is_some();
+    /// Reports the further files that a rule hides because it has these `scripts`.
+    pub(super) fn judge_beside_scripts<'s>(
+        &self,
+        root: &Statement,
+        scripts: impl Iterator<Item = &'s str>,
+        notes: &mut Notes,
+    ) {
+        let extensions: Vec<_> = scripts.map(|script| Path::new(script).extension()?.to_str()).collect();
+        let sources = Sources::new(extensions.iter().flatten().copied(), extensions.contains(&None));
+        let is_script = |extension: &str| sources.extension(Path::new(&format!("a.{extension}"))).is_some();
         if let Some(extension) = self.extensions(is_script).first() {
             notes.lost(
                 root.directive,

@@ -300,9 +300,14 @@ impl<'w, 'a> Writer<'w, 'a> {
             keys.push(("try_files", names.clone().into()));
         }
         if programs.runner.is_some() {
-            holdings.judge_beside_scripts(root, notes);
+            let fallback = programs.fallback.iter().map(|script| &script.path);
+            holdings.judge_beside_scripts(
+                root,
+                programs.indexes.iter().chain(fallback).map(String::as_str),
+                notes,
+            );
         }
-        holdings.judge_compressed(root, notes);
+        keys.extend(holdings.precompressed(notes).map(|codings| ("precompressed", codings)));
         if !types.is_empty() {
             keys.push(("media_types", Value::map(types)));
         }

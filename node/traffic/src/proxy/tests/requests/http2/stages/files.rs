@@ -65,7 +65,7 @@ fn directories_siblings_and_the_fallback_are_found() {
         ("a.js.br", "<br>"),
         (".env", "secret"),
     ]);
-    for_each_pair(&rule(&top, ", fallback = '/index.html'"), |pair| {
+    for_each_pair(&rule(&top, ", fallback = '/index.html', precompressed = ['br', 'gzip']"), |pair| {
         for (path, headers, texts) in [
             ("/ui?x", "", " 301|location: ./ui/?x\r"),
             ("/ui/docs/", "", "<docs>|text/html|!no-cache"),
@@ -83,6 +83,16 @@ fn directories_siblings_and_the_fallback_are_found() {
         }
         expect(&pair.request(&head("DELETE /ui/a.js", "")).head().head, " 405|allow: get, head");
     });
+}
+
+#[test]
+fn a_neighbouring_file_is_sent_only_in_the_encodings_that_the_rule_names() {
+    let top = release(&[("a.csv", "<csv>"), ("a.csv.gz", "<gz>"), ("a.csv.br", "<br>")]);
+    for (keys, texts) in [("", "<csv>|!vary|!content-encoding"), (", precompressed = 'gzip'", "<gz>|vary")] {
+        let response =
+            get(&Pair::new(&rule(&top, keys), false, false), "/ui/a.csv", "Accept-Encoding: br, gzip");
+        expect(&(response.head + &response.body), texts);
+    }
 }
 
 #[test]

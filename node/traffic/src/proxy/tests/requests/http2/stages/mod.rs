@@ -9,6 +9,7 @@ mod file_headers;
 mod files;
 mod ntlm;
 mod policies;
+mod restrictions;
 
 use super::pairs::{Pair, Party, for_each_pair};
 use super::*;

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use cygnet_config::model::{Conditions, Listed, Rule, Selector, Service};
 use percent_encoding::percent_decode_str;
 
+use super::Resources;
+use super::conditions::Matcher;
+use super::literals::Stem;
 use crate::http::files::Directory;
-use crate::http::rules::Resources;
-use crate::http::rules::conditions::Matcher;
 
 /// The directory of one rule.
 #[derive(Debug)]
@@ -24,8 +25,16 @@ pub(super) struct Mount {
 }
 
 impl Mount {
-    pub(super) fn all(service: &Service, resources: &mut impl Resources) -> Vec<Self> {
-        service.rules.iter().filter_map(|rule| Self::of(rule, resources)).collect()
+    /// The directories that are published under a path with one of these beginnings.
+    pub(super) fn all(service: &Service, stems: &[Stem], resources: &mut impl Resources) -> Box<[Self]> {
+        if stems.is_empty() {
+            return Box::default();
+        }
+        let is_restricted = |mount: &Self| {
+            let own = Stem::common(mount.prefixes.iter().map(String::as_bytes));
+            stems.iter().any(|stem| stem.overlaps(&own))
+        };
+        service.rules.iter().filter_map(|rule| Self::of(rule, resources)).filter(is_restricted).collect()
     }
 
     fn of(rule: &Rule, resources: &mut impl Resources) -> Option<Self> {
