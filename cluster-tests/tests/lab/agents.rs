@@ -120,3 +120,29 @@ fn a_server_follows_its_agent_and_keeps_its_connections() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn sessions_follow_on_down_after_a_failure_but_not_after_maintenance() -> Result<()> {
+    enter::lab(|| {
+        serve(9001, "a")?;
+        serve(9002, "b")?;
+        let agent = Agent::start()?;
+        let solo = Solo::start(&format!("{CLUSTER}check = {{ type = 'tcp', on_down = 'close' }}"))?;
+        let session = wait::until(LIMIT, "a connection to server a", connect_to_a)?;
+
+        agent.send("maint down\n");
+        wait_for(&solo, "drained", &json!({ "percent": 100, "withdrawn_by": "maint" }))?;
+        writeln!(&session, "still there?")?;
+        ensure!(read_name(&session)? == "a");
+
+        agent.send("ready\n");
+        wait::until(LIMIT, "the session to end", || {
+            let is_served = writeln!(&session).is_ok() && read_name(&session).is_ok_and(|name| name == "a");
+            Ok((!is_served).then_some(()))
+        })?;
+        ensure!(clients_of_a(40)? == 0);
+
+        agent.send("up\n");
+        wait_for(&solo, "up", &json!({ "percent": 100 }))
+    })
+}

@@ -150,6 +150,11 @@ fn the_holder_runs_the_address_hook_again_after_a_second_holder_whose_run_ends_l
         all.node("lb1")?.apply(&ClusterSettings { more, ..ClusterSettings::default() }.text())?;
         let cloud = || std::fs::read_to_string(&log).unwrap_or_default();
         until(LIMIT, "the first run", || Ok(cloud().ends_with("lb1\n").then_some(())))?;
+        until(LIMIT, "the standby to refuse a test", || {
+            let done = all.node("lb2")?.command(&["hook", "test", "address"])?;
+            Ok(String::from_utf8_lossy(&done.stderr).contains("this node does not hold").then_some(()))
+        })?;
+        all.node("lb1")?.json(&["hook", "test", "address"])?;
         for interface in ["eth0", "eth1"] {
             all.pair.lab.partition(interface, "lb1", "lb2")?;
         }

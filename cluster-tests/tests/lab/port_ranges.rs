@@ -302,10 +302,8 @@ fn the_address_leaves_a_node_that_blocks_a_forwarded_range() -> Result<()> {
 fn a_second_ordinary_port_gets_another_server() -> Result<()> {
     enter::lab(|| {
         let keys = "listen = ['192.0.2.100:30000-30499', '192.0.2.100:2100', '192.0.2.100:993']\n\
-                    data_ports = ['30000-30499']\ncheck = { type = 'tcp' }";
-        let service = format!(
-            "[[service]]\nname = 'mail'\nalgorithm = 'source-hash'\nservers = ['10.1.0.11:*', '10.1.0.12:*']\n{keys}"
-        );
+                    check = { type = 'tcp' }";
+        let service = format!("[[service]]\nname = 'mail'\nservers = ['10.1.0.11:*', '10.1.0.12:*']\n{keys}");
         let (_pair, nodes) = start(&format!("{CLUSTER}{service}"))?;
         try_closed_ports(30000..30040)?;
         ensure_no_server_has_failed(&nodes[0])?;

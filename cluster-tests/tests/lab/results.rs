@@ -95,6 +95,33 @@ fn text(value: &Value) -> &str {
 }
 
 #[test]
+fn by_default_a_site_takes_out_a_server_that_breaks_connections_but_none_for_a_status() -> Result<()> {
+    enter::lab(|| {
+        let _servers = [Server::start(9000, 200)?, Server::start(9001, CLOSE)?, Server::start(9002, 500)?];
+        let site = |name: &str, port: u16, servers: &[u16]| {
+            let servers = Vec::from_iter(servers.iter().map(|port| format!("127.0.0.1:{port}")));
+            format!(
+                "[[site]]\nname = '{name}'\nnames = ['h']\ntls = false\nlisten = ['127.0.0.1:{port}']\n\
+                 servers = {servers:?}\n"
+            )
+        };
+        let sites = [
+            site("errs", 8001, &[9000, 9002]),
+            site("last", 8002, &[9001]),
+            site("breaks", 8003, &[9000, 9001]),
+        ];
+        let solo = Solo::start(&sites.concat())?;
+        let served = |port| (0..20).filter(|_| request(port, LIMIT) == Some(200)).count();
+        ensure!((served(8001), served(8002), served(8003)) == (10, 0, 20));
+        wait::until(LIMIT, "only the broken server to leave", || {
+            Ok((ejected(&solo)? == ["breaks 127.0.0.1-9001"]).then_some(()))
+        })?;
+        ensure!(served(8001) == 10);
+        Ok(())
+    })
+}
+
+#[test]
 fn a_server_that_fails_real_requests_leaves_the_rotation_and_returns_but_the_last_one_stays() -> Result<()> {
     enter::lab(|| {
         let _good = Server::start(9000, 200)?;

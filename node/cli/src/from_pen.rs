@@ -145,7 +145,9 @@ fn clamp_service(service: &mut Service, untranslated: &mut Vec<String>) {
     if service.transport == Transport::Udp {
         let plain = Service::new("");
         (service.http, service.tls) = (plain.http, plain.tls);
-        (service.fast_close, service.keepalive) = (plain.fast_close, plain.keepalive);
+        service.fast_close = plain.fast_close;
+        service.keepalive = plain.keepalive;
+        service.keepalive_time = plain.keepalive_time;
         (service.dummy, service.idlers) = (plain.dummy, plain.idlers);
     }
     let mut seen = Vec::new();

@@ -61,8 +61,6 @@ pub enum Cause {
     LiteralText,
     /// One client can get different servers.
     SplitClients,
-    /// A single port counts as a data port.
-    UndeclaredDataPort,
     /// A listener cannot fail over, or competes with outgoing connections.
     FragileListener,
     /// The page or a secret is less protected than it could be.
@@ -166,7 +164,6 @@ impl Cause {
             Self::NoEffect
             | Self::LiteralText
             | Self::SplitClients
-            | Self::UndeclaredDataPort
             | Self::FragileListener
             | Self::Exposure
             | Self::NestedTls

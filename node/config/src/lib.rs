@@ -5,6 +5,7 @@
 //! [`removal`] detects a change that removes suspiciously much, and [`to_toml`] prints a model. This crate does no I/O.
 
 mod change;
+pub mod compat;
 mod document;
 mod edit;
 pub mod finding;

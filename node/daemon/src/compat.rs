@@ -24,6 +24,29 @@ pub fn release_of(version: &str) -> u32 {
     if is_before { RELEASE_0_5 - 1 } else { RELEASE_0_5 }
 }
 
+/// How many services the refusal of an upgrade names. It must fit into one message.
+const UNDECIDED_SHOWN: usize = 20;
+
+/// Refuses to take over from 0.5.0 until the running configuration `text` decides on the defaults that have changed.
+pub(crate) fn check_defaults(running_release: u32, text: &str) -> Result<(), String> {
+    if running_release > RELEASE_0_5 {
+        return Ok(());
+    }
+    let Some(cluster) = aside(|| parsed::peek(text)) else { return Ok(()) };
+    let mut lines = aside(|| cygnet_config::compat::undecided_defaults(text, &cluster));
+    if lines.is_empty() {
+        return Ok(());
+    }
+    if lines.len() > UNDECIDED_SHOWN {
+        let more = lines.split_off(UNDECIDED_SHOWN).len();
+        lines.push(format!("and {more} more"));
+    }
+    Err(format!(
+        "defaults have changed\n{}\nthen run `cygnet config apply`, and repeat the upgrade",
+        lines.join("\n")
+    ))
+}
+
 /// The value of `request_level` in a node's report.
 pub(crate) const REQUEST_LEVEL: u64 = 8;
 
@@ -109,6 +132,15 @@ mod tests {
     fn a_program_without_a_release_is_known_by_its_version() {
         let releases = ["0.1.0", "0.4.0+251f8fd1", "0.5.0+3d69b17d"].map(release_of);
         assert_eq!(releases, [18, 18, 19]);
+    }
+
+    #[test]
+    fn only_an_upgrade_from_the_previous_release_waits_for_a_decision() {
+        let text = "[[service]]\nname = 'web'\nlisten = ['192.0.2.1:80']\nservers = ['10.1.0.11:80']\n[service.http]\n";
+        let refusal = check_defaults(RELEASE_0_5, text).unwrap_err();
+        assert!(refusal.contains("service web: ") && refusal.contains("forwarded = \"keep\""), "{refusal}");
+        assert_eq!(check_defaults(RELEASE_0_5, &format!("{text}forwarded = 'keep'")), Ok(()));
+        assert_eq!(check_defaults(RELEASE_0_5 + 1, text), Ok(()));
     }
 
     #[test]

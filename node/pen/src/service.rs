@@ -69,6 +69,7 @@ impl Pen {
         service.idle_timeout = (self.idle_timeout > 0).then(|| seconds(self.idle_timeout));
         service.fast_close = self.fast_close;
         service.keepalive = self.keepalive;
+        service.keepalive_time = None;
         // An unspecified address is the only way to unset `source`.
         service.source = self.source.filter(|source| !source.is_unspecified());
         // `source` takes precedence, even if it is unspecified.

@@ -97,6 +97,7 @@ const CONFIG_LAYERS: &[&str] = &[
     "change",
     "lint",
     "reference",
+    "compat",
 ];
 
 /// The layers of the importer, the lowest first.

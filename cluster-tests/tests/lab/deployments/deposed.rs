@@ -12,7 +12,7 @@ interval = "300ms"
 [[service]]
 name = "db"
 listen = ["192.0.2.100:6379"]
-check = { type = "redis", role = "primary", interval = "500ms", on_down = "close" }
+check = { type = "redis", role = "primary", interval = "500ms" }
 server = [{ name = "a", address = "10.1.0.11:6379" }, { name = "b", address = "10.1.0.12:6379" }]
 "#;
 

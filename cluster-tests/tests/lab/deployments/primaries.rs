@@ -27,7 +27,7 @@ fn file(service: &str, forward: &str, servers: &[(&str, usize)]) -> String {
     };
     format!(
         "{}{}[[service]]\nname = \"{service}\"\nlisten = [\"{VIP}:6379\"]\n{forward}\n\
-         check = {{ type = \"redis\", role = \"primary\", interval = \"1s\", on_down = \"close\" }}\nserver = [{}]\n",
+         check = {{ type = \"redis\", role = \"primary\", interval = \"1s\" }}\nserver = [{}]\n",
         vip("www", "192.0.2.100", 51),
         vip("inside", "10.1.0.100", 52),
         servers.iter().map(server).collect::<Vec<_>>().join(", ")

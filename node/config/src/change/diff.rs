@@ -2,20 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use crate::keys::{
     ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, Mask, PAGE, POLICY, RULE,
-    SERVER, SERVER_TLS, SERVICE, SITE, TLS, VIP, Words, default_check, default_dsr, default_server,
-    default_service, default_vip,
+    SERVER, SERVER_TLS, SERVICE, SITE, TLS, VIP, Words, default_check, default_dsr, default_http,
+    default_server, default_service, default_tls, default_vip,
 };
 use crate::model::{
-    Acl, Authority, Check, ClusterConfig, Conditions, DataPath, Direct, Dns, Hook, Http, KeySource,
-    LocalCheck, Page, Policy, Route, Rule, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip,
-    VipAuth, VipKey,
+    Acl, Authority, Check, ClusterConfig, Conditions, DataPath, Direct, Dns, Hook, KeySource, LocalCheck,
+    Page, Policy, Route, Rule, Server, Service, Site, TlsConnect, Transport, Vip, VipAuth, VipKey,
 };
 use crate::shared_files;
 use crate::values::hex::written;
@@ -391,9 +389,7 @@ fn page_fields(page: &Page) -> Fields {
         ..Field::new(format!("users.{name}"), hash.as_str())
     };
     fields.extend(page.users.iter().map(user));
-    fields.extend(
-        page.tls.iter().flat_map(|tls| table_fields(TLS, "tls.", tls, &TlsListen::new(PathBuf::new()))),
-    );
+    fields.extend(page.tls.iter().flat_map(|tls| table_fields(TLS, "tls.", tls, &default_tls(tls))));
     fields
 }
 
@@ -436,8 +432,7 @@ fn service_fields(service: &Service) -> Fields {
     let applies = |key: &&Key<Service>| {
         service.data_path() == DataPath::Proxy || key.scope.includes(Transport::Tcp, service.data_path())
     };
-    let mut fields =
-        table_fields(SERVICE.iter().filter(applies), "", service, &default_service(service.transport));
+    let mut fields = table_fields(SERVICE.iter().filter(applies), "", service, &default_service(service));
     if let Some(direct) = &service.dsr {
         let at = usize::from(service.transport == Transport::Udp);
         fields.splice(at..at, direct_fields(direct));
@@ -449,16 +444,14 @@ fn service_fields(service: &Service) -> Fields {
     if let Some(site) = &service.site {
         fields.splice(0..0, table_fields(SITE, "", site, &Site::default()));
     }
-    match (&service.http, &service.site) {
-        (Some(http), Some(_)) => fields.extend(table_fields(HTTP, "http.", http, &Http::of_site())),
-        (Some(http), None) => {
+    if let Some(http) = &service.http {
+        if service.site.is_none() {
             fields.push(Field::new("http", "on"));
-            fields.extend(table_fields(HTTP, "http.", http, &Http::default()));
         }
-        (None, _) => {}
+        fields.extend(table_fields(HTTP, "http.", http, &default_http(service)));
     }
     if let Some(tls) = &service.tls {
-        fields.extend(table_fields(TLS, "tls.", tls, &TlsListen::new(PathBuf::new())));
+        fields.extend(table_fields(TLS, "tls.", tls, &default_tls(tls)));
     }
     let route = |route: &Route| {
         let protocols = route.alpn.iter().map(|protocol| format!("alpn={protocol}"));

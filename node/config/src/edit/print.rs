@@ -1,20 +1,20 @@
 //! Prints a model as a cluster file, leaving out default values.
 
 use std::fmt::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use cygnet_base::vip::auth::{AuthMode, Freshness};
 
 use crate::keys::{
     ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, PAGE, POLICY, ROUTE, RULE, SERVER,
-    SERVER_TLS, SERVICE, SITE, TLS, VIP, Words, default_check, default_dsr, default_server, default_service,
-    default_vip,
+    SERVER_TLS, SERVICE, SITE, TLS, VIP, Words, default_check, default_dsr, default_http, default_server,
+    default_service, default_tls, default_vip,
 };
 use crate::model::{
-    Acl, Authority, Check, CheckKind, ClusterConfig, Conditions, DataPath, Dns, Hook, Http, KeySource,
-    LocalCheck, Page, Policy, Route, Rule, SendExpect, Server, Service, Site, TlsConnect, TlsListen,
-    Transport, Vip, VipAuth, VipKey,
+    Acl, Authority, Check, CheckKind, ClusterConfig, Conditions, DataPath, Dns, Hook, KeySource, LocalCheck,
+    Page, Policy, Route, Rule, SendExpect, Server, Service, Site, TlsConnect, Transport, Vip, VipAuth,
+    VipKey,
 };
 use crate::values::hex::written;
 use crate::values::inline_acl;
@@ -38,7 +38,7 @@ pub fn to_toml(config: &ClusterConfig) -> String {
     if let Some(page) = &config.page {
         out.keys("[page]", PAGE, page, &Page::default());
         match &page.tls {
-            Some(tls) => out.keys("[page.tls]", TLS, tls, &TlsListen::new(PathBuf::new())),
+            Some(tls) => out.keys("[page.tls]", TLS, tls, &default_tls(tls)),
             None => out.key("tls", false),
         }
     }
@@ -129,7 +129,7 @@ impl Toml {
 
     fn service(&mut self, service: &Service) {
         let table = service.table();
-        self.keys(&format!("[[{table}]]"), SERVICE, service, &default_service(service.transport));
+        self.keys(&format!("[[{table}]]"), SERVICE, service, &default_service(service));
         if let Some(site) = &service.site {
             self.values(SITE, site, &Site::default());
             if service.tls.is_none() && !site.refuses_tls {
@@ -149,11 +149,10 @@ impl Toml {
         if let Some(http) = &service.http
             && !service.refuses_tls()
         {
-            let default = if service.site.is_some() { Http::of_site() } else { Http::default() };
-            self.keys(&format!("[{table}.http]"), HTTP, http, &default);
+            self.keys(&format!("[{table}.http]"), HTTP, http, &default_http(service));
         }
         if let Some(tls) = &service.tls {
-            self.keys(&format!("[{table}.tls]"), TLS, tls, &TlsListen::new(PathBuf::new()));
+            self.keys(&format!("[{table}.tls]"), TLS, tls, &default_tls(tls));
         }
         for rule in &service.rules {
             self.keys(&format!("[[{table}.rule]]"), CONDITIONS, &rule.when, &Conditions::default());

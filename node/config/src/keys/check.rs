@@ -141,11 +141,13 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     fall = 2
     fall = check_count, in_diff: InDiff::IfPresent, inheritable: true;
 
-    /// Selects what happens to the existing connections of a server when it is marked down.
+    /// Selects what happens to the existing connections of a server when it is marked down, or its agent reports `down`.
     /// Values: `"keep"` leaves them open; `"close"` resets them, so that the clients reconnect.
     ///
     /// Connections are closed only if another server of the service is not down, or if the service has `when_none = "refuse"`. A closed
     /// UDP flow moves to another server with its next datagram.
+    ///
+    /// A server that has lost its `role` always loses its connections.
     ///
     ///     on_down = "close"
     on_down,
@@ -188,13 +190,13 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// Values: a host name or an address, with or without a port.
     /// Applies to: the check types `http` and `https`.
     ///
-    /// The name is also sent in the TLS handshake (SNI), unless `[service.check.tls]` has a `name`.
+    /// A name that you write is also sent in the TLS handshake (SNI), unless `[service.check.tls]` has a `name`.
     ///
     ///     type = "http"
     ///     host = "www.example.org"
     host,
         read: Some(|check, v| put(&mut http(check)?.host, v, authority)), show: |check| http_check(check)?.host.show(),
-        default: Some("the server's host name or TLS name, or else its address");
+        default: Some("the first of a site's `names` that is no pattern, unless the site changes `Host`; otherwise the server's host name or TLS name, or else its address");
 
     /// The HTTP version of the health check request.
     /// Values: `"1.0"` or `"1.1"`.
@@ -286,8 +288,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// Values: `"primary"` or `"replica"`.
     /// Applies to: the check types `mysql`, `postgresql`, `patroni` and `redis`.
     ///
-    /// To make sure that clients only ever write to the primary, also set `on_down = "close"` here, and `when_none = "refuse"` in the
-    /// service.
+    /// A server that loses the role also loses its connections. To refuse clients while no server passes the check, set
+    /// `when_none = "refuse"` in the service.
     ///
     ///     type = "patroni"
     ///     role = "primary"

@@ -40,6 +40,8 @@ pub(crate) const DNS: &[Key<Dns>] = keys! {
     /// The maximum time between two lookups of a host name, even if its DNS record has a longer TTL.
     /// Values: 5 s to 5 min.
     ///
+    /// The default suits containers, whose addresses change long before the TTL ends. A longer time saves queries.
+    ///
     ///     max_ttl = "30s"
     max_ttl = |v| duration(v, Dns::TTL_MIN..=Dns::TTL_MAX);
 };

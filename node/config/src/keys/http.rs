@@ -10,7 +10,7 @@ use super::show::words;
 use super::{Key, Mask, Shape, Show, edits, forward_auth, keys, put, word};
 use crate::limits::LIST_BYTES_MAX;
 use crate::model::{
-    Balance, Compress, Forwarded, Http, Lookup, Piece, Redirect, Retry, SameSite, SiteTest, Template,
+    Balance, Compress, Forwarded, Http, Lookup, Piece, Redirect, Retry, SameSite, Service, SiteTest, Template,
 };
 use crate::text::problem::{Fault, shortened, wrong_type};
 use crate::values::http_values::{LOGGED_HEADERS_MAX, list};
@@ -52,8 +52,9 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///   prefer `trusted_proxies` behind a CDN.
     /// - `"if-absent"`: sets each header only if the client has not sent it.
     ///
-    ///     forwarded = "replace"
-    forwarded = word::<Forwarded>, default: Some(r#"`"keep"`; `"replace"` for a site"#),
+    ///     forwarded = "append"
+    forwarded = word::<Forwarded>,
+        default: Some(r#"`"replace"`; a service that only rules lead to follows the site of each rule"#),
         shape: Some(Shape::of::<Forwarded>()), inheritable: true;
 
     /// Adds a `Strict-Transport-Security` header with this value to responses.
@@ -527,4 +528,15 @@ words! {
     Balance: "request" = Self::Request, "connection" = Self::Connection;
     SameSite: "lax" = Self::Lax, "strict" = Self::Strict, "none" = Self::None, "unset" = Self::Unset;
     Retry: "idempotent" = Self::Idempotent, "unsent" = Self::Unsent;
+}
+
+/// The default values for this service.
+pub(crate) fn default_http(service: &Service) -> Http {
+    if service.site.is_some() {
+        Http::of_site()
+    } else if service.tls.is_some() || !service.listen.is_empty() {
+        Http::with_clients()
+    } else {
+        Http::default()
+    }
 }

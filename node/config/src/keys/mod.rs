@@ -35,7 +35,7 @@ pub(crate) use check::{CHECK, KINDS, default_check};
 pub(crate) use dns::DNS;
 pub(crate) use dsr::{DSR, default_dsr};
 pub(crate) use hook::HOOK;
-pub(crate) use http::{CONNECTION_KEYS, HTTP, UPSTREAM_KEYS};
+pub(crate) use http::{CONNECTION_KEYS, HTTP, UPSTREAM_KEYS, default_http};
 
 #[cfg(test)]
 pub(crate) use mask::HIDDEN;
@@ -51,7 +51,7 @@ pub(crate) use service::{ACL, ROUTE, SERVICE, default_service};
 pub(crate) use shape::Shape;
 pub(crate) use show::{Show, Words};
 pub(crate) use site::{NOT_IN_SITES, REFUSE, SITE};
-pub(crate) use tls::{HOST_VARIABLE, SERVER_TLS, TLS};
+pub(crate) use tls::{HOST_VARIABLE, SERVER_TLS, TLS, default_tls};
 pub(crate) use vip::{ANTI_REPLAY, AUTH, AUTH_KEY, LOCAL_CHECK, VIP, VIP_ROUTE, default_route, default_vip};
 
 use crate::model::{DataPath, Transport};

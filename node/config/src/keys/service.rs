@@ -9,8 +9,8 @@ use super::show::{FOREVER, Show, words};
 use super::{InDiff, Key, Scope, Shape, keys, put, table, word};
 use crate::limits::{CONNECTIONS_MAX, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX};
 use crate::model::{
-    Acl, Algorithm, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, FastClose, Forward, HashOf, LogFormat,
-    Primaries, Route, Service, StickyBy, Transport, WhenNone,
+    Acl, Algorithm, CountedFailures, DEFAULT_IDLE_TIMEOUT, DEFAULT_MAX_FAILS, DEFAULT_UDP_IDLE_TIMEOUT,
+    FastClose, Forward, HashOf, LogFormat, Primaries, Route, Service, StickyBy, Transport, WhenNone,
 };
 use crate::text::problem::Fault;
 use crate::values::http_values::list;
@@ -60,11 +60,11 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// A client that finds a data port closed is refused, and that does not count against the server. On all other ports,
     /// the client gets another server (docs/services/port-ranges.md).
     ///
-    ///     listen = ["192.0.2.100:21", "192.0.2.100:30000-30999"]
-    ///     data_ports = ["30000-30999"]
+    ///     listen = ["192.0.2.100:21", "192.0.2.100:30000"]
+    ///     data_ports = [30000]
     data_ports, read: Some(|service, v| put(&mut service.data_ports, v, |v| ports::data_ports(v).map(Some))),
         show: |service| service.data_ports.as_deref().map(ports::show_data_ports),
-        default: Some("all ports, except a single port at the start of `listen`"),
+        default: Some("the ranges in `listen`"),
         scope: Scope::NotDsr, shape: Some(Shape::OneOrList(&Shape::TEXT_OR_INTEGER));
 
     /// Selects whether Cygnet proxies the traffic itself, or has the Linux kernel forward the packets.
@@ -99,7 +99,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     algorithm = "least-connections"
     algorithm = word::<Algorithm>, in_diff: InDiff::Always, inheritable: true,
-        default: Some(r#"`"round-robin"`; `"source-port-hash"` with kernel forwarding; `"source-hash"` with `[service.dsr]`"#),
+        default: Some(r#"`"round-robin"`, or `"source-port-hash"` with kernel forwarding; `"source-hash"` with `[service.dsr]`, and for servers with the port `*` in a service with a range or with data ports"#),
         shape: Some(Shape::of::<Algorithm>());
 
     /// Enables session persistence: a client that returns within this time after the end of its last connection gets the same server.
@@ -221,13 +221,19 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     blacklist = "10s"
     blacklist = |v| duration(v, Duration::ZERO..=24 * HOUR), in_diff: InDiff::Always, inheritable: true;
 
-    /// Turns on passive checks: a server leaves the rotation after this many requests or connections in a row have failed.
+    /// The number of failed requests or connections in a row after which a passive check takes a server out of the rotation.
     /// Values: 1 to 1000, or 0 for no passive checks.
     ///
     /// It leaves only while another server, or a backup, works. The last one never does (docs/services/health-checks.md).
     ///
+    /// If the file has neither this key nor `fail_statuses`, only broken connections and timeouts count. With one of them,
+    /// failed connects and statuses count too.
+    ///
     ///     max_fails = 3
-    max_fails = |v| integer(v, 0..=1000_u32, "number of failures"), scope: Scope::ProxiedTcp, inheritable: true;
+    max_fails,
+        read: Some(|service, v| put(&mut service.max_fails, v, |v| integer(v, 0..=1000_u32, "number of failures"))),
+        show: |service| service.max_fails.show().filter(|_| service.counted_failures == CountedFailures::All),
+        default: Some(r#"`3` for a site, and with `balance = "request"`; otherwise `0`"#), scope: Scope::ProxiedTcp, inheritable: true;
 
     /// How long a server stays out of the rotation after `max_fails` failures.
     /// Values: 1 s to 1 h.
@@ -247,6 +253,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     fail_statuses = [502, 503]
     fail_statuses, read: Some(|service, v| put(&mut service.fail_statuses, v, statuses)),
         show: |service| service.fail_statuses.show().or_else(|| Some(Value::Array(Vec::new()))),
+        default: Some("500, 502, 503 and 504 if the file has `max_fails`; otherwise none"),
         scope: Scope::ProxiedTcp, inheritable: true,
         shape: Some(Shape::OneOrList(&Shape::Integer));
 
@@ -335,7 +342,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     /// With a time, a connection whose other end has vanished ends after twice that time.
     ///
-    ///     keepalive = "1m"
+    ///     keepalive = "10m"
     keepalive, read: Some(keepalive),
         show: |service| service.keepalive_time.show().or_else(|| service.keepalive.show()), scope: Scope::ProxiedTcp, inheritable: true,
         shape: Some(Shape::AnyOf(&[Shape::Text, Shape::Boolean]));
@@ -488,7 +495,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Clients get status 503 if no server is available.
     ///
     ///     [service.http]
-    ///     forwarded = "replace"
+    ///     balance = "request"
     http, table: Some("[service.http]"), show: |service| table(service.http.as_ref()), scope: Scope::ProxiedTcp;
 
     /// Terminates the clients' TLS connections (docs/web/tls.md).
@@ -624,18 +631,27 @@ fn transport(service: &mut Service, value: &DeValue<'_>) -> Result<(), Fault> {
     service.transport = word(value)?;
     // An `idle_timeout` from `[defaults]` is meant for TCP.
     if service.transport == Transport::Udp {
-        service.idle_timeout = default_service(service.transport).idle_timeout;
+        service.idle_timeout = Some(DEFAULT_UDP_IDLE_TIMEOUT);
     }
     Ok(())
 }
 
-/// A service with the default values for this transport.
-pub(crate) fn default_service(transport: Transport) -> Service {
-    let idle_timeout = match transport {
+/// The default values for this service.
+pub(crate) fn default_service(service: &Service) -> Service {
+    let mut default = Service::new("");
+    let idle_timeout = match service.transport {
         Transport::Tcp => DEFAULT_IDLE_TIMEOUT,
         Transport::Udp => DEFAULT_UDP_IDLE_TIMEOUT,
     };
-    Service { idle_timeout: Some(idle_timeout), ..Service::new("") }
+    default.idle_timeout = Some(idle_timeout);
+    if service.has_session_ports() {
+        default.algorithm = Algorithm::SourceHash { with_port: false };
+    }
+    if service.balances_requests() {
+        default.max_fails = DEFAULT_MAX_FAILS;
+        default.counted_failures = CountedFailures::Broken;
+    }
+    default
 }
 
 pub(super) fn statuses(value: &DeValue<'_>) -> Result<Vec<u16>, Fault> {

@@ -51,13 +51,13 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     ///     ocsp = "/etc/cygnet/shop.ocsp"
     ocsp = file;
 
-    /// Requests a certificate from each client, and verifies it against the CA certificates in this file.
+    /// Requires a certificate from each client, and verifies it against the CA certificates in this file.
     /// Values: `"shared:PATH"` or the absolute path of a PEM file.
     ///
     ///     client_authorities = "/etc/cygnet/client-ca.crt"
     client_authorities = shareable_file;
 
-    /// Requests a certificate from each client, and verifies it against the CA certificates in this directory.
+    /// Requires a certificate from each client, and verifies it against the CA certificates in this directory.
     /// Values: the absolute path of a directory that was prepared with `openssl rehash`.
     ///
     ///     client_authorities_directory = "/etc/cygnet/client-ca"
@@ -76,11 +76,12 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// Refuses clients that do not present a valid client certificate.
     /// Values: `true` or `false`.
     ///
-    /// Without this key, a client may connect without a certificate. An invalid certificate is always refused.
+    /// With `false`, a client may connect without a certificate. An invalid certificate is always refused.
     ///
     ///     client_authorities = "/etc/cygnet/client-ca.crt"
-    ///     client_required = true
-    client_required = boolean;
+    ///     client_required = false
+    client_required = boolean,
+        default: Some("`true` with `client_authorities` or `client_authorities_directory`; otherwise `false`");
 
     /// The minimum TLS version that clients may use.
     /// Values: `"1.0"`, `"1.1"`, `"1.2"` or `"1.3"`.
@@ -280,4 +281,9 @@ pub(super) fn password(value: &DeValue<'_>) -> Result<SecretSource, Fault> {
         )
     };
     secret_source(value).map_err(wrong)
+}
+
+/// The default values for these settings.
+pub(crate) fn default_tls(tls: &TlsListen) -> TlsListen {
+    TlsListen { client_required: tls.names_client_authorities(), ..TlsListen::new(PathBuf::new()) }
 }

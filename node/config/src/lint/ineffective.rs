@@ -5,7 +5,8 @@ use std::collections::HashSet;
 use super::Place;
 use crate::finding::{Cause, Finding};
 use crate::model::{
-    Algorithm, Clients, ClusterConfig, Http, Listed, LogFormat, Selector, Service, TlsListen, TlsVersion,
+    Algorithm, Clients, ClusterConfig, CountedFailures, Http, Listed, LogFormat, Selector, Service,
+    TlsListen, TlsVersion,
 };
 use crate::text::problem::{CLUSTER_FILE, Problem};
 use crate::values::inline_acl;
@@ -118,7 +119,7 @@ fn of_service(service: &Service, servers: Need) -> Vec<Dependency> {
         inheritable("sticky", service.sticky.is_some(), servers),
         inheritable("check", service.check.is_some(), servers),
         inheritable("slow_start", service.slow_start.is_some(), servers),
-        inheritable("max_fails", passive.0, servers),
+        inheritable("max_fails", passive.0 && service.counted_failures == CountedFailures::All, servers),
         inheritable("fail_timeout", service.fail_timeout != default.fail_timeout, passive),
         inheritable(
             "fail_statuses",

@@ -101,6 +101,7 @@ fn inherit(parent: &Service, suffix: &str) -> Service {
         connect_retry: parent.connect_retry,
         blacklist: parent.blacklist,
         max_fails: parent.max_fails,
+        counted_failures: parent.counted_failures,
         fail_timeout: parent.fail_timeout,
         fail_statuses: parent.fail_statuses.clone(),
         max: parent.max,

@@ -403,8 +403,10 @@ pub struct HttpCheck {
     pub method: HttpMethod,
     /// The target of the request, from `/` on.
     pub path: String,
-    /// The `Host`; `None`: the TLS name of the server, else its address.
+    /// The `Host`; `None`: [`Self::site_host`], else the name of the server, else its address.
     pub host: Option<String>,
+    /// The first host name of the site that has the check. Derived from `names`.
+    pub site_host: Option<String>,
     /// The version of the request, unless the server speaks HTTP/2.
     pub version: HttpVersion,
     /// Whether the request has `User-Agent`, `Accept`, and a `Host` even without [`Self::host`].
@@ -426,6 +428,7 @@ impl Default for HttpCheck {
             method: HttpMethod::Get,
             path: "/".to_owned(),
             host: None,
+            site_host: None,
             version: HttpVersion::Http11,
             default_headers: true,
             headers: Vec::new(),

@@ -61,7 +61,7 @@ impl Dns {
 
 impl Default for Dns {
     fn default() -> Self {
-        Self { nameservers: Vec::new(), family: AddressFamily::default(), max_ttl: Self::TTL_MAX }
+        Self { nameservers: Vec::new(), family: AddressFamily::default(), max_ttl: Self::TTL_MIN }
     }
 }
 

@@ -160,10 +160,17 @@ impl Default for Http {
 }
 
 impl Http {
+    /// The defaults of a service with clients of its own. [`Self::default`] has those of a service that only rules lead to,
+    /// which leaves the forwarding headers to the site of each rule.
+    #[must_use]
+    pub fn with_clients() -> Self {
+        Self { forwarded: Forwarded::Replace, ..Self::default() }
+    }
+
     /// The defaults of a site.
     #[must_use]
     pub fn of_site() -> Self {
-        Self { balance: Balance::Request, forwarded: Forwarded::Replace, ..Self::default() }
+        Self { balance: Balance::Request, ..Self::with_clients() }
     }
 }
 

@@ -60,9 +60,9 @@ pub use rule::{
 pub use secret::SecretSource;
 pub use server::{Endpoint, ProxyVersion, Server};
 pub use service::{
-    Algorithm, DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT, DEFAULT_IDLE_TIMEOUT, DEFAULT_QUEUE_TIMEOUT,
-    DEFAULT_UDP_IDLE_TIMEOUT, FastClose, HashOf, PenRules, Primaries, Service, StickyBy, Transport, WhenNone,
-    all_servers,
+    Algorithm, CountedFailures, DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT, DEFAULT_IDLE_TIMEOUT,
+    DEFAULT_KEEPALIVE_TIME, DEFAULT_MAX_FAILS, DEFAULT_QUEUE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, FastClose,
+    HashOf, PenRules, Primaries, Service, StickyBy, Transport, WhenNone, all_servers,
 };
 pub use shared_file::SharedFile;
 pub use site::Site;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{
     Auth, Balance, Check, ClientRate, Direct, Endpoint, Forward, Http, HttpFile, LogFormat, LogTo, Policy,
-    Quirks, Route, Rule, Selector, Server, Site, TlsListen,
+    PortRange, Quirks, Route, Rule, Selector, Server, Site, TlsListen,
 };
 
 /// Default of `connect_timeout`.
@@ -20,6 +20,10 @@ pub const DEFAULT_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Default of `idle_timeout` for UDP. Clients never close a flow, and each flow holds a socket.
 pub const DEFAULT_UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Default of `keepalive`.
+pub const DEFAULT_KEEPALIVE_TIME: Duration = Duration::from_secs(60);
+/// Default of `max_fails` where requests are balanced.
+pub const DEFAULT_MAX_FAILS: u32 = 3;
 
 /// The transport protocol of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,7 +48,7 @@ pub struct Service {
     pub listen: Vec<Endpoint>,
     /// Whether the proxy or the kernel forwards the traffic.
     pub forward: Forward,
-    /// The listening ports that servers with the port `*` open only while a session needs them; `None` if the file does not say.
+    /// The listening ports that servers with the port `*` open only while a session needs them; `None` for the ranges in `listen`.
     pub data_ports: Option<Vec<RangeInclusive<u16>>>,
     /// The algorithm for clients that have no sticky server.
     pub algorithm: Algorithm,
@@ -76,6 +80,8 @@ pub struct Service {
     pub blacklist: Duration,
     /// The number of failures in a row after which a server leaves the rotation; 0 for no passive checks.
     pub max_fails: u32,
+    /// The failures that count for `max_fails`.
+    pub counted_failures: CountedFailures,
     /// The time between the trials of a server that has left the rotation.
     pub fail_timeout: Duration,
     /// The statuses that count for `max_fails`.
@@ -177,6 +183,7 @@ impl Service {
             connect_retry: Duration::from_secs(2),
             blacklist: DEFAULT_BLACKLIST,
             max_fails: 0,
+            counted_failures: CountedFailures::All,
             fail_timeout: Duration::from_secs(10),
             fail_statuses: vec![500, 502, 503, 504],
             max: 0,
@@ -186,8 +193,8 @@ impl Service {
             slow_start: None,
             idle_timeout: Some(DEFAULT_IDLE_TIMEOUT),
             fast_close: FastClose::Off,
-            keepalive: false,
-            keepalive_time: None,
+            keepalive: true,
+            keepalive_time: Some(DEFAULT_KEEPALIVE_TIME),
             transparent: false,
             direct_return: false,
             source: None,
@@ -239,27 +246,34 @@ impl Service {
     /// it, so its state says nothing about the server.
     #[must_use]
     pub fn is_data_port(&self, server: &Server, port: u16) -> bool {
-        if !server.same_port {
-            return false;
-        }
-        match &self.data_ports {
-            Some(declared) => declared.iter().any(|ports| ports.contains(&port)),
-            // All ports but a single one at the start of `listen`.
-            None => !matches!(self.listen.first(), Some(Endpoint::Inet(first)) if first.port() == port),
-        }
+        server.same_port && self.data_port_ranges().any(|ports| ports.contains(&port))
     }
 
-    /// The port by which a server with `*` is known, and on which it is checked: the first listening port that is not among
-    /// [`Self::data_ports`], or else the very first.
+    /// The value of [`Self::data_ports`], or else the ranges in `listen`.
+    pub fn data_port_ranges(&self) -> impl Iterator<Item = RangeInclusive<u16>> + Clone {
+        let by_default = if self.data_ports.is_none() { &self.listen[..] } else { &[] };
+        let ranges = by_default.iter().filter_map(Endpoint::range).filter(|range| !range.is_single());
+        self.data_ports.iter().flatten().cloned().chain(ranges.map(PortRange::ports))
+    }
+
+    /// Whether one session of a client may use several ports of its server: a range, or data ports.
+    #[must_use]
+    pub fn has_session_ports(&self) -> bool {
+        let has_range = self.listen.iter().any(|at| matches!(at, Endpoint::Range(_)));
+        (has_range || self.data_port_ranges().next().is_some()) && self.has_same_port()
+    }
+
+    /// The port by which a server with `*` is known, and on which it is checked: the first listening port that is no
+    /// data port, or else the very first.
     #[must_use]
     pub fn control_port(&self) -> Option<u16> {
-        let declared = self.data_ports.as_deref().unwrap_or_default();
+        let data_ports = || self.data_port_ranges();
         let ranges = || self.listen.iter().filter_map(Endpoint::range);
         let ordinary = ranges().find_map(|range| {
             // Only the start of a range, or a port behind some data ports, can be the first ordinary one.
-            let behind = declared.iter().filter_map(|ports| ports.end().checked_add(1));
+            let behind = data_ports().filter_map(|ports| ports.end().checked_add(1));
             let candidates = behind.chain([range.first().port()]).filter(|port| range.ports().contains(port));
-            candidates.filter(|port| !declared.iter().any(|ports| ports.contains(port))).min()
+            candidates.filter(|port| !data_ports().any(|ports| ports.contains(port))).min()
         });
         ordinary.or_else(|| Some(ranges().next()?.first().port()))
     }
@@ -386,6 +400,16 @@ impl Service {
     pub fn needs_passed_check(&self) -> bool {
         self.check.is_some() && (self.when_none == WhenNone::Refuse || self.role() == super::Role::Primary)
     }
+}
+
+/// The failures that count for `max_fails`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CountedFailures {
+    /// Also failed connects, and the statuses in `fail_statuses`. A file asks for this with one of the two keys.
+    All,
+    /// Only requests that a server has accepted, and has left without a response. Any client may provoke a status, and
+    /// the refusals of a quick restart must not cost bound clients their sessions.
+    Broken,
 }
 
 /// A load-balancing algorithm.

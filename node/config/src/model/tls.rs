@@ -114,9 +114,13 @@ impl TlsListen {
     /// Whether clients are asked for a certificate.
     #[must_use]
     pub fn verifies_clients(&self) -> bool {
-        self.client_required
-            || self.client_authorities.is_some()
-            || self.client_authorities_directory.is_some()
+        self.client_required || self.names_client_authorities()
+    }
+
+    /// Whether a file or a directory of CAs for clients is named. This is the default of `client_required`.
+    #[must_use]
+    pub fn names_client_authorities(&self) -> bool {
+        self.client_authorities.is_some() || self.client_authorities_directory.is_some()
     }
 }
 

@@ -32,6 +32,11 @@ impl<'d> Defaults<'d> {
             check: table(&all, report, "check", CHECK, check),
         }
     }
+
+    /// Whether `[defaults.service]` has this key.
+    pub(crate) fn has_for_services(&self, key: &str) -> bool {
+        self.service.as_ref().is_some_and(|section| section.has(key))
+    }
 }
 
 /// Validates one table by reading it into a scratch `model`. Each object later reads the values that apply to it.

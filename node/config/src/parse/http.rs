@@ -25,10 +25,11 @@ pub(crate) fn http(
     };
     // Faults are reported when the table is read.
     let balance = section.given(&mut Report::new("", ""), "balance", |v| values::choice(v, Balance::WORDS));
+    let of_service = if has_clients { Http::with_clients() } else { Http::default() };
     let mut http = match balance.flatten() {
         _ if is_site => inherit(Http::of_site()),
-        Some(Balance::Request) => inherit(Http::default()),
-        _ => Http::default(),
+        Some(Balance::Request) => inherit(of_service),
+        _ => of_service,
     };
     let is_valid = tables::read(HTTP, &section, report, &mut http);
     let mut refuse = |key, what, remedy| section.fault(report, key, Fault::new(what, remedy));

@@ -6,7 +6,7 @@ use super::server::{servers, special_server};
 use super::{check, dsr, http, policy, rule, tls};
 use crate::document::section::{Section, UniqueValues};
 use crate::document::tables;
-use crate::keys::{self, ROUTE, SERVICE, Words};
+use crate::keys::{self, ROUTE, SERVICE, Words, default_service};
 use crate::limits::{LISTENS_MAX, ROUTE_NAMES_MAX, ROUTES_MAX};
 use crate::model::{Algorithm, DataPath, Endpoint, Forward, LogFormat, Route, Service, TlsListen, Transport};
 use crate::text::problem::{Fault, Report};
@@ -24,13 +24,7 @@ pub(crate) fn service(
     let data_path = data_path(section);
     let kind = (transport(section), data_path);
     tables::inherit(SERVICE, defaults.service.as_ref(), &mut service, kind);
-    // Outside the proxy, all nodes must select the same server without coordination.
-    match (data_path, service.algorithm) {
-        (DataPath::Proxy, _)
-        | (_, Algorithm::SourceHash { .. })
-        | (DataPath::Kernel, Algorithm::Priority) => {}
-        _ => service.algorithm = Algorithm::SourceHash { with_port: data_path == DataPath::Kernel },
-    }
+    let inherits_algorithm = defaults.has_for_services("algorithm") && suits(service.algorithm, data_path);
     let is_valid = tables::read(SERVICE, section, report, &mut service);
     taken.claim(section, report, "name", &service.name);
     service.listen = listens(section, report, ("listen", Sharing::None), &service, listeners);
@@ -38,7 +32,28 @@ pub(crate) fn service(
     service.dsr = dsr.clone().flatten();
     let tls = tls::tls(section, report);
     service.routes = routes(section, report);
-    complete(section, report, service, tls, defaults).filter(|_| is_valid && dsr.is_some())
+    let mut service = complete(section, report, service, tls, defaults)?;
+    if !section.has("algorithm") && !inherits_algorithm {
+        service.algorithm = default_algorithm(&service, data_path);
+    }
+    (is_valid && dsr.is_some()).then_some(service)
+}
+
+/// Outside the proxy, all nodes must select the same server without coordination.
+fn suits(algorithm: Algorithm, data_path: DataPath) -> bool {
+    matches!(
+        (data_path, algorithm),
+        (DataPath::Proxy, _) | (_, Algorithm::SourceHash { .. }) | (DataPath::Kernel, Algorithm::Priority)
+    )
+}
+
+fn default_algorithm(service: &Service, data_path: DataPath) -> Algorithm {
+    let default = default_service(service).algorithm;
+    if suits(default, data_path) {
+        default
+    } else {
+        Algorithm::SourceHash { with_port: data_path == DataPath::Kernel }
+    }
 }
 
 /// Reads the tables that services and sites have in common. `tls` is `None` if it is invalid.
@@ -83,7 +98,7 @@ pub(crate) fn complete(
             Fault::new(what, "remove it; the servers see their clients, and can log them"),
         );
     }
-    Some(Service {
+    let mut service = Service {
         emergency: emergency?.map(Box::new),
         abuse: abuse?.map(Box::new),
         check: check?.map(Box::new),
@@ -92,7 +107,22 @@ pub(crate) fn complete(
         rules: rules?,
         policies: policies?,
         ..service
-    })
+    };
+    add_passive_check(section, &mut service, defaults);
+    Some(service)
+}
+
+/// Completes the keys of the passive check, whose defaults depend on `http`.
+fn add_passive_check(section: &Section<'_>, service: &mut Service, defaults: &Defaults<'_>) {
+    let is_written = |key| section.has(key) || defaults.has_for_services(key);
+    if is_written("max_fails") {
+        return;
+    }
+    let default = default_service(service);
+    service.max_fails = default.max_fails;
+    if !is_written("fail_statuses") {
+        service.counted_failures = default.counted_failures;
+    }
 }
 
 /// The transport of a service, needed before its other keys are read.

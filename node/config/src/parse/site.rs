@@ -8,7 +8,7 @@ use super::{service, tls};
 use crate::document::section::{Section, UniqueValues};
 use crate::document::tables;
 use crate::keys::{self, NOT_IN_SITES, REFUSE, SERVICE, SITE};
-use crate::model::{Certificate, DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
+use crate::model::{Certificate, CheckKind, DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
 use crate::text::problem::{Fault, Report};
 use crate::values;
 use crate::values::host_patterns::HostPattern;
@@ -55,7 +55,27 @@ pub(crate) fn site(
     let vips = if site.all_addresses { Some(&[][..]) } else { vips };
     service.site = Some(site);
     listen(section, report, &mut service, listeners, vips);
-    service::complete(section, report, service, tls, defaults).filter(|_| is_valid && name.is_some())
+    let mut service = service::complete(section, report, service, tls, defaults)?;
+    let host = host_of_checks(&service);
+    if let Some(CheckKind::Http(http)) = service.check.as_mut().map(|check| &mut check.kind) {
+        http.site_host = host;
+    }
+    (is_valid && name.is_some()).then_some(service)
+}
+
+/// A `Host` that the servers of a site get from its clients. There is none if the site replaces that header.
+fn host_of_checks(site: &Service) -> Option<String> {
+    let of_site = site.http.iter().flat_map(|http| &http.request_headers);
+    let of_policies = site.policies.iter().flat_map(|policy| &policy.request_headers);
+    // The `servers` of rules get the check only if the site has none.
+    let rules = site.rules.iter().filter(|_| site.servers.is_empty());
+    let mut edits = of_site.chain(of_policies).chain(rules.flat_map(|rule| &rule.request_headers));
+    if edits.any(|edit| edit.name.eq_ignore_ascii_case("host")) {
+        return None;
+    }
+    let mut names = site.site.iter().flat_map(|site| &site.names);
+    let name = names.find(|name| matches!(HostPattern::of(name), HostPattern::Exact(_)))?;
+    Some(if name.contains(':') { format!("[{name}]") } else { name.clone() })
 }
 
 fn name(section: &Section<'_>, report: &mut Report<'_>, site: &Site) -> Option<String> {

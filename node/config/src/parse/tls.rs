@@ -40,6 +40,9 @@ fn listen(section: &Section<'_>, report: &mut Report<'_>, default: Option<Certif
     if let Some(default) = default.filter(|_| tls.certificate == unnamed) {
         tls.certificate = default;
     }
+    if !section.has("client_required") {
+        tls.client_required = tls.names_client_authorities();
+    }
     tls.alpn = alpn(section, report);
     if is_valid {
         refuse_contradictions(section, report, &tls);
@@ -60,8 +63,7 @@ fn refuse_contradictions(section: &Section<'_>, report: &mut Report<'_>, tls: &T
             section.fault(report, key, Fault::new(what, "remove it, or name a file in `certificate`"));
         }
     }
-    let no_authorities = tls.client_authorities.is_none() && tls.client_authorities_directory.is_none();
-    if tls.client_required && no_authorities && tls.names.is_none() {
+    if tls.client_required && !tls.names_client_authorities() && tls.names.is_none() {
         let what = "there is no CA to verify client certificates, so every client would be refused";
         let remedy = "add client_authorities = \"/etc/cygnet/clients.crt\"";
         section.fault(report, "client_required", Fault::new(what, remedy));

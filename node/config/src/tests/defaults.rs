@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::change::diff::diff;
-use crate::model::{Algorithm, DEFAULT_UDP_IDLE_TIMEOUT, FastClose};
+use crate::model::{Algorithm, DEFAULT_KEEPALIVE_TIME, DEFAULT_UDP_IDLE_TIMEOUT, FastClose};
 
 const DEFAULTS: &str = r#"[defaults.service]
 keepalive = true
@@ -69,7 +69,10 @@ fn a_default_applies_where_the_key_is_unset_and_supported() {
     assert_eq!(check.fast_interval, None, "one that is slower than the interval says nothing");
     let emergency = own.emergency.as_ref().unwrap();
     assert_eq!((emergency.max, emergency.proxy_protocol), (0, false), "it is no server of the list");
-    assert_eq!((dns.keepalive, dns.sticky), (false, Some(Duration::from_secs(1800))));
+    assert_eq!(
+        (dns.keepalive_time, dns.sticky),
+        (Some(DEFAULT_KEEPALIVE_TIME), Some(Duration::from_secs(1800)))
+    );
     assert_eq!(dns.idle_timeout, Some(DEFAULT_UDP_IDLE_TIMEOUT), "that of connections is another matter");
     assert_eq!((dns.servers[0].max, dns.servers[0].proxy_protocol), (100, false));
     assert_eq!((frames.algorithm, frames.sticky), (Algorithm::SourceHash { with_port: false }, None));

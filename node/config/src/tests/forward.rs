@@ -26,11 +26,11 @@ fn kernel_forwarding_defaults_to_source_port_hash() {
 
 #[test]
 fn kernel_forwarding_ignores_unsupported_defaults() {
-    let defaults = "[defaults.service]\nsticky = \"30m\"\nalgorithm = \"round-robin\"\nkeepalive = true\n\
+    let defaults = "[defaults.service]\nsticky = \"30m\"\nalgorithm = \"round-robin\"\nkeepalive = false\n\
                     [defaults.server]\nmax = 5";
     let cluster = forwarded("", defaults).unwrap();
     let service = &cluster.services[0];
-    assert_eq!((service.sticky, service.keepalive, service.servers[0].max), (None, false, 0));
+    assert_eq!((service.sticky, service.keepalive, service.servers[0].max), (None, true, 0));
     assert_eq!(service.algorithm, Algorithm::SourceHash { with_port: true });
 }
 

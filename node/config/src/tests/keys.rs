@@ -10,7 +10,7 @@ fn each_service_option_is_parsed_printed_and_diffed() {
     let before = parse_cluster(CLUSTER, "c").unwrap();
     let mut switches = 0;
     for key in SERVICE {
-        let Some(Value::Boolean(default)) = (key.show)(&default_service(model::Transport::Tcp)) else {
+        let Some(Value::Boolean(default)) = (key.show)(&default_service(&before.services[0])) else {
             continue;
         };
         if key.name == "direct_return" {

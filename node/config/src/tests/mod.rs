@@ -12,6 +12,7 @@ mod habits;
 mod hooks;
 mod host_names;
 mod keys;
+mod least;
 mod logins;
 mod manual;
 mod mistakes;

@@ -1,9 +1,8 @@
 //! Ranges in `listen`, and servers with the port `*`.
 
 use super::{printed, reported};
-use crate::finding::Cause;
 use crate::losses::losses;
-use crate::model::ClusterConfig;
+use crate::model::{Algorithm, ClusterConfig};
 use crate::{diff, parse_cluster, to_toml};
 
 const VIP: &str = "[[vip]]\nname = 'www'\nid = 1\naddress = '10.0.0.100'\n";
@@ -73,34 +72,20 @@ fn wrong_data_ports_are_refused_with_the_cause() {
     }
 }
 
-#[test]
-fn a_single_port_that_has_become_a_data_port_gets_a_warning_with_the_line_to_add() {
-    let remedies = |listen: &str, keys: &str| -> Vec<String> {
-        let found = crate::findings(&with_data_ports(listen, keys).unwrap()).into_iter();
-        found.filter(|it| it.cause == Cause::UndeclaredDataPort).map(|it| it.problem.remedy).collect()
-    };
-    let mail = "'10.0.0.100:25', '10.0.0.100:993'";
-    let ftps = format!("{FTP}, '10.0.0.100:990'");
-    for (listen, line) in [(mail, "data_ports = []"), (&*ftps, "data_ports = [\"30000-30999\"]")] {
-        assert!(remedies(listen, "")[0].ends_with(line), "{listen}");
-        assert_eq!(remedies(listen, line), [""; 0]);
-    }
-    assert_eq!(remedies(FTP, ""), [""; 0]);
-}
-
 fn with_data_ports(listen: &str, keys: &str) -> Result<ClusterConfig, Vec<crate::Problem>> {
     let text = format!("[[service]]\nname = 'a'\nlisten = [{listen}]\nservers = ['10.1.0.11:*']\n{keys}");
     parse_cluster(&text, "c")
 }
 
 #[test]
-fn without_the_key_only_a_single_first_port_is_no_data_port() {
+fn without_the_key_only_ranges_are_data_ports() {
     let data_ports = |listen: &str, keys: &str| {
         let service = parsed(&ftp(listen, keys)).services.remove(0);
         [21, 30000, 30001].map(|port| service.is_data_port(&service.servers[0], port))
     };
     assert_eq!(data_ports(FTP, ""), [false, true, true]);
-    assert_eq!(data_ports("'10.0.0.100:30000-30999', '10.0.0.100:21'", ""), [true; 3]);
+    assert_eq!(data_ports("'10.0.0.100:30000-30999', '10.0.0.100:21'", ""), [false, true, true]);
+    assert_eq!(data_ports("'10.0.0.100:21', '10.0.0.100:30000', '10.0.0.100:30001'", ""), [false; 3]);
     assert_eq!(data_ports(FTP, "servers = ['10.1.0.11:21']"), [false; 3]);
 }
 
@@ -158,13 +143,36 @@ fn a_change_names_ranges_and_not_their_ports() {
 }
 
 #[test]
+fn a_client_keeps_one_server_across_its_ports_by_default() {
+    let by_address = Algorithm::SourceHash { with_port: false };
+    let two = "'10.0.0.100:21', '10.0.0.100:20'";
+    for (text, algorithm) in [
+        (ftp(FTP, ""), by_address),
+        (ftp(FTP, "transport = 'udp'"), by_address),
+        (ftp(FTP, "forward = 'kernel'"), by_address),
+        (ftp(two, "data_ports = [20]"), by_address),
+        (ftp(two, ""), Algorithm::RoundRobin),
+        (ftp(two, "forward = 'kernel'"), Algorithm::SourceHash { with_port: true }),
+        (ftp(FTP, "servers = ['10.1.0.11:21']"), Algorithm::RoundRobin),
+        (ftp(FTP, "algorithm = 'round-robin'"), Algorithm::RoundRobin),
+        (ftp(FTP, "") + "[defaults.service]\nalgorithm = 'priority'", Algorithm::Priority),
+    ] {
+        let cluster = parsed(&text);
+        assert_eq!(cluster.services[0].algorithm, algorithm, "{text}");
+        assert_eq!(parsed(&to_toml(&cluster)), cluster, "{text}");
+    }
+}
+
+#[test]
 fn a_service_that_may_split_a_client_gets_a_warning() {
     for (keys, warns) in [
-        ("", true),
-        ("forward = 'kernel'", true),
+        ("", false),
+        ("forward = 'kernel'", false),
+        ("algorithm = 'round-robin'", true),
+        ("algorithm = 'round-robin'\ndata_ports = []", false),
         ("algorithm = 'priority'", true),
         ("algorithm = 'source-hash'", false),
-        ("sticky = '1h'", false),
+        ("algorithm = 'round-robin'\nsticky = '1h'", false),
         ("servers = ['10.1.0.11:*']", false),
         ("servers = ['10.1.0.11:21', '10.1.0.12:21']", false),
     ] {

@@ -193,6 +193,7 @@ prop_compose! {
                 method: if head { HttpMethod::Head } else if closes { HttpMethod::Options } else { HttpMethod::Get },
                 path,
                 host,
+                site_host: None,
                 version: if head { HttpVersion::Http10 } else { HttpVersion::Http11 },
                 default_headers: fast,
                 user: fast.then(|| "cygnet".to_owned()),
@@ -317,6 +318,7 @@ prop_compose! {
         Service {
             algorithm, sticky, connect_timeout: Duration::from_millis(connect_ms), blacklist, idle_timeout,
             stubborn, clients, client_rate, fast_close, keepalive, dummy, idlers, accept_proxy,
+            keepalive_time: None,
             sticky_by: if sticky.is_some() { sticky_by } else { StickyBy::Address },
             slow_start, max, queue: if max > 0 { queue } else { 0 }, queue_timeout, max_fails, fail_timeout, fail_statuses,
             ..Service::new(format!("s.{index}"))
@@ -396,7 +398,9 @@ fn as_datagrams(service: &mut Service) {
     let plain = Service::new("");
     service.transport = Transport::Udp;
     (service.http, service.tls) = (None, None);
-    (service.fast_close, service.keepalive) = (plain.fast_close, plain.keepalive);
+    service.fast_close = plain.fast_close;
+    service.keepalive = plain.keepalive;
+    service.keepalive_time = plain.keepalive_time;
     (service.dummy, service.idlers) = (plain.dummy, plain.idlers);
     (service.accept_proxy, service.sticky_by) = (None, StickyBy::Address);
     (service.queue, service.queue_timeout) = (plain.queue, plain.queue_timeout);

@@ -81,7 +81,9 @@ pub(crate) fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, liste
 }
 
 fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
-    tables::refuse_unfit(SERVICE, section, report, (service, &default_service(service.transport)), service);
+    // A service that cannot have keepalive may still turn it off.
+    let without_effect = Service { keepalive: false, keepalive_time: None, ..default_service(service) };
+    tables::refuse_unfit(SERVICE, section, report, (service, &without_effect), service);
     if service.transport == Transport::Udp {
         refuse_unix_sockets(section, service, report);
     }

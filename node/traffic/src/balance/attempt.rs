@@ -206,7 +206,7 @@ impl NoServer {
                 (Err(reason), _) => {
                     why.without_source.get_or_insert_with(|| (0, Arc::clone(reason))).0 += 1;
                 }
-                (_, Admin::Drain | Admin::Away) => why.drained += 1,
+                (_, Admin::Drain | Admin::Down | Admin::Away) => why.drained += 1,
                 _ if !client.may_pass(server.acl.as_ref()) => why.not_permitted += 1,
                 _ if server.state.is_suspect()
                     || matches!(server.state.admission(), Admission::Pending | Admission::Closed) =>

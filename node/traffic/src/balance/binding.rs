@@ -60,7 +60,7 @@ impl Binding {
     /// Whether the client still tries `server`, whatever the blacklist says.
     pub(super) fn holds(self, service: &ServicePlan, server: &ServerPlan) -> bool {
         let state = &server.state;
-        let is_excluded = server.admin == Admin::Away
+        let is_excluded = !server.admin.keeps_bound_clients()
             || state.admission() != Admission::Open
             || state.passive.next_trial().is_some();
         if is_excluded {

@@ -170,7 +170,7 @@ impl Choice {
         self.client.remembered.filter(|bound| may_wait && !self.tried.has(*bound)).is_some_and(|bound| {
             let server = &service.servers[bound];
             let is_full = server.limit(true) > 0 && server.state.connections() >= server.limit(true);
-            is_full && server.admin != Admin::Away && !service.standing(bound, now).is_excluded()
+            is_full && server.admin.keeps_bound_clients() && !service.standing(bound, now).is_excluded()
         })
     }
 
@@ -238,7 +238,7 @@ impl Choice {
         self.attempts.saturating_sub(1)
     }
 
-    /// Records that nothing listens at `server`.
+    /// Records that nothing listens at `server`, or that its backlog is full.
     pub fn refused(&mut self, service: &ServicePlan, server: usize) {
         self.is_refused_by_own = self.own_server(service) == Some(server);
     }

@@ -21,7 +21,7 @@ pub(super) fn pick(
         return inputs.pick_special(service.abuse, tried).ok_or_else(|| none(false));
     }
     let is_there =
-        |server: &usize| service.regular().get(*server).is_some_and(|own| own.admin != Admin::Away);
+        |server: &usize| service.regular().get(*server).is_some_and(|own| own.admin.keeps_bound_clients());
     let own = client.remembered.filter(is_there);
     let again = own.filter(|server| !tried.has(*server));
     if let Some(pick) = again.and_then(|server| inputs.try_reserve(server, Round::Ordinary)) {

@@ -61,18 +61,13 @@ impl AgentReport {
         unknown
     }
 
-    /// Whether the server has failed. During maintenance that is expected.
-    #[must_use]
-    pub fn is_down(self) -> bool {
-        !self.is_up && self.mode != Mode::Maint
-    }
-
     /// The effect on the server's clients, and the word that has caused it; `None` if the server gets new clients.
     #[must_use]
     pub fn withdrawal(self) -> Option<(Admin, &'static str)> {
         match self.mode {
+            // During maintenance, a failure is expected.
             Mode::Maint => Some((Admin::Away, "maint")),
-            _ if !self.is_up => Some((Admin::Away, "down")),
+            _ if !self.is_up => Some((Admin::Down, "down")),
             Mode::Drain => Some((Admin::Drain, "drain")),
             Mode::Ready => (self.percent == 0).then_some((Admin::Drain, "0%")),
         }
@@ -99,9 +94,9 @@ mod tests {
             ("DRAIN", 50, Some((Admin::Drain, "drain"))),
             ("up 75%", 75, Some((Admin::Drain, "drain"))),
             ("maint,ready\t0%", 0, Some((Admin::Drain, "0%"))),
-            ("99999999999% stopped # up again at 5", PERCENT_MAX, Some((Admin::Away, "down"))),
-            ("ready 100%#up", 100, Some((Admin::Away, "down"))),
-            ("", 100, Some((Admin::Away, "down"))),
+            ("99999999999% stopped # up again at 5", PERCENT_MAX, Some((Admin::Down, "down"))),
+            ("ready 100%#up", 100, Some((Admin::Down, "down"))),
+            ("", 100, Some((Admin::Down, "down"))),
             ("up maint", 100, Some((Admin::Away, "maint"))),
             ("ready", 100, None),
         ] {

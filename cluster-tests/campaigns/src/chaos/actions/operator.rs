@@ -4,7 +4,6 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::Result;
-use cygnet_lab::pair::BALANCERS;
 
 use super::{Action, BALANCER, Lasts, Turn};
 use crate::chaos::config;
@@ -139,10 +138,7 @@ fn fail_cloud(turn: &Turn<'_>) -> Result<()> {
     turn.hold();
     hooks::set_cloud_down(false)?;
     // A standby stays the last resort until the hook has succeeded there.
-    for node in BALANCERS {
-        turn.command(node, &["hook", "test", hooks::CLOUD])?;
-    }
-    Ok(())
+    turn.command(turn.holder(), &["drill", "--yes"]).map(drop)
 }
 
 /// One node cannot reach the chat, so the other one must deliver its alerts.

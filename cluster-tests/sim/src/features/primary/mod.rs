@@ -122,7 +122,7 @@ fn config(databases: &Databases, is_behind_vip: bool, position: usize) -> Option
     let mut text = format!(
         "[[vip]]\nname = 'www'\naddress = '192.0.2.100'\nid = 51\n\
          [[service]]\nname = '{service}'\nlisten = ['{}:5432']\nwhen_none = 'refuse'\nprimaries = '{}'\n\
-         check = {{ type = 'postgresql', role = 'primary', interval = '{CHECK_INTERVAL:?}', on_down = 'close' }}\n",
+         check = {{ type = 'postgresql', role = 'primary', interval = '{CHECK_INTERVAL:?}' }}\n",
         if is_behind_vip { "192.0.2.100" } else { "192.0.2.1" },
         if databases.are_equal { "one-of-many" } else { "one" },
     );

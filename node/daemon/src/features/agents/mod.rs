@@ -1,7 +1,8 @@
 //! Polls the agents of servers (`agent_port`), and keeps what they have reported.
 //!
 //! Each node polls for itself, so a standby needs nothing from the active node. A weight goes straight to the workers. A drain
-//! goes into the next plan, where it has the same effects as one by an operator.
+//! goes into the next plan, where it has the same effects as one by an operator. So does a failure, whose sessions
+//! the health checks then end by `on_down`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -89,11 +90,6 @@ impl Agents {
             withdrawn_by: report.withdrawal().map(|(_, word)| word.to_owned()),
             problem: problem.clone(),
         })
-    }
-
-    /// Whether the server's agent reports a failure, as opposed to a planned absence.
-    pub(crate) fn reports_down(&self, server: &Server) -> bool {
-        server.agent().is_some_and(|at| self.known.lock().get(&at).is_some_and(|it| it.report.is_down()))
     }
 
     /// Records the result of a poll, and an event if the agent's servers leave or return.

@@ -168,7 +168,7 @@ fn reset_connections(
         let why = if server.is_away {
             drained_machines::MOVED
         } else {
-            "it is down, or has another role (on_down)"
+            "it is down (on_down), or has another role"
         };
         node.events.record(Severity::Info, &format!("service {}", server.service), what, why);
     }

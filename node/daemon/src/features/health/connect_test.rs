@@ -3,7 +3,7 @@
 //! A TCP server gets a SYN from the same source address as real connections, and a Unix socket must be bound. A UDP port
 //! cannot be tested without a datagram, so only its host is, until it has refused a client ([`super::port_test`]).
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::net::UnixDatagram;
@@ -11,12 +11,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::{Endpoint, Transport};
+use cygnet_config::model::{Endpoint, PortRange, Server, Service, Transport};
 use cygnet_netlink::network::neighbour::Neighbour;
 use cygnet_netlink::sockets::stream::Origin;
 use cygnet_traffic::health::CheckOutcome;
 use cygnet_traffic::health::probe::syn_probe;
 use cygnet_traffic::plan::ServicePlan;
+use futures_util::future::join_all;
 use rustix::io::Errno;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -45,21 +46,27 @@ pub enum TestResult {
     Passed,
     /// The server's host is alive, but nothing listens.
     Refused,
+    /// The server accepts connections at its first port, but not at this further one.
+    RefusedAt(u16),
     Failed(String),
     /// This node could not run the test, which says nothing about the server.
     Skipped(String),
 }
 
 impl TestResult {
-    /// Reads the reason of a failure, as the old process of an upgrade passes it on.
-    pub(super) fn from_reason(reason: &str) -> Self {
-        if reason == REFUSED { Self::Refused } else { Self::Failed(reason.to_owned()) }
+    /// Whether the test has failed although the server's host is alive.
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused | Self::RefusedAt(_))
     }
 
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        matches!(self, Self::Refused | Self::Failed(_))
+        matches!(self, Self::Refused | Self::RefusedAt(_) | Self::Failed(_))
     }
+}
+
+fn refused_at(port: u16) -> String {
+    format!("it accepts no connections on port {port}")
 }
 
 impl From<TestResult> for CheckOutcome {
@@ -67,6 +74,7 @@ impl From<TestResult> for CheckOutcome {
         match result {
             TestResult::Passed => Self::Passed(Duration::ZERO),
             TestResult::Refused => Self::Failed(REFUSED.to_owned()),
+            TestResult::RefusedAt(port) => Self::Failed(refused_at(port)),
             TestResult::Failed(reason) => Self::Failed(reason),
             TestResult::Skipped(reason) => Self::Skipped(reason),
         }
@@ -81,6 +89,12 @@ pub enum TestTarget {
         address: SocketAddr,
         source: Option<IpAddr>,
     },
+    /// A server with `*` that must accept connections at `further` ports too, because it has one state for all of them.
+    Ports {
+        address: SocketAddr,
+        further: Arc<[u16]>,
+        source: IpAddr,
+    },
     Socket(Arc<Path>),
     Host(IpAddr),
 }
@@ -89,8 +103,8 @@ impl TestTarget {
     /// The target for the server at this position, if it gets a test.
     pub(crate) fn of(service: &ServicePlan, position: usize) -> Option<Self> {
         let settings = &service.settings;
-        // With direct server return, servers may listen only on the service address, so they cannot be tested.
-        if settings.dsr.is_some() || settings.direct_return || settings.dummy || settings.check.is_some() {
+        // The thread of `[service.dsr]` tests its servers by ARP.
+        if settings.dsr.is_some() || settings.dummy || settings.check.is_some() {
             return None;
         }
         let server = service.regular().get(position).filter(|server| !server.settings.on_demand)?;
@@ -104,7 +118,11 @@ impl TestTarget {
                     Ok(source) => Some(source.address()?),
                     Err(_) => None,
                 };
-                Some(Self::Port { address: *address, source })
+                let further = further_ports(settings, &server.settings, address.port());
+                Some(match source.filter(|_| !further.is_empty()) {
+                    Some(source) => Self::Ports { address: *address, further, source },
+                    None => Self::Port { address: *address, source },
+                })
             }
             Endpoint::Unix(path) => Some(Self::Socket(Arc::from(&**path))),
             Endpoint::Range(_) | Endpoint::Named(_) => None,
@@ -116,8 +134,19 @@ impl TestTarget {
         match self {
             Self::Port { address, source: Some(source) } => format!("{address} from {source}"),
             Self::Port { address, source: None } => address.to_string(),
+            Self::Ports { address, further, source } => format!("{address} and {further:?} from {source}"),
             Self::Socket(path) => path.display().to_string(),
             Self::Host(host) => host.to_string(),
+        }
+    }
+
+    /// The failure whose reason the old process of an upgrade has passed on.
+    pub(super) fn failure_for(&self, reason: &str) -> TestResult {
+        let further = if let Self::Ports { further, .. } = self { &further[..] } else { &[] };
+        match further.iter().find(|port| reason == refused_at(**port)) {
+            Some(port) => TestResult::RefusedAt(*port),
+            None if reason == REFUSED => TestResult::Refused,
+            None => TestResult::Failed(reason.to_owned()),
         }
     }
 
@@ -125,10 +154,19 @@ impl TestTarget {
         match self {
             Self::Port { address, source: Some(source) } => test_port(*address, *source).await,
             Self::Port { source: None, .. } => TestResult::Failed("there is no way to it".to_owned()),
+            Self::Ports { address, further, source } => test_ports(*address, further, *source).await,
             Self::Socket(path) => test_socket(path),
             Self::Host(host) => test_host(*host).await,
         }
     }
+}
+
+/// The single ports in `listen` on which a server always listens, besides `first`.
+fn further_ports(service: &Service, server: &Server, first: u16) -> Arc<[u16]> {
+    let singles = service.listen.iter().filter_map(Endpoint::range).filter(|range| range.is_single());
+    let is_further = |port: &u16| server.same_port && *port != first && !service.is_data_port(server, *port);
+    let ports: BTreeSet<u16> = singles.map(PortRange::last_port).filter(is_further).collect();
+    ports.into_iter().collect()
 }
 
 /// The results of one round.
@@ -139,6 +177,15 @@ pub(super) async fn test_port(address: SocketAddr, source: IpAddr) -> TestResult
         Ok(Ok(_)) => TestResult::Passed,
         Ok(Err(error)) => outcome_of(&error),
         Err(_) => TestResult::Failed("it does not answer".to_owned()),
+    }
+}
+
+async fn test_ports(address: SocketAddr, further: &[u16], source: IpAddr) -> TestResult {
+    let others = join_all(further.iter().map(|port| test_port(SocketAddr::new(address.ip(), *port), source)));
+    let (first, others) = tokio::join!(test_port(address, source), others);
+    match further.iter().zip(others).find(|(_, result)| result.has_failed()) {
+        Some((port, _)) if first == TestResult::Passed => TestResult::RefusedAt(*port),
+        _ => first,
     }
 }
 
@@ -244,9 +291,29 @@ pub(crate) async fn unreachable(monitor: &Monitor, services: Vec<String>) -> Vec
 
 #[cfg(test)]
 mod tests {
+    use cygnet_traffic::clients::ClientTable;
+    use cygnet_traffic::plan::{Admin, Registry, SourceAddress};
+
     use super::*;
 
     const SOURCE: Option<IpAddr> = Some(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
+
+    /// The target for the first server of a cluster file.
+    fn target_in(text: &str) -> Option<TestTarget> {
+        let config = cygnet_config::parse_cluster(text, "c").unwrap();
+        let source = SourceAddress::Fixed(SOURCE.unwrap());
+        let plan =
+            Registry::new(1).plan(&config, &ClientTable::new(64), &|_, _| Admin::Ready, &|_, _| Ok(source));
+        TestTarget::of(&plan.services[0], 0)
+    }
+
+    #[test]
+    fn a_server_that_responds_directly_is_tested_at_its_own_address() {
+        let text = "[[vip]]\nname = 'www'\naddress = '192.0.2.100'\nid = 1\n[[service]]\nname = 'video'\n\
+                    listen = ['192.0.2.100:443']\nforward = 'kernel'\ndirect_return = true\nservers = ['192.0.2.11:443']";
+        let address = ([192, 0, 2, 11], 443).into();
+        assert_eq!(target_in(text), Some(TestTarget::Port { address, source: SOURCE }));
+    }
 
     #[tokio::test]
     async fn only_a_listening_server_is_reached() {
@@ -261,6 +328,25 @@ mod tests {
         assert_eq!(results[&there], TestResult::Passed);
         assert!(matches!(results[&unrouted], TestResult::Failed(_)));
         assert_eq!(results[&gone], TestResult::Refused);
+    }
+
+    #[tokio::test]
+    async fn a_server_with_the_same_port_must_listen_on_each_ordinary_one() {
+        let bound = || {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            (socket.local_addr().unwrap().port(), socket)
+        };
+        let [(first, socket), (second, closed), (data, _never_open)] = [bound(), bound(), bound()];
+        let _listener = socket.listen(8).unwrap();
+        let text = format!(
+            "[[service]]\nname = 'mail'\nservers = ['127.0.0.1:*']\ndata_ports = [{data}]\n\
+             listen = ['192.0.2.1:{first}', '192.0.2.1:{second}', '192.0.2.1:{data}']"
+        );
+        let target = target_in(&text).unwrap();
+        assert_eq!(target.test().await, TestResult::RefusedAt(second));
+        let _listener = closed.listen(8).unwrap();
+        assert_eq!(target.test().await, TestResult::Passed);
     }
 
     #[tokio::test]

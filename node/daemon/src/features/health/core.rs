@@ -187,7 +187,7 @@ impl Core {
         let reasons = std::mem::take(&mut self.inherited_tests);
         let targets = self.services.iter().flat_map(|it| &it.servers).filter_map(|it| it.tested.as_ref());
         let failure = |target: &TestTarget| {
-            reasons.get(&target.label()).map(|reason| (target.clone(), TestResult::from_reason(reason)))
+            reasons.get(&target.label()).map(|reason| (target.clone(), target.failure_for(reason)))
         };
         let round: Results = targets.filter_map(failure).collect();
         let (_, fall) = TEST_ROWS;
@@ -384,7 +384,7 @@ impl Core {
                     continue;
                 }
                 if outcome.has_failed() {
-                    let refuses = outcome == TestResult::Refused;
+                    let refuses = outcome.is_refusal();
                     has_news |= server.refuses != refuses;
                     server.refuses = refuses;
                 }

@@ -84,10 +84,10 @@ pub(super) fn suppressed(events: &EventLog, limit: &mut EventLimit, now: Time) {
 /// Records that the sessions of a server were ended.
 pub(super) fn closed(events: &EventLog, (service, server): (&str, &str), count: usize, health: Health) {
     let why = match health {
-        Health::OtherRole => "it reports another role (on_down)",
+        Health::OtherRole => "it reports another role",
         Health::Down => "it is down, and no other node reaches it (on_down)",
-        Health::Drained => "it is down, or has another role (on_down)",
-        _ => "another server is the primary (on_down)",
+        Health::Drained => "it is down (on_down), or has another role",
+        _ => "another server is the primary",
     };
     if count > 0 {
         events.record(

@@ -81,7 +81,7 @@ impl Server {
             return false;
         }
         let is_confirmed = self.udp.as_ref().is_some_and(|udp| udp.datagrams.is_confirmed());
-        settings.direct_return || (settings.transport == Transport::Udp && !is_confirmed)
+        settings.transport == Transport::Udp && !is_confirmed
     }
 
     /// Whether a blacklisting alone takes the server down, so that a backup steps in. A lost packet can fail a TCP connect,

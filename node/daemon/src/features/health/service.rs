@@ -64,10 +64,10 @@ impl Upstream {
         }
     }
 
-    /// Whether `plan` lacks the address of this primary, and ends the sessions of a former one.
+    /// Whether `plan` has a primary, and lacks the address of this one.
     fn is_former_primary_of(&self, plan: &ServicePlan) -> bool {
-        let closes = plan.check.as_ref().is_some_and(|check| check.closes && check.role() == Role::Primary);
-        closes && plan.servers.iter().all(|server| server.address != self.address)
+        plan.settings.role() == Role::Primary
+            && plan.servers.iter().all(|server| server.address != self.address)
     }
 }
 
@@ -431,6 +431,7 @@ impl Service {
                 kind: plan.role(position),
                 tier: server.settings.tier,
                 is_drained: server.admin != Admin::Ready,
+                is_reported_down: server.admin == Admin::Down,
                 has_route: server.source.is_ok(),
                 is_blacklisted,
                 awaits_trial: outage.is_some() && opens_backups,

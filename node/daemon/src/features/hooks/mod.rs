@@ -36,11 +36,12 @@ use cygnet_base::time::milliseconds;
 use cygnet_config::model::{ClusterConfig, Hook, HookKind};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::consensus::Status;
+use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::KeptCertificates;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use self::core::{Core, HookFailure, HookState, short_reason, subject_of_hook};
+use self::core::{Core, HookFailure, HookState, short_reason, subject_of, subject_of_hook};
 use message::{Message, Origin};
 pub use supervise::{SuperviseArgs, supervise};
 
@@ -154,6 +155,7 @@ impl Hooks {
             let names = names.into_iter().collect::<Vec<_>>().join(", ");
             return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {names}")));
         };
+        refuse_on_standby(hook, &self.node.vip_views())?;
         let hook = Hook { timeout: hook.timeout.min(TEST_TIME_MAX), ..hook.clone() };
         let event = Event {
             sequence: 0,
@@ -184,6 +186,16 @@ impl Hooks {
         let changes = self.core.lock().as_ref().map_or(0, Core::changes);
         self.changed.send_if_modified(|known| std::mem::replace(known, changes) != changes);
     }
+}
+
+/// A test really runs the hook, so on a standby it would take the clients away from the active node.
+fn refuse_on_standby(hook: &Hook, vips: &[VipView]) -> ApiResult<()> {
+    let is_elsewhere =
+        |vip: &&VipView| vip.role != Role::Active && hook.follows_holder(&subject_of(&vip.name));
+    let Some(vip) = vips.iter().find(is_elsewhere) else { return Ok(()) };
+    let error = format!("hook {} follows vip {}, which this node does not hold", hook.name, vip.name);
+    let remedy = "a run here would take the clients away; run `cygnet drill` on the active node, which tests the hook on both";
+    Err(ApiError::new(ErrorCode::Refused, error, remedy))
 }
 
 /// Whether the page needs no password, like that of a standalone node without `[page]`.

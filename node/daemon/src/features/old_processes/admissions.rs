@@ -42,7 +42,7 @@ fn admitted(service: &ServicePlan, server: &ServerPlan) -> Option<Admitted> {
     let has_cookie = service.settings.http.as_ref().is_some_and(|http| http.cookie.is_some());
     let binds_clients = service.settings.sticky.is_some() || has_cookie;
     match (server.admin, server.state.admission()) {
-        (Admin::Away, _) | (_, Admission::Closed) => None,
+        (Admin::Down | Admin::Away, _) | (_, Admission::Closed) => None,
         // An admission applies to all clients, and those that are bound to a drained server keep it.
         (Admin::Drain, _) if !binds_clients => None,
         (_, Admission::Open) => Some(Admitted::Open),

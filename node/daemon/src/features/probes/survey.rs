@@ -129,7 +129,7 @@ pub(crate) fn ports_of(service: &Service, vip: &Vip) -> Vec<Port> {
 fn stands_for_data_port(service: &Service, port: Port) -> bool {
     let mut own =
         service.listen.iter().filter_map(Endpoint::range).filter(|range| covers(range.first(), port));
-    let declared = service.data_ports.iter().flatten().map(|ports| *ports.start());
+    let declared = service.data_port_ranges().map(|ports| *ports.start());
     own.next().is_some_and(|range| {
         let inside = declared.filter(|start| range.ports().contains(start));
         inside.chain([port.address.port()]).any(|number| service.has_data_port(number))

@@ -65,7 +65,7 @@ fn selected(
             service.evidence = servers.verdicts.evidence(planned);
             service.is_forwarded = planned.settings.data_path() == DataPath::Kernel;
             if planned.has_agents {
-                add_failed_by_agents(servers, running, planned, &mut service);
+                add_failed_by_agents(running, planned, &mut service);
             }
         }
         let configured = by_name.get(service.name.as_str()).copied();
@@ -117,12 +117,12 @@ fn selected(
 }
 
 /// A server that its agent reports down is drained in the plan, but it has failed all the same.
-fn add_failed_by_agents(servers: &Servers, running: &Running, plan: &ServicePlan, facts: &mut ServiceFacts) {
+fn add_failed_by_agents(running: &Running, plan: &ServicePlan, facts: &mut ServiceFacts) {
     let state = &running.made_from;
-    for server in plan.regular().iter().filter(|server| server.admin == Admin::Away) {
+    for server in plan.regular().iter().filter(|server| server.admin == Admin::Down) {
         let is_drained = state.admin(&plan.name, &server.name) != Admin::Ready
             || server.address.inet().is_some_and(|address| state.machines.get(address.ip()).is_some());
-        if is_drained || !servers.agents.reports_down(&server.settings) {
+        if is_drained {
             continue;
         }
         facts.servers_drained = facts.servers_drained.saturating_sub(1);

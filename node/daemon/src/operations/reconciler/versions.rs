@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cygnet_base::events::{Fault, Severity};
 use cygnet_base::vip::VipSettings;
-use cygnet_config::finding::{Cause, Kind};
+use cygnet_config::finding::Kind;
 use cygnet_config::model::Service;
 use cygnet_config::shared_files::with_copies;
 use cygnet_config::{PROBLEMS_MAX, host_names, unused_sections};
@@ -157,7 +157,7 @@ impl Versions {
 /// how to get in.
 fn record_mistakes(running: &mut Running) {
     let mut found = findings_in_text(&running.configured);
-    found.retain(|finding| finding.kind != Kind::Fact || finding.cause == Cause::UndeclaredDataPort);
+    found.retain(|finding| finding.kind != Kind::Fact);
     found.truncate(PROBLEMS_MAX);
     for finding in &found {
         tracing::warn!("{finding}");

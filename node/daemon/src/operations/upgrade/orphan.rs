@@ -18,9 +18,7 @@ use crate::shared::context::Traffic;
 pub(super) async fn close_role_bound(traffic: Option<&Arc<Traffic>>) {
     let close = |traffic: &Traffic| -> usize {
         let plan = traffic.workers.plan();
-        let bound = plan.services.iter().filter(|service| {
-            service.check.as_ref().is_some_and(|check| check.closes && check.role() == Role::Primary)
-        });
+        let bound = plan.services.iter().filter(|service| service.settings.role() == Role::Primary);
         let close_service = |service: &Arc<ServicePlan>| {
             // Otherwise a queued client could take over from a session that has just been closed.
             service.servers.iter().for_each(|server| server.state.set_admission(Admission::Closed));

@@ -20,6 +20,7 @@ use super::state::Started;
 use crate::base::api;
 use crate::base::process::systemd;
 use crate::base::task;
+use crate::compat;
 use crate::features::old_processes::HandedProcess;
 use crate::operations::configuration::preflight::check_upgrade;
 use crate::shared::lifecycle::Inherited;
@@ -224,6 +225,7 @@ async fn prepare(
         let (own, text) = (Arc::clone(&config), state.text.clone());
         let looked = task::spawn_blocking(move || check_upgrade(&own, &text));
         looked.await?.map_err(anyhow::Error::msg)?;
+        compat::check_defaults(state.program.release(), &state.text).map_err(anyhow::Error::msg)?;
     }
     Ok(config)
 }

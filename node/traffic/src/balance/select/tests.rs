@@ -220,6 +220,7 @@ fn one_client_tries_a_server_whose_blacklisting_has_expired() {
 fn no_client_of_a_data_port_tries_a_blacklisted_server() {
     let mut config = config(2, Algorithm::RoundRobin);
     config.services[0].servers.iter_mut().for_each(|server| server.same_port = true);
+    config.services[0].data_ports = Some(vec![30_000..=30_999]);
     let plan = plan(&config, &[]);
     let service = &plan.services[0];
     service.report(0, Evidence::Failed(ServerFailure::Refused), NOW);

@@ -1,6 +1,6 @@
 //! One state for each server of a service. The proxy, the kernel's rules, `status`, metrics and events all read its [`Decision`].
 //!
-//! | state | new clients | sessions, with `on_down = "close"` |
+//! | state | new clients | sessions |
 //! |---|---|---|
 //! | up | yes; a backup only while the tiers before it are out, unless the service has `overflow` | stay |
 //! | unchecked | yes; with `role` they wait for the check | stay |
@@ -8,7 +8,7 @@
 //! | starting | no | stay |
 //! | other role | no | end |
 //! | second primary | no | end |
-//! | down | no | end, if the failure is proven and the clients have somewhere else to go |
+//! | down, also by its agent | no | end with `on_down = "close"`, if the failure is proven and the clients have somewhere else to go |
 //! | down by the passive check | one trial in each `fail_timeout`, and as a last resort | stay |
 //! | drained | sticky clients only, unless their requests fail | as its checks say |
 //!
@@ -179,6 +179,8 @@ pub struct Member<'a> {
     pub kind: plan::Role,
     pub tier: u32,
     pub is_drained: bool,
+    /// Whether its agent reports a failure, which needs no further proof. The server then counts as drained too.
+    pub is_reported_down: bool,
     pub has_route: bool,
     pub is_blacklisted: bool,
     /// Whether a failed server needs a client to show that it is back. Its backups stay open until then.
@@ -381,11 +383,15 @@ impl Pool {
             !rules.tries_failed || group.falls_back || members.iter().zip(&decisions).any(is_open);
         for (member, decision) in members.iter().zip(&mut decisions) {
             let has_failed =
-                || has_alternative && !member.refuses && member.has_provably_failed(members, peers);
+                || member.is_reported_down || (!member.refuses && member.has_provably_failed(members, peers));
             let may_keep_readers = lacks_replica && member.writers != Writers::SecondPrimary;
             let has_other_role = member.reports_other_role() && !may_keep_readers;
-            decision.ends_sessions =
-                rules.closes && (decision.ends_sessions || has_other_role || has_failed());
+            // Writes to a former primary are lost, so `on_down` has no say in a change of roles.
+            decision.ends_sessions |= has_other_role || (rules.closes && has_alternative && has_failed());
+            if member.is_reported_down {
+                // A client whose session ends must not return through a worker that still has the former plan.
+                decision.admission = Admission::Closed;
+            }
             if member.is_drained {
                 decision.health = Health::Drained;
                 if decision.cause != Cause::Requests {

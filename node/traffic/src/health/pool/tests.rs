@@ -42,6 +42,7 @@ struct Server {
     verdict: CheckHistory,
     tier: u32,
     is_drained: bool,
+    is_reported_down: bool,
     is_blacklisted: bool,
     streak: Streak,
     refuses: bool,
@@ -102,7 +103,8 @@ impl Node {
             address: &server.address,
             kind: plan::Role::Regular,
             tier: server.tier,
-            is_drained: server.is_drained,
+            is_drained: server.is_drained || server.is_reported_down,
+            is_reported_down: server.is_reported_down,
             has_route: true,
             is_blacklisted: server.is_blacklisted,
             streak: server.streak,
@@ -499,4 +501,33 @@ fn with_overflow_a_backup_is_admitted_before_it_is_needed() {
     node.check("UUD");
     assert_eq!(node.admissions(), [Open, Open, Closed]);
     assert_eq!(node.decisions[1].cause, Cause::Backup);
+}
+
+#[test]
+fn a_server_that_has_lost_its_role_loses_its_sessions_whatever_on_down_says() {
+    let keeps = Rules { closes: false, ..PRIMARY };
+    for (rules, rounds, ending) in [
+        (keeps, "UR UR RU RU RU", "a"),
+        (keeps, "UR UR XU XU XU", "a"),
+        (keeps, "UR UR DU DU DU DU", "a"),
+        (Rules { role: Role::Replica, ..keeps }, "UU RU RU RU", "a"),
+        (Rules { role: Role::Replica, ..keeps }, "UU DU DU DU DU", ""),
+        (keeps, "UR UR DR DR DR DR", "b"),
+    ] {
+        assert_eq!(Node::new(rules, 2).check(rounds).ending(), ending, "{rounds}");
+    }
+}
+
+#[test]
+fn the_report_of_an_agent_follows_on_down() {
+    for (rules, rounds, ending) in [
+        (CHECKED, "UU", "a"),
+        (Rules { closes: false, ..CHECKED }, "UU", ""),
+        (CHECKED, "UD", ""),
+        (Rules { tries_failed: false, ..CHECKED }, "UD", "a"),
+    ] {
+        let mut node = Node::new(rules, 2);
+        node.servers[0].is_reported_down = true;
+        assert_eq!((node.check(rounds).admissions()[0], node.ending()), (Closed, ending.into()), "{rounds}");
+    }
 }

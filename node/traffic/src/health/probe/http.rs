@@ -92,8 +92,7 @@ async fn request_over_http2(
     check: &HttpCheck,
     target: &Target,
 ) -> Result<http2::Response, CheckFailure> {
-    let host = check.host.clone().unwrap_or_else(|| authority(target));
-    let mut request = http2::request(check.method.word(), &host, &check.path, target);
+    let mut request = http2::request(check.method.word(), &host(check, target), &check.path, target);
     for (name, value) in header_lines(check, target).lines().filter_map(|line| line.split_once(':')) {
         request = request.header(name, value.trim());
     }
@@ -109,7 +108,7 @@ fn check_status(status: u16, check: &HttpCheck, target: &Target) -> Result<(), C
     if check.host.is_none() && UNKNOWN_HOST_STATUSES.contains(&status) {
         reason += "; set `host` in the check if the server expects ";
         if check.default_headers || target.http2 {
-            reason += &format!("another one than {}", authority(target));
+            reason += &format!("another one than {}", host(check, target));
         } else {
             reason += "one";
         }
@@ -154,8 +153,8 @@ pub(super) async fn check_patroni(
 /// The whole request in HTTP/1.
 fn request_text(check: &HttpCheck, target: &Target) -> String {
     let mut text = format!("{} {} HTTP/{}\r\n", check.method.word(), check.path, check.version.as_str());
-    if let Some(host) = check.host.clone().or_else(|| check.default_headers.then(|| authority(target))) {
-        text += &format!("Host: {host}\r\n");
+    if check.host.is_some() || check.default_headers {
+        text += &format!("Host: {}\r\n", host(check, target));
     }
     text += &header_lines(check, target);
     if check.version == HttpVersion::Http11 {
@@ -178,6 +177,11 @@ async fn request(mut stream: Stream, check: &HttpCheck, target: &Target) -> Resu
             return Ok(Response { stream, status, body });
         }
     }
+}
+
+/// The `Host` of the request.
+fn host(check: &HttpCheck, target: &Target) -> String {
+    check.host.as_ref().or(check.site_host.as_ref()).cloned().unwrap_or_else(|| authority(target))
 }
 
 /// The server's host name, else the name in its certificate, else its address.

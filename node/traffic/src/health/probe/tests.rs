@@ -81,6 +81,19 @@ async fn an_expected_status_passes_and_the_connection_closes_cleanly() {
 }
 
 #[tokio::test]
+async fn the_name_of_the_site_is_the_default_host() {
+    let of_site = HttpCheck { site_host: Some("site.test".into()), ..HttpCheck::default() };
+    let written = HttpCheck { host: Some("a.test".into()), ..of_site.clone() };
+    let bare = HttpCheck { default_headers: false, ..of_site.clone() };
+    for (check, expected) in [(of_site, Some("site.test")), (written, Some("a.test")), (bare, None)] {
+        let (address, served) = serving("HTTP/1.0 204 No Content\r\n\r\n", "\r\n\r\n").await;
+        probe(&target(address, CheckKind::Http(check), TEST_TIMEOUT)).await;
+        let (request, _) = served.await.unwrap();
+        assert_eq!(request.lines().find_map(|line| line.strip_prefix("Host: ")), expected);
+    }
+}
+
+#[tokio::test]
 async fn without_default_headers_a_request_has_only_the_given_ones() {
     let bare = HttpCheck { version: HttpVersion::Http10, default_headers: false, ..HttpCheck::default() };
     let named = HttpCheck {

@@ -16,7 +16,10 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
-use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Http, PortRange, Server, Service, Transport};
+use cygnet_config::model::{
+    Check, CountedFailures, DEFAULT_MAX_FAILS, DataPath, Direct, Endpoint, Http, PortRange, Server, Service,
+    Transport,
+};
 use ipnet::IpNet;
 
 use renames::Identities;
@@ -53,9 +56,19 @@ pub enum Admin {
     /// Gets no new clients. Its connections continue, and clients with a sticky entry still get it, as with
     /// other balancers. New connections do not refresh the entry, so that a drain ends eventually.
     Drain,
+    /// Gets no clients at all, because its agent reports a failure. Its connections follow `on_down`.
+    Down,
     /// Gets no clients at all. After a drain with `--move`, its connected clients are moved elsewhere by
     /// [`crate::proxy::Workers::close_server`].
     Away,
+}
+
+impl Admin {
+    /// Whether clients that are bound to the server still get it.
+    #[must_use]
+    pub fn keeps_bound_clients(self) -> bool {
+        matches!(self, Self::Ready | Self::Drain)
+    }
 }
 
 /// Everything that the data path needs to know, at one moment.
@@ -638,11 +651,16 @@ impl ServicePlan {
     /// their sessions, so it has a limit even if its service has none.
     #[must_use]
     pub fn max_fails(&self, server: &ServerPlan) -> u32 {
-        const DRAINED_MAX_FAILS: u32 = 3;
         if server.admin == Admin::Drain && self.settings.max_fails == 0 && self.settings.http.is_some() {
-            return DRAINED_MAX_FAILS;
+            return DEFAULT_MAX_FAILS;
         }
         self.settings.max_fails
+    }
+
+    /// Whether failed connects and statuses count for [`Self::max_fails`]. A drained server was probably stopped on purpose.
+    #[must_use]
+    pub fn counts_all_failures(&self, server: &ServerPlan) -> bool {
+        self.settings.counted_failures == CountedFailures::All || server.admin == Admin::Drain
     }
 
     /// Whether a drained server has had a request of one of its own clients within `keep_alive`. Such clients will

@@ -45,6 +45,7 @@ use crate::proxy::event_loop::listeners::{ACCEPTS_PER_TURN, Listener, defer_seco
 use crate::proxy::event_loop::open::{ConnectionFilter, OpenConnection};
 use crate::proxy::event_loop::{EventLoop, Limits};
 use crate::proxy::io::reactor::Reactor;
+use crate::proxy::io::socket::set_inherited_keepalive_time;
 use crate::proxy::io::splice::PipeLimits;
 use crate::proxy::io::timeouts::TICK;
 use crate::proxy::limits::body_budget::BodyBudget;
@@ -603,6 +604,9 @@ impl Workers {
                 }
                 for _ in sockets.len()..self.threads.len() {
                     sockets.push(stream::listen(*address, how)?);
+                }
+                for socket in &sockets {
+                    let _ = set_inherited_keepalive_time(socket, service.settings.keepalive_time);
                 }
                 Ok(sockets)
             }

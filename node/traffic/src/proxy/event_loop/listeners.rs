@@ -17,7 +17,7 @@ use super::connections::Connections;
 use crate::plan::{EventLimiter, ListenAt, ServicePlan};
 use crate::proxy::io::reactor::Token;
 use crate::proxy::io::slots::{Key, Slots};
-use crate::proxy::io::socket::Socket;
+use crate::proxy::io::socket::{Socket, set_inherited_keepalive_time};
 use crate::proxy::limits::capacity::Permit;
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::failure::is_exhaustion;
@@ -131,6 +131,9 @@ impl Listener {
         if defer_seconds(service) != defer_seconds(&self.service) {
             // In protocols in which the server speaks first, the clients would wait for nothing.
             let _ = stream::set_defer(&self.socket, defer_seconds(service));
+        }
+        if service.settings.keepalive_time != self.service.settings.keepalive_time {
+            let _ = set_inherited_keepalive_time(&self.socket, service.settings.keepalive_time);
         }
         if service.probes_clients() != self.service.probes_clients() {
             let _ = sockopt::set_socket_keepalive(&self.socket, service.probes_clients());

@@ -249,6 +249,24 @@ pub(crate) fn set_keepalive_time(socket: &OwnedFd, time: Duration) -> Result<(),
     sockopt::set_socket_keepalive(socket, true)
 }
 
+/// Sets the times of keepalive that the connections of a listener inherit, which saves four calls for each of them. `None`
+/// stands for the kernel's times.
+pub(crate) fn set_inherited_keepalive_time(listener: &OwnedFd, time: Option<Duration>) -> Result<(), Errno> {
+    if let Some(time) = time {
+        return set_keepalive_time(listener, time);
+    }
+    // An option that has been set cannot be unset.
+    let unset = rustix::net::socket_with(
+        rustix::net::AddressFamily::INET,
+        rustix::net::SocketType::STREAM,
+        rustix::net::SocketFlags::CLOEXEC,
+        None,
+    )?;
+    sockopt::set_tcp_keepidle(listener, sockopt::tcp_keepidle(&unset)?)?;
+    sockopt::set_tcp_keepintvl(listener, sockopt::tcp_keepintvl(&unset)?)?;
+    sockopt::set_tcp_keepcnt(listener, sockopt::tcp_keepcnt(&unset)?)
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::Write;

@@ -33,7 +33,6 @@ use crate::outcome::Outcome;
 use crate::plan::{Plan, ServerPlan, ServerState};
 use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
-use crate::proxy::io::socket::set_keepalive_time;
 use crate::proxy::limits::capacity::Permit;
 use crate::proxy::limits::response_budget::Backlog;
 use crate::proxy::reporting::lifecycle::Lifecycle;
@@ -113,10 +112,6 @@ impl Connection {
         }
         local.timeouts.begin(key.index());
         client.lifecycle.on_accept(local.now);
-        if let Some(time) = client.service.settings.keepalive_time {
-            // A Unix socket has no such options, and needs none.
-            let _ = set_keepalive_time(client.stream.socket.fd(), time);
-        }
         // A route, a request or a new plan may lead to a service with a log.
         if client.service.is_logged || client.service.routes.is_some() || client.service.balances_requests() {
             local.log.on_accept(key, local.now);

@@ -68,6 +68,28 @@ async fn unix_sockets_serve_on_both_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_waits_for_a_unix_socket_whose_backlog_is_full() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("pool");
+    let socket = tokio::net::UnixSocket::new_stream().unwrap();
+    socket.bind(&path).unwrap();
+    let listener = socket.listen(0).unwrap();
+    let _queued = UnixStream::connect(&path).await.unwrap();
+    let mut stand = Stand::new(&[nobody()]);
+    stand.server(0).address = Endpoint::Unix(path);
+    stand.service().connect_retry = Duration::from_secs(600);
+    stand.apply();
+    let mut client = stand.connect().await;
+    until("a connect has found the backlog full", || stand.server_stats(0).failed > 0).await;
+    let plan = stand.plan();
+    assert_eq!(plan.services[0].servers[0].state.outage(&plan.services[0].settings), None);
+
+    drop(listener.accept().await.unwrap());
+    listener.accept().await.unwrap().0.write_all(b"s").await.unwrap();
+    assert_eq!(client.read_u8().await.unwrap(), b's');
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fast_close_ends_both_directions() {
     let patient = |mut stream: TcpStream| async move {
         stream.write_all(b"all").await.unwrap();

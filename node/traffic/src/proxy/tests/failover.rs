@@ -370,11 +370,10 @@ async fn closing_a_server_resets_only_its_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_connection_renews_its_sticky_entry_and_has_the_keepalive_time() {
+async fn an_idle_connection_renews_its_sticky_entry_and_is_probed_within_a_minute() {
     let server = backend(|mut stream| async move { _ = stream.read_u8().await }).await;
     let mut stand = Stand::new(&[server]);
     stand.service().sticky = Some(Duration::from_secs(1));
-    stand.service().keepalive_time = Some(Duration::from_secs(60));
     stand.apply();
     let connection = stand.connect().await;
     let client = connection.local_addr().unwrap();

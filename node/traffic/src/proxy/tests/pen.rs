@@ -31,6 +31,8 @@ async fn a_missing_source_is_ignored_only_with_pens_rules() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pens_rules_always_enable_client_keepalive() {
     let mut stand = Stand::new(&[named("s0").await]);
+    stand.service().keepalive = false;
+    stand.service().keepalive_time = None;
     (stand.service().algorithm, stand.service().quirks) = (PEN, Quirks::PEN);
     stand.apply();
     let client = stand.connect().await;

@@ -148,13 +148,22 @@ async fn a_listener_can_bind_to_an_absent_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_keepalive_that_is_turned_on_applies_to_new_clients() {
+async fn a_changed_keepalive_applies_to_new_clients() {
     let mut stand = Stand::running(&[named("s0").await]);
-    stand.service().keepalive = true;
-    stand.apply();
-    until("a client that is probed", || {
-        let client = std::net::TcpStream::connect(stand.listen).unwrap();
-        stand.is_probed(client.local_addr().unwrap())
-    })
-    .await;
+    let of_kernel = rustix::net::sockopt::tcp_keepidle(TcpSocket::new_v4().unwrap()).unwrap();
+    let other = of_kernel + Duration::from_secs(600);
+    for (is_on, time) in [(false, None), (true, Some(other)), (true, None)] {
+        stand.service().keepalive = is_on;
+        stand.service().keepalive_time = time;
+        stand.apply();
+        until("a client with the new setting", || {
+            let client = std::net::TcpStream::connect(stand.listen).unwrap();
+            let Some([_, timer]) = stand.in_kernel(client.local_addr().unwrap()) else { return false };
+            let centiseconds = timer.strip_prefix("02:").map(|left| u64::from_str_radix(left, 16).unwrap());
+            let left = centiseconds.map(|count| Duration::from_millis(10 * count));
+            let expected = is_on.then_some(time.unwrap_or(of_kernel));
+            left.zip(expected).map_or(left == expected, |(left, idle)| idle.abs_diff(left).as_secs() < 60)
+        })
+        .await;
+    }
 }

@@ -17,13 +17,21 @@ use crate::proxy::worker_shared::WorkerShared;
 pub(crate) enum ConnectFailure {
     /// The server refused the connection, timed out, is unreachable, or failed in the TLS handshake.
     Server(io::Error),
+    /// The backlog of the server's Unix socket is full. The server works, and a TCP client would only have waited.
+    Busy,
     /// This node lacks descriptors, ports or a source address.
     Local(io::Error),
 }
 
 impl ConnectFailure {
     pub(crate) fn classify(error: io::Error) -> Self {
-        if is_local(&error) { Self::Local(error) } else { Self::Server(error) }
+        if error.kind() == io::ErrorKind::WouldBlock {
+            Self::Busy
+        } else if is_local(&error) {
+            Self::Local(error)
+        } else {
+            Self::Server(error)
+        }
     }
 
     pub(crate) fn timeout(limit: Duration) -> Self {
@@ -39,7 +47,7 @@ impl ConnectFailure {
         match self {
             Self::Local(_) => By::Exhausted,
             Self::Server(error) if error.kind() == io::ErrorKind::TimedOut => By::ServerTimeout,
-            Self::Server(_) => By::Server,
+            Self::Server(_) | Self::Busy => By::Server,
         }
     }
 
@@ -47,7 +55,7 @@ impl ConnectFailure {
         match self {
             Self::Local(_) => RequestFailure::Local,
             Self::Server(error) if error.kind() == io::ErrorKind::InvalidData => RequestFailure::Tls,
-            Self::Server(_) => RequestFailure::Connect,
+            Self::Server(_) | Self::Busy => RequestFailure::Connect,
         }
     }
 
@@ -55,9 +63,12 @@ impl ConnectFailure {
     pub(crate) fn record(&self, service: &ServicePlan, position: usize, worker: &WorkerShared, now: Time) {
         let Some(server) = service.servers.get(position) else { return };
         match self {
+            Self::Busy => {}
             Self::Local(error) => events::connect_not_started(service, server, worker, now, error),
             Self::Server(error) => {
-                server.state.count_failure(self.cause(), service.max_fails(server), now);
+                if service.counts_all_failures(server) {
+                    server.state.count_failure(self.cause(), service.max_fails(server), now);
+                }
                 let evidence = Evidence::Failed(availability::ServerFailure::of(error));
                 if service.report(position, evidence, now) == Change::Failed {
                     events::server_blacklisted(service, server, worker, now, error);

@@ -478,13 +478,15 @@ impl Upstream {
         }
         let server = self.server(service);
         server.state.shard(local.worker.index).failed.add(1);
-        if matches!(failure, ConnectFailure::Server(error) if is_refusal(error)) {
-            self.choice.refused(service, position);
-            if service.settings.needs_passed_check() {
-                server.state.suspect();
+        match failure {
+            ConnectFailure::Busy => self.choice.refused(service, position),
+            ConnectFailure::Server(error) if is_refusal(error) => {
+                self.choice.refused(service, position);
+                if service.settings.needs_passed_check() {
+                    server.state.suspect();
+                }
             }
-        } else {
-            self.choice.give_up(position);
+            _ => self.choice.give_up(position),
         }
         failure.record(service, position, &local.worker, local.now);
     }

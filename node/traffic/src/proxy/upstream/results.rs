@@ -36,10 +36,11 @@ pub(crate) fn record(
         return lifecycle.set_failed().then_some(Outcome::Denied);
     }
     let max_fails = service.max_fails(server);
+    let counts_statuses = max_fails > 0 && service.counts_all_failures(server);
     let server = &server.state;
     match observation {
         Observation::Response(status) => {
-            if max_fails > 0 && service.settings.fail_statuses.contains(&status) {
+            if counts_statuses && service.settings.fail_statuses.contains(&status) {
                 server.count_failure(RequestFailure::Status(status), max_fails, local.now);
             } else {
                 server.count_success();

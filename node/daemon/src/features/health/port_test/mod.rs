@@ -47,9 +47,9 @@ async fn exchange(address: SocketAddr, source: IpAddr) -> io::Result<()> {
 async fn is_alive(address: SocketAddr, source: IpAddr) -> Option<bool> {
     match test_host(address.ip()).await {
         TestResult::Passed => Some(true),
-        TestResult::Refused | TestResult::Failed(_) => Some(false),
+        TestResult::Refused | TestResult::RefusedAt(_) | TestResult::Failed(_) => Some(false),
         TestResult::Skipped(_) => match test_port(address, source).await {
-            TestResult::Passed | TestResult::Refused => Some(true),
+            TestResult::Passed | TestResult::Refused | TestResult::RefusedAt(_) => Some(true),
             TestResult::Failed(_) | TestResult::Skipped(_) => None,
         },
     }

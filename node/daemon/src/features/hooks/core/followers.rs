@@ -72,8 +72,6 @@ struct Follower {
     hook: Arc<Hook>,
     vip: String,
     addresses: Vec<IpAddr>,
-    /// Whether a failure affects moves and the node's rank.
-    is_required: bool,
     /// The `active` event, while this node has that role.
     event: Option<Event>,
     held_since: Option<Time>,
@@ -186,7 +184,7 @@ impl Followers {
         is_followed
     }
 
-    /// An operator has run this hook here as a test, which may have moved an address that another node holds.
+    /// An operator has run this hook here as a test, during which the address may have moved to another node.
     pub(super) fn tested(&mut self, hook: &str, passed: bool, now: Time) {
         for follower in self.all.values_mut().filter(|follower| follower.hook.name == hook) {
             *self.steps.entry(follower.vip.clone()).or_default() += 1;
@@ -216,7 +214,7 @@ impl Followers {
         }
     }
 
-    /// The runs, by the name of the address. A hook that is not required counts as done once it has failed.
+    /// The runs, by the name of the address.
     pub(super) fn runs(&self) -> BTreeMap<String, Runs> {
         let mut all: BTreeMap<String, Runs> = BTreeMap::new();
         for follower in self.all.values() {
@@ -224,14 +222,11 @@ impl Followers {
             let is_due = follower.due.is_some() && !follower.retry.is_retrying();
             let has_failed = follower.retry.failing.is_some();
             runs.hooks.push(Arc::clone(&follower.hook));
-            if has_failed && !follower.is_required {
-                continue;
-            }
             runs.is_running |= is_due || follower.running.is_some();
             runs.has_failed |= has_failed;
             runs.is_takeover_open |= follower.is_takeover_open;
             runs.has_failed_takeover |= has_failed && follower.is_takeover_open;
-            if follower.is_required && (has_failed || runs.error.is_none()) {
+            if has_failed || runs.error.is_none() {
                 runs.error.clone_from(&follower.error);
             }
         }
@@ -387,7 +382,6 @@ impl Follower {
             hook: Arc::clone(hook),
             vip: vip.name.clone(),
             addresses: vip.all_addresses().collect(),
-            is_required: is_required(hook, vip),
             event: settled.map(|settled| settled.event.clone()),
             held_since: None,
             due: None,
@@ -402,7 +396,6 @@ impl Follower {
     }
 
     fn configure(&mut self, hook: &Arc<Hook>, vip: &Vip, now: Time) {
-        self.is_required = is_required(hook, vip);
         let before = std::mem::replace(&mut self.addresses, vip.all_addresses().collect());
         if self.addresses.iter().any(|address| !before.contains(address)) {
             self.repeat("an address was added", now);
@@ -484,12 +477,6 @@ impl Follower {
         }
         record
     }
-}
-
-/// Whether clients may depend on the hook. A network that carries a multicast election also follows announcements, unless
-/// `verify` shows that the address needs an assignment.
-fn is_required(hook: &Hook, vip: &Vip) -> bool {
-    !hook.verify.is_empty() || !vip.peers.is_empty()
 }
 
 fn claim_mark(claims: &Claims, vip: &str) -> (u64, u64) {

@@ -166,7 +166,7 @@ impl Test {
             Self::Check(target) => probe(target).await,
             Self::Connect(target) => match target.test().await {
                 // The test ends before a lost packet is repeated.
-                TestResult::Failed(_) => target.test().await.into(),
+                TestResult::Failed(_) | TestResult::RefusedAt(_) => target.test().await.into(),
                 result => result.into(),
             },
             Self::Impossible(why) => CheckOutcome::Skipped(why.clone()),

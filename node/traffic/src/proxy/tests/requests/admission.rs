@@ -54,7 +54,7 @@ const WAYS: [&str; 6] = [
     "[[service]]\nname = 'other'\ndummy = true\n\
      [[service]]\nlisten = [LISTEN]\nroute = [{ names = ['b.test'], service = 'other' }]\nGUARDED",
     "[[service]]\nname = 'front'\nlisten = [LISTEN]\nhttp.balance = 'request'\ntls.certificate = '@/own.pem'\nHANDSHAKE\n\
-     rule = [{ path = '/', service = 'web' }]\n[[service]]\nGUARDED",
+     http.forwarded = 'keep'\nrule = [{ path = '/', service = 'web' }]\n[[service]]\nGUARDED",
 ];
 
 /// The keys of each table that need no row: they neither refuse a client nor lead one to a service, or they only refine a key that has a row.

@@ -159,10 +159,8 @@ fn a_takeover_without_clients_is_retried_frequently_for_ten_minutes() {
 }
 
 #[test]
-fn a_failure_only_warns_with_multicast_and_without_verify() {
-    for (hook, is_multicast, is_required) in
-        [(UNVERIFIED, true, false), (UNVERIFIED, false, true), (HOOK, true, true)]
-    {
+fn a_failure_undoes_the_move_also_with_multicast_and_without_verify() {
+    for (hook, is_multicast) in [(UNVERIFIED, true), (UNVERIFIED, false), (HOOK, true)] {
         let mut rig = new_holder(Comparison::Equal);
         rig.config = config("h", hook);
         if is_multicast {
@@ -172,15 +170,15 @@ fn a_failure_only_warns_with_multicast_and_without_verify() {
         assert!(rig.state().running);
         rig.fail(&run, None);
         assert!(rig.is_failing());
-        assert_eq!(rig.state().failed, is_required);
-        assert_eq!(rig.orders().returns.len(), usize::from(is_required));
+        assert!(rig.state().failed);
+        assert_eq!(rig.orders().returns.len(), 1);
 
         rig.enter("v1", Role::Standby);
         rig.hear_role(Role::Active, Some(AssignmentReport::default()));
         rig.tick();
         let blocker = rig.orders().assignments["v1"].blocker.clone();
         let names_key = blocker.map(|it| it.remedy.contains("latest_only"));
-        assert_eq!(names_key, is_required.then_some(hook == UNVERIFIED));
+        assert_eq!(names_key, Some(hook == UNVERIFIED));
     }
 }
 

@@ -185,7 +185,10 @@ fn a_site_that_requests_client_certificates_withdraws_its_announcement() {
         response.header("alt-svc").unwrap().to_owned()
     };
     assert_eq!(announcement(&site), "h3=\":443\"");
-    site.apply(&format!("http.http3 = true\ntls.client_authorities = {:?}", site.pki.path("own.pem")));
+    site.apply(&format!(
+        "http.http3 = true\ntls.client_required = false\ntls.client_authorities = {:?}",
+        site.pki.path("own.pem")
+    ));
     assert_eq!(announcement(&site), "clear");
 }
 
