@@ -240,6 +240,17 @@ impl Table {
         self.texts("algorithm").iter().any(|algorithm| algorithm.ends_with("-hash"))
     }
 
+    /// Whether this is a site, or a service with `balance = "request"`.
+    pub(crate) fn balances_requests(&self) -> bool {
+        self.item("names").is_some()
+            || matches!(self.item("http"), Some(Item::Table(http)) if http.texts("balance") == ["request"])
+    }
+
+    /// Whether a service has clients of its own, and not only the requests that rules lead to it.
+    pub(crate) fn accepts_clients(&self) -> bool {
+        ["names", "listen", "tls"].iter().any(|key| self.item(key).is_some())
+    }
+
     /// The names of the services to which the rules, policies and routes of this one lead.
     pub(crate) fn references(&self) -> impl Iterator<Item = &str> {
         ["rule", "policy", "route"].into_iter().flat_map(|key| self.tables(key)).flat_map(|table| {

@@ -4,6 +4,7 @@ mod certificates;
 mod first_match;
 mod hashed_names;
 mod mistakes;
+mod old_defaults;
 pub(crate) mod outcome;
 pub(crate) mod summary;
 
@@ -32,6 +33,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<ImportRes
         prune(&mut node.table, &mut notes, |text| parse_node(text, NODE_FILE).err().unwrap_or_default())?;
     }
     let node_texts: Vec<_> = nodes.iter().map(|node| Itemized::of(&node.table).text).collect();
+    old_defaults::write(&mut draft.cluster);
     draft.counters.share(&mut draft.cluster, &mut notes);
     hashed_names::align(&mut draft.cluster);
     protection::close_lost_gates(&mut draft.cluster, &mut notes);

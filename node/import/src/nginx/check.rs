@@ -73,8 +73,14 @@ fn add_request(upstream: &Statement, check: &mut Table, notes: &mut Notes) {
         {
             notes.different(send.directive, how);
         } else {
-            notes.lost(send.directive, format!("{how}, which by default is the server's address"));
+            notes.lost(
+                send.directive,
+                format!("{how}, which by default is the site's name or the server's address"),
+            );
         }
+    }
+    if upstream.block.get("check_http_send").is_none() {
+        check.set("http_version", "1.0", None).set("default_headers", false, None);
     }
     if let Some(expect) = upstream.block.get("check_http_expect_alive") {
         let classes = (2..=5).filter(|class| expect.has(&format!("http_{class}xx")));

@@ -87,9 +87,7 @@ pub(super) fn for_clients(
         if let Some(lists) = scope.get("ssl_crl") {
             tls.set("client_revocations", scope.path(lists.arg(0)), [lists.directive]);
         }
-        if verify.arg(0) != "optional" {
-            tls.set("client_required", true, [verify.directive]);
-        }
+        tls.set("client_required", verify.arg(0) != "optional", [verify.directive]);
         notes.different(verify.directive, "a client without a valid certificate fails in the handshake");
         judge_depth(scope, verify, authorities, context);
     }

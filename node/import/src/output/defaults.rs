@@ -22,17 +22,17 @@ const KEYS: [(&str, &str, Affects); 23] = [
     ("service", "blacklist", has_servers),
     ("service", "queue", |_| true),
     ("service", "queue_timeout", |_| true),
-    ("service", "idle_timeout", |it| has_servers(it) || !balances_requests(it)),
-    ("service", "keepalive", |_| true),
-    ("service", "log_format", |it| it.item("log").is_some() || !balances_requests(it)),
+    ("service", "idle_timeout", |it| has_servers(it) || !it.balances_requests()),
+    ("service", "keepalive", |it| it.texts("transport") != ["udp"]),
+    ("service", "log_format", |it| it.item("log").is_some() || !it.balances_requests()),
     ("service", "log", |_| true),
     ("check", "interval", has_check),
     ("check", "timeout", has_check),
     ("check", "rise", has_check),
     ("check", "fall", has_check),
     ("http", "head_timeout", accepts_requests),
-    ("http", "body_timeout", balances_requests),
-    ("http", "response_timeout", |it| balances_requests(it) && has_servers(it)),
+    ("http", "body_timeout", Table::balances_requests),
+    ("http", "response_timeout", |it| it.balances_requests() && has_servers(it)),
     ("http", "keep_alive", accepts_requests),
     ("http", "refuse_trace", accepts_requests),
     ("http", "merge_slashes", accepts_requests),
@@ -67,17 +67,8 @@ fn has_check(table: &Table) -> bool {
     table.item("check").is_some()
 }
 
-fn balances_requests(table: &Table) -> bool {
-    table.item("names").is_some()
-        || matches!(table.item("http"), Some(Item::Table(http)) if http.texts("balance") == ["request"])
-}
-
-fn accepts_clients(table: &Table) -> bool {
-    ["names", "listen", "tls"].iter().any(|key| table.item(key).is_some())
-}
-
 fn accepts_requests(table: &Table) -> bool {
-    balances_requests(table) && accepts_clients(table)
+    table.balances_requests() && table.accepts_clients()
 }
 
 fn forwards(table: &Table) -> bool {
@@ -119,7 +110,7 @@ fn heirs<'t>(cluster: &'t mut Table, section: &str) -> Vec<&'t mut Table> {
     });
     // A site that refuses TLS has no settings.
     let all = all.flatten().filter(|table| table.texts("tls") != ["refuse"]);
-    all.filter(|table| section != "http" || balances_requests(table)).collect()
+    all.filter(|table| section != "http" || table.balances_requests()).collect()
 }
 
 fn section_of<'t>(table: &'t mut Table, section: &str) -> Option<&'t mut Table> {
@@ -136,7 +127,7 @@ fn take_value(
     let mut lacking = Vec::new();
     for table in heirs(cluster, section) {
         let is_affected = affects(table);
-        let inherits = section != "http" || accepts_clients(table) || is_affected;
+        let inherits = section != "http" || table.accepts_clients() || is_affected;
         match section_of(table, section) {
             Some(own) if own.get(key).is_some() => having.extend(inherits.then_some(own)),
             Some(own) if is_affected => lacking.push(own),

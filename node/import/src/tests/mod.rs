@@ -6,6 +6,7 @@ mod files;
 mod keepalived;
 mod large;
 mod mistakes;
+mod old_defaults;
 mod protection;
 mod prune;
 mod scripts;

@@ -40,7 +40,8 @@ pub(super) fn add<'a>(
 ) {
     let is_checked = |server: &Server<'_>| server.options.has("check");
     if !servers.iter().any(is_checked) {
-        return add_tracked(cx, backend, servers, service);
+        add_tracked(cx, backend, servers, service);
+        return add_for_agents(cx, servers, service);
     }
     let (check, connect) = build(cx, backend, servers, service);
     for server in servers {
@@ -59,6 +60,20 @@ pub(super) fn add<'a>(
     }
     }
     service.set("when_none", "refuse", None).set_table("check", check);
+}
+
+/// `on-marked-down` also applies to an agent's report, but `on_down` is a key of the check.
+fn add_for_agents(cx: &mut Translation<'_>, servers: &[Server<'_>], service: &mut Table) {
+    let with_agents =
+        Vec::from_iter(servers.iter().filter(|server| server.table.get("agent_port").is_some()));
+    if with_agents.is_empty() || service.item("check").is_some() {
+        return;
+    }
+    let Some((_, source)) = shared(cx, &with_agents, "on-marked-down") else { return };
+    let mut check = Table::new([source]);
+    check.set("type", "tcp", None).set("on_down", "close", [source]);
+    service.set_table("check", check);
+    cx.notes.different(source, "a server also loses its sessions while its port is closed");
 }
 
 /// Servers without a check of their own may follow that of other servers.

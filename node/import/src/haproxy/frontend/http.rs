@@ -186,7 +186,7 @@ fn timeouts(cx: &mut Translation<'_>, frontend: &Section) -> Table {
 /// The keys of `[site.http]` that all sites of a frontend share.
 pub(super) fn of_sites<'a>(cx: &mut Translation<'a>, frontend: &'a Section) -> Table {
     let mut http = timeouts(cx, frontend);
-    // A site always balances by request, and sets `X-Forwarded-For` by default.
+    // A site always balances by request.
     http.set("forwarded", "keep", None).remove("balance");
     add_captures(cx, frontend, &mut http);
     pages::add(cx, frontend, &mut http);

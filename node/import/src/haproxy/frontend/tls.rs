@@ -43,9 +43,7 @@ pub(super) fn translate(
         if let Some((lists, source)) = options.get("crl-file") {
             tls.set("client_revocations", cx.absolute(lists, "ca-base"), [source]);
         }
-        if verify != "optional" {
-            tls.set("client_required", true, options.source("verify"));
-        }
+        tls.set("client_required", verify != "optional", options.source("verify"));
     }
     add_versions(listener, &mut tls);
     for (option, key) in [("ciphers", "ciphers"), ("ciphersuites", "ciphersuites"), ("curves", "groups")] {
