@@ -177,14 +177,14 @@ fn optional_settings_appear_in_the_diff_only_when_set() {
             CLUSTER,
             "[[service.server]]",
             "sticky = \"forever\"\nstubborn = true\nclients = \"l\"\n[service.tls]\ncertificate = \"/c\"\n\
-             [service.http]\nforwarded = \"replace\"\n[service.emergency]\naddress = \"10.1.0.9:80\"\n[[service.server]]"
+             [service.http]\nforwarded = \"append\"\n[service.emergency]\naddress = \"10.1.0.9:80\"\n[[service.server]]"
         )
     );
     assert_eq!(
         difference(CLUSTER, &after),
         "+ acl l: entries deny 10.0.0.0 255.0.0.255; permit fd00::/8\n\
          ~ service web: sticky none -> forever, stubborn none -> true, clients none -> l, http none -> on, \
-         http.forwarded none -> replace, tls.certificate none -> /c\n\
+         http.forwarded none -> append, tls.certificate none -> /c\n\
          + service web, emergency: address 10.1.0.9:80, weight 1, max 0\n\
          + service x: listen /run/x, algorithm round-robin, sticky none, connect_timeout 3s, blacklist 30s, \
          idle_timeout 1h\n\
