@@ -121,6 +121,30 @@ fn a_holder_whose_disk_fills_hands_over_and_can_be_drained() -> Result<()> {
 }
 
 #[test]
+fn a_node_that_cannot_commit_its_bans_and_drains_passes_them_to_one_that_returns() -> Result<()> {
+    enter::lab(|| {
+        let pair = Pair::build()?;
+        mount("lb2", "size=16m,mode=700")?;
+        let mut all = CygnetPair::start_on(pair, &NodeSettings::pair(), &ClusterSettings::default())?;
+        all.node_mut("lb1")?.stop()?;
+        all.holder_is("lb2")?;
+        let lb2 = all.node("lb2")?;
+        wait::until(LIMIT, "the loss of the quorum", || {
+            Ok((lb2.get("/v1/status")?["quorum"]["reachable"] == 1).then_some(()))
+        })?;
+        prints(lb2, &["ban", "add", "198.51.100.7"], "no quorum")?;
+        lb2.json(&["server", "drain", "10.1.0.11"])?;
+        all.node_mut("lb2")?.stop()?;
+        restart_read_only(&mut all, "lb2")?;
+
+        all.restart("lb1")?;
+        let lb1 = all.node("lb1")?;
+        wait::until(LIMIT, "the ban on lb1", || Ok(prints(lb1, &["ban", "list"], "198.51.100.7").ok()))?;
+        wait::until(LIMIT, "the drain on lb1", || Ok(prints(lb1, &["server", "list"], "drain").ok()))
+    })
+}
+
+#[test]
 fn an_upgrade_on_a_full_disk_keeps_the_drain_and_the_alerts_and_a_repair_stores_them() -> Result<()> {
     enter::lab(|| {
         let (mut all, chat) = (start()?, Path::new(enter::FILES).join("chat.log"));

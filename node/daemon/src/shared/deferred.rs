@@ -1,12 +1,14 @@
 //! Writes that must work while one node of a pair is dead.
 //!
 //! Without a quorum, the nodes that can be reached apply and store such a write, and commit it later. Each has a stamp, so
-//! that the log ignores it then if it has a newer one.
+//! that the log ignores it then if it has a newer one. A node that connects later gets the write too.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_base::clock::unix_ms;
 use cygnet_base::events::{Fault, Severity};
+use cygnet_base::time::Time;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::task::block_in_place;
@@ -19,6 +21,9 @@ use crate::shared::context::NodeContext;
 /// The delay after a failed commit doubles, because each attempt may add an entry to the log.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// The interval at which a node with pending writes looks for nodes that have connected.
+const SHARE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether writes become pending. They would only seem to work if the missing nodes had the clients, or a quorum.
 pub(crate) fn is_deferring(node: &NodeContext) -> bool {
@@ -93,5 +98,38 @@ pub(crate) async fn commit_pending<State, Write: Clone + PartialEq, F: Future<Ou
             () = sleep(delay), if is_due => (delay * 2).min(RETRY_DELAY_MAX),
             else => return std::future::pending().await,
         };
+    }
+}
+
+/// Passes the pending writes to each node that connects, as long as there is no quorum. That can last, because a node whose
+/// log has stopped makes none. `send` gets the name of a node, and returns whether it has taken the write. Runs until it is
+/// dropped.
+pub(crate) async fn share_pending<State, Write: Clone, F: Future<Output = bool>>(
+    node: &NodeContext,
+    mut state: watch::Receiver<State>,
+    pending_of: fn(&State) -> &[Write],
+    send: impl Fn(String, Write) -> F,
+) {
+    // The start of the connection over which each node has got all writes. Later ones are sent by their commands.
+    let mut informed: BTreeMap<u64, Time> = BTreeMap::new();
+    loop {
+        if state.wait_for(|state| !pending_of(state).is_empty()).await.is_err() {
+            return std::future::pending().await;
+        }
+        let view = node.view();
+        'peers: for peer in &view.peers {
+            if peer.is_witness || peer.report().is_none() || informed.get(&peer.id) == Some(&peer.since) {
+                continue;
+            }
+            let pending = pending_of(&state.borrow()).to_vec();
+            for write in pending {
+                let has_quorum = node.log.status().quorum;
+                if has_quorum || !send(peer.name.clone(), write).await {
+                    continue 'peers;
+                }
+            }
+            informed.insert(peer.id, peer.since);
+        }
+        sleep(SHARE_INTERVAL).await;
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -15,10 +14,10 @@ use cygnet_ha::state::{BANS_MAX, Ban, BanWrite};
 use cygnet_traffic::access::bans::NetworkSet;
 use ipnet::IpNet;
 
-use super::BanCommands;
 use super::enforcer::Enforcer;
 use super::protected::Protected;
 use super::store::Change;
+use super::{BanCommands, PEER_TIMEOUT, split_for_peers};
 use crate::base::age::age;
 use crate::base::api::handler::short_line;
 use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
@@ -30,12 +29,6 @@ use crate::types::bans::{
     KEPT_LISTED_MAX, RemoveBans,
 };
 use crate::types::connections::{Gap, SilentNode};
-
-/// The time limit for another node, which may have to wait for its kernel and for old processes.
-const PEER_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Maximum number of networks in a message to another node.
-const NETWORKS_PER_MESSAGE: usize = 16_384;
 
 pub(crate) fn routes(bans: Arc<BanCommands>) -> Router {
     Router::new()
@@ -132,10 +125,7 @@ impl BanCommands {
     /// Returns the other nodes that do not confirm a `pending` write, or else the committed ones.
     async fn enforce_elsewhere(&self, pending: Option<BanWrite>) -> Vec<SilentNode> {
         let parts: Vec<Option<BanWrite>> = match pending {
-            Some(BanWrite { ban, networks }) => networks
-                .chunks(NETWORKS_PER_MESSAGE)
-                .map(|part| Some(BanWrite { ban: ban.clone(), networks: part.to_vec() }))
-                .collect(),
+            Some(write) => split_for_peers(&write).into_iter().map(Some).collect(),
             None => vec![None],
         };
         let body = |done| if let PeerResponse::BansEnforced(problem) = done { Some(problem) } else { None };

@@ -30,7 +30,7 @@ const REFUSED: Fault = Fault::warning(
 );
 
 /// Each write is shared between the versions of the list, because one can have thousands of networks.
-type Pending = Vec<Arc<BanWrite>>;
+pub(super) type Pending = Vec<Arc<BanWrite>>;
 
 pub(crate) struct BanStore {
     node: Arc<NodeContext>,
@@ -129,6 +129,11 @@ impl BanStore {
         self.committed.clone()
     }
 
+    /// Notifies of the writes that wait for a quorum.
+    pub(super) fn pending(&self) -> watch::Receiver<Arc<Pending>> {
+        self.pending.subscribe()
+    }
+
     /// The number of bans and removals that wait for a quorum.
     pub(crate) fn pending_count(&self) -> usize {
         count_networks(&self.pending.borrow())
@@ -153,8 +158,7 @@ impl BanStore {
         let lock = self.changing.lock().await;
         self.pending.send_replace(Arc::new(block_in_place(|| self.node.files.read_json(FILE))));
         drop(lock);
-        let pending = self.pending.subscribe();
-        deferred::commit_pending(&self.node, pending, |it| it, &REFUSED, || self.commit_all()).await;
+        deferred::commit_pending(&self.node, self.pending(), |it| it, &REFUSED, || self.commit_all()).await;
     }
 
     /// Commits the pending writes in their order, and returns the first refusal.

@@ -70,8 +70,27 @@ impl Drains {
         // The old process of an upgrade has written the file until now.
         self.overlay.lock().await.set(block_in_place(|| self.node.files.read_json(FILE)));
         let replicated = self.node.replicated.clone();
-        deferred::commit_pending(&self.node, replicated, |it| &it.pending, &REFUSED, || self.commit_all())
-            .await;
+        let send = |name, setting| self.send(name, setting);
+        tokio::join!(
+            deferred::share_pending(&self.node, replicated.clone(), |it| &it.pending, send),
+            deferred::commit_pending(
+                &self.node,
+                replicated,
+                |it| &it.pending,
+                &REFUSED,
+                || self.commit_all()
+            ),
+        );
+    }
+
+    /// Returns whether the node of this name has applied a pending setting.
+    async fn send(&self, name: String, setting: DrainSetting) -> bool {
+        let request = PeerRequest::PendingDrain(setting);
+        self.peers
+            .broadcast(Some(&name), request, APPLY_TIMEOUT, |_| Some(()))
+            .await
+            .iter()
+            .all(Result::is_ok)
     }
 
     /// Returns the first refusal. A refused setting stays pending, because its server may be under maintenance.
