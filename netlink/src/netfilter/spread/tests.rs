@@ -449,7 +449,7 @@ fn the_tunnel_accepts_only_members() {
         send();
         on(3, send);
         assert!(received(), "the member's frame");
-        receiver.set_read_timeout(Some(std::time::Duration::from_millis(200))).expect("set");
+        receiver.set_read_timeout(Some(Duration::from_millis(200))).expect("set");
         assert!(!received(), "the router's frame");
     });
 }
