@@ -163,7 +163,7 @@ fn a_ban_and_a_drain_that_wait_on_an_absent_node_can_be_ended_on_the_other_one()
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         all.node_mut("lb2")?.stop()?;
         until(LIMIT, "the loss of the quorum", || {
-            Ok((all.node("lb1")?.get("/v1/status")?["quorum"]["reachable"] == 1).then_some(()))
+            Ok((all.node("lb1")?.get("/v1/status")?["quorum"]["connected"] == 1).then_some(()))
         })?;
         run("lb1", &format!("ban add {GUESSER} {SECOND}"), 0)?;
         run("lb1", "server drain 10.1.0.11", 0)?;

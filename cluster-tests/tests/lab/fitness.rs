@@ -130,7 +130,7 @@ fn a_node_that_cannot_commit_its_bans_and_drains_passes_them_to_one_that_returns
         all.holder_is("lb2")?;
         let lb2 = all.node("lb2")?;
         wait::until(LIMIT, "the loss of the quorum", || {
-            Ok((lb2.get("/v1/status")?["quorum"]["reachable"] == 1).then_some(()))
+            Ok((lb2.get("/v1/status")?["quorum"]["connected"] == 1).then_some(()))
         })?;
         prints(lb2, &["ban", "add", "198.51.100.7"], "no quorum")?;
         lb2.json(&["server", "drain", "10.1.0.11"])?;
