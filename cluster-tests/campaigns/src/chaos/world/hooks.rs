@@ -10,7 +10,7 @@ use super::file;
 use crate::chaos::topology::{Name, PUBLIC};
 
 /// The name of the hook that moves the public address.
-const CLOUD: &str = "cloud";
+pub(in crate::chaos) const CLOUD: &str = "cloud";
 pub(in crate::chaos) const CHAT: &str = "chat";
 const LOCAL: &str = "notify";
 
