@@ -135,9 +135,12 @@ fn a_node_that_cannot_commit_its_bans_and_drains_passes_them_to_one_that_returns
         prints(lb2, &["ban", "add", "198.51.100.7"], "no quorum")?;
         lb2.json(&["server", "drain", "10.1.0.11"])?;
         all.node_mut("lb2")?.stop()?;
-        restart_read_only(&mut all, "lb2")?;
+        mount("lb2", "remount,ro")?;
+        all.restart("lb2")?;
 
+        // The election is the first write to the log.
         all.restart("lb1")?;
+        wait::until(LIMIT, "the log to stop", || Ok(has_stopped(all.node("lb2")?).then_some(())))?;
         let lb1 = all.node("lb1")?;
         wait::until(LIMIT, "the ban on lb1", || Ok(prints(lb1, &["ban", "list"], "198.51.100.7").ok()))?;
         wait::until(LIMIT, "the drain on lb1", || Ok(prints(lb1, &["server", "list"], "drain").ok()))
