@@ -150,7 +150,8 @@ fn add_change(change: &RuleChange) {
             let may_be_unlisted = (*own != OwnFlows::Unchecked).then_some(*own == OwnFlows::ExcludedIfListed);
             add(format_args!("{added:?} {remove:?} {may_be_unlisted:?}"));
         }
-        RuleChange::Reconnected => add(format_args!("reconnected")),
+        RuleChange::Activity => add(format_args!("activity")),
+        RuleChange::ReleaseUdp => add(format_args!("release udp")),
         RuleChange::Resets { withhold } => add(format_args!("resets {withhold}")),
     }
 }

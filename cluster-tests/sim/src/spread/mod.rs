@@ -503,7 +503,7 @@ impl World {
         let own = self.connections.iter().filter(|it| it.node == node && it.ends > self.now);
         let flow =
             |it: &Connection| Flow::connection(SocketAddr::from(([198, 51, 100, 7], it.port)), SERVICE);
-        Listed { list: Ok((own.map(flow).collect(), 0)), closed: None }
+        Listed::of(Ok((own.map(flow).collect(), 0)))
     }
 
     /// Ends a node's process with its rules and connections, and starts it again later.
