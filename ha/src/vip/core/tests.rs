@@ -129,6 +129,12 @@ fn the_holder_repeats_its_announcement_with_growing_pauses_while_a_peer_is_silen
     assert_eq!((3..50).filter(announces).collect::<Vec<_>>(), [4, 8, 16, 32]);
 }
 
+/// The peer offers the address in a move that keeps no connections.
+fn offer() -> Input {
+    let take = Take { vip: "www".to_owned(), source: "192.0.2.2".to_owned(), term: Some(4), move_id: None };
+    Input::PeerMessage { from: 2, message: Box::new(PeerMessage::take(take)) }
+}
+
 /// A holder with one peer, which has sent no status yet.
 fn holder_with_peer() -> Bench {
     let mut bench = Bench::new();
@@ -355,9 +361,7 @@ fn node_without_rules_yet_refuses_a_planned_move_but_replaces_a_dead_node() {
     let mut bench = Bench::new();
     let rules = Readiness { ready: true, not_yet: "no rules yet".to_owned(), ..Readiness::default() };
     bench.input(Input::Ready(rules));
-    let offer = Take { vip: "www".to_owned(), source: "192.0.2.2".to_owned(), term: Some(4), move_id: None };
-    let take = || Input::PeerMessage { from: 2, message: Box::new(PeerMessage::take(offer.clone())) };
-    bench.input(take());
+    bench.input(offer());
     let refuses = |order: &Order| match order {
         Order::SendMessage { to: Some(2), message } => {
             message.refused.as_ref().is_some_and(|it| it.why == "no rules yet")
@@ -366,10 +370,10 @@ fn node_without_rules_yet_refuses_a_planned_move_but_replaces_a_dead_node() {
     };
     assert!(bench.orders.iter().any(refuses), "{:?}", bench.orders);
     bench.input(Input::Ready(Readiness { ready: true, ..Readiness::default() }));
-    bench.input(take());
+    bench.input(offer());
     assert_eq!(bench.role(), Role::Standby, "a refused term is void");
     let mut willing = Bench::new();
-    willing.input(take());
+    willing.input(offer());
     assert_eq!(willing.role(), Role::Active);
     bench.run(Duration::from_secs(5));
     assert_eq!(bench.role(), Role::Active, "nobody else is there");

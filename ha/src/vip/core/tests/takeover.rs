@@ -120,7 +120,7 @@ fn a_node_claims_nothing_without_an_address_or_after_a_surprise_in_a_planned_mov
     for (is_predicted, role) in [(false, Role::Down), (true, Role::Active)] {
         let mut bench = Bench::new();
         bench.fail_rehearsal(is_predicted.then_some(VIPS[1]));
-        bench.input(Input::PeerMessage { from: 2, message: Box::new(PeerMessage::take("www", "192.0.2.2")) });
+        bench.input(offer());
         bench.added(VIPS[0], Ok(true));
         bench.added(VIPS[1], Err("denied".to_owned()));
         assert_eq!(bench.role(), role);
