@@ -1,5 +1,5 @@
-//! The files beside the log: a node's identity and its credentials. They are written by `init` or `join`, and updated
-//! while the node runs. Each is replaced atomically, and all but `authority.crt` have mode 0600.
+//! The files beside the log: a node's identity and its credentials. They are written by `init`, `join` or `restore`, and
+//! updated while the node runs. Each is replaced atomically, and all but `authority.crt` have mode 0600.
 //!
 //! | file | content |
 //! |---|---|
@@ -13,7 +13,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 
-use cygnet_base::authority::{Authority, Who};
+use cygnet_base::authority::{Authority, Who, fingerprint};
 use cygnet_netlink::process::atomic_file::{self, Durability};
 use openssl::pkey::{PKey, Private};
 use openssl::x509::X509;
@@ -105,8 +105,20 @@ fn read(directory: &Path, name: &str) -> Result<Option<Vec<u8>>, CredentialsErro
     }
 }
 
+/// Whether the directory has a part of another CA than the one with the fingerprint `own`.
+pub(super) fn has_other_authority(directory: &Path, own: Option<[u8; 32]>) -> Result<bool, CredentialsError> {
+    let key = read(directory, AUTHORITY_KEY)?;
+    let Some(pem) = read(directory, AUTHORITY_CERTIFICATE)? else { return Ok(key.is_some()) };
+    let found = X509::from_pem(&pem).and_then(|certificate| fingerprint(&certificate));
+    let is_own = found.is_ok_and(|found| Some(found) == own);
+    Ok(!is_own || key.is_some_and(|key| Authority::from_pem(&pem, &key).is_err()))
+}
+
 /// Creates the missing directories of a path. Root gives each to the owner of its parent, as whom the node will run.
-fn create_directory(directory: &Path) -> io::Result<()> {
+///
+/// # Errors
+/// Those of the file system.
+pub fn create_directory(directory: &Path) -> io::Result<()> {
     if directory.is_dir() {
         return Ok(());
     }
@@ -214,7 +226,13 @@ impl Credentials {
             write(directory, AUTHORITY_KEY, &signer.key_pem().map_err(internal)?)?;
         }
         write(directory, NODE_KEY, &self.key.private_key_to_pem_pkcs8().map_err(internal)?)?;
-        write(directory, NODE_CERTIFICATE, &self.certificate.to_pem().map_err(internal)?)
+        self.save_certificate(directory)
+    }
+
+    /// Writes only this node's certificate.
+    pub(super) fn save_certificate(&self, directory: &Path) -> Result<(), CredentialsError> {
+        let pem = self.certificate.to_pem().map_err(|error| content(directory.to_owned(), error))?;
+        write(directory, NODE_CERTIFICATE, &pem)
     }
 
     /// Loads the key of an earlier attempt to join, or generates and stores a new one. The cluster accepts a repeated

@@ -131,6 +131,9 @@ impl Driver {
         match order {
             Order::Take(input) => self.take(input),
             Order::SoftWaiting | Order::Stop => {}
+            Order::CopyState { reply } => {
+                let _ = reply.send(self.node.state().filter(|_| !self.effects.is_partial).cloned());
+            }
             Order::Suspend { reply } => {
                 self.catch_panic(|driver| driver.node.suspend(driver.shared.now()));
                 self.turn();

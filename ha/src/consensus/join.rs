@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::core::{Begin, Core, CoreSettings};
-use super::credentials::{Credentials, CredentialsError, IdentityFile, give_to_owner};
+use super::credentials::{Credentials, CredentialsError, IdentityFile, give_to_owner, has_other_authority};
 use super::frame::{Frame, JoinRequest, JoinResponse, decode_header};
 use super::handle::ProposeError;
 use super::limits::HANDSHAKE_TIMEOUT;
@@ -75,6 +75,12 @@ pub enum JoinError {
     /// There is a log of a cluster with a list of members.
     #[error("there is the log of a cluster in {0} already; move it away to start over")]
     Log(String),
+    /// The directory has a CA, which would be lost.
+    #[error(
+        "{0} has the CA of a cluster, which is never replaced; to bring that cluster back, run `cygnet restore` with its \
+         backup. Either way, first move authority.crt and authority.key away"
+    )]
+    Authority(String),
     /// The credentials cannot be read or written.
     #[error(transparent)]
     Files(#[from] CredentialsError),
@@ -103,7 +109,7 @@ impl JoinError {
     }
 }
 
-fn internal(error: impl ToString) -> JoinError {
+pub(super) fn internal(error: impl ToString) -> JoinError {
     JoinError::Internal(error.to_string())
 }
 
@@ -132,8 +138,8 @@ pub fn new_token(
     Ok((token, CreateToken { token: Some(kept), unix_ms: now }))
 }
 
-/// Checks that the directory belongs to no member. The removal of a former one must not stick to the new identity.
-fn check_not_a_member(directory: &Path) -> Result<(), JoinError> {
+/// Checks that the directory belongs to no member, and has no CA but the one that an interrupted join has `pinned`.
+pub(super) fn check_not_a_member(directory: &Path, pinned: Option<[u8; 32]>) -> Result<(), JoinError> {
     if let Some(known) = IdentityFile::load(directory)? {
         let directory = directory.display().to_string();
         return Err(JoinError::Member { name: known.name, cluster: known.cluster, directory });
@@ -141,7 +147,10 @@ fn check_not_a_member(directory: &Path) -> Result<(), JoinError> {
     if directory.join(FILE_NAME).exists() {
         return Err(JoinError::Log(directory.display().to_string()));
     }
-    Ok(removal::clear(directory)?)
+    if has_other_authority(directory, pinned)? {
+        return Err(JoinError::Authority(directory.display().to_string()));
+    }
+    Ok(())
 }
 
 /// Creates a cluster with this node: its authority, this node's certificate, the log, and a token for the second node
@@ -150,18 +159,31 @@ fn check_not_a_member(directory: &Path) -> Result<(), JoinError> {
 /// # Errors
 /// This node is a member already, or the files cannot be written.
 pub fn init(directory: &Path, new: &Newcomer, ttl: Duration, author: &str) -> Result<JoinToken, JoinError> {
-    check_not_a_member(directory)?;
+    check_not_a_member(directory, None)?;
     let authority = Authority::create(&new.cluster).map_err(internal)?;
+    found(directory, new, (State::default(), authority), ttl, author)
+}
+
+/// Writes the files of a cluster that begins with this state and this authority, and has only the node `new`.
+pub(super) fn found(
+    directory: &Path,
+    new: &Newcomer,
+    (mut state, authority): (State, Authority),
+    ttl: Duration,
+    author: &str,
+) -> Result<JoinToken, JoinError> {
+    removal::clear(directory)?;
+    let id = state.members().next_id();
     let key = Credentials::key_for_joining(directory)?;
     let public = key.public_key_to_der().map_err(internal)?;
-    let who = Who { cluster: new.cluster.clone(), id: 1, name: new.name.clone() };
+    let who = Who { cluster: new.cluster.clone(), id, name: new.name.clone() };
     let public_key = PKey::public_key_from_der(&public).map_err(internal)?;
     let certificate = authority.sign(&public_key, &who, CERTIFICATE_DAYS).map_err(internal)?;
     let pinned = fingerprint(&authority.certificate).map_err(internal)?;
     let credentials =
         Credentials { authority: authority.certificate.clone(), signer: Some(authority), certificate, key };
     let first = MemberRecord {
-        id: 1,
+        id,
         name: new.name.clone(),
         address: new.address,
         // The node announces its further addresses when it runs.
@@ -171,15 +193,15 @@ pub fn init(directory: &Path, new: &Newcomer, ttl: Duration, author: &str) -> Re
         key: key_hash(&public).to_vec(),
     };
     let (token, kept) = new_token(pinned, false, false, ttl, author).map_err(internal)?;
-    let state = State::begin([first.clone()], &[kept]).map_err(internal)?;
+    state.begin_again(first.clone(), &kept).map_err(internal)?;
     credentials.save(directory)?;
-    let identity = Identity { cluster: new.cluster.clone(), node: 1 };
+    let identity = Identity { cluster: new.cluster.clone(), node: id };
     let store = RedbStore::open(directory, &identity).map_err(internal)?;
     let settings =
-        CoreSettings { begin: Begin::State(Box::new(state)), ..CoreSettings::new(1, vec![1], Vec::new()) };
+        CoreSettings { begin: Begin::State(Box::new(state)), ..CoreSettings::new(id, vec![id], Vec::new()) };
     Core::open(settings, store).map_err(internal)?;
     // Written last, because this file makes the node a member.
-    identity_of(new, 1, vec![first]).save(directory)?;
+    identity_of(new, id, vec![first]).save(directory)?;
     give_to_owner(directory)?;
     Ok(token)
 }
@@ -206,7 +228,8 @@ pub async fn join(
     address: SocketAddr,
     token: &JoinToken,
 ) -> Result<(IdentityFile, Option<String>), JoinError> {
-    check_not_a_member(directory)?;
+    check_not_a_member(directory, Some(token.authority))?;
+    removal::clear(directory)?;
     let key = Credentials::key_for_joining(directory)?;
     let public = key.public_key_to_der().map_err(internal)?;
     let ask = JoinRequest {

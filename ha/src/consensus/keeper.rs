@@ -119,7 +119,7 @@ fn take(shared: &Shared, certificate: X509) {
     let Some(security) = &shared.settings.security else { return };
     let credentials = Credentials { certificate, ..security.current().credentials.clone() };
     let until = credentials.certificate.not_after().to_string();
-    let saved = credentials.save(&shared.settings.state_dir).map_err(|error| error.to_string());
+    let saved = credentials.save_certificate(&shared.settings.state_dir).map_err(|error| error.to_string());
     match saved.and_then(|()| security.replace(credentials).map_err(|error| error.to_string())) {
         Ok(()) => {
             let what = format!("the certificate of this node was renewed, and is valid until {until}");

@@ -24,6 +24,7 @@
 //!   names the version, so that a second proposal does nothing.
 
 mod acme;
+pub mod backup;
 mod certificates;
 mod check;
 mod clock;

@@ -34,7 +34,7 @@ pub(super) fn store(shared: &Shared) -> bool {
     result.is_ok()
 }
 
-/// Deletes the marker of an earlier identity.
+/// Deletes the marker of an earlier identity, which must not stick to the new one.
 pub(super) fn clear(directory: &Path) -> Result<(), CredentialsError> {
     let file = directory.join(MARKER_FILE);
     match fs::remove_file(&file) {

@@ -34,7 +34,7 @@ use super::store::redb::RedbStore;
 use crate::state::profiles::FORMER_MAX;
 use crate::state::{
     AcmeRecords, Certificates, Chronicle, ClientRecord, Configuration, FileContents, Kind, MemberRecord,
-    Members, Profiles, Servers,
+    Members, Profiles, Servers, State,
 };
 
 /// A node of the cluster.
@@ -106,6 +106,10 @@ pub(super) enum Order {
     Take(Input),
     /// Client records are queued.
     SoftWaiting,
+    /// Replies with the applied state, unless the log is incomplete.
+    CopyState {
+        reply: oneshot::Sender<Option<State>>,
+    },
     /// Closes the log for another process of this node, and then replies.
     Suspend {
         reply: oneshot::Sender<()>,

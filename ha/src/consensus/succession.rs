@@ -66,7 +66,10 @@ impl Handle {
     }
 
     /// Sends an order to the raft thread, and waits until it is done.
-    async fn run_order(&self, order: impl Fn(oneshot::Sender<()>) -> Order) -> Result<(), String> {
+    pub(super) async fn run_order<T>(
+        &self,
+        order: impl Fn(oneshot::Sender<T>) -> Order,
+    ) -> Result<T, String> {
         let done = async {
             loop {
                 let (reply, done) = oneshot::channel();

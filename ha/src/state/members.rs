@@ -354,6 +354,16 @@ impl Members {
         }
     }
 
+    pub(super) fn forget_tokens(&mut self) {
+        self.tokens.clear();
+    }
+
+    /// Makes `first` the only member, and returns the former ones.
+    pub(super) fn replace_all(&mut self, first: MemberRecord) -> Vec<MemberRecord> {
+        assert_eq!(first.id, self.next_id(), "a number is never reused");
+        std::mem::replace(self, Self::of([first])).members.into_values().collect()
+    }
+
     pub(super) fn last_id(&self) -> u64 {
         self.last_id
     }

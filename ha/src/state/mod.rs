@@ -4,6 +4,7 @@
 //! equal states.
 
 pub mod acme;
+mod backup;
 pub mod bans;
 pub mod certificates;
 pub mod chronicle;

@@ -167,9 +167,11 @@ pub(super) fn without_address(config: &NodeConfig) -> Option<String> {
     all.all(is_absent).then(|| format!("this machine does not have the address {}", own.address.ip()))
 }
 
-fn to_api_error(error: JoinError) -> ApiError {
+pub(super) fn to_api_error(error: JoinError) -> ApiError {
     let code = match &error {
-        JoinError::Refused(_) | JoinError::Member { .. } | JoinError::Log(_) => ErrorCode::Refused,
+        JoinError::Refused(_) | JoinError::Member { .. } | JoinError::Log(_) | JoinError::Authority(_) => {
+            ErrorCode::Refused
+        }
         JoinError::Unreachable { .. } => ErrorCode::Unreachable,
         JoinError::Files(_) | JoinError::Internal(_) => ErrorCode::Error,
     };

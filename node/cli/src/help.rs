@@ -13,7 +13,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Observe", &["status", "top", "events", "why"]),
     ("Traffic", &["service", "server", "connections", "clients", "ban"]),
     ("Failover and maintenance", &["vip", "node", "switchover", "drill", "upgrade", "forward"]),
-    ("Cluster and access", &["cluster", "token", "access"]),
+    ("Cluster and access", &["cluster", "token", "access", "backup", "restore"]),
     ("Other", &["report", "completions", "version"]),
 ];
 
@@ -32,13 +32,14 @@ const UNUSED_OPTIONS: [(&[&str], &[&str]); 3] = [
             "config from-pen",
             "cluster init",
             "cluster join",
+            "restore",
             "vip replay",
             "forward",
             "access hash",
         ],
     ),
     // A node refuses to grant access through a remote connection.
-    (&["node", "identity"], &["token", "access"]),
+    (&["node", "identity"], &["token", "access", "backup"]),
     (&["output", "json"], &["run", "completions", "version", "top", "config schema", "config from-pen"]),
 ];
 

@@ -4,6 +4,7 @@
 //! `guard` to the crates below.
 
 mod access;
+mod backup;
 mod ban;
 mod certificate;
 mod client;
@@ -34,6 +35,7 @@ mod replay;
 mod report;
 mod server;
 mod server_address;
+mod server_group;
 mod server_wait;
 mod service;
 mod status;
@@ -130,6 +132,10 @@ enum Command {
     Token(token::TokenArgs),
     /// Grant access to the API or the page from other machines
     Access(access::AccessArgs),
+    /// Write all that the cluster needs into one file, while it runs
+    Backup(backup::BackupArgs),
+    /// Bring a lost cluster back from a backup, on a machine without state
+    Restore(backup::restore::RestoreArgs),
     /// List, store and renew certificates
     Certificate(certificate::CertificateArgs),
     /// List and store the passwords that health checks, hooks and ACME use
@@ -411,6 +417,8 @@ fn dispatch(command: &Command, session: &mut Session<'_>) -> CommandResult {
         Command::Cluster(args) => cluster::run(args, session),
         Command::Token(args) => token::run(args, session),
         Command::Access(args) => access::run(args, session),
+        Command::Backup(args) => backup::run(args, session),
+        Command::Restore(args) => backup::restore::run(args, session),
         Command::Certificate(args) => certificate::run(args, session),
         Command::Password(args) => certificate::password::run(args, session),
         Command::Service(args) => service::run(args, session),

@@ -1,5 +1,6 @@
 //! The changes of a node or a cluster that involve several features.
 
+pub mod backup;
 pub mod configuration;
 pub mod drain;
 pub mod drill;

@@ -101,6 +101,11 @@ impl Layout {
         (self.is_standalone || self.node_file.ends_with(NODE_FILE)).then(|| self.source.clone())
     }
 
+    /// The node file with which this process has started.
+    pub(super) fn node_text(&self) -> Option<String> {
+        cygnet_config::text_of(self.node_bytes.as_ref()?).ok()
+    }
+
     pub(super) fn has_new_node_file(&self) -> bool {
         std::fs::read(&self.node_file).ok() != self.node_bytes
     }

@@ -16,6 +16,7 @@ use super::routes;
 use super::standalone::{Directory, Reloader};
 use super::start::Parts;
 use crate::base::api;
+use crate::operations::backup::{self, Backups};
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::operations::configuration::working_copies::Bases;
 use crate::operations::upgrade::{self, UpgradeState, Upgrader};
@@ -30,6 +31,7 @@ pub(super) struct Node {
     pub(super) traffic: Option<Arc<Traffic>>,
     pub(super) reloader: Arc<Reloader>,
     pub(super) upgrader: Arc<Upgrader>,
+    backups: Arc<Backups>,
     layout: Layout,
     features: Arc<FeatureHandles>,
     operations: Arc<Operations>,
@@ -62,6 +64,14 @@ impl Node {
                 expiry: features.servers.expiry.clone(),
                 cluster_file,
             }),
+            backups: Arc::new(Backups {
+                node: features.node.clone(),
+                peers: features.peers.clone(),
+                node_file: std::path::absolute(&layout.node_file)
+                    .unwrap_or_else(|_| layout.node_file.clone()),
+                node_text: layout.node_text(),
+                source: layout.own_files(),
+            }),
             layout,
             features,
             operations,
@@ -78,6 +88,7 @@ impl Node {
     pub(super) fn router(&self) -> Router {
         let upgrader = self.upgrader.clone();
         let mut all = vec![
+            backup::routes(self.backups.clone()),
             routes::routes(routes::Handles {
                 layout: self.layout.clone(),
                 reloader: self.reloader.clone(),
@@ -104,6 +115,7 @@ impl Node {
         let mut tasks = Tasks::new(self.context.clone());
         self.operations.start_tasks(&mut tasks, &self.features, network, running);
         let requests = Arc::new(PeerRequests {
+            backups: self.backups.clone(),
             features: self.features.clone(),
             operations: self.operations.clone(),
             stats: self.reporting.stats.clone(),

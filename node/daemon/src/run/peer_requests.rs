@@ -9,6 +9,7 @@ use super::operations::Operations;
 use crate::base::costly;
 use crate::features::health::{self, connect_test};
 use crate::features::{connections, verdict};
+use crate::operations::backup::Backups;
 use crate::operations::configuration;
 use crate::operations::switchover::{self, SwitchoverApi as _};
 use crate::reporting::stats::Statistics;
@@ -17,6 +18,7 @@ use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::{parsed, running};
 
 pub(super) struct PeerRequests {
+    pub(super) backups: Arc<Backups>,
     pub(super) features: Arc<FeatureHandles>,
     pub(super) operations: Arc<Operations>,
     pub(super) stats: Arc<Statistics>,
@@ -84,6 +86,9 @@ impl PeerRequests {
             }
             PeerRequest::Votes(query) => {
                 Ok(PeerResponse::Votes(verdict::exchange::serve(&servers.verdicts, query).await))
+            }
+            PeerRequest::NodeFile => {
+                Ok(PeerResponse::NodeFile(self.backups.node_text.clone().ok_or("it has no node file")?))
             }
             PeerRequest::CheckDrain => Ok(PeerResponse::DrainObjection(drain.objection())),
             PeerRequest::PendingDrain(drain) => {

@@ -4,6 +4,7 @@
 pub mod access;
 pub mod acme;
 pub mod attachments;
+pub mod backup;
 pub mod bans;
 pub mod certificates;
 pub mod clients;

@@ -21,8 +21,9 @@ use super::types::{ApiError, ErrorCode};
 /// Requests that change nothing although they have a body.
 const READ_ONLY_POSTS: [&str; 2] = ["/v1/config/check", "/v1/config/diff"];
 
-/// The routes that give access to others. A machine that joins with a token gets the key of the authority.
-const ACCESS_GRANTING_ROUTES: [&str; 2] = ["/v1/access", "/v1/cluster/tokens"];
+/// The routes that give access to others. A machine that joins with a token gets the key of the authority, and a
+/// backup has it.
+const ACCESS_GRANTING_ROUTES: [&str; 3] = ["/v1/access", "/v1/backup", "/v1/cluster/tokens"];
 
 /// The client of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]

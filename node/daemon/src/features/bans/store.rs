@@ -18,7 +18,7 @@ use crate::shared::context::NodeContext;
 use crate::shared::deferred;
 
 /// The file with the pending writes, in the state directory.
-const FILE: &str = "pending-bans";
+pub(crate) const FILE: &str = "pending-bans";
 
 /// Maximum number of networks in the pending writes: enough to replace a full list.
 const PENDING_MAX: usize = 2 * BANS_MAX;

@@ -20,7 +20,7 @@ use crate::shared::replica::Overlay;
 use crate::types::servers::DrainSetting;
 
 /// The file with the pending settings, in the state directory.
-const FILE: &str = "pending-drains";
+pub(crate) const FILE: &str = "pending-drains";
 
 const REFUSED: Fault = Fault::warning(
     "node",

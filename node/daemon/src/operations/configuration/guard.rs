@@ -192,6 +192,16 @@ pub fn needed_files(cluster: &ClusterConfig) -> BTreeSet<&Path> {
     paths.filter(|path| SharedFile::of(path).is_none()).collect()
 }
 
+/// Those of the [`needed_files`] that a node loads: no programs, logs or served directories.
+pub(crate) fn loaded_files(cluster: &ClusterConfig) -> BTreeSet<&Path> {
+    let logs: HashSet<&Path> = cluster.services.iter().filter_map(log_file).collect();
+    let paths = resources(cluster).into_iter().filter_map(|resource| match resource {
+        Resource::HttpFile(HttpFile::Root, _) | Resource::Program(_) | Resource::HostName(..) => None,
+        Resource::File(path) | Resource::HttpFile(_, path) => Some(path),
+    });
+    paths.filter(|path| !logs.contains(path) && SharedFile::of(path).is_none()).collect()
+}
+
 /// Something outside of its text that the checks of a configuration look at.
 #[derive(PartialEq, Eq, Hash)]
 enum Resource<'c> {

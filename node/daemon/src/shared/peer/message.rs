@@ -62,6 +62,8 @@ pub(crate) enum PeerRequest {
     StatsFrom(Subject),
     /// Report the history that that node has recorded of a service, or of the cluster.
     History(Option<String>),
+    /// Send the node file, for a backup.
+    NodeFile,
     /// Run the checks of a drain of that node, and change nothing.
     CheckDrain,
     /// Apply a setting that cannot be committed now.
@@ -99,6 +101,7 @@ pub(crate) enum PeerResponse {
     Responses(Vec<ResponseCount>),
     Stats(Reading),
     History(Vec<Point>),
+    NodeFile(String),
     DrainObjection(Option<String>),
     DrainApplied,
     /// The error, if the node does not enforce all bans.
