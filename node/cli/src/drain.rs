@@ -1,13 +1,17 @@
-//! `cygnet connections remaining`, and the hint for `cygnet drain`.
+//! `cygnet connections remaining`, the wait of `cygnet node drain`, and the hint for `cygnet drain`.
+
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use cygnet_base::vip::{AtDeadline, LeftView};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::counts::plural;
 use cygnet_daemon::types::drain::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection, LeftProtocol};
 
 use super::Session;
 use super::client::with_query;
+use super::counts::{OUTAGE_MAX, POLL_INTERVAL};
 use super::exit::{CommandResult, Exit};
 use super::output::{Cell, ColumnSpec, Table, or_dash};
 
@@ -50,9 +54,8 @@ pub(super) fn list_remaining(
     let all = if session.screen.shortens() { DEFAULT_LISTED } else { DRAIN_LISTED_MAX };
     let query = [("limit", Some(limit.unwrap_or(all).to_string()))];
     let response: Drains = session.client.get(&with_query("/v1/drain", &query))?;
-    let none_left =
-        response.drains.iter().all(|drain| drain.left.left == 0 && (!flows || drain.left.flows == 0));
-    let exit = if none_left && response.active.is_empty() { Exit::Ok } else { Exit::Differs };
+    let has_flows = *flows && response.drains.iter().any(|drain| drain.left.flows > 0);
+    let exit = if obstacles(&response).is_empty() && !has_flows { Exit::Ok } else { Exit::Differs };
     if session.screen.write_if_json(&response)? {
         return Ok(exit);
     }
@@ -90,6 +93,41 @@ pub(super) fn list_remaining(
         session.screen.line(&format!("{listed} of {left}; more: --limit {left}"))?;
     }
     Ok(exit)
+}
+
+/// Why a stop of the node would break connections.
+fn obstacles(Drains { active, drains, .. }: &Drains) -> Vec<String> {
+    let open = drains.iter().filter(|drain| drain.left.left > 0);
+    let open =
+        open.map(|drain| format!("{} of vip {} still open", plural(drain.left.left as u64), drain.vip));
+    active.iter().map(|vip| format!("it still has vip {vip}")).chain(open).collect()
+}
+
+/// Polls until the node has neither an address nor a connection through one.
+pub(super) fn wait_until_none_remain(timeout: Duration, session: &Session<'_>) -> Result<(), ApiError> {
+    let started = Instant::now();
+    let mut responded = started;
+    loop {
+        match session.client.get::<Drains>("/v1/drain?limit=0") {
+            Ok(response) => {
+                responded = Instant::now();
+                let obstacles = obstacles(&response);
+                if obstacles.is_empty() {
+                    return Ok(());
+                }
+                if started.elapsed() >= timeout {
+                    let time = humantime::format_duration(timeout);
+                    let error =
+                        format!("{} is not idle after {time}: {}", response.node, obstacles.join("; "));
+                    let remedy = "the drain stays; wait again, or see `cygnet connections remaining` and `cygnet connections close`";
+                    return Err(ApiError::new(ErrorCode::TimedOut, error, remedy));
+                }
+            }
+            Err(_) if responded.elapsed() < OUTAGE_MAX && started.elapsed() < timeout => {}
+            Err(error) => return Err(error),
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
 }
 
 /// Describes the deadline and its action, as the end of a line.

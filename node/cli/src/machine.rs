@@ -1,11 +1,10 @@
 //! `cygnet server drain` and `ready` for a whole machine, which may have servers of many services.
 
-use std::collections::BTreeMap;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::counts::Drain;
-use super::exit::{CommandResult, Exit};
+use super::exit::{CommandResult, Exit, Stop};
 use super::server::SetArgs;
 use super::{Session, server_wait};
 use cygnet_daemon::base::api::types::Admin;
@@ -46,8 +45,19 @@ pub(super) fn ready(which: &SetArgs, wait: Option<Duration>, session: &mut Sessi
     if request.dry_run {
         return Ok(exit);
     }
+    let wanted = set.servers.iter().map(|one| (&*one.service, &*one.server)).collect();
+    wait_for_ready(&set.machine, &wanted, wait, session)?;
+    Ok(exit)
+}
+
+/// Names the `wanted` servers that are still drained on their own, and waits for the others.
+pub(super) fn wait_for_ready(
+    name: &str,
+    wanted: &BTreeSet<(&str, &str)>,
+    wait: Option<Duration>,
+    session: &mut Session<'_>,
+) -> Result<(), Stop> {
     let ServerList { servers } = session.client.get("/v1/servers")?;
-    let wanted: HashSet<(&str, &str)> = set.servers.iter().map(|one| (&*one.service, &*one.server)).collect();
     let is_there = |server: &&ServerView| wanted.contains(&(&*server.service, &*server.name));
     let (left, ready): (Vec<_>, Vec<_>) = servers
         .iter()
@@ -59,11 +69,10 @@ pub(super) fn ready(which: &SetArgs, wait: Option<Duration>, session: &mut Sessi
         session.screen.print_advice("", 2, &what, &format!("cygnet server ready {service} {name}"))?;
     }
     let ready: Vec<_> = ready.iter().map(|server| (&*server.service, &*server.name)).collect();
-    server_wait::until_up(&set.machine, &ready, wait, session)?;
-    Ok(exit)
+    server_wait::until_up(name, &ready, wait, session)
 }
 
-fn build_request(which: &SetArgs, admin: Admin, session: &Session<'_>) -> SetMachine {
+pub(super) fn build_request(which: &SetArgs, admin: Admin, session: &Session<'_>) -> SetMachine {
     SetMachine {
         machine: which.server.clone(),
         admin,

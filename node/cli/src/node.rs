@@ -1,11 +1,14 @@
 //! `cygnet node`.
 
+use std::io;
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 
-use super::Session;
 use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, Table, or_dash};
 use super::switchover::{broken_flows, connection_effect, facts_after_upgrades};
+use super::{Session, wait};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::Admin;
 use cygnet_daemon::reporting::status::Status;
@@ -25,12 +28,22 @@ enum Verb {
     #[command(after_help = "Example: cygnet node list")]
     List,
     /// Take this node out of service: it gives up its addresses and takes none
-    #[command(after_help = "Example: cygnet node drain --comment 'new disk'\n\n\
+    #[command(
+        after_help = "Example: cygnet node drain --comment 'new kernel' --yes --wait=30m && reboot\n\n\
                             The setting is stored in a local file, across restarts and without a quorum, until \
                             `cygnet node ready`. Its addresses are handed over first, as by `switchover`: running connections and UDP flows \
                             go on through the node while it runs. If they cannot be kept, the drain is refused. \
-                            --force drains anyway, and names the connections that break.")]
-    Drain(DrainArgs),
+                            --force drains anyway, and names the connections that break."
+    )]
+    Drain {
+        #[command(flatten)]
+        args: DrainArgs,
+        /// Wait until this node has no address and no connection through one, at most 10m or this time; exits with 7 if some
+        /// are left. UDP flows do not count
+        #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = wait::DRAIN_DEFAULT,
+              value_parser = wait::parse_timeout, conflicts_with = "dry_run")]
+        wait: Option<Duration>,
+    },
     /// Run beside another balancer: take no port and no address, but keep connections alive when an address moves
     #[command(after_help = "Example: cygnet node coexist\n\n\
                             For the change-over from keepalived or ucarp (docs/migrate/change-over.md). The setting is stored like a drain, \
@@ -69,11 +82,11 @@ struct DrainArgs {
 pub(super) fn run(args: &NodeArgs, session: &mut Session<'_>) -> CommandResult {
     match args.verb.as_ref().unwrap_or(&Verb::List) {
         Verb::List => list(session),
-        Verb::Drain(args) => drain(args, false, session),
-        Verb::Coexist(args) => drain(args, true, session),
+        Verb::Drain { args, wait } => drain(args, false, *wait, session),
+        Verb::Coexist(args) => drain(args, true, None, session),
         Verb::Ready { force, dry_run } => {
             let request = build_request(Admin::Ready, session);
-            send_change(&SetNode { force: *force, dry_run: *dry_run, ..request }, session)
+            send_change(&SetNode { force: *force, dry_run: *dry_run, ..request }, None, session)
         }
     }
 }
@@ -127,12 +140,12 @@ fn state_cell(member: &MemberFacts, status: &Status) -> Cell {
     }
 }
 
-fn drain(args: &DrainArgs, watch: bool, session: &mut Session<'_>) -> CommandResult {
+fn drain(args: &DrainArgs, watch: bool, wait: Option<Duration>, session: &mut Session<'_>) -> CommandResult {
     let (comment, force) = (args.comment.clone(), args.force);
     let request = SetNode { watch, comment, force, ..build_request(Admin::Drain, session) };
     let dry = SetNode { dry_run: true, ..request.clone() };
     if args.dry_run {
-        return send_change(&dry, session);
+        return send_change(&dry, None, session);
     }
     if !force {
         facts_after_upgrades(session)?;
@@ -148,7 +161,7 @@ fn drain(args: &DrainArgs, watch: bool, session: &mut Session<'_>) -> CommandRes
         );
         session.confirm(args.yes, &question)?;
     }
-    send_change(&request, session)
+    send_change(&request, wait, session)
 }
 
 /// The effect of a drain on clients, for the confirmation prompt.
@@ -172,13 +185,23 @@ fn describe_impact(first: &NodeSet) -> String {
     }
 }
 
-/// Sends the change, and prints its effects.
-fn send_change(request: &SetNode, session: &mut Session<'_>) -> CommandResult {
+/// Sends the change, prints its effects, and waits for the end of the connections.
+fn send_change(request: &SetNode, wait: Option<Duration>, session: &mut Session<'_>) -> CommandResult {
     let set: NodeSet = session.client.post("/v1/node", request)?;
-    let exit = if request.dry_run && set.changed { Exit::Differs } else { Exit::Ok };
-    if session.screen.write_if_json(&set)? {
-        return Ok(exit);
+    if !session.screen.is_json() {
+        print_effects(&set, request, session)?;
+        session.screen.out.flush()?;
     }
+    if let Some(timeout) = wait {
+        super::drain::wait_until_none_remain(timeout, session)?;
+    }
+    if !session.screen.write_if_json(&set)? && wait.is_some() {
+        session.screen.line(&format!("{} is idle, and can be stopped", set.node))?;
+    }
+    Ok(if request.dry_run && set.changed { Exit::Differs } else { Exit::Ok })
+}
+
+fn print_effects(set: &NodeSet, request: &SetNode, session: &mut Session<'_>) -> io::Result<()> {
     let word = match set.admin {
         Admin::Drain if set.watch => "set to coexist",
         Admin::Drain => "drained",
@@ -225,5 +248,5 @@ fn send_change(request: &SetNode, session: &mut Session<'_>) -> CommandResult {
             "another daemon here holds {names}: move it there, unless it runs `cygnet vip check`"
         ))?;
     }
-    Ok(exit)
+    Ok(())
 }

@@ -12,13 +12,14 @@ use super::client::with_query;
 use super::counts::{self, Drain, WithCounts};
 use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, ColumnSpec, Screen, Table, or_dash};
-use super::{Session, machine, server_address, server_wait, wait};
+use super::{Session, machine, server_address, server_group, server_wait, wait};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
 use cygnet_daemon::features::servers::routes::known_server;
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::counts::{CountsQuery, Upstream};
 use cygnet_daemon::types::health::CheckView;
+use cygnet_daemon::types::machines::{MachineSet, SetMachine};
 use cygnet_daemon::types::servers::{ServerList, ServerView, SetServer};
 
 /// With more servers than this, a terminal only shows those with problems and the busiest, [`SERVERS_SHOWN`]
@@ -27,8 +28,6 @@ const SERVERS_MAX: usize = 40;
 const SERVERS_SHOWN: usize = 16;
 /// Maximum number of lines below the table on a terminal.
 const CAUSES_SHOWN: usize = 8;
-/// The default of `--wait`.
-const DEFAULT_WAIT: &str = "10m";
 
 /// `cygnet server`.
 #[derive(Debug, Args)]
@@ -49,47 +48,59 @@ enum Verb {
         #[arg(long)]
         failed: bool,
     },
-    /// Send no new clients to a server, or to a whole machine, on all nodes; existing connections continue
+    /// Send no new clients to servers, or to whole machines, on all nodes; existing connections continue
     #[command(
-        after_help = "Examples:\n  cygnet server drain web s1                            # one server of one service\n  \
+        override_usage = "cygnet server drain [OPTIONS] [SERVICE] <SERVER>...",
+        after_help = "Examples:\n  cygnet server drain web s1 s2                         # two servers of one service\n  \
                             cygnet server drain 10.0.0.11:8080                    # this address and port, in all services\n  \
                             cygnet server drain db3 --move --comment 'new disk'   # the machine, in all services\n  \
                             cygnet server drain db3 --wait=30m && ssh db3 reboot"
     )]
     Drain(DrainArgs),
-    /// Send clients to a drained server or machine again, on all nodes; or the refused writers of a service to its deposed primary
-    #[command(after_help = "Examples:\n  cygnet server ready web s1\n  cygnet server ready db3 --wait")]
+    /// Send clients to drained servers or machines again, on all nodes; or the refused writers of a service to its deposed primary
+    #[command(
+        override_usage = "cygnet server ready [OPTIONS] [SERVICE] <SERVER>...",
+        after_help = "Examples:\n  cygnet server ready web s1\n  cygnet server ready db3 db4 --wait"
+    )]
     Ready(ReadyArgs),
 }
 
-#[derive(Debug, Args)]
-#[command(allow_missing_positional = true)]
+/// One server or machine.
 pub(super) struct SetArgs {
-    /// The service; omit it for all services
+    /// `None` for all services.
     pub(super) service: Option<String>,
-    /// The server, or its address and port. Without a service, a name or an address without a port means the whole machine
     pub(super) server: String,
+    pub(super) yes: bool,
+    pub(super) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+struct Selection {
+    /// The servers, by name or by address and port. The name of a service before them limits the command to that service.
+    /// Without one, a name or an address without a port means the whole machine
+    #[arg(required = true, value_name = "SERVER")]
+    words: Vec<String>,
     /// Do not ask for confirmation, even if a service loses its last server
     #[arg(short, long)]
-    pub(super) yes: bool,
+    yes: bool,
     /// Only show what would change; exits with 3 if anything would
     #[arg(long)]
-    pub(super) dry_run: bool,
+    dry_run: bool,
 }
 
 #[derive(Debug, Args)]
 struct DrainArgs {
     #[command(flatten)]
-    which: SetArgs,
+    which: Selection,
     /// Also send connected and remembered clients to other servers (only for a whole machine)
-    #[arg(long = "move", conflicts_with = "service")]
+    #[arg(long = "move")]
     moves: bool,
     /// The reason, for other operators (only for a whole machine)
-    #[arg(long, value_name = "TEXT", default_value = "", conflicts_with = "service")]
+    #[arg(long, value_name = "TEXT", default_value = "")]
     comment: String,
     /// Wait until no node and no old process has a connection there, at most 10m or this time; exits with 7 if some are
     /// left or cannot be counted
-    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = DEFAULT_WAIT,
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = wait::DRAIN_DEFAULT,
           value_parser = wait::parse_timeout, conflicts_with = "dry_run")]
     wait: Option<Duration>,
 }
@@ -97,37 +108,37 @@ struct DrainArgs {
 #[derive(Debug, Args)]
 struct ReadyArgs {
     #[command(flatten)]
-    which: SetArgs,
+    which: Selection,
     /// Wait until the server is up and its health checks pass, at most 10m or this time; exits with 7 if they do not
-    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = DEFAULT_WAIT,
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = wait::DRAIN_DEFAULT,
           value_parser = wait::parse_timeout, conflicts_with = "dry_run")]
     wait: Option<Duration>,
 }
 
 pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> CommandResult {
     let Some(verb) = &args.verb else { return list(None, false, session) };
-    let exit = match verb {
+    let (which, admin, moves, comment, wait) = match verb {
         Verb::List { service, failed } => return list(service.as_deref(), *failed, session),
-        Verb::Drain(DrainArgs { which, moves, comment, wait }) if which.names_address(session)? => {
-            if *moves || !comment.is_empty() {
-                let error =
-                    format!("--move and --comment are for a whole machine, and {} is a server", which.server);
-                let remedy = "leave them out, or name the machine without a port";
-                return Err(ApiError::new(ErrorCode::Usage, error, remedy).into());
-            }
-            server_address::set(which, Admin::Drain, *wait, session)
+        Verb::Drain(DrainArgs { which, moves, comment, wait }) => {
+            (which, Admin::Drain, *moves, comment.clone(), *wait)
         }
-        Verb::Ready(ReadyArgs { which, wait }) if which.names_address(session)? => {
-            server_address::set(which, Admin::Ready, *wait, session)
+        Verb::Ready(ReadyArgs { which, wait }) => (which, Admin::Ready, false, String::new(), *wait),
+    };
+    let each = which.split(session)?;
+    let first = &each[0];
+    let setting = SetMachine { moves, comment, ..machine::build_request(first, admin, session) };
+    let exit = match &first.service {
+        _ if each.len() > 1 => server_group::set(&each, &setting, wait, session),
+        _ if first.names_address(session)? => {
+            refuse_machine_options(&setting, &first.server)?;
+            server_address::set(first, admin, wait, session)
         }
-        Verb::Drain(DrainArgs { which, moves, comment, wait }) => match &which.service {
-            Some(service) => set(service, which, Admin::Drain, *wait, session),
-            None => machine::drain(which, *moves, comment, *wait, session),
-        },
-        Verb::Ready(ReadyArgs { which, wait }) => match &which.service {
-            Some(service) => set(service, which, Admin::Ready, *wait, session),
-            None => machine::ready(which, *wait, session),
-        },
+        Some(service) => {
+            refuse_machine_options(&setting, &first.server)?;
+            set(service, first, admin, wait, session)
+        }
+        None if admin == Admin::Drain => machine::drain(first, moves, &setting.comment, wait, session),
+        None => machine::ready(first, wait, session),
     }?;
     if !session.screen.is_json()
         && let Ok(Status { facts, .. }) = session.client.get("/v1/status")
@@ -138,9 +149,59 @@ pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> CommandResult
     Ok(exit)
 }
 
+/// Fails for the options that only a whole machine takes.
+pub(super) fn refuse_machine_options(setting: &SetMachine, server: &str) -> Result<(), ApiError> {
+    if !setting.moves && setting.comment.is_empty() {
+        return Ok(());
+    }
+    let error = format!("--move and --comment are for a whole machine, and {server} is a server");
+    Err(ApiError::new(
+        ErrorCode::Usage,
+        error,
+        "leave them out, or name the machine without a service and a port",
+    ))
+}
+
+impl Selection {
+    /// One entry for each server or machine; there is at least one.
+    fn split(&self, session: &Session<'_>) -> Result<Vec<SetArgs>, ApiError> {
+        let (service, servers) = match &self.words[..] {
+            [first, rest @ ..] if !rest.is_empty() && is_service(first, session)? => (Some(first), rest),
+            all => (None, all),
+        };
+        let Self { yes, dry_run, .. } = *self;
+        let one =
+            |server: &String| SetArgs { service: service.cloned(), server: server.clone(), yes, dry_run };
+        Ok(servers.iter().map(one).collect())
+    }
+}
+
+/// Whether the first of several words means a service. Its name takes precedence over that of a machine. A word that is
+/// neither may be a service that has left the configuration, and still has drains.
+fn is_service(word: &str, session: &Session<'_>) -> Result<bool, ApiError> {
+    let ServerList { servers } = session.client.get("/v1/servers")?;
+    if servers.iter().any(|server| server.service == word) {
+        return Ok(true);
+    }
+    if word.parse::<IpAddr>().is_ok() || word.contains([':', '/']) {
+        return Ok(false);
+    }
+    let author = session.author.to_owned();
+    let request = SetMachine {
+        machine: word.to_owned(),
+        admin: Admin::Ready,
+        moves: false,
+        comment: String::new(),
+        dry_run: true,
+        author,
+    };
+    let found = session.client.post::<MachineSet>("/v1/machines", &request);
+    Ok(found.is_err_and(|error| error.code == ErrorCode::NotFound))
+}
+
 impl SetArgs {
     /// Whether the command names servers by their address. An IP address without a service names a machine.
-    fn names_address(&self, session: &Session<'_>) -> Result<bool, ApiError> {
+    pub(super) fn names_address(&self, session: &Session<'_>) -> Result<bool, ApiError> {
         let is_machine = self.service.is_none() && self.server.parse::<IpAddr>().is_ok();
         Ok(!is_machine && server_address::is_address(self.service.as_deref(), &self.server, &session.client)?)
     }
@@ -417,7 +478,7 @@ fn set(
             .map(|()| Exit::Differs);
     }
     let others = servers.iter().filter(|other| other.service == service && other.name != server.name);
-    if admin == Admin::Drain && !others.clone().any(ServerView::is_usable) {
+    if admin == Admin::Drain && !server.idle && !others.clone().any(ServerView::is_usable) {
         let question = format!("{name} is its last usable one: new clients may be refused. Drain it?");
         session.confirm(args.yes, &question)?;
     }

@@ -48,7 +48,7 @@ fn has_address(server: &ServerView, address: &str) -> bool {
 }
 
 /// The servers of one service or of all: those that have the address, of which there is at least one, and the others.
-fn find(
+pub(super) fn find(
     service: Option<&str>,
     address: &str,
     client: &Client,
@@ -65,7 +65,7 @@ fn find(
     Ok((found, others))
 }
 
-fn describe(server: &ServerView) -> String {
+pub(super) fn describe(server: &ServerView) -> String {
     format!("{} {}", server.service, server.name)
 }
 
@@ -159,15 +159,18 @@ pub(super) fn set(
 }
 
 /// The services whose usable servers are all among `drained`.
-fn left_without_server<'s>(drained: &'s [ServerView], others: &[ServerView]) -> Vec<&'s str> {
+pub(super) fn left_without_server<'s>(drained: &'s [ServerView], others: &[ServerView]) -> Vec<&'s str> {
     let served: BTreeSet<&str> =
         others.iter().filter(|other| other.is_usable()).map(|other| &*other.service).collect();
-    let services = drained.iter().filter(|server| server.is_usable()).map(|server| server.service.as_str());
+    let services = drained
+        .iter()
+        .filter(|server| server.is_usable() && !server.idle)
+        .map(|server| server.service.as_str());
     services.filter(|service| !served.contains(service)).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Sends every change, also one that looks needless: the list may be outdated, and only the node can find that out.
-fn commit(changes: &[SetServer], client: &Client) -> Result<(), ApiError> {
+pub(super) fn commit(changes: &[SetServer], client: &Client) -> Result<(), ApiError> {
     for (done, change) in changes.iter().enumerate() {
         client.post::<SetServer>("/v1/servers", change).map_err(|mut error| {
             if done > 0 {

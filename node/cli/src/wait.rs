@@ -3,6 +3,9 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+/// The time for draining a server or a node, and for a server's return.
+pub(super) const DRAIN_DEFAULT: &str = "10m";
+
 /// Parses the time. A number alone means seconds.
 pub(super) fn parse_timeout(text: &str) -> Result<Duration, humantime::DurationError> {
     text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text))
