@@ -295,7 +295,7 @@ fn a_failing_server_is_shown_with_the_reason_and_the_other_nodes_results() {
             what: check.describe(),
             state: "down from lb1 only".into(),
             cause: String::new(),
-            remedy: check.remedy(),
+            remedy: check.remedy("10.1.0.11:80"),
             here: true,
             spare: false,
             failed: false,

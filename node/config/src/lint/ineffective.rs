@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use super::Place;
 use crate::finding::{Cause, Finding};
 use crate::model::{
-    Algorithm, Clients, ClusterConfig, CountedFailures, Http, Listed, LogFormat, Selector, Service,
+    Algorithm, Clients, ClusterConfig, CountedFailures, Http, Idle, Listed, LogFormat, Selector, Service,
     TlsListen, TlsVersion,
 };
 use crate::text::problem::{CLUSTER_FILE, Problem};
@@ -65,7 +65,19 @@ pub(super) fn findings(cluster: &ClusterConfig) -> Vec<Finding> {
         )
     });
     let others = unused_lists(cluster).chain(of_local_checks(cluster));
-    others.map(|problem| Finding::new(Cause::NoEffect, problem)).chain(unmet).collect()
+    others
+        .map(|problem| Finding::new(Cause::NoEffect, problem))
+        .chain(unmet)
+        .chain(unused_services(cluster))
+        .collect()
+}
+
+/// A spare colour is meant to be unused, but a service that has lost its `listen` looks the same.
+fn unused_services(cluster: &ClusterConfig) -> Vec<Finding> {
+    let idle = cluster.idle_services();
+    let unused = cluster.services.iter().filter(|service| idle.get(&*service.name) == Some(&Idle::Unused));
+    let what = "the service is idle: it has no `listen`, and no rule or route leads to it";
+    unused.map(|service| Place::service(service).finding(Cause::NoEffect, what, "")).collect()
 }
 
 fn of_service(service: &Service, servers: Need) -> Vec<Dependency> {

@@ -11,6 +11,7 @@ mod forward;
 mod hook;
 mod hostname;
 mod http;
+mod idle;
 pub(crate) mod local_names;
 mod log;
 mod node;
@@ -47,6 +48,7 @@ pub use hostname::{AddressFamily, Dns, HostName, Resolve, host_names};
 pub use http::{
     Auth, Balance, ByteSize, Compress, Forwarded, Http, HttpFile, Redirect, Retry, SameSite, SiteTest,
 };
+pub use idle::Idle;
 pub use log::{LogFormat, LogTo};
 pub use node::{ApiRoles, Grantee, Member, NodeConfig, NodeVip, Remote, Source};
 pub use page::Page;

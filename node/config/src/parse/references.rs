@@ -95,6 +95,11 @@ impl References {
         self.routed.contains(service)
     }
 
+    /// Whether the file passes clients from one service to another, so that an edit of one word can choose a spare one.
+    pub(crate) fn has_routing(&self) -> bool {
+        !self.routed.is_empty()
+    }
+
     pub(crate) fn target(&self, own: &str, name: &str) -> Option<Fault> {
         match self.services.get(name) {
             None => self.service(name),

@@ -33,7 +33,8 @@ pub(crate) fn check(
 ) {
     refuse_loops(section, report, listeners);
     let name = word(section, "name").unwrap_or_default();
-    let needs_listen = !section.is_site() && !section.has("dsr") && !named.is_routed(&name);
+    let may_be_idle = named.has_routing() && service.is_none_or(can_be_target);
+    let needs_listen = !section.is_site() && !section.has("dsr") && !named.is_routed(&name) && !may_be_idle;
     if needs_listen && section.list("listen").is_empty() {
         let remedy = "add `listen = [\"192.0.2.100:80\"]`";
         section.fault(report, "listen", Fault::new("the service has no listening address", remedy));
@@ -61,6 +62,10 @@ pub(crate) fn check(
         http::refuse_contradictions(section, service, report);
         dsr::refuse_contradictions(section, service, report, named);
     }
+}
+
+fn can_be_target(service: &Service) -> bool {
+    service.transport != Transport::Udp && service.routes.is_empty()
 }
 
 /// Reports servers whose address is one of our own listeners, because connections to them would loop.

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_config::model::{ClusterConfig, DataPath, DsrBinding, Endpoint, Referrers, Server, Service, Vip};
+use cygnet_config::model::{
+    ClusterConfig, DataPath, DsrBinding, Endpoint, Idle, Referrers, Server, Service, Vip,
+};
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::Admission;
 
@@ -43,9 +45,16 @@ pub(crate) struct Inputs<'s> {
     pub(crate) hung_worker: Option<usize>,
 }
 
-/// Evaluates all services, including those that are only reached by routes of others.
+/// Evaluates all services, including those that are only reached by routes of others. Nobody expects an idle one to
+/// serve, unless it has a preview and a server that is not drained.
 pub(crate) fn inabilities_of(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> Inabilities {
-    let services = (cluster.services.iter())
+    let idle = cluster.idle_services();
+    let is_expected = |service: &&Service| match idle.get(&*service.name) {
+        None => true,
+        Some(Idle::Unused) => false,
+        Some(Idle::Preview) => !is_drained(service, inputs),
+    };
+    let services = (cluster.services.iter().filter(is_expected))
         .filter_map(|service| inability(service, inputs).map(|inability| (service.name.clone(), inability)));
     let programs = cluster.vips.iter().filter_map(|vip| {
         let why = (inputs.program_problem)(vip)?;
@@ -62,6 +71,12 @@ pub(crate) fn inabilities_of(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> In
         }
     }
     all
+}
+
+fn is_drained(service: &Service, inputs: &Inputs<'_>) -> bool {
+    let mut states = service.servers.iter().map(|server| (inputs.state)(service, server));
+    !service.servers.is_empty()
+        && states.all(|state| state.health == Health::Drained && state.cause == Cause::Operator)
 }
 
 /// Why this node cannot serve a service, whatever its servers do.
@@ -222,6 +237,24 @@ mod tests {
         assert_eq!(found.keys().collect::<Vec<_>>(), ["sso", "staff"]);
         assert_eq!(lost(&found), ["sso"]);
         assert_eq!(vips_of(&cluster, &cluster.referrers(), &cluster.services[0]), ["www"]);
+    }
+
+    #[test]
+    fn only_a_colour_that_gets_ordinary_clients_is_lost_when_it_is_drained() {
+        let colour = |name: &str| {
+            format!("[[service]]\nname = '{name}'\nservers = ['10.1.0.1:80']\nhttp.balance = 'request'\n")
+        };
+        let site = "[[site]]\nnames = ['shop']\ntls = false\nlisten = ['10.0.0.1:80']\n\
+            rule = [{ clients = ['10.9.0.0/16'], service = 'preview' }, { service = 'live' }]\n";
+        let cluster =
+            parse_cluster(&(["live", "preview", "spare"].map(colour).concat() + site), "c").unwrap();
+        let lost = |state| {
+            Vec::from_iter(
+                inabilities_of(&cluster, &Inputs { state: &move |_, _| state, ..well() }).into_keys(),
+            )
+        };
+        assert_eq!(lost(DRAINED), ["live"]);
+        assert_eq!(lost(DOWN), ["live", "preview"]);
     }
 
     #[test]

@@ -266,6 +266,7 @@ pub(crate) fn facts() -> Facts {
 pub(crate) fn server(name: &str, last: u8) -> ServerView {
     ServerView {
         agent: None,
+        idle: false,
         same_port: false,
         service: "web".into(),
         name: name.into(),

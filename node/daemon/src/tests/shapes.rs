@@ -164,6 +164,7 @@ fn the_json_of_configuration_responses_is_stable() {
 fn the_json_of_server_and_client_responses_is_stable() {
     let server = ServerView {
         agent: None,
+        idle: false,
         service: "web".into(),
         name: "s1".into(),
         address: "[2001:db8::1]:80".parse().unwrap(),

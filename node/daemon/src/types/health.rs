@@ -256,10 +256,13 @@ impl CheckView {
         self.elsewhere.iter().find(|other| is_settled && other.up == self.is_down())
     }
 
-    /// The remedy to show.
+    /// The remedy to show for the server at `address`.
     #[must_use]
-    pub fn remedy(&self) -> String {
+    pub fn remedy(&self, address: &str) -> String {
         match self.dissent() {
+            Some(other) if is_on_the_node(address) => {
+                format!("check the server on {}", if other.up { "this node" } else { &other.node })
+            }
             Some(other) if other.up => "check the network path from this node to the server".to_owned(),
             Some(other) => format!("check the network path from {} to the server", other.node),
             None => CHECK_THE_SERVER.to_owned(),
@@ -273,12 +276,19 @@ impl CheckView {
     }
 }
 
+/// Whether each node has its own server at this address, with no network in between.
+pub(crate) fn is_on_the_node(address: &str) -> bool {
+    address.starts_with('/') || address.parse().is_ok_and(|at: std::net::SocketAddr| at.ip().is_loopback())
+}
+
 /// The remedy for a server that fails for a reason of its own.
 pub(crate) const CHECK_THE_SERVER: &str = "check the server";
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const REMOTE: &str = "10.1.0.11:80";
 
     fn elsewhere(node: &str, up: bool) -> Elsewhere {
         Elsewhere { node: node.into(), up, age_ms: 300 }
@@ -301,7 +311,7 @@ mod tests {
         let why = "HTTP 503 instead of 200-399, for 12s, 3 of 3 failed";
         let reported = |elsewhere: Vec<Elsewhere>| {
             let view = CheckView { elsewhere, ..down() };
-            (view.describe(), view.remedy())
+            (view.describe(), view.remedy(REMOTE))
         };
         assert_eq!(reported(vec![]), (format!("down: {why}"), "check the server".into()));
         let one_sided = (
@@ -319,7 +329,10 @@ mod tests {
             ..CheckView::default()
         };
         assert_eq!(up.describe(), "up from here, down from lb2");
-        assert_eq!(up.remedy(), "check the network path from lb2 to the server");
+        assert_eq!(up.remedy(REMOTE), "check the network path from lb2 to the server");
+        for address in ["/run/app.sock", "127.0.0.1:9000", "[::1]:9000"] {
+            assert_eq!(up.remedy(address), "check the server on lb2");
+        }
     }
 
     #[test]
@@ -331,7 +344,7 @@ mod tests {
             elsewhere: vec![elsewhere("lb1", false)],
             ..down()
         };
-        assert_eq!([first.remedy(), second.remedy()], [CHECK_THE_SERVER; 2]);
+        assert_eq!([first.remedy(REMOTE), second.remedy(REMOTE)], [CHECK_THE_SERVER; 2]);
     }
 
     #[test]

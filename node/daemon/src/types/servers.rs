@@ -78,6 +78,9 @@ pub struct ServerView {
     /// The server is a backup that is not needed now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub backup: bool,
+    /// Ordinary clients do not reach the server's service, so all its servers may be drained.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub idle: bool,
     /// The server has lost the writers to another one, and has not been a replica since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deposed: bool,

@@ -82,8 +82,10 @@ fn predict(
     let usable = |server: &&ServerView| server.is_usable() && machine_of(server) != Some(address);
     let others: BTreeSet<&str> =
         servers.iter().filter(usable).map(|server| server.service.as_str()).collect();
-    let mut lost: Vec<&str> =
-        there().filter(|server| server.is_usable()).map(|server| server.service.as_str()).collect();
+    let mut lost: Vec<&str> = there()
+        .filter(|server| server.is_usable() && !server.idle)
+        .map(|server| server.service.as_str())
+        .collect();
     lost.retain(|service| !others.contains(service));
     lost.dedup();
     MachineSet {

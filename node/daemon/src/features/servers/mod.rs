@@ -83,6 +83,7 @@ impl Servers {
         let peers = if self.health.is_busy() { self.node.peer_reports() } else { Vec::new() };
         let running = Arc::clone(&self.node.running.borrow());
         let drained = drained_machines::drained_servers(&running.cluster, &running.made_from.machines);
+        let idle = running.cluster.idle_services();
         let by_name = running.cluster.services_by_name();
         let of_service = |service: &ServiceStats| {
             let configured = by_name.get(service.name.as_str()).copied();
@@ -109,6 +110,7 @@ impl Servers {
                     same_port: named.is_some_and(|named| named.same_port),
                     host: named.and_then(|named| Some(named.host.as_ref()?.name.clone())),
                     target: named.and_then(|named| named.target.clone()),
+                    idle: idle.contains_key(service.name.as_str()),
                     weight: server.weight,
                     max: server.max,
                     admin: if is_drained { Admin::Drain } else { Admin::Ready },

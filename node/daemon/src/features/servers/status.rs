@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use cygnet_config::model::{DataPath, Role, Service};
+use cygnet_config::model::{DataPath, Idle, Role, Service};
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::{Admin, Plan, ServicePlan};
 use cygnet_traffic::proxy::{ServerStats, ServiceStats};
@@ -53,6 +53,7 @@ fn selected(
     let peers = servers.node.peer_reports();
     let plan = servers.traffic.as_ref().map(|traffic| traffic.workers.plan());
     let (by_name, referrers) = (running.cluster.services_by_name(), running.cluster.referrers());
+    let idle = running.cluster.idle_services();
     let mut missing: HashMap<&str, Vec<IpAddr>> = HashMap::new();
     for (service, address) in &running.address_check.missing {
         missing.entry(service).or_default().push(*address);
@@ -77,13 +78,17 @@ fn selected(
             let enough = configured.min_usable.and_then(|enough| usize::try_from(enough).ok());
             service.servers_enough = enough.unwrap_or(service.servers_enough);
         }
+        let is_unused = idle.get(&*service.name) == Some(&Idle::Unused);
+        if is_unused || (idle.contains_key(&*service.name) && service.servers_drained == service.servers) {
+            service.servers_enough = 0;
+        }
         let has_role = configured.is_some_and(|configured| configured.role() != Role::Any);
         let is_checked = configured.is_none_or(|configured| configured.check.is_some());
         for (server, decision) in stats.servers.iter().zip(decisions) {
             let check = is_checked
                 .then(|| servers.health.cluster_view(&peers, &service.name, &server.name))
                 .flatten();
-            if service.troubles.len() < TROUBLES_SHOWN && !server.on_demand {
+            if service.troubles.len() < TROUBLES_SHOWN && !server.on_demand && !is_unused {
                 service.troubles.extend(server_problem(
                     servers,
                     (&service.name, has_role),
@@ -256,13 +261,13 @@ fn server_problem(
         ),
         (Health::Starting, _) => (true, format!("starting: {}", reason()), "wait for it".to_owned()),
         (Health::Down, _) => match check {
-            Some(check) if check.is_down() => (true, check.describe(), check.remedy()),
+            Some(check) if check.is_down() => (true, check.describe(), check.remedy(&server.address)),
             Some(_) => (true, format!("in an unknown role: {}", reason()), "cygnet events".to_owned()),
             None => (true, servers.health.connect_failure(service, &server.name)?.describe(), at_server()),
         },
         (Health::Up | Health::Unchecked, _) => {
             let check = check.filter(|check| check.is_down_elsewhere() && decision.health == Health::Up)?;
-            (false, check.describe(), check.remedy())
+            (false, check.describe(), check.remedy(&server.address))
         }
     };
     let failed = decision.health == Health::Full || (has_role && decision.health.is_trouble());

@@ -14,6 +14,7 @@ use crate::features::certificates::expiry::renewal;
 use crate::types::acme::is_acme;
 use crate::types::facts::{CertificateFacts, Facts, MemberFacts, ServiceFacts, Trouble, own_unable};
 use crate::types::findings::{Findings, Reason, VIP, Verdict, degraded, down, named, node, note, subject};
+use crate::types::health::is_on_the_node;
 use crate::types::obstacle::Obstacle;
 use crate::types::report::NodeReport;
 use crate::types::trouble_state::TroubleState;
@@ -316,7 +317,8 @@ fn check_servers(facts: &Facts, found: &mut Findings) {
     }
     let all = |service: &ServiceFacts| service.servers > 0 && service.unable == Some(Obstacle::NoServer);
     let whole = facts.services.iter().filter(|service| service.servers > 0).all(all);
-    if whole && hosts.len() > 2 {
+    let is_remote = hosts.values().flatten().all(|(_, trouble)| !is_on_the_node(&trouble.address));
+    if whole && is_remote && hosts.len() > 2 {
         let first = hosts.values().next().and_then(|lost| lost.first());
         let why =
             first.map_or_else(String::new, |(_, trouble)| format!(": {} is {}", trouble.host, trouble.what));
