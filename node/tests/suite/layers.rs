@@ -18,6 +18,7 @@ const ORDER: &[(&str, &[&str])] = &[(
         "clients",
         "ending",
         "outcome",
+        "failures",
         "http",
         "http2",
         "http3",

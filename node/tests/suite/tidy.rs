@@ -46,6 +46,7 @@ const PURE: &[&str] = &[
     "node/traffic/src/balance/binding.rs",
     "node/traffic/src/balance/choice",
     "node/traffic/src/health/datagrams.rs",
+    "node/traffic/src/failures.rs",
     "node/traffic/src/hash.rs",
     "node/traffic/src/balance/pen",
     "node/traffic/src/balance/select",

@@ -7,6 +7,7 @@
 //! | [`text_map`], [`challenges`], [`tls`] | tables of paths and of ACME tokens; TLS as a state machine: bytes in, bytes out |
 //! | [`hash`], [`access`], [`clients`] | access lists, countries and passwords; sticky clients and their rates |
 //! | [`ending`], [`outcome`] | how a connection or request ends, and what its client has got |
+//! | [`failures`] | the last failures of each client |
 //! | [`http`] | HTTP/1 as a state machine, and the rules for requests |
 //! | [`http2`] | HTTP/2 as a state machine, with heads in the form of HTTP/1.1 |
 //! | [`http3`] | the same for HTTP/3, and the steering of its packets between workers and nodes |
@@ -29,6 +30,7 @@ pub mod balance;
 pub mod challenges;
 pub mod clients;
 pub mod ending;
+pub mod failures;
 pub mod file_digests;
 pub mod hash;
 pub mod health;

@@ -30,6 +30,7 @@ pub use inspect::explain::{ExplainedPolicy, Explanation, Query, explain};
 pub use inspect::findings::{
     emptied_lists, findings, findings_in_text, served_secrets, undeclared_exceptions,
 };
+pub use inspect::restraints::Restraint;
 pub use inspect::shared_trust::{check_shared_trust, replaced_revocations};
 pub use model::renames::Identities;
 pub use model::routes::Routes;

@@ -189,6 +189,15 @@ impl NoServer {
         Self { queue: Some(QueueEnd::TotalRate), ..Self::default() }
     }
 
+    /// The reason as a whole sentence. By itself, a count of servers does not say what it explains.
+    pub(crate) fn in_full(&self) -> impl fmt::Display {
+        let counts_servers =
+            !self.denied && self.rate_limited.is_none() && self.queue.is_none() && !self.service_full;
+        fmt::from_fn(move |out| {
+            write!(out, "{}{self}", if counts_servers { "no server is left: " } else { "" })
+        })
+    }
+
     /// Whether a server would be available if some connections ended.
     #[must_use]
     pub fn is_full(&self) -> bool {

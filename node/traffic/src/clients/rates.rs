@@ -14,6 +14,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_config::model::ClientRate;
 use cygnet_config::size::SMALL_SERVICES_MAX;
+use ipnet::IpNet;
 
 use super::bucket::{Bucket, Entry, PackedKey, Written};
 use super::{Buckets, allocate_buckets};
@@ -164,6 +165,42 @@ impl Rates {
     #[must_use]
     pub fn most_scheduled(&self, rate: ClientRate, now: Time, most: usize) -> Vec<(IpAddr, Usage)> {
         self.largest(now, most, |entry| Usage::of_debt(paid_off(entry).since(now), rate))
+    }
+
+    /// The clients in `network` that [`Self::admit`] would refuse now, of those that this node has counted.
+    #[must_use]
+    pub fn exhausted(&self, network: IpNet, rate: ClientRate, now: Time) -> Vec<IpAddr> {
+        let moment = WindowTime::new(rate, now);
+        self.select(network, |entry| {
+            let remote = self.remote_usage(entry.packed.client(), rate, now);
+            Counts::of(Some(entry), &moment).sum(&moment) + u32::from(remote.count)
+                >= u32::from(rate.connections)
+        })
+    }
+
+    /// The same for the clients that [`Self::schedule`] would delay or refuse.
+    #[must_use]
+    pub fn delayed(&self, network: IpNet, rate: ClientRate, now: Time) -> Vec<IpAddr> {
+        self.select(network, |entry| {
+            let remote = self.remote_usage(entry.packed.client(), rate, now);
+            paid_off(entry).since(now) + remote.remaining + interval(rate) > rate.within
+        })
+    }
+
+    fn select(&self, network: IpNet, is_wanted: impl Fn(Entry) -> bool) -> Vec<IpAddr> {
+        let (first, hash) = self.key(network.network());
+        let (last, _) = self.key(network.broadcast());
+        let clients = first.client()..=last.client();
+        let home = self.home_bucket(hash);
+        let buckets = if clients.start() == clients.end() { &self.own[home..=home] } else { &self.own[..] };
+        let entries =
+            buckets.iter().filter_map(OnceLock::get).filter_map(|bucket| bucket.read(|view| view.entries()));
+        entries
+            .flatten()
+            .flatten()
+            .filter(|entry| clients.contains(&entry.packed.client()) && is_wanted(*entry))
+            .map(|entry| entry.packed.client())
+            .collect()
     }
 
     fn largest(&self, now: Time, most: usize, usage_of: impl Fn(Entry) -> Usage) -> Vec<(IpAddr, Usage)> {

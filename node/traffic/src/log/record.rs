@@ -130,25 +130,46 @@ pub struct ClientText<'a> {
     /// The values of the service's `log_request_headers` and `log_response_headers`, one line for each.
     pub request_headers: &'a [u8],
     pub response_headers: &'a [u8],
+    /// Why the TLS handshake has failed.
+    pub tls_error: &'a [u8],
 }
 
 /// The location of a record's [`ClientText`] in the text of its batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TextRange {
     start: usize,
-    lengths: [u16; 9],
+    lengths: [u16; 10],
     login: Option<Login>,
 }
 
 impl<'a> ClientText<'a> {
-    fn all(&self) -> [&'a [u8]; 9] {
+    fn all(&self) -> [&'a [u8]; 10] {
         let cut = |value: &'a [u8], max: usize| &value[..value.len().min(max)];
-        let [tls_name, request, host, referer, agent, request_id, user] =
-            [self.tls_name, self.request, self.host, self.referer, self.agent, self.request_id, self.user]
-                .map(|value| cut(value, LOGGED_VALUE_MAX));
+        let [tls_name, tls_error, request, host, referer, agent, request_id, user] = [
+            self.tls_name,
+            self.tls_error,
+            self.request,
+            self.host,
+            self.referer,
+            self.agent,
+            self.request_id,
+            self.user,
+        ]
+        .map(|value| cut(value, LOGGED_VALUE_MAX));
         let [request_headers, response_headers] =
             [self.request_headers, self.response_headers].map(|lines| cut(lines, usize::from(u16::MAX)));
-        [tls_name, request, host, referer, agent, request_id, user, request_headers, response_headers]
+        [
+            tls_name,
+            tls_error,
+            request,
+            host,
+            referer,
+            agent,
+            request_id,
+            user,
+            request_headers,
+            response_headers,
+        ]
     }
 
     /// The total length of the values in bytes.
@@ -165,12 +186,22 @@ impl<'a> ClientText<'a> {
 
     pub(super) fn at(text: &'a [u8], range: &TextRange) -> Self {
         let mut at = range.start;
-        let [tls_name, request, host, referer, agent, request_id, user, request_headers, response_headers] =
-            range.lengths.map(|length| {
-                let start = at;
-                at += usize::from(length);
-                text.get(start..at).unwrap_or_default()
-            });
+        let [
+            tls_name,
+            tls_error,
+            request,
+            host,
+            referer,
+            agent,
+            request_id,
+            user,
+            request_headers,
+            response_headers,
+        ] = range.lengths.map(|length| {
+            let start = at;
+            at += usize::from(length);
+            text.get(start..at).unwrap_or_default()
+        });
         Self {
             tls_name,
             request,
@@ -182,6 +213,7 @@ impl<'a> ClientText<'a> {
             login: range.login,
             request_headers,
             response_headers,
+            tls_error,
         }
     }
 }

@@ -108,6 +108,22 @@ impl TlsError {
         matches!(self, Self::Certificate(error) if error.kind == CertificateErrorKind::UnknownIssuer)
     }
 
+    /// The error of a session with a client, in words that say whose doing it is.
+    pub(crate) fn explain_for_client(&self) -> String {
+        match self {
+            Self::NotTls(reason) => format!("the client does not speak TLS ({reason})"),
+            Self::Alert(alert) => format!("the client has ended TLS with the alert: {alert}"),
+            Self::Certificate(error) => format!("the client's certificate: {error}"),
+            Self::Handshake(reason) if NO_COMMON_VERSION.iter().any(|known| reason.contains(known)) => {
+                format!(
+                    "the client's TLS version is not accepted: see `oldest` and `newest` in `tls` ({reason})"
+                )
+            }
+            Self::Handshake(reason) => format!("the TLS handshake has failed: {reason}"),
+            other => format!("TLS: {other}"),
+        }
+    }
+
     /// Classifies the library's error about `ssl`. `handshake_done`: the handshake was complete.
     pub(crate) fn of(ssl: &SslRef, error: &openssl::ssl::Error, handshake_done: bool) -> Self {
         let reason = error.ssl_error().map_or_else(|| error.to_string(), error_text);
@@ -181,6 +197,9 @@ impl HandshakeFailure {
         }
     }
 }
+
+/// The errors that the TLS libraries report for a client without an accepted version.
+const NO_COMMON_VERSION: &[&str] = &["unsupported protocol", "version too low"];
 
 /// The errors that the TLS libraries report for bytes that are not TLS.
 const NOT_TLS: &[&str] = &[

@@ -217,9 +217,9 @@ impl Session {
         };
         let fields = whole.as_deref().and_then(Fields::parse);
         let name = fields.as_ref().and_then(Fields::host_name);
-        let (ssl, verification) = context.ssl(name.as_deref(), fields.as_ref())?;
-        self.verification = verification;
         self.requested = name;
+        let (ssl, verification) = context.ssl(self.requested.as_deref(), fields.as_ref())?;
+        self.verification = verification;
         self.state = State::Running(Channel::new(ssl)?);
         Ok(true)
     }

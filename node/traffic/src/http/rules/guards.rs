@@ -19,6 +19,14 @@ pub(super) struct RateLimit {
     pub(super) counters: Arc<Rates>,
 }
 
+/// The table that sets a limit, with its position in the service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    Service,
+    Rule(usize),
+    Policy(usize),
+}
+
 /// Counts a request against a limit, if there is one.
 pub(super) fn count(limit: Option<&RateLimit>, request: &Request<'_>, now: Time) -> Result<(), Denial> {
     count_again(limit.filter(|_| !request.history.is_resumed), request, now)

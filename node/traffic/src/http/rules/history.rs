@@ -8,6 +8,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 
 use super::authentication::AuthResponse;
+use super::response::Denial;
 use super::server_counts::ServerCounts;
 use super::{PolicySet, RuleSet};
 use crate::access::passwords::PasswordResult;
@@ -22,6 +23,8 @@ pub struct History {
     pub counted: Cell<PolicySet>,
     /// The same for the rules that restrict it and do not route it.
     pub counted_rules: Cell<RuleSet>,
+    /// The position of the policy that has refused it.
+    pub refusing_policy: Cell<Option<u8>>,
     /// The time from which the rates of the policies permit it.
     pub delayed_until: Cell<Time>,
     /// The names of the files that were found for it, but that the rules had not permitted yet.
@@ -65,6 +68,14 @@ impl History {
     /// How long the request has waited for the verdict on its password. The wait begins with the first call.
     pub(super) fn password_wait(&self, now: Time) -> Duration {
         now.since(*self.password_since.get_or_init(|| now))
+    }
+
+    /// Notes the policy that a denial comes from, unless the request is decided again.
+    pub(super) fn blame_policy(&self, position: usize, denial: Denial) -> Denial {
+        if denial != Denial::PasswordPending {
+            self.refusing_policy.set(u8::try_from(position).ok());
+        }
+        denial
     }
 
     pub(super) fn id(&self) -> u128 {

@@ -46,6 +46,7 @@ mod server_counts;
 mod variables;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +54,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_config::all_servers;
 use cygnet_config::model::{ClientRate, Compress, Http, HttpFile, Lookup, Rule, Selector, Service, Template};
+use ipnet::IpNet;
 
 pub use action::{Action, FileRequest, Forward, Matched};
 pub use authentication::{AuthResponse, Subrequest};
@@ -61,6 +63,7 @@ use content::page_in;
 pub use content::{Content, Page, SharedContent};
 pub use edits::{Edits, ExpandedEdits, ResponseEdits};
 use edits::{PolicyLayers, Reserved};
+pub use guards::Owner;
 use guards::RateLimit;
 use handling::{Body, Handling, Step};
 pub use history::History;
@@ -259,6 +262,32 @@ impl<T: Target> Rules<T> {
     #[must_use]
     pub fn buffers_responses(&self, position: Option<usize>) -> bool {
         self.handling(position).buffers_responses
+    }
+
+    /// The limit for the body of a request, and the position of the policy that sets it.
+    #[must_use]
+    pub fn body_limit(&self, matched: Matched) -> Option<(u64, Option<usize>)> {
+        let policies = self.policies.as_ref();
+        let max =
+            self.handling(matched.rule).max_body(policies.and_then(|it| it.max_body(matched.policies)))?;
+        Some((max, policies.and_then(|it| it.with_max_body(matched.policies, max))))
+    }
+
+    /// The clients in `network` that have reached a `request_rate`, each with that limit.
+    #[must_use]
+    pub fn limited(&self, network: IpNet, now: Time) -> Vec<(Owner, ClientRate, IpAddr)> {
+        let of_rules =
+            self.rules.iter().enumerate().map(|(at, (_, handling))| (Owner::Rule(at), &handling.rate));
+        let mut found = Vec::new();
+        for (owner, limit) in of_rules.chain([(Owner::Service, &self.rate)]) {
+            if let Some(RateLimit { rate, counters }) = limit {
+                found.extend(
+                    counters.exhausted(network, *rate, now).into_iter().map(|client| (owner, *rate, client)),
+                );
+            }
+        }
+        found.extend(self.policies.iter().flat_map(|policies| policies.limited(network, now)));
+        found
     }
 
     /// The client of a request, which a trusted proxy may have named.

@@ -83,7 +83,7 @@ pub fn host_in(head: &[u8]) -> &[u8] {
 }
 
 impl<'a> Url<'a> {
-    fn parse(method: &[u8], target: &'a [u8], host: &'a [u8]) -> Option<Self> {
+    pub(crate) fn parse(method: &[u8], target: &'a [u8], host: &'a [u8]) -> Option<Self> {
         let (authority, rest): (&[u8], &[u8]) = match target {
             [b'/', ..] => (host, target),
             b"*" if method == b"OPTIONS" => (host, b""),

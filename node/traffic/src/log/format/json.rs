@@ -65,6 +65,7 @@ pub(super) fn line(line: &Line<'_>, out: &mut Vec<u8>) {
     }
     write_string("tls", record.tls.as_bytes(), out);
     write_string("tls_name", client_text.tls_name, out);
+    write_string("tls_error", client_text.tls_error, out);
     if service.http.is_some() {
         write_request(client_text.request, out);
         if record.status > 0 {

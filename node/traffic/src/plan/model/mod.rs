@@ -514,8 +514,12 @@ impl ServicePlan {
 
     /// The site that a client has named in its handshake, or else this service or port.
     pub(crate) fn site_named(&self, name: Option<&str>) -> &Self {
-        let found = self.sites.as_ref().zip(name).and_then(|(sites, name)| sites.host(name.as_bytes()));
-        found.map_or(self, |found| &found.site)
+        name.and_then(|name| self.find_site(name)).map_or(self, Arc::as_ref)
+    }
+
+    /// The site with this name, if this is a port of sites.
+    pub(crate) fn find_site(&self, name: &str) -> Option<&Arc<Self>> {
+        self.sites.as_ref()?.host(name.as_bytes()).map(|found| &found.site)
     }
 
     /// The operator's page for one of Cygnet's own responses.

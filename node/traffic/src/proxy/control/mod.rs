@@ -34,6 +34,7 @@ use self::udp::UdpControl;
 
 use crate::access::bans::BanList;
 use crate::clients::ClientTable;
+use crate::failures::{Failure, FailureFilter};
 use crate::log::{Log, Queue, WriterContext};
 use crate::plan::{Admitted, ListenAt, Plan, ServerState, ServicePlan};
 use crate::proxy::disk::DirectoryId;
@@ -425,6 +426,15 @@ impl Workers {
             all.extend(thread.query(|reply| Command::List(filter.clone(), left, reply)).unwrap_or_default());
         }
         all
+    }
+
+    /// The newest matching failures of each worker, and whether all workers have replied.
+    #[must_use]
+    pub fn failures(&self, filter: &FailureFilter) -> (Vec<Failure>, bool) {
+        let ask = |thread: &Thread| thread.query(|reply| Command::Failures(filter.clone(), reply));
+        let replies: Vec<_> = self.threads.iter().map(ask).collect();
+        let is_complete = replies.iter().all(Option::is_some);
+        (replies.into_iter().flatten().flatten().collect(), is_complete)
     }
 
     /// What has admitted each connection and request, with the id for [`Workers::close`]. `None` if a worker does not reply.

@@ -11,6 +11,7 @@ use super::listeners::Listener;
 use super::open::{ConnectionFilter, OpenConnection};
 use super::quic::QuicCommand;
 use crate::access::bans::BanList;
+use crate::failures::{Failure, FailureFilter};
 use crate::plan::{Admitted, ListenAt, ServerState};
 use crate::proxy::tcp::connection::ConnectionInfo;
 use crate::proxy::tcp::sweep::Sweep;
@@ -33,6 +34,8 @@ pub(crate) enum Command {
     Connections(usize, SyncSender<Vec<ConnectionInfo>>),
     /// List at most this many of the matching connections and flows.
     List(ConnectionFilter, usize, SyncSender<Vec<OpenConnection>>),
+    /// List the newest matching failures.
+    Failures(FailureFilter, SyncSender<Vec<Failure>>),
     /// Close the matching connections and flows, and return their number.
     CloseMatching(ConnectionFilter, SyncSender<usize>),
     /// Describe what has admitted each connection and request, with the slot of the connection.

@@ -22,9 +22,10 @@ use crate::log::ClientText;
 use crate::outcome::Outcome;
 use crate::plan::{ListenAt, Plan, ServicePlan, Standing, review};
 use crate::proxy::io::reactor;
+use crate::proxy::reporting::failures::{Failed, FailureLog, Protocol};
 use crate::proxy::reporting::{events, outcomes};
 use crate::proxy::udp::passed::PassedFlow;
-use crate::proxy::udp::{Host, Limits, Token, Udp, UdpSession};
+use crate::proxy::udp::{Host, Limits, Token, Udp, UdpSession, Unanswered};
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_shared::WorkerShared;
 
@@ -62,11 +63,12 @@ struct WorkerHost<'a> {
     worker: &'a WorkerShared,
     reactor: &'a reactor::Reactor,
     bans: &'a BanList,
+    failures: &'a FailureLog,
 }
 
 impl<'a> WorkerHost<'a> {
     fn of(local: &'a WorkerLocal) -> Self {
-        Self { worker: &local.worker, reactor: &local.reactor, bans: &local.bans }
+        Self { worker: &local.worker, reactor: &local.reactor, bans: &local.bans, failures: &local.failures }
     }
 }
 
@@ -89,10 +91,11 @@ impl Host for WorkerHost<'_> {
 
     fn refused(&self, service: &ServicePlan, client: SocketAddr, why: &NoServer, now: Time) {
         events::no_server(service, self.worker, now, client, why, None);
+        let outcome = outcomes::of_refusal(why, false, None);
+        self.failures.record(&Failed::new(client, service, Protocol::Udp, outcome), why.in_full(), now);
         if why.is_banned {
             outcomes::record_ban(client.ip(), service, self.worker, now);
         } else {
-            let outcome = outcomes::of_refusal(why, false, None);
             outcomes::record_client((outcome, 0), client.ip(), (service, None), self.worker.index, now);
         }
     }
@@ -100,6 +103,8 @@ impl Host for WorkerHost<'_> {
     fn lacks_room(&self, service: &ServicePlan, client: SocketAddr, now: Time) {
         events::flows_full(service, self.worker, now, client);
         outcomes::record(Outcome::Overloaded, service, self.worker.index, now);
+        let failed = Failed::new(client, service, Protocol::Udp, Outcome::Overloaded);
+        self.failures.record(&failed, events::FLOWS_FULL, now);
     }
 
     fn failed(&self, service: &ServicePlan, position: usize, error: &io::Error, now: Time) {
@@ -204,7 +209,7 @@ impl Datagrams {
     /// Sends and receives the datagrams of this turn, and counts the flows.
     pub(super) fn end_turn(&mut self, local: &mut WorkerLocal) {
         self.udp.end_turn(&WorkerHost::of(local), local.now);
-        self.log_ended_flows(local);
+        self.report_flows(local);
         self.count_flows(local);
     }
 
@@ -223,7 +228,7 @@ impl Datagrams {
     /// Ends idle flows.
     pub(super) fn tick(&mut self, local: &mut WorkerLocal) {
         self.udp.tick(local.now, local.worker.clock.unix());
-        self.log_ended_flows(local);
+        self.report_flows(local);
     }
 
     /// Gives each listener its service of a new plan.
@@ -236,10 +241,30 @@ impl Datagrams {
     pub(super) fn end_refused(&mut self, local: &WorkerLocal) {
         self.udp.end_refused(local.now, |service, client| {
             events::client_disconnected(service, &local.worker, local.now, client, review::DENIED);
+            let failed = Failed::new(client, service, Protocol::Udp, Outcome::Denied);
+            local.failures.record(&failed, review::DENIED, local.now);
         });
     }
 
-    fn log_ended_flows(&mut self, local: &mut WorkerLocal) {
+    /// Keeps the failures of this turn, and logs the flows that have ended.
+    fn report_flows(&mut self, local: &mut WorkerLocal) {
+        for Unanswered { service, client, server, error } in self.udp.unanswered.drain(..) {
+            let mut failed = Failed::new(client, &service, Protocol::Udp, Outcome::Timeout);
+            failed.server = &service.servers[server].name;
+            match error {
+                Some(error) => {
+                    failed.outcome = Outcome::Connect;
+                    local.failures.record(
+                        &failed,
+                        format_args!("the datagram was not delivered: {error}"),
+                        local.now,
+                    );
+                }
+                None => {
+                    local.failures.record(&failed, "the server has not responded to a new flow", local.now)
+                }
+            }
+        }
         for (service, record) in self.udp.log_records.drain(..) {
             local.log.queue.push(&service, &record, &ClientText::default());
         }

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use crate::access::bans::BanList;
 use crate::ending::{By, Phase};
+use crate::outcome::Outcome;
 use crate::plan::ServicePlan;
 use crate::proxy::io::slots::Key;
 use crate::proxy::limits::response_budget::Backlog;
 use crate::proxy::reporting::events;
+use crate::proxy::reporting::failures::{Failed, Protocol};
 use crate::proxy::requests::client::{ClientFacts, Transferred};
 use crate::proxy::requests::table::ExchangeTable;
 use crate::proxy::worker_local::WorkerLocal;
@@ -120,6 +122,8 @@ impl Entry {
         let site = exchanges.site_of(key).unwrap_or(self.service());
         let reason = "the memory for unread responses is used up, and this client has left the most unread";
         events::client_refused(site, &local.worker, local.now, self.peer(), reason);
+        let protocol = if self.quic().is_some() { Protocol::Http3 } else { Protocol::Tcp };
+        local.failures.record(&Failed::new(self.peer(), site, protocol, Outcome::Left), reason, local.now);
     }
 }
 

@@ -451,6 +451,9 @@ impl EventLoop {
                     let flows = filter.flows(&self.datagrams.udp, self.local.now);
                     let _ = reply.try_send(connections.chain(flows).take(limit).collect());
                 }
+                Command::Failures(filter, reply) => {
+                    let _ = reply.try_send(self.local.failures.list(&filter, self.local.now));
+                }
                 Command::CloseMatching(filter, reply) => {
                     let _ = reply.try_send(self.close_matching(&filter));
                 }

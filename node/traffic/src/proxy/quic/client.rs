@@ -12,6 +12,7 @@ use crate::plan::ServicePlan;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::access_log::Subject;
 use crate::proxy::reporting::events;
+use crate::proxy::reporting::failures::{self, Protocol};
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::outcomes;
 use crate::proxy::requests::client::{ClientFacts, ClientState, Transferred};
@@ -56,10 +57,14 @@ impl Client {
         Failed { error, requested }: &Failed,
         local: &WorkerLocal,
     ) {
-        self.record(outcomes::of_tls_error(error), requested.as_deref(), local);
+        let outcome = outcomes::of_tls_error(error);
+        self.record(outcome, requested.as_deref(), local);
         let site = self.service.site_named(requested.as_deref());
         site.state.tls_failures[HandshakeFailure::of(error) as usize].add(1);
         events::client_tls_failed(site, &local.worker, local.now, self.peer, &format!("over QUIC: {error}"));
+        let mut failed = failures::Failed::new(self.peer, site, Protocol::Quic, outcome);
+        failed.host = requested.as_deref().unwrap_or_default().as_bytes();
+        local.failures.record(&failed, error.explain_for_client(), local.now);
     }
 
     pub(super) fn log_subject(&self, key: Key) -> Subject<'_> {

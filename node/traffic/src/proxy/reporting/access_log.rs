@@ -41,8 +41,9 @@ struct Trace {
     first_byte: Option<Time>,
     /// The number of failed connects.
     retries: u16,
-    /// The server name that the client was routed by.
-    tls_name: Option<String>,
+    /// The server name that the client was routed by, or has sent in a failed handshake.
+    tls_name: Option<Box<str>>,
+    tls_error: Option<Box<str>>,
     /// A response that was sent before its request arrived, and is not logged yet.
     early_response: Option<OwnResponse>,
     /// Whether a record was queued for the connection or one of its requests.
@@ -84,7 +85,14 @@ impl AccessLog {
     }
 
     pub(crate) fn on_handshake(&mut self, key: Key, now: Time, tls_name: Option<String>) {
-        self.update(key, |trace| (trace.ready, trace.tls_name) = (now, tls_name));
+        self.update(key, |trace| (trace.ready, trace.tls_name) = (now, tls_name.map(Box::from)));
+    }
+
+    pub(crate) fn on_handshake_failure(&mut self, key: Key, tls_name: Option<&str>, reason: &str) {
+        self.update(key, |trace| {
+            trace.tls_name = tls_name.map(Box::from);
+            trace.tls_error = Some(reason.into());
+        });
     }
 
     /// Records when the first server was selected.
@@ -267,10 +275,16 @@ impl AccessLog {
 
     fn push(&mut self, subject: &Subject<'_>, record: &Record, client_text: ClientText<'_>) {
         let (tls, session_name) = subject.tls;
-        let routed_name = self.traces.get(subject.key.index()).and_then(|trace| trace.tls_name.as_deref());
+        let trace = self.traces.get(subject.key.index());
+        let routed_name = trace.and_then(|trace| trace.tls_name.as_deref());
+        let tls_error = trace.and_then(|trace| trace.tls_error.as_deref()).unwrap_or_default().as_bytes();
         let tls_name =
             if session_name.is_empty() { routed_name.unwrap_or_default() } else { session_name }.as_bytes();
-        self.queue.push(subject.service, &Record { tls, ..*record }, &ClientText { tls_name, ..client_text });
+        self.queue.push(
+            subject.service,
+            &Record { tls, ..*record },
+            &ClientText { tls_name, tls_error, ..client_text },
+        );
     }
 }
 

@@ -26,6 +26,8 @@ const SOURCE_INTERVAL: Duration = Duration::from_secs(10);
 const STDERR_INTERVAL: Duration = Duration::from_millis(100);
 const STDERR_BURST: u32 = 100;
 
+pub(crate) const FLOWS_FULL: &str = "the table of UDP flows is full, and its flows are in use";
+
 fn subject(service: &ServicePlan) -> String {
     format!("service {}", service.name)
 }
@@ -283,7 +285,7 @@ pub(crate) fn script_dropped_lines(
 pub(crate) fn flows_full(service: &ServicePlan, worker: &WorkerShared, now: Time, peer: SocketAddr) {
     service.state.shard(worker.index).refused.add(1);
     service.state.refused_flow.set_coarsely(now);
-    client_refused(service, worker, now, peer, "the table of UDP flows is full, and its flows are in use");
+    client_refused(service, worker, now, peer, FLOWS_FULL);
 }
 
 /// Reports that the kernel has chosen the source address, because the configured one is unusable.

@@ -26,7 +26,7 @@ use super::route::{Route, RouteDecision, Router, Routing};
 use super::sink::{ClientReuse, Progress, ResponseSink};
 use super::trace::Finished;
 use super::transaction::{Step, Transaction};
-use super::{discarding, outcome};
+use super::{discarding, failure, outcome};
 use crate::ending::{By, End, Phase};
 use crate::http::message::{ParsedRequest, fields, is_login_handshake};
 use crate::http::{Fault, NO_ROOM_FOR_HEAD};
@@ -279,6 +279,7 @@ impl Exchange {
             RouteDecision::Serve(request) => State::Serving(Serving::begin(request, tx, local)),
             RouteDecision::Respond { body, reason, outcome } => {
                 tx.outcome = Some(outcome);
+                tx.reason = reason;
                 let by = if reason.is_empty() { By::LocalResponse } else { By::Proxy };
                 tx.trace.end = Some(End::new(by, Phase::Request));
                 State::Responding(OwnResponse::new(body, reason))
@@ -377,6 +378,7 @@ impl Exchange {
     }
 
     fn enter_error(&mut self, fault: Fault, local: &mut WorkerLocal) {
+        self.tx.reason = fault.reason;
         let has_begun = self.tx.responder.has_begun();
         self.enter(if has_begun { State::Ended(Progress::Truncated) } else { State::Failing(fault) }, local);
     }
@@ -480,6 +482,9 @@ impl Exchange {
             compression.finish(&mut self.tx, local);
         }
         local.head_budget.charge(&mut self.charged, 0);
+        if failure::has_failed(&self.tx, outcome) {
+            failure::record(&self.tx, outcome, client, local);
+        }
         self.log(outcome, client, local);
         self.tx.recycle();
     }

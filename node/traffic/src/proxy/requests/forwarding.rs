@@ -257,6 +257,7 @@ impl Forwarding {
             upstream::Progress::Unavailable(unavailable) => {
                 let (fault, end, outcome) = self.selection.refuse(&unavailable, route, local);
                 tx.outcome = Some(outcome);
+                tx.unavailable = Some(Box::new(unavailable));
                 self.refuse(tx, fault, end, local);
             }
             upstream::Progress::ClientGone => self.truncate(tx, End::new(By::Client, Phase::Queue), local),

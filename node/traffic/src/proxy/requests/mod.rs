@@ -20,7 +20,7 @@
 //! | route.rs | the newest plan, `client_rate`, the rules, and the head for the server |
 //! | outgoing.rs, responder.rs | the request on its way to a server, and the response on its way to the client |
 //! | own_response.rs | a response without a server |
-//! | trace.rs | the line in the access log |
+//! | trace.rs, failure.rs | the line in the access log, and the explanation for `cygnet why` |
 //! | client.rs, sink.rs | the client's side: the facts about it, and the receiver of its response |
 //! | transport/ | the server's side, in each version of HTTP and in FastCGI |
 //!
@@ -43,6 +43,7 @@ pub(crate) mod client;
 mod compression;
 mod discarding;
 mod exchange;
+mod failure;
 pub(crate) mod files;
 mod forwarding;
 pub(crate) mod handle;

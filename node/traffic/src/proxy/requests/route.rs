@@ -141,6 +141,16 @@ impl Route {
         self.host.as_ref().map(|host| host.id)
     }
 
+    /// The position of the rule that has matched.
+    pub(super) fn rule(&self) -> Option<usize> {
+        self.matched.rule
+    }
+
+    /// The limit for the body, and the position of the policy that sets it.
+    pub(super) fn body_limit(&self) -> Option<(u64, Option<usize>)> {
+        self.site.rules.as_ref()?.body_limit(self.matched)
+    }
+
     pub(super) fn compress(&self) -> Option<&Arc<Compress>> {
         self.site.rules.as_ref()?.compress(self.matched.rule)
     }

@@ -171,7 +171,7 @@ impl Selection {
         route: &Route,
         local: &WorkerLocal,
     ) -> (Fault, End, Outcome) {
-        let Unavailable { why, local_error } = unavailable;
+        let Unavailable { why, local_error, .. } = unavailable;
         let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
         events::no_server(&route.service, &local.worker, local.now, route.origin.client, why, local_error);
         let outcome = self.lifecycle.blame_refusal(why, local_error.is_some());

@@ -19,6 +19,7 @@ use crate::plan::{Plan, ServerState, ServicePlan};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::pool::Pool;
+use crate::proxy::reporting::failures::Failed;
 use crate::proxy::reporting::{events, outcomes};
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
@@ -193,6 +194,7 @@ impl ExchangeTable {
         local.log.on_request(connection);
         let outcome = Outcome::of_end(by);
         outcomes::record(outcome, &site, local.worker.index, local.now);
+        local.failures.record(&Failed::new(client.peer(), &site, version.into(), outcome), reason, local.now);
         if site.is_logged {
             let end = Some(End::new(by, Phase::Request));
             let finished = Finished {

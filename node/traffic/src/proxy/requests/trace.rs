@@ -119,6 +119,7 @@ impl Trace {
             login,
             request_headers,
             response_headers: finished.response_headers,
+            tls_error: b"",
         };
         local.log.queue.push_routed(finished.logged_by, finished.service, &record, &client_text);
     }

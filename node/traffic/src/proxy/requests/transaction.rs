@@ -20,6 +20,7 @@ use crate::proxy::disk::spool::SpooledBody;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::events;
+use crate::proxy::upstream::Unavailable;
 use crate::proxy::worker_local::WorkerLocal;
 
 pub(super) struct Transaction {
@@ -42,6 +43,10 @@ pub(super) struct Transaction {
     /// Set by a stage that knows more than the status and the end show.
     pub(super) outcome: Option<Outcome>,
     pub(super) recorded: Option<Outcome>,
+    /// Why the proxy has refused the request, or has cut its response off; empty if it has not.
+    pub(super) reason: &'static str,
+    /// Set if no server has taken the request.
+    pub(super) unavailable: Option<Box<Unavailable>>,
     /// Whether the proxy sends this request to an authentication service.
     pub(super) is_subrequest: bool,
 }
@@ -89,6 +94,8 @@ impl Transaction {
             trace: Trace { begun: now, parsed: now, ..Trace::default() },
             outcome: None,
             recorded: None,
+            reason: "",
+            unavailable: None,
             is_subrequest: false,
         }
     }

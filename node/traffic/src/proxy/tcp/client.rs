@@ -9,6 +9,7 @@ use rustix::io::Errno;
 use crate::access::{is_unix, may_pass};
 use crate::balance::NoServer;
 use crate::ending::End;
+use crate::http::Refusal;
 use crate::outcome::Outcome;
 use crate::plan::ServicePlan;
 use crate::proxy::io::proxy_protocol::{self, TlsFacts};
@@ -17,6 +18,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::Socket;
 use crate::proxy::io::stream::Stream;
 use crate::proxy::reporting::access_log::Subject;
+use crate::proxy::reporting::failures::{Failed, Protocol};
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::{Step, Termination};
 use crate::proxy::reporting::{events, outcomes};
@@ -24,7 +26,7 @@ use crate::proxy::requests::client::{ClientFacts, ClientState, Transferred};
 use crate::proxy::upstream::downstream::{Destination, Downstream, Presence};
 use crate::proxy::worker_local::WorkerLocal;
 use crate::proxy::worker_local::requester::Requester;
-use crate::tls::{self, Session};
+use crate::tls::{self, Session, TlsError};
 
 /// Reads whose bytes are discarded before the other connections of the worker get their turn.
 const DISCARDS_PER_TURN: usize = 4;
@@ -111,8 +113,48 @@ impl Client {
 
     /// Reports that the client is refused for its PROXY protocol header.
     pub(crate) fn refuse_proxy_header(&self, local: &WorkerLocal) -> Step {
-        events::client_refused(&self.service, &local.worker, local.now, self.peer, proxy_protocol::UNTRUSTED);
+        self.report_refusal(Outcome::Invalid, proxy_protocol::UNTRUSTED, local);
         Step::End(Termination::Refused)
+    }
+
+    /// Reports that the client is refused without a response.
+    pub(super) fn report_refusal(&self, outcome: Outcome, reason: &str, local: &WorkerLocal) {
+        events::client_refused(&self.service, &local.worker, local.now, self.peer, reason);
+        local.failures.record(&self.failed(outcome, None), reason, local.now);
+    }
+
+    /// Reports that a message of HTTP on a relayed connection is refused.
+    pub(super) fn report_http_refusal(&self, refusal: &Refusal, server: Option<usize>, local: &WorkerLocal) {
+        events::client_refused(&self.service, &local.worker, local.now, self.peer, refusal.reason);
+        let outcome = if refusal.status == 502 { Outcome::NoResponse } else { Outcome::Invalid };
+        let status = if refusal.response.is_empty() { 0 } else { refusal.status };
+        let failed = Failed { status, protocol: Protocol::Http1, ..self.failed(outcome, server) };
+        local.failures.record(&failed, refusal.reason, local.now);
+    }
+
+    /// Reports that TLS has failed after the handshake.
+    pub(super) fn report_tls_error(&self, error: &TlsError, local: &WorkerLocal) {
+        let failed = self.failed(Outcome::Left, None);
+        events::client_tls_failed(failed.service, &local.worker, local.now, self.peer, &error.to_string());
+        local.failures.record(&failed, error.explain_for_client(), local.now);
+    }
+
+    /// Describes a failure of the connection at the server in this position.
+    pub(super) fn failed(&self, outcome: Outcome, server: Option<usize>) -> Failed<'_> {
+        let name = self.server_name();
+        let protocol = if name.is_some() { Protocol::Tls } else { Protocol::Tcp };
+        let server = server.and_then(|position| self.service.servers.get(position));
+        Failed {
+            server: server.map_or("", |server| &server.name),
+            host: name.unwrap_or_default().as_bytes(),
+            ..Failed::new(self.peer, self.service.site_named(name), protocol, outcome)
+        }
+    }
+
+    /// The server name (SNI) that the client has sent, whether or not its handshake is complete.
+    pub(super) fn server_name(&self) -> Option<&str> {
+        let session = self.stream.tls()?;
+        session.requested_name().or(Some(session.version_and_name().1)).filter(|name| !name.is_empty())
     }
 
     /// Records the outcome of a connection that no server has decided.
@@ -131,6 +173,7 @@ impl Client {
     pub(super) fn deny(&mut self, why: &NoServer, local: &WorkerLocal) {
         events::no_server(&self.service, &local.worker, local.now, self.peer, why, None);
         let outcome = self.lifecycle.blame_refusal(why, false);
+        local.failures.record(&self.failed(outcome, None), why, local.now);
         if why.is_banned {
             self.lifecycle.outcome = Some(outcome);
             outcomes::record_ban(self.peer.ip(), &self.service, &local.worker, local.now);

@@ -8,6 +8,7 @@ use crate::plan::Plan;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::events;
+use crate::proxy::reporting::failures::Failed;
 use crate::proxy::reporting::stage::{Close, Stage, Status, Step, Termination};
 use crate::proxy::upstream::{Progress, Unavailable, Upstream};
 use crate::proxy::worker_local::WorkerLocal;
@@ -99,7 +100,7 @@ impl Connecting {
         key: Key,
         local: &mut WorkerLocal,
     ) -> Step {
-        let Unavailable { why, local_error } = unavailable;
+        let Unavailable { why, local_error, .. } = unavailable;
         let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
         if !why.closed_port {
             events::no_server(&client.service, &local.worker, local.now, client.peer, why, local_error);
@@ -107,7 +108,14 @@ impl Connecting {
         let outcome = client.lifecycle.blame_refusal(why, local_error.is_some());
         client.record(outcome, local);
         let is_denied = why.denied || why.rate_limited.is_some();
-        if is_denied || !client.service.http.as_ref().is_some_and(|http| http.is_strict()) {
+        let gets_response = !is_denied && client.service.http.as_ref().is_some_and(|http| http.is_strict());
+        let failed = Failed {
+            status: if gets_response { NO_SERVER.status } else { 0 },
+            server: unavailable.failed_server().unwrap_or_default(),
+            ..client.failed(outcome, None)
+        };
+        local.failures.record(&failed, unavailable, local.now);
+        if !gets_response {
             return Step::End(Termination::Refused);
         }
         client.service.state.shard(local.worker.index).responses.count(503);

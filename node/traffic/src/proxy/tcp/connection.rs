@@ -27,14 +27,15 @@ use super::http1::{self, Http1Client};
 use super::http2::Http2Client;
 use super::local_response::LocalResponse;
 use super::relay::Relay;
-use crate::ending::By;
+use crate::ending::{By, End};
 use crate::http::Exchanges;
-use crate::outcome::Outcome;
+use crate::outcome::{Class, Outcome};
 use crate::plan::{Plan, ServerPlan, ServerState};
 use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
 use crate::proxy::limits::capacity::Permit;
 use crate::proxy::limits::response_budget::Backlog;
+use crate::proxy::reporting::failures::usual_reason;
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::{Close, Stage, Status, Step, Termination};
 use crate::proxy::requests::client::ClientFacts;
@@ -218,7 +219,10 @@ impl Connection {
         local: &mut WorkerLocal,
     ) -> Option<Termination> {
         match &mut self.state {
-            State::Handshake(_) => Some(Termination::Aborted),
+            State::Handshake(handshake) => {
+                handshake.report_incomplete(By::ClientTimeout, &mut self.client, key, local);
+                Some(Termination::Aborted)
+            }
             State::Connecting(connecting) => {
                 let progress = connecting.on_timeout(plan, &mut self.client, key, local);
                 self.after_connecting(progress, key, exchanges, local)
@@ -529,6 +533,9 @@ impl Connection {
         self.state.release(end.by, &self.client, exchanges, local);
         let had_requests = self.client.service.balances_requests()
             && exchanges.close_client(key, end, &mut self.client, local);
+        if !had_requests && end != End::NORMAL {
+            self.record_interruption(end, server, local);
+        }
         if !had_requests && self.client.lifecycle.outcome.is_none() {
             self.client.record(Outcome::of_end(end.by), local);
         }
@@ -546,6 +553,26 @@ impl Connection {
             let server = server.map(|position| position as usize);
             observer.closed(worker, client.peer, server, client.bytes_out, client.bytes_in);
         }
+    }
+
+    /// Keeps the end of a connection that its client has not asked for, unless a stage has reported a failure.
+    fn record_interruption(&self, end: End, server: Option<u32>, local: &WorkerLocal) {
+        let client = &self.client;
+        let has_failed = client.lifecycle.outcome.is_some_and(|outcome| outcome.class() != Class::Served);
+        let Some(server) = server.filter(|_| !has_failed) else { return };
+        let outcome = Outcome::of_end(end.by);
+        let reason = match end.by {
+            By::Server => "the server has broken the connection off",
+            By::ServerDown => "the connection was ended because its server is down",
+            By::ServerTimeout => usual_reason(Outcome::Timeout),
+            // An HTTP client expects that an idle connection ends.
+            By::ClientTimeout if client.service.http.is_none() => {
+                "the connection was idle for `idle_timeout`"
+            }
+            By::Operator | By::Exhausted => usual_reason(outcome),
+            By::Completion | By::Client | By::ClientTimeout | By::Proxy | By::LocalResponse => return,
+        };
+        local.failures.record(&client.failed(outcome, Some(server as usize)), reason, local.now);
     }
 
     pub(crate) fn backlog(&self, exchanges: &mut ExchangeTable) -> Backlog {

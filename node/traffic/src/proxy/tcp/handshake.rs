@@ -16,6 +16,7 @@ use super::client::Client;
 use crate::access::may_pass;
 use crate::challenges::FirstRequest;
 use crate::clients::identity::{FIRST_BYTES_MAX, Identity, address_of, identify};
+use crate::ending::{By, Phase};
 use crate::outcome::Outcome;
 use crate::plan::Routes;
 use crate::proxy::io::buffers::Buffers;
@@ -24,12 +25,13 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::socket::Socket;
 use crate::proxy::io::stream::HANDSHAKE_TIMEOUT;
+use crate::proxy::reporting::failures::{Failed, Protocol};
 use crate::proxy::reporting::stage::{Close, Step, Termination};
 use crate::proxy::reporting::{events, outcomes};
 use crate::proxy::requests::client::ClientState;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::tls::client_hello::{self, Hello};
-use crate::tls::{self, HandshakeFailure, Session};
+use crate::tls::{self, HandshakeFailure, Session, TlsError};
 
 /// The fatal alert `unrecognized_name`, unencrypted (RFC 8446 sections 5.1 and 6; RFC 6066 section 3).
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
@@ -65,8 +67,10 @@ enum Interrupted {
     Closed,
     /// The client is refused, and that has been reported.
     Refused,
-    /// TLS has failed for this reason. An alert may wait in the client's stream.
-    Tls(Outcome, String),
+    /// TLS cannot begin for this reason. An alert may wait in the client's stream.
+    NoTls(Outcome, String),
+    /// The same after an error in the TLS handshake.
+    Tls(TlsError),
     /// The client validates an ACME challenge, and gets this response; empty for tls-alpn-01.
     Validation(Vec<u8>),
 }
@@ -89,7 +93,7 @@ impl Handshake {
         if client.service.routes.is_none()
             && let Err(reason) = start_tls(client)
         {
-            events::client_refused(&client.service, &local.worker, local.now, client.peer, &reason);
+            client.report_refusal(Outcome::Certificate, &reason, local);
             client.record(Outcome::Certificate, local);
             return None;
         }
@@ -113,27 +117,72 @@ impl Handshake {
                 return Progress::Done { early_data: std::mem::take(&mut self.input) };
             }
             Err(Interrupted::WouldBlock) => return Progress::Incomplete(Step::Continue),
-            Err(Interrupted::Tls(outcome, reason)) => {
+            Err(Interrupted::NoTls(outcome, reason)) => {
                 client.record(outcome, local);
-                events::client_tls_failed(
-                    client.requested_site(),
-                    &local.worker,
-                    local.now,
-                    client.peer,
-                    &reason,
-                );
+                events::client_tls_failed(&client.service, &local.worker, local.now, client.peer, &reason);
+                self.report_failure(outcome, By::Proxy, &reason, client, key, local);
                 // The client gets the alert, and time to read it.
+                return Progress::Incomplete(Step::Close(Close::Flush));
+            }
+            Err(Interrupted::Tls(error)) => {
+                let outcome = outcomes::of_tls_error(&error);
+                client.record(outcome, local);
+                let site = client.requested_site();
+                site.state.tls_failures[HandshakeFailure::of(&error) as usize].add(1);
+                events::client_tls_failed(site, &local.worker, local.now, client.peer, &error.to_string());
+                let by = if matches!(error, TlsError::Alert(_)) { By::Client } else { By::Proxy };
+                self.report_failure(outcome, by, &error.explain_for_client(), client, key, local);
                 return Progress::Incomplete(Step::Close(Close::Flush));
             }
             Err(Interrupted::Validation(response)) => {
                 return Progress::Incomplete(Step::Close(Close::Respond(response.into())));
             }
-            Err(Interrupted::Closed) => Termination::Closed,
+            Err(Interrupted::Closed) => {
+                self.report_incomplete(By::Client, client, key, local);
+                Termination::Closed
+            }
             Err(Interrupted::Refused) => Termination::Refused,
         };
         // The log names no TLS version for a client that did not get through.
         client.stream.discard_tls();
         Progress::Incomplete(Step::End(termination))
+    }
+
+    /// Reports a client that has closed its connection, or is silent, after it has named a server. Many clients refuse a
+    /// certificate in this way. Those that only connect, as monitors do, have not failed.
+    pub(super) fn report_incomplete(&self, by: By, client: &mut Client, key: Key, local: &mut WorkerLocal) {
+        if client.stream.tls().and_then(Session::requested_name).is_none() {
+            return;
+        }
+        let reason = match by {
+            By::ClientTimeout => "the client has not completed the TLS handshake in time",
+            _ => "the client has closed the connection during the TLS handshake, without an alert",
+        };
+        self.report_failure(Outcome::Left, by, reason, client, key, local);
+    }
+
+    /// Keeps and logs a failed TLS handshake. The connection belongs to the site that the client has named from now on.
+    fn report_failure(
+        &self,
+        outcome: Outcome,
+        by: By,
+        reason: &str,
+        client: &mut Client,
+        key: Key,
+        local: &mut WorkerLocal,
+    ) {
+        client.lifecycle.blame(by, Phase::Request);
+        if let Some(site) = client.server_name().and_then(|name| client.service.find_site(name)).cloned() {
+            site.state.shard(local.worker.index).accepted.add(1);
+            client.service = site;
+        }
+        let name = client.server_name().or(self.server_name.as_deref());
+        let host = name.unwrap_or_default().as_bytes();
+        let failed = Failed { protocol: Protocol::Tls, host, ..client.failed(outcome, None) };
+        local.failures.record(&failed, reason, local.now);
+        if client.service.is_logged {
+            local.log.on_handshake_failure(key, name, reason);
+        }
     }
 
     fn run_steps(
@@ -198,7 +247,7 @@ impl Handshake {
                 }
             }
         };
-        events::client_refused(&client.service, &local.worker, local.now, client.peer, &reason);
+        client.report_refusal(Outcome::Invalid, &reason, local);
         Err(Interrupted::Refused)
     }
 
@@ -237,17 +286,18 @@ impl Handshake {
             // If the socket fails here, the closing stage finds out.
             let _ = client.stream.send_raw(&UNRECOGNIZED_NAME, true);
             let compared = if routes.is_some_and(Routes::has_protocols) { Some(&offered[..]) } else { None };
-            return Err(Interrupted::Tls(Outcome::Handshake, why_unrouted(name.as_deref(), compared)));
+            return Err(Interrupted::NoTls(Outcome::Handshake, why_unrouted(name.as_deref(), compared)));
         } else if has_only_routes && service.http.is_none() {
             let reason = "the client does not use TLS, and the service has only TLS routes";
             events::client_tls_failed(service, &local.worker, local.now, client.peer, reason);
+            local.failures.record(&client.failed(Outcome::Invalid, None), reason, local.now);
             return Err(Interrupted::Refused);
         }
         if let Some(front) = front {
             client.set_routed_by(front);
         }
         self.server_name = name.filter(|_| client.service.is_logged);
-        start_tls(client).map_err(|reason| Interrupted::Tls(Outcome::Certificate, reason))
+        start_tls(client).map_err(|reason| Interrupted::NoTls(Outcome::Certificate, reason))
     }
 
     fn accept_tls(&mut self, client: &mut Client, buffers: &mut Buffers) -> Result<(), Interrupted> {
@@ -271,12 +321,11 @@ impl Handshake {
                 Ok(tls::Handshake::Done) => return Ok(()),
                 Ok(tls::Handshake::NeedsInput) => {}
                 Err(error) => {
-                    if error == tls::TlsError::UnrecognizedName {
+                    if error == TlsError::UnrecognizedName {
                         // If the socket fails here, the closing stage finds out.
                         let _ = stream.send_raw(&UNRECOGNIZED_NAME, true);
                     }
-                    client.requested_site().state.tls_failures[HandshakeFailure::of(&error) as usize].add(1);
-                    return Err(Interrupted::Tls(outcomes::of_tls_error(&error), error.to_string()));
+                    return Err(Interrupted::Tls(error));
                 }
             }
         }

@@ -9,7 +9,6 @@ use crate::http::{Exchanges, HEAD_TIMEOUT, Redirects, Refusal};
 use crate::proxy::io::buffers::{Buffers, Read};
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::stream::StreamError;
-use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Step, Termination};
 use crate::proxy::worker_local::WorkerLocal;
 
@@ -168,7 +167,7 @@ impl Redirect {
 
     /// Records the event and the line in the log for a refused request.
     fn report(&mut self, refusal: &Refusal, by: By, client: &mut Client, key: Key, local: &mut WorkerLocal) {
-        events::client_refused(&client.service, &local.worker, local.now, client.peer, refusal.reason);
+        client.report_http_refusal(refusal, None, local);
         client.lifecycle.blame(by, Phase::Request);
         if let Some(exchanges) = self.requests.exchanges.take() {
             let (end, response) = (End::new(by, Phase::Request), (refusal.status, refusal.response.len()));

@@ -1,6 +1,8 @@
 //! The state of one flow.
 
+use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
@@ -50,6 +52,17 @@ pub(super) struct Flow {
     pub(super) waiting_since: Option<Time>,
     /// The count of responses when the flow last gave its client a result.
     sampled_responses: Option<u32>,
+}
+
+/// A flow whose client gets no response.
+#[derive(Debug)]
+pub(in crate::proxy) struct Unanswered {
+    pub(in crate::proxy) service: Arc<ServicePlan>,
+    pub(in crate::proxy) client: SocketAddr,
+    /// The position of its server.
+    pub(in crate::proxy) server: usize,
+    /// `None` if the server is only silent.
+    pub(in crate::proxy) error: Option<io::ErrorKind>,
 }
 
 /// The counters of a flow, as an upgrade passes them on. Fields are only added, and keep their names.
@@ -132,17 +145,36 @@ impl Flow {
 
     /// Gives the client a result if there is news: a response, or none in time for a new flow. Later silence is no news,
     /// because many protocols have keepalives without a response.
-    pub(super) fn sample(&mut self, client: SocketAddr, service: &ServicePlan, worker: usize, now: Time) {
+    ///
+    /// Returns the flow if that silence is a failure, because the service's servers are known to respond.
+    pub(super) fn sample(
+        &mut self,
+        client: SocketAddr,
+        service: &Arc<ServicePlan>,
+        worker: usize,
+        now: Time,
+    ) -> Option<Unanswered> {
         let is_overdue = !self.is_data && now.since(self.begun) >= RESPONSE_TIMEOUT;
         let result = match self.responses {
-            responses if self.sampled_responses == Some(responses) => return,
+            responses if self.sampled_responses == Some(responses) => return None,
             0 if is_overdue => ClientResult::Failed(FailureCause::Silence),
-            0 => return,
-            _ if service.role(self.server) == Role::Abuse => return,
+            0 => return None,
+            _ if service.role(self.server) == Role::Abuse => return None,
             _ => ClientResult::Served,
         };
         self.sampled_responses = Some(self.responses);
         service.sample(client.ip(), result, Some(self.server), worker);
+        if result == ClientResult::Served {
+            service.state.set_responded();
+            return None;
+        }
+        let server = self.server;
+        service.state.has_responded().then(|| Unanswered {
+            service: Arc::clone(service),
+            client,
+            server,
+            error: None,
+        })
     }
 
     pub(super) fn facts(&self, now: Time) -> FlowFacts {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_netlink::sockets::udp::{Origin, Train};
 
-use super::flow::{Flow, RESPONSE_TIMEOUT};
+use super::flow::{Flow, RESPONSE_TIMEOUT, Unanswered};
 use super::recent::DATAGRAM_BYTES_MAX;
 use super::sockets::{AfterFlow, Peer, SocketId, Sockets};
 use super::table::{FlowId, FlowKind, FlowTable, GRAIN, Key};
@@ -296,6 +296,12 @@ impl Udp {
         if retry.is_none() && !is_closed_port {
             let result = ClientResult::Failed(FailureCause::Silence);
             service.sample(key.client.ip(), result, Some(flow.server), self.worker);
+            self.unanswered.push(Unanswered {
+                service: Arc::clone(service),
+                client: key.client,
+                server: flow.server,
+                error: Some(error.kind()),
+            });
         }
         let pending = flow.pending;
         self.finish(index, id, Some(AfterFlow::Close), now);
@@ -326,7 +332,7 @@ impl Udp {
             && let Some((key, mut flow)) = listening.flows.remove(id)
         {
             let service = &listening.service;
-            flow.sample(key.client, service, self.worker, now);
+            self.unanswered.extend(flow.sample(key.client, service, self.worker, now));
             if after != Some(AfterFlow::Close) {
                 refresh(service, &self.clients, key.client.ip(), flow.server, self.unix);
             }

@@ -9,7 +9,7 @@ use cygnet_base::time::Time;
 use cygnet_netlink::sockets::flows;
 use cygnet_netlink::sockets::udp::Listener;
 
-use super::flow::Flow;
+use super::flow::{Flow, Unanswered};
 use super::host::{Host, Token};
 use super::passed::{FlowState, PassedFlow};
 use super::sockets::Sockets;
@@ -43,11 +43,18 @@ impl Listening {
     }
 
     /// Samples some flows, and keeps their sticky entries from expiring. Under Pen's rules those do expire.
-    pub(super) fn visit_flows(&mut self, clients: &ClientTable, unix: u32, worker: usize, now: Time) {
+    pub(super) fn visit_flows(
+        &mut self,
+        clients: &ClientTable,
+        unix: u32,
+        worker: usize,
+        now: Time,
+        unanswered: &mut Vec<Unanswered>,
+    ) {
         let service = &self.service;
         let renews = service.sticky.is_some() && !service.settings.quirks.remembers_attempts;
         for (key, flow) in self.flows.next_part(&mut self.cursor) {
-            flow.sample(key.client, service, worker, now);
+            unanswered.extend(flow.sample(key.client, service, worker, now));
             if renews {
                 refresh(service, clients, key.client.ip(), flow.server, unix);
             }

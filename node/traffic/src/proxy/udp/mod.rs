@@ -40,6 +40,7 @@ use cygnet_netlink::sockets::flows;
 use cygnet_netlink::sockets::udp::{BATCH, Inbox, Listener, Outbox};
 
 use self::flow::Flow;
+pub(super) use self::flow::Unanswered;
 use self::host::LISTENER;
 pub(super) use self::host::{Host, Token};
 use self::listening::Listening;
@@ -111,6 +112,8 @@ pub(super) struct Udp {
     turn: u64,
     /// The log records of the flows that have ended in this turn.
     pub(super) log_records: Vec<(Arc<ServicePlan>, Record)>,
+    /// The flows that have failed in this turn.
+    pub(super) unanswered: Vec<Unanswered>,
 }
 
 #[derive(Debug, Default)]
@@ -166,6 +169,7 @@ impl Udp {
             waiting: Vec::new(),
             turn: 0,
             log_records: Vec::new(),
+            unanswered: Vec::new(),
         }
     }
 
@@ -401,7 +405,7 @@ impl Udp {
     pub(super) fn tick(&mut self, now: Time, unix: u32) {
         self.unix = unix;
         for listening in self.listeners.iter_mut().flatten() {
-            listening.visit_flows(&self.clients, unix, self.worker, now);
+            listening.visit_flows(&self.clients, unix, self.worker, now, &mut self.unanswered);
         }
         let mut left = EXPIRED_PER_TICK;
         for index in 0..self.listeners.len() {

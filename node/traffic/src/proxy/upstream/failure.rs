@@ -1,7 +1,8 @@
 //! Failed connects, and whether the server or this node is at fault. Only the server's faults blacklist it.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
@@ -9,7 +10,7 @@ use rustix::io::Errno;
 
 use crate::availability::{self, Change, Evidence};
 use crate::ending::By;
-use crate::plan::{RequestFailure, ServicePlan};
+use crate::plan::{RequestFailure, ServerPlan, ServicePlan};
 use crate::proxy::reporting::events;
 use crate::proxy::worker_shared::WorkerShared;
 
@@ -75,6 +76,28 @@ impl ConnectFailure {
                 }
             }
         }
+    }
+}
+
+impl Display for ConnectFailure {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Server(error) => write!(out, "{error}"),
+            Self::Busy => out.write_str("the backlog of its socket is full"),
+            Self::Local(error) => write!(out, "on this node: {error}"),
+        }
+    }
+}
+
+/// A failed connect, for the explanation of a client that no other server takes.
+pub(crate) struct FailedConnect {
+    pub(super) server: Arc<str>,
+    pub(super) error: String,
+}
+
+impl FailedConnect {
+    pub(super) fn new(server: &ServerPlan, error: &impl Display) -> Box<Self> {
+        Box::new(Self { server: Arc::clone(&server.name), error: error.to_string() })
     }
 }
 

@@ -21,6 +21,7 @@ pub(crate) mod results;
 mod server;
 pub(crate) mod source;
 
+use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -31,7 +32,7 @@ use cygnet_netlink::sockets::stream::{self, Origin};
 use rustix::net::sockopt;
 
 use self::downstream::Downstream;
-use self::failure::{ConnectFailure, is_exhaustion, is_refusal};
+use self::failure::{ConnectFailure, FailedConnect, is_exhaustion, is_refusal};
 pub(crate) use self::server::ServerConnection;
 use self::source::{connect_from, connect_from_any};
 use crate::availability::{Change, Evidence};
@@ -73,6 +74,31 @@ pub(crate) struct Unavailable {
     pub(crate) why: NoServer,
     /// An error on this node that prevented a connect, with the source address of the last attempt.
     pub(crate) local_error: Option<(io::Error, Option<SourceAddress>)>,
+    pub(crate) last_failure: Option<Box<FailedConnect>>,
+}
+
+impl Unavailable {
+    fn without_connect(why: NoServer) -> Self {
+        Self { why, local_error: None, last_failure: None }
+    }
+
+    /// The name of the server that was tried last.
+    pub(crate) fn failed_server(&self) -> Option<&str> {
+        self.last_failure.as_ref().map(|failure| &*failure.server)
+    }
+}
+
+impl fmt::Display for Unavailable {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let why = &self.why;
+        if why.closed_port {
+            return out.write_str(Outcome::ClosedPort.description());
+        }
+        if let Some(failure) = &self.last_failure {
+            write!(out, "cannot connect to the server: {}; ", failure.error)?;
+        }
+        write!(out, "{}", why.in_full())
+    }
 }
 
 /// The attempts to connect one client to a server. The owner calls [`Upstream::cancel`] before it drops a pending one.
@@ -81,6 +107,7 @@ pub(crate) struct Upstream {
     choice: Choice,
     /// The position in the service of the server that was selected last.
     position: u32,
+    last_failure: Option<Box<FailedConnect>>,
     state: State,
 }
 
@@ -113,7 +140,7 @@ impl Upstream {
     }
 
     pub(crate) fn with_choice(choice: Choice) -> Self {
-        Self { choice, position: 0, state: State::Idle }
+        Self { choice, position: 0, last_failure: None, state: State::Idle }
     }
 
     pub(crate) fn choice(&mut self) -> &mut Choice {
@@ -133,9 +160,7 @@ impl Upstream {
                 Progress::Pending
             }
             Some(_) => self.connect(downstream, local),
-            None => {
-                Progress::Unavailable(Unavailable { why: NoServer::beyond_total_rate(), local_error: None })
-            }
+            None => Progress::Unavailable(Unavailable::without_connect(NoServer::beyond_total_rate())),
         }
     }
 
@@ -272,7 +297,8 @@ impl Upstream {
                     let server = service.servers.get(self.position as usize);
                     let source = server.and_then(|server| server.source.as_ref().ok().copied());
                     let local_error = local_error.map(|error| (error, source));
-                    return Progress::Unavailable(Unavailable { why, local_error });
+                    let last_failure = self.last_failure.take();
+                    return Progress::Unavailable(Unavailable { why, local_error, last_failure });
                 }
             };
             self.position = u32::try_from(position).unwrap_or(u32::MAX);
@@ -345,7 +371,7 @@ impl Upstream {
         self.choice.overflow();
         match self.select(downstream.service, local) {
             Ok(pick) => self.try_servers(Ok(pick), downstream, local),
-            Err(_) => Progress::Unavailable(Unavailable { why, local_error: None }),
+            Err(_) => Progress::Unavailable(Unavailable::without_connect(why)),
         }
     }
 
@@ -391,6 +417,7 @@ impl Upstream {
         let service = downstream.service;
         events::request_failed(service, self.server(service), &local.worker, local.now, &error.to_string());
         downstream.lifecycle.last_attempt = Some(Outcome::ServerName);
+        self.last_failure = Some(FailedConnect::new(self.server(service), error));
         self.take_attempt(local);
         self.choice.give_up(self.position as usize);
         self.connect(downstream, local)
@@ -458,7 +485,7 @@ impl Upstream {
         }
         downstream.lifecycle.on_connect_failure(failure.blame());
         let why = NoServer { closed_port: true, ..NoServer::default() };
-        Some(Progress::Unavailable(Unavailable { why, local_error: None }))
+        Some(Progress::Unavailable(Unavailable::without_connect(why)))
     }
 
     fn record_failure(
@@ -477,6 +504,7 @@ impl Upstream {
             local.requests.pool.shrink();
         }
         let server = self.server(service);
+        self.last_failure = Some(FailedConnect::new(server, failure));
         server.state.shard(local.worker.index).failed.add(1);
         match failure {
             ConnectFailure::Busy => self.choice.refused(service, position),

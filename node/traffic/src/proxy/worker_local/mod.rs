@@ -29,6 +29,7 @@ use crate::proxy::limits::handshakes::{HANDSHAKES_MAX, HandshakeLimit};
 use crate::proxy::limits::head_budget::HeadBudget;
 use crate::proxy::limits::response_budget::ResponseLedger;
 use crate::proxy::reporting::access_log::AccessLog;
+use crate::proxy::reporting::failures::FailureLog;
 use crate::proxy::worker_shared::WorkerShared;
 use crate::proxy::worker_shared::plans::Plans;
 
@@ -61,6 +62,7 @@ pub(crate) struct WorkerLocal {
     pub(crate) disk: Disk,
     pub(crate) reconnects: Reconnects,
     pub(crate) log: AccessLog,
+    pub(crate) failures: FailureLog,
     pub(crate) bans: Arc<BanList>,
     /// The number of connects in progress.
     pub(crate) connecting: usize,
@@ -82,6 +84,7 @@ impl WorkerLocal {
         Self {
             now: worker.clock.now(),
             log: AccessLog::new(worker.index, log),
+            failures: FailureLog::per_worker(worker.count),
             head_budget: HeadBudget::per_worker(worker.count),
             responses: ResponseLedger::new(Arc::clone(&worker.response_budget), worker.count),
             worker,

@@ -5,17 +5,19 @@
 
 mod matching;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
-use cygnet_config::model::{self, HttpFile, Service};
+use cygnet_config::model::{self, ClientRate, HttpFile, Service};
+use ipnet::IpNet;
 
 use super::authentication::Authenticator;
 use super::conditions::{ClientSet, Matcher};
 use super::content::SharedContent;
-use super::guards::{self, RateLimit};
+use super::guards::{self, Owner, RateLimit};
 use super::{Denial, PolicySet, Request, Resources};
 use crate::access::is_unix;
 use crate::clients::Rates;
@@ -111,13 +113,14 @@ impl<T> Policies<T> {
 
     /// Applies `deny` and `allow_clients`.
     pub(super) fn admit(&self, matched: PolicySet, request: &Request<'_>) -> Result<(), Denial> {
-        for policy in self.each(matched) {
+        for position in matched.positions() {
+            let policy = &self.entries[position];
             let is_allowed = match &policy.allowed {
                 Some(clients) => clients.contains(request.origin.client)?,
                 None => !policy.denies,
             };
             if !is_allowed {
-                return Err(Denial::Forbidden);
+                return Err(request.history.blame_policy(position, Denial::Forbidden));
             }
         }
         Ok(())
@@ -149,14 +152,18 @@ impl<T> Policies<T> {
                 Some(max_delay) => counters.schedule(client, *rate, max_delay, now),
                 None => counters.admit(client, *rate, now).then_some(now),
             };
-            let start = start.ok_or(Denial::TooManyRequests(rate.within))?;
+            let start =
+                start.ok_or_else(|| history.blame_policy(position, Denial::TooManyRequests(rate.within)))?;
             history.delayed_until.set(history.delayed_until.get().max(start));
         }
         if history.delay(now).is_zero() { Ok(()) } else { Err(Denial::Delayed) }
     }
 
     pub(super) fn authenticate(&self, matched: PolicySet, request: &Request<'_>) -> Result<(), Denial> {
-        self.each(matched).try_for_each(|policy| guards::authenticate(policy.passwords.as_ref(), request))
+        matched.positions().try_for_each(|position| {
+            guards::authenticate(self.entries[position].passwords.as_ref(), request)
+                .map_err(|denial| request.history.blame_policy(position, denial))
+        })
     }
 
     pub(super) fn authenticators(&self, matched: PolicySet) -> impl Iterator<Item = &Authenticator<T>> {
@@ -165,5 +172,24 @@ impl<T> Policies<T> {
 
     pub(super) fn max_body(&self, matched: PolicySet) -> Option<u64> {
         self.each(matched).filter_map(|policy| policy.max_body).min()
+    }
+
+    /// The position of the first matched policy with this `max_body`.
+    pub(super) fn with_max_body(&self, matched: PolicySet, max: u64) -> Option<usize> {
+        matched.positions().find(|position| self.entries[*position].max_body == Some(max))
+    }
+
+    /// The clients in `network` that have reached the `request_rate` of a policy.
+    pub(super) fn limited(&self, network: IpNet, now: Time) -> Vec<(Owner, ClientRate, IpAddr)> {
+        let mut found = Vec::new();
+        for (position, policy) in self.entries.iter().enumerate().filter(|(_, policy)| !policy.is_total) {
+            let Some(RateLimit { rate, counters }) = &policy.rate else { continue };
+            let clients = match policy.max_delay {
+                Some(_) => counters.delayed(network, *rate, now),
+                None => counters.exhausted(network, *rate, now),
+            };
+            found.extend(clients.into_iter().map(|client| (Owner::Policy(position), *rate, client)));
+        }
+        found
     }
 }

@@ -114,13 +114,7 @@ impl Http1Client {
         self.update_timer(client, key, local);
         result.unwrap_or_else(|error| {
             if let StreamError::Tls(error) = error {
-                events::client_tls_failed(
-                    &client.service,
-                    &local.worker,
-                    local.now,
-                    client.peer,
-                    &error.to_string(),
-                );
+                client.report_tls_error(&error, local);
             }
             if self.is_idle() && client.stream.pending() == 0 {
                 // A reset between two requests loses nothing.

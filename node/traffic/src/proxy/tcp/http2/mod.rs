@@ -20,7 +20,6 @@ use crate::proxy::io::socket::AckProgress;
 use crate::proxy::io::stream::StreamError;
 use crate::proxy::limits::head_budget::ORDINARY;
 use crate::proxy::limits::response_budget::SCARCE_PIECE;
-use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Step, Termination};
 use crate::proxy::requests::handle::{Owner, Version};
 use crate::proxy::requests::streams::set::RequestSet;
@@ -99,13 +98,7 @@ impl Http2Client {
         let result = local.with_buffers(|buffers, local| self.run(client, buffers, key, exchanges, local));
         result.unwrap_or_else(|error| {
             if let StreamError::Tls(error) = error {
-                events::client_tls_failed(
-                    &client.service,
-                    &local.worker,
-                    local.now,
-                    client.peer,
-                    &error.to_string(),
-                );
+                client.report_tls_error(&error, local);
             }
             if self.requests.is_empty() && client.stream.pending() == 0 {
                 // A reset between two requests loses nothing.

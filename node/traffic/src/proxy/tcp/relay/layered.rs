@@ -144,13 +144,7 @@ impl Layered {
             }
             (Err(Error::Client(error)), _) | (_, Err(Error::Client(error))) => {
                 if let StreamError::Tls(error) = error {
-                    events::client_tls_failed(
-                        &client.service,
-                        &local.worker,
-                        local.now,
-                        client.peer,
-                        &error.to_string(),
-                    );
+                    client.report_tls_error(&error, local);
                 }
                 Step::End(Termination::Aborted)
             }
@@ -236,7 +230,7 @@ impl Layered {
     ) -> Step {
         let refusal = refusal.dated(local.worker.clock.unix());
         if client.lifecycle.known_end().is_none_or(|end| end.by != By::Client) {
-            events::client_refused(&client.service, &local.worker, local.now, client.peer, refusal.reason);
+            client.report_http_refusal(&refusal, Some(duplex.server.position() as usize), local);
             let end = match refusal.status {
                 502 => End::new(By::Server, Phase::Response),
                 408 => End::new(By::ClientTimeout, Phase::Request),

@@ -8,8 +8,9 @@ use std::time::Duration;
 use super::duplex::Duplex;
 use crate::ending::By;
 use crate::http::Filter;
-use crate::outcome::ClientResult;
+use crate::outcome::{Class, ClientResult};
 use crate::plan::RequestFailure;
+use crate::proxy::reporting::failures::{Failed, Protocol, usual_reason};
 use crate::proxy::tcp::client::Client;
 use crate::proxy::upstream::results::{self, Observation};
 use crate::proxy::worker_local::WorkerLocal;
@@ -54,6 +55,13 @@ pub(super) fn after(
             results::record(observation, &client.service, position, &mut client.lifecycle, local)
         {
             client.record_at(Some(position), (outcome, status), local);
+            if status >= 400 || outcome.class() != Class::Served {
+                let mut failed = Failed { status, ..client.failed(outcome, Some(position)) };
+                if status > 0 {
+                    failed.protocol = Protocol::Http1;
+                }
+                local.failures.record(&failed, usual_reason(outcome), local.now);
+            }
         }
     }
 }
