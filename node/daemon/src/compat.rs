@@ -116,6 +116,11 @@ pub(crate) fn all_store_bases(log: &cygnet_ha::consensus::Handle) -> bool {
     log.older_members().is_empty()
 }
 
+/// The members that keep no failures of clients. One of 0.5.0 would not respond to the request for them.
+pub(crate) fn members_without_failures(log: &cygnet_ha::consensus::Handle) -> Vec<String> {
+    log.older_members()
+}
+
 /// The response to `GET /v1/config/sources`, without which a command of 0.5.0 would not name its sources to this node.
 pub(crate) fn source_bases(by_path: &std::collections::BTreeMap<String, String>) -> serde_json::Value {
     serde_json::json!({ "bases": by_path })

@@ -1,15 +1,20 @@
 //! `cygnet why`.
 
+mod client;
+
 use std::io;
 
 use clap::Args;
 use cygnet_base::vip::shown;
 use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::ErrorCode;
 use cygnet_daemon::reporting::why::Why;
 use cygnet_daemon::reporting::why::moves::{ReportedEvent, Story};
 use cygnet_daemon::reporting::why::primaries::{Period, ServiceHistory};
+use cygnet_daemon::types::failures::ClientReport;
 use cygnet_ha::spread::SpreadView;
 use cygnet_ha::vip::ranking::{Comparison, RankedPeer, RankingView};
+use serde::Serialize;
 
 use super::Session;
 use super::client::with_query;
@@ -18,20 +23,53 @@ use super::output::{Cell, ColumnSpec, Screen, Table, moment, or_dash};
 
 /// `cygnet why`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example: cygnet why www\n\n\
+#[command(after_help = "Examples: cygnet why 198.51.100.7, cygnet why www\n\n\
+                        For a client, it shows bans, access lists, rate limits, sticky servers and the last failures, \
+                        from all nodes. It needs no access log.\n\n\
                         Each node sends its newest events about the addresses to the others, so that they are \
                         known when it is gone. Their times are ages: no clock is compared with another.")]
 pub(super) struct WhyArgs {
-    /// The name of a virtual address, a service, or a drained machine [default: all]
-    #[arg(value_name = "NAME")]
-    vip: Option<String>,
+    /// A client's address or network, or the name of a virtual address, a service or a drained machine [default: all names]
+    #[arg(value_name = "CLIENT|NAME")]
+    subject: Option<String>,
+}
+
+/// The JSON for an address. That of a drained machine, or a name in this form, has both parts.
+#[derive(Serialize)]
+struct Explained {
+    #[serde(flatten)]
+    named: Option<Why>,
+    #[serde(flatten)]
+    client: Option<ClientReport>,
 }
 
 pub(super) fn run(args: &WhyArgs, session: &mut Session<'_>) -> CommandResult {
-    let response: Why = session.client.get(&with_query("/v1/why", &[("vip", args.vip.clone())]))?;
-    if session.screen.write_if_json(&response)? {
+    let named = session.client.get(&with_query("/v1/why", &[("vip", args.subject.clone())]));
+    let address = args.subject.as_deref().filter(|subject| client::looks_like_client(subject));
+    let report = || session.client.get(&with_query("/v1/failures", &[("client", args.subject.clone())]));
+    let explained = match named {
+        Ok(named) => Explained { named: Some(named), client: address.and_then(|_| report().ok()) },
+        Err(error) if address.is_some() && error.code == ErrorCode::NotFound => {
+            Explained { named: None, client: Some(report()?) }
+        }
+        Err(error) => return Err(error.into()),
+    };
+    if session.screen.write_if_json(&explained)? {
         return Ok(Exit::Ok);
     }
+    if let Some(named) = &explained.named {
+        print_named(named, session)?;
+    }
+    if let Some((address, report)) = address.zip(explained.client.as_ref()) {
+        if explained.named.is_some() {
+            writeln!(session.screen.out)?;
+        }
+        client::print(address, report, &mut session.screen)?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn print_named(response: &Why, session: &mut Session<'_>) -> io::Result<()> {
     for (at, story) in response.stories.iter().enumerate() {
         if at > 0 {
             writeln!(session.screen.out)?;
@@ -59,7 +97,7 @@ pub(super) fn run(args: &WhyArgs, session: &mut Session<'_>) -> CommandResult {
     if !has_printed && response.machines.is_empty() {
         session.screen.line("no virtual address is configured")?;
     }
-    Ok(Exit::Ok)
+    Ok(())
 }
 
 fn print_periods(history: &ServiceHistory, screen: &mut Screen<'_>) -> io::Result<()> {

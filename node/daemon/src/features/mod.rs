@@ -12,6 +12,7 @@ pub mod countries;
 pub mod dns;
 pub mod dsr;
 pub mod events;
+pub(crate) mod failures;
 pub mod forward;
 pub mod health;
 pub mod hooks;

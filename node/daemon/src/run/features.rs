@@ -20,6 +20,7 @@ use crate::features::certificates::store::CertificateStore;
 use crate::features::clients::rates::SharedRates;
 use crate::features::connections::{self, OpenConnections};
 use crate::features::dns::{self, HostNames};
+use crate::features::failures::{self, Failures};
 use crate::features::forward::{self, ForwardState};
 use crate::features::hooks::{self, Hooks};
 use crate::features::http3::{self, flows::QuicFlows};
@@ -58,6 +59,7 @@ pub(super) struct FeatureHandles {
     acme_driver: Mutex<Option<acme::Driver>>,
     pub(super) bans: Arc<BanCommands>,
     pub(super) connections: Arc<OpenConnections>,
+    pub(super) failures: Arc<Failures>,
     pub(super) hooks: Arc<Hooks>,
     pub(super) http3: watch::Sender<Http3Report>,
     pub(super) local_files: Arc<LocalFiles>,
@@ -95,12 +97,13 @@ impl FeatureHandles {
         let has_served_before = node.replicated.borrow().version() > 0;
         certificates::local::restore(&node, &kept.local);
         let (acme_driver, acme) = acme::Driver::new(node.clone(), kept.clone());
+        let bans = Arc::new(ban_commands(&servers, peers.clone(), bans));
         Self {
             // After an upgrade, the old process has followed the log until now.
             caught_up: watch::Sender::new(node.is_upgrade()),
             acme: Arc::new(acme),
             acme_driver: Mutex::new(Some(acme_driver)),
-            bans: Arc::new(ban_commands(&servers, peers.clone(), bans)),
+            bans: bans.clone(),
             connections: Arc::new(OpenConnections {
                 node: node.clone(),
                 traffic: traffic.clone(),
@@ -108,6 +111,13 @@ impl FeatureHandles {
                 old: old.clone(),
                 peers: peers.clone(),
                 has_served_before,
+            }),
+            failures: Arc::new(Failures {
+                node: node.clone(),
+                traffic: traffic.clone(),
+                old: old.clone(),
+                peers: peers.clone(),
+                bans,
             }),
             hooks: Arc::new(Hooks::new(node.clone(), kept.clone())),
             http3: watch::Sender::default(),
@@ -160,6 +170,7 @@ impl FeatureHandles {
             clients::routes::routes(self.traffic.as_ref().map(|traffic| traffic.clients.clone())),
             connections::routes::routes(self.connections.clone()),
             events::routes::routes(self.node.clone()),
+            failures::routes::routes(self.failures.clone()),
             hooks::routes::routes(self.hooks.clone()),
             machines::routes::routes(self.servers.clone(), self.connections.clone()),
             responses::routes::routes(self.responses.clone()),

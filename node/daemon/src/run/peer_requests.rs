@@ -54,7 +54,7 @@ impl PeerRequests {
     }
 
     async fn serve(self: Arc<Self>, request: PeerRequest) -> Result<PeerResponse, String> {
-        let FeatureHandles { bans, connections, hooks, responses, servers, .. } = &*self.features;
+        let FeatureHandles { bans, connections, failures, hooks, responses, servers, .. } = &*self.features;
         let Operations { configuration, drain, drills, switchover, .. } = &*self.operations;
         let response = match request {
             PeerRequest::StartProbe { drill, leg, vantage, targets } => {
@@ -89,6 +89,9 @@ impl PeerRequests {
             }
             PeerRequest::NodeFile => {
                 Ok(PeerResponse::NodeFile(self.backups.node_text.clone().ok_or("it has no node file")?))
+            }
+            PeerRequest::Failures(query) => {
+                failures.here(&query).await.map(|report| PeerResponse::Failures(Box::new(report)))
             }
             PeerRequest::CheckDrain => Ok(PeerResponse::DrainObjection(drain.objection())),
             PeerRequest::PendingDrain(drain) => {

@@ -16,6 +16,7 @@ pub mod drain;
 pub mod drill;
 pub mod events;
 pub mod facts;
+pub mod failures;
 pub mod findings;
 pub mod forward;
 pub mod health;

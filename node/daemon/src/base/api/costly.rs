@@ -27,7 +27,7 @@ const PARSING: [&str; 9] = [
     "/v1/config/rollback",
 ];
 /// The routes that go through all connections, sticky clients or bans.
-const LISTING: [&str; 4] = ["/v1/connections", "/v1/clients", "/v1/drain", "/v1/bans"];
+const LISTING: [&str; 5] = ["/v1/connections", "/v1/failures", "/v1/clients", "/v1/drain", "/v1/bans"];
 /// The routes that go through all servers. Readers get four at a time, with permits of their own, so that no listing delays the status.
 const SURVEYING: [&str; 5] = ["/v1/status", "/v1/servers", "/v1/stats", "/v1/load", "/metrics"];
 /// A listing that measures rates mostly waits, so several `cygnet top` can run at once.

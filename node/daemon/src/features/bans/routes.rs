@@ -147,7 +147,7 @@ impl BanCommands {
     }
 
     /// The first `limit` of the wanted bans in force.
-    fn views(&self, is_wanted: impl Fn(IpNet) -> bool, limit: usize) -> Vec<BanView> {
+    pub(crate) fn views(&self, is_wanted: impl Fn(IpNet) -> bool, limit: usize) -> Vec<BanView> {
         let now = unix_ms();
         let known = self.store.known();
         let protected = self.enforcer.as_ref().map(|enforcer| enforcer.protected()).unwrap_or_default();

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use cygnet_base::time::milliseconds;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_traffic::access::bans::BanList;
+use cygnet_traffic::failures::{Failure, FailureFilter};
 use cygnet_traffic::http3::steering::Routes;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Stats, Sweep};
 use parking_lot::Mutex;
@@ -379,6 +380,25 @@ impl OldProcesses {
         missing.dedup();
         open.truncate(limit);
         (open, missing)
+    }
+
+    /// The failures that these processes have seen, by the names that they have for the services.
+    pub(crate) async fn failures(&self, filter: &FailureFilter) -> (Vec<Failure>, Vec<Missing>) {
+        let FailureFilter { client, service, listen } = filter.clone();
+        let request =
+            Request::Failures { client: client.map(|network| network.to_string()), service, listen };
+        let calls = self.all().await.into_iter().map(|process| (process, request.clone())).collect();
+        let mut failures = Vec::new();
+        let mut missing = Vec::new();
+        for (process, response) in call_all(calls).await {
+            let pid = process.program.pid;
+            match response {
+                Ok(Response::Failures(Some(found))) => failures.extend(found),
+                Ok(Response::Failures(None)) => missing.push((pid, "a worker does not respond".to_owned())),
+                other => missing.push(failure(pid, other)),
+            }
+        }
+        (failures, missing)
     }
 
     /// Resets connections, and returns how many there were. `only`: in this process alone.

@@ -13,6 +13,7 @@ use std::time::Duration;
 use cygnet_base::time::milliseconds;
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_traffic::access::bans::{BanList, NetworkSet};
+use cygnet_traffic::failures::{Failure, FailureFilter};
 use cygnet_traffic::http3::steering::Routes;
 use cygnet_traffic::plan::{Admitted, Identities};
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Sweep};
@@ -58,6 +59,8 @@ pub(crate) enum Request {
     QuicFlows(Vec<IpAddr>),
     /// Close these QUIC connections, which are sorted.
     CloseQuic(Vec<Addresses>),
+    /// List the failures that match these fields of a [`FailureFilter`].
+    Failures { client: Option<String>, service: Option<String>, listen: Vec<String> },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -71,6 +74,8 @@ pub(crate) enum Response {
     Flows(Option<Vec<Addresses>>),
     /// `None`: a worker has not replied.
     Clients(Option<Vec<(u64, Admitted)>>),
+    /// `None`: a worker has not replied.
+    Failures(Option<Vec<Failure>>),
     Begun,
     /// The request is malformed, or of a later version.
     Unsupported,
@@ -270,6 +275,11 @@ fn respond(traffic: &Traffic, names: &mut ServiceNames, request: Request) -> Opt
             Response::Flows(is_complete.then(|| to_addresses(&flows)))
         }
         Request::CloseQuic(flows) => Response::Ended(workers.quic().close(&to_flows(&flows))),
+        Request::Failures { client, service, listen } => {
+            let client = client.map(|network| network.parse()).transpose().ok()?;
+            let (failures, is_complete) = workers.failures(&FailureFilter { client, service, listen });
+            Response::Failures(is_complete.then_some(failures))
+        }
         Request::End(filter) => Response::Ended(workers.close_matching(&filter.which()?)),
         Request::CloseServers(upstreams) => {
             let meant = servers().filter(|(upstream, _)| upstreams.contains(upstream));

@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = embed![
     "parts/charts.js",
     "parts/client-table.js",
     "parts/event-list.js",
+    "parts/failure-table.js",
     "parts/filter.js",
     "parts/frame.js",
     "parts/icons.js",

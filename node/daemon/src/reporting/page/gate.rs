@@ -43,8 +43,8 @@ const ROUTES: [&str; 11] = [
     "/v1/vips",
     "/v1/why",
 ];
-/// The route that lists clients, and so needs a password.
-const CLIENTS_ROUTE: &str = "/v1/connections";
+/// The routes that list clients, and so need a password.
+const CLIENTS_ROUTES: [&str; 2] = ["/v1/connections", "/v1/failures"];
 const CHALLENGE: &str = r#"Basic realm="Cygnet", charset="UTF-8""#;
 /// How often a request looks for the result of its password's hash, and for how long.
 const VERIFY_INTERVAL: Duration = Duration::from_millis(10);
@@ -155,10 +155,10 @@ impl Gate {
             _ if ![Method::GET, Method::HEAD].contains(&head.method) => {
                 return forbidden("this port is read-only", "use the command line");
             }
-            CLIENTS_ROUTE if is_public => {
+            _ if is_public && CLIENTS_ROUTES.contains(&path) => {
                 return forbidden("a public page lists no clients", "add `users` to [page]");
             }
-            _ if path == CLIENTS_ROUTE || ROUTES.contains(&path) => &self.api,
+            _ if CLIENTS_ROUTES.contains(&path) || ROUTES.contains(&path) => &self.api,
             _ if path.starts_with("/v1/") => {
                 return forbidden(
                     "this port does not serve this route",

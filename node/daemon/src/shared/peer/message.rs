@@ -12,6 +12,7 @@ use crate::types::configuration::Trial;
 use crate::types::connections::{Connections, ConnectionsEnded, ConnectionsQuery, EndConnections};
 use crate::types::counts::{Counts, CountsQuery};
 use crate::types::drill::{Leg, ProbeResult, Vantage};
+use crate::types::failures::{ClientReport, FailuresQuery};
 use crate::types::probes::{ProbeRequest, ServedClients};
 use crate::types::responses::ResponseCount;
 use crate::types::servers::DrainSetting;
@@ -74,6 +75,8 @@ pub(crate) enum PeerRequest {
     RunTests { kind: TestKind, names: Vec<String> },
     /// Report the recent clients of that node.
     Votes(VotesQuery),
+    /// Report the failures of clients through that node.
+    Failures(FailuresQuery),
 }
 
 /// The result of a request.
@@ -109,6 +112,7 @@ pub(crate) enum PeerResponse {
     #[serde(rename = "programs_passed")]
     TestsPassed(Vec<String>),
     Votes(Vec<ServiceVotes>),
+    Failures(Box<ClientReport>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 // The entry point: polls what the current view needs, and draws it.
 
-/** @import { Child, Client, History, LogEvent, Route, Rules, Snapshot, Stats, Status } from "./types.js" */
+/** @import { Child, Client, ClientReport, History, LogEvent, Route, Rules, Snapshot, Stats, Status } from "./types.js" */
 
 import { ApiError, get, getEvents } from "./api.js";
 import { h, mount, redraw } from "./dom.js";
@@ -40,6 +40,8 @@ const history = new Feed(5000, get);
 const rules = new Feed(5000, async (path) => (await get(path)).services[0] ?? {});
 /** @type {Feed<Client[]>} */
 const clients = new Feed(5000, async (path) => (await get(path)).rows);
+/** @type {Feed<ClientReport>} */
+const failures = new Feed(5000, get);
 /** @type {Feed<LogEvent[]>} */
 const events = new Feed(3000, getEvents);
 
@@ -90,6 +92,9 @@ function poll() {
   history.poll(showsTraffic || (hasTraffic && view === "") ? `v1/stats/history?${filter}` : null);
   const busiest = `v1/connections?by=client&cluster=true&over_ms=1000&limit=${CLIENTS_MAX}&${filter}`;
   clients.poll(showsTraffic && !stats.value?.public ? busiest : null);
+  const client = route.query.get("client");
+  const failed = `v1/failures?${filter}${client ? `&client=${encodeURIComponent(client)}` : ""}`;
+  failures.poll(hasTraffic && service !== null && !stats.value?.public ? failed : null);
   rules.poll(showsTraffic && service !== null ? `v1/stats?limit=1&${filter}` : null);
   events.poll(view === "events" ? "all" : view === "" || service !== null ? "distinct" : null);
 }
@@ -104,6 +109,8 @@ function snapshot() {
     history: history.value,
     rules: rules.value,
     clients: clients.value,
+    failures: failures.value,
+    failuresError: failures.error instanceof Error ? failures.error.message : null,
     events: events.value,
     isOffline: status.isStale,
   };

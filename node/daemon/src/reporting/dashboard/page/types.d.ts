@@ -205,6 +205,46 @@ export interface Client {
   age_ms: number;
 }
 
+/** A text is empty if it does not apply. */
+export interface Failure {
+  node: string;
+  client: string | null;
+  count: number;
+  age_ms: number;
+  service: string;
+  listen: string;
+  upstream_service: string;
+  server: string;
+  rule: number | null;
+  policy: number | null;
+  protocol: string;
+  status: number | null;
+  cause: string;
+  reason: string;
+  method: string;
+  host: string;
+  path: string;
+}
+
+export interface Restraint {
+  client: string;
+  key: string;
+  rule: number | null;
+  policy: number | null;
+  rate: string | null;
+}
+
+export interface ClientReport {
+  network: string | null;
+  bans: { network: string; left_ms: number; author: string; comment: string; exempt?: string }[];
+  restraints: Restraint[];
+  sticky: { client: string; server: string }[];
+  failures: Failure[];
+  more: boolean;
+  silent: { node: string; gap: string | { old_process: number }; why: string }[];
+  notes: string[];
+}
+
 export interface LogEvent {
   node: string;
   unix_ms: number;
@@ -239,6 +279,9 @@ export interface Snapshot {
   /** The rules and policies of the service in the route. */
   rules: Rules | null;
   clients: Client[] | null;
+  /** The failures of the service in the route, and why its last request has failed. */
+  failures: ClientReport | null;
+  failuresError: string | null;
   events: LogEvent[] | null;
   /** Whether the node has stopped responding, so that all data is old. */
   isOffline: boolean;

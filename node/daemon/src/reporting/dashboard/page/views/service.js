@@ -8,6 +8,7 @@ import { certificateTable } from "../parts/certificate-table.js";
 import { charts } from "../parts/charts.js";
 import { busiestClients } from "../parts/client-table.js";
 import { eventList, joinNodes, namedEvents } from "../parts/event-list.js";
+import { failurePanel } from "../parts/failure-table.js";
 import { filterBar, readFilter, showMore } from "../parts/filter.js";
 import { incidentCards } from "../parts/incidents.js";
 import { policyPanel, rulePanel } from "../parts/rule-table.js";
@@ -41,6 +42,7 @@ export function serviceView(data) {
     policyPanel(data),
     rulePanel(service, data),
     service.servers.length > 0 && servers(service, data),
+    failurePanel(data),
     charts(route, [service], history),
     certificates.length > 0 && panel("Certificates", null, certificateTable(certificates, data)),
     busiestClients(data),
