@@ -90,3 +90,4 @@ mod uwsgi;
 mod virtual_mac;
 mod watch;
 mod watch_examples;
+mod why;

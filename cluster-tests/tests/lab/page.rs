@@ -16,6 +16,8 @@ use cygnet_lab::{command, enter, inside, wait};
 use stage::{SHOP, Stage};
 use tab::{DESKTOP, PHONE, Tab};
 
+use crate::why::{self, CUSTOMER};
+
 /// The page shows a fault within this time.
 const SOON: Duration = Duration::from_secs(2);
 /// The most CPU time that the page may need to react to a key.
@@ -173,6 +175,51 @@ fn rules_changes_and_notable_events_are_shown_without_secrets() -> Result<()> {
         tab.wait_for(".marks .config", "configuration v3 was applied")?;
         tab.audit("rules")?;
         tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
+fn a_service_shows_its_failures_and_one_client_with_markup_as_text() -> Result<()> {
+    /// Markup that fits into a request line, and into a host.
+    const PATH: &str = "/error/<svg/onload=alert(1)>";
+    const HOST: &str = "<b>shop";
+    enter::lab(|| {
+        let all = why::start("")?;
+        ensure!(why::curl("www", &format!("{PATH}?hunter2"), &[])? == "500");
+        ensure!(why::curl("www", "/orders/7", &[])? == "503");
+        ensure!(why::curl("www", "/search", &[])? == "200");
+        why::curl("www", "/", &["--http1.1", "-H", &format!("Host: {HOST}")])?;
+        let mut tab = Tab::open("lb2")?;
+        tab.go("#/services/www")?;
+        tab.wait_for(
+            ".failures tr",
+            &format!("{CUSTOMER} through lb1 GET {PATH} www.example.org 500 server www1"),
+        )?;
+        tab.wait_for(".failures tr", "503 rule 1 of www, server orders1 cannot connect to the server")?;
+
+        all.node("lb1")?.json(&["ban", "add", CUSTOMER, "--for", "1h", "--comment", MARKUP])?;
+        tab.tab_to("Client address or network")?;
+        tab.browser.type_text(CUSTOMER)?;
+        tab.browser.press("Enter")?;
+        tab.wait_for(".findings li", MARKUP)?;
+        tab.wait_for(".findings li", "has reached request_rate 1/1h of policy 2")?;
+        tab.wait_for(".findings li", "gets server www1")?;
+        tab.wait_for(".failures tr", HOST)?;
+        ensure!(tab.texts(":is(.failures, .findings) :is(img, svg, b)")?.is_empty());
+        ensure!(!tab.texts("body")?.concat().contains("hunter2"));
+        tab.audit("failures")?;
+        tab.go("#/services/www?client=192.0.2.77")?;
+        tab.wait_for(".findings li", "Not banned")?;
+        tab.wait_for(".empty", "No failure is remembered.")?;
+        tab.close()?;
+
+        // The refusal of a search is an error in the console, which `close` would not accept.
+        let mut tab = Tab::open("lb2")?;
+        tab.go(&format!("#/services/www?client={MARKUP}"))?;
+        tab.wait_for(".empty", "is no address or network")?;
+        ensure!(tab.texts("main img")?.is_empty());
+        Ok(())
     })
 }
 

@@ -93,6 +93,7 @@ fn the_port_only_reads_needs_the_password_and_limits_each_client_by_itself() -> 
         responds(VIRTUAL, None, None)?;
         ensure!(request("lb2", VIRTUAL, "GET /v1/stats", None)?.1.contains(r#""public":true"#));
         ensure!(request("lb2", VIRTUAL, "GET /v1/connections", None)?.0 == 403);
+        ensure!(request("lb2", VIRTUAL, "GET /v1/failures", None)?.0 == 403);
         let (status, response) = request("lb2", VIRTUAL, "GET /v1/stats?service=api", None)?;
         ensure!(status == 200 && !response.contains("/hidden"), "{response}");
         ensure!(all.node("lb2")?.get("/v1/stats?service=api")?.to_string().contains("/hidden"));

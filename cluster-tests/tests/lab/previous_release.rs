@@ -309,6 +309,19 @@ fn the_commands_of_either_program_change_and_read_either_node() -> Result<()> {
 /// The older node objects to an address that only the other one has, by the same path as to a key that it lacks.
 #[test]
 #[ignore = "make mixed"]
+fn why_names_a_node_that_keeps_no_failures_as_missing() -> Result<()> {
+    enter::lab(|| {
+        let pair = Mixed::start(&BALANCERS, &[LB2])?;
+        let output = cygnet::command_of(&pair.current, LB1, &["why", "192.0.2.10"])?;
+        let text = text_of(&output);
+        ensure!(output.status.success() && text.contains("failures are kept by lb1"), "{text}");
+        ensure!(text.contains("missing: failures through lb2") && text.contains("upgrade it"), "{text}");
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "make mixed"]
 fn a_change_that_the_older_node_rejects_is_refused_with_the_advice_to_upgrade() -> Result<()> {
     enter::lab(|| {
         let mut pair = Mixed::start(&BALANCERS, &[LB2])?;

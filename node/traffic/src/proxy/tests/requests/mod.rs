@@ -4,6 +4,7 @@ mod admission;
 mod affinity;
 mod buffered_responses;
 mod fail2ban;
+mod failures;
 mod files;
 mod http2;
 mod http3;
@@ -27,6 +28,7 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::{Balance, Http};
 
 use super::{SAFE_TIMEOUT, Stand, nobody, uninterrupted};
+use crate::failures::{Failure, FailureFilter};
 
 const LIMIT: Duration = Duration::from_secs(20);
 const GET: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
@@ -67,6 +69,14 @@ impl Stand {
     fn skip_probation(&self) {
         let plan = self.workers.plan();
         plan.services[0].servers.iter().for_each(|server| server.state.set_keeps_connections(true));
+    }
+
+    /// Waits for a failure, and checks that there is no other.
+    fn only_failure(&self) -> Failure {
+        let all = || self.workers.failures(&FailureFilter::default()).0;
+        wait_for("a failure", || !all().is_empty());
+        let [failure] = all().try_into().unwrap();
+        failure
     }
 
     /// A new client that has sent `request`.

@@ -110,6 +110,16 @@ fn text(length: usize) -> String {
 }
 
 #[test]
+fn a_failed_request_is_kept_without_its_query_and_a_served_one_is_not() {
+    let mut site = Site::new(settings(1));
+    site.apply("http.http3 = true\npolicy = [{ path = '/other', max_body = '1KiB' }, { path = '/admin', deny = true }]");
+    let mut client = site.connect();
+    assert_eq!(client.exchange(&Request::get(HOST, "/admin/a?b"), LIMIT).unwrap().status(), 403);
+    let failure = site.stand.only_failure();
+    assert_eq!((&*failure.protocol, &*failure.path, failure.policy), ("HTTP/3", "/admin/a", Some(2)));
+}
+
+#[test]
 fn bodies_beyond_all_windows_arrive_whole_in_both_directions() {
     let (site, data) = (Site::new(settings(1)), text(3 << 20));
     let mut client = site.connect();

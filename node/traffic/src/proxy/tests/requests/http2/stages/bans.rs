@@ -1,6 +1,7 @@
 //! Banned clients behind a trusted proxy.
 
 use super::*;
+use crate::failures::FailureFilter;
 use crate::outcome::Outcome;
 
 const KEYS: &str = "http.trusted_proxies = '127.0.0.0/8'";
@@ -23,6 +24,13 @@ fn a_ban_refuses_new_requests_and_ends_those_in_flight() {
         let lines = pair.logged(2);
         let refused = lines.iter().find(|line| line["status"] == 403).unwrap();
         assert_eq!(refused["cause"], Outcome::Denied.cause(), "{lines:?}");
+        let filter = FailureFilter { client: "192.0.2.7/32".parse().ok(), ..FailureFilter::default() };
+        let (failures, _) = pair.stand.workers.failures(&filter);
+        let reasons: Vec<_> = failures.iter().map(|failure| failure.reason.as_str()).collect();
+        assert!(
+            reasons.contains(&"the client is banned"),
+            "the proxy's client has the failure: {failures:?}"
+        );
     });
 }
 
