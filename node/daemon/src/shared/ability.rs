@@ -75,8 +75,7 @@ pub(crate) fn inabilities_of(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> In
 
 fn is_drained(service: &Service, inputs: &Inputs<'_>) -> bool {
     let mut states = service.servers.iter().map(|server| (inputs.state)(service, server));
-    !service.servers.is_empty()
-        && states.all(|state| state.health == Health::Drained && state.cause == Cause::Operator)
+    !service.servers.is_empty() && states.all(|state| state.health == Health::Drained)
 }
 
 /// Why this node cannot serve a service, whatever its servers do.

@@ -8,7 +8,9 @@ use std::time::Duration;
 use cygnet_base::clock::unix_s;
 use cygnet_base::events::Severity;
 use cygnet_base::time::Time;
+use cygnet_config::model::Idle;
 use cygnet_ha::vip::Role;
+use cygnet_traffic::health::Health;
 use cygnet_traffic::outcome::{ClientResult, FailureCause, Outcome};
 use cygnet_traffic::plan::{Plan, Sample, ServerPlan, ServicePlan, client_id};
 use tokio::time::{MissedTickBehavior, interval};
@@ -43,6 +45,7 @@ fn step(handles: &Handles) {
     let (plan, now) = (verdicts.plan(), verdicts.now());
     let cluster = Arc::clone(&verdicts.node.running.borrow().cluster);
     let referrers = LazyCell::new(|| cluster.referrers());
+    let idle = LazyCell::new(|| cluster.idle_services());
     let mut records = verdicts.records.lock();
     records.follow(Arc::clone(&plan), now);
     let (mut own, refused) = take_samples(&plan);
@@ -60,7 +63,12 @@ fn step(handles: &Handles) {
         if round.clients.is_empty() && record.judge.is_idle() {
             continue;
         }
-        let duty = if record.has_local_failure() || is_explained(handles, &plan, service) {
+        // A drained preview has no condition, so only its clients can show that it is missed.
+        let is_drained_preview =
+            || is_drained(handles, service) && idle.get(&*service.name) == Some(&Idle::Preview);
+        let duty = if record.has_local_failure()
+            || (is_explained(handles, &plan, service) && !is_drained_preview())
+        {
             Duty::Explained
         } else {
             duty_for(handles, &vips_of(&cluster, &referrers, &service.settings))
@@ -153,6 +161,11 @@ fn record_clients(record: &mut Record, service: &ServicePlan, round: &Round, now
 /// A server that is down or drained has been dealt with, and one on demand is allowed to fail.
 fn is_usable(handles: &Handles, service: &ServicePlan, server: &ServerPlan) -> bool {
     !server.settings.on_demand && handles.health.decision(&service.name, &server.name).health.is_usable()
+}
+
+fn is_drained(handles: &Handles, service: &ServicePlan) -> bool {
+    let health = |server: &ServerPlan| handles.health.decision(&service.name, &server.name).health;
+    service.regular().iter().all(|server| health(server) == Health::Drained)
 }
 
 /// Whether the service is unavailable for a reason that has a condition of its own.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cygnet_config::all_servers;
 use cygnet_config::model::{
-    Check, ClusterConfig, DataPath, Endpoint, Role, Server, Service, Source, Transport,
+    Check, ClusterConfig, DataPath, Endpoint, Idle, Role, Server, Service, Source, Transport,
 };
 use cygnet_config::shared_files::with_copies;
 use cygnet_ha::state;
@@ -236,8 +236,11 @@ fn prepare(
     new: &ClusterConfig,
 ) -> Result<Vec<ServiceTrial>, String> {
     let predecessors = Predecessors::of(old);
+    // The servers of a spare colour may be off. They are tried when a rule or route leads clients to them.
+    let idle = new.idle_services();
+    let used = new.services.iter().filter(|service| idle.get(&*service.name) != Some(&Idle::Unused));
     let changed: Vec<&Service> =
-        new.services.iter().filter(|service| needs_trial(predecessors.get(service), service)).collect();
+        used.filter(|service| needs_trial(predecessors.get(service), service)).collect();
     if changed.is_empty() {
         return Ok(Vec::new());
     }
