@@ -1,6 +1,6 @@
-//! Runs `docs/start/tutorial.md` and `day/three_nodes.md` command by command, and compares each output and exit status.
+//! Runs pages of the manual and the transcripts in `day/` command by command, and compares each output and exit status.
 //!
-//! After a change of wording, `CYGNET_RECORD=1 cargo nextest run -p cygnet-cluster-tests day::` updates both files.
+//! After a change of wording, `CYGNET_RECORD=1 cargo nextest run -p cygnet-cluster-tests day::` updates the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Write};
@@ -12,15 +12,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use cygnet_lab::command::Signal;
-use cygnet_lab::net::{Lab, nft};
+use cygnet_lab::net::{Lab, Link, nft};
 use cygnet_lab::pair::{BACK, BALANCERS, FRONT, Pair, SERVERS, VIP, WITNESS};
+use cygnet_lab::pebble::Pebble;
 use cygnet_lab::peers::cygnet::{LIMIT, program};
 use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::transcript::{Step, abridge, matches_page, steps};
 use cygnet_lab::{command, enter, inside, wait};
 
 const TUTORIAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/start/tutorial.md");
-const THREE_NODES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/day/three_nodes.md");
+const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/deploy.md");
+const TRANSCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/day");
 /// If set, output that differs from the page is written into the page.
 const RECORD: &str = "CYGNET_RECORD";
 /// The words of commands that change nothing.
@@ -40,6 +42,8 @@ struct Hosts {
     /// The nodes whose unit starts at boot.
     enabled: BTreeSet<String>,
     off: BTreeSet<String>,
+    /// The `export` command of each node's shell.
+    exports: BTreeMap<String, String>,
     /// The last one that was printed: the page has `cyg1-...` for it.
     token: String,
 }
@@ -82,6 +86,7 @@ impl Hosts {
             units: BTreeMap::new(),
             enabled: BTreeSet::new(),
             off: BTreeSet::new(),
+            exports: BTreeMap::new(),
             token: String::new(),
         }
     }
@@ -127,13 +132,16 @@ impl Hosts {
         self.units.remove(node).context("not started").map(drop)
     }
 
-    /// Boots a host that is off, before a command runs on it.
+    /// Boots a host that is off, before a command runs on it. One that has lost its folder is a new machine.
     fn boot(&mut self, node: &str) -> Result<()> {
         if !self.off.remove(node) {
             return Ok(());
         }
         for interface in interfaces(node) {
             self.lab.heal_port(node, interface)?;
+        }
+        if !folder(node).exists() {
+            self.enabled.remove(node);
         }
         if self.enabled.contains(node) { self.start(node) } else { Ok(()) }
     }
@@ -147,6 +155,14 @@ impl Hosts {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
             ["poweroff", "-ff"] => return self.power_off(node).map(|()| None),
+            ["reboot"] => {
+                self.systemctl(node, &["stop", "cygnet"])?;
+                return self.start(node).map(|()| None);
+            }
+            ["export", ..] => {
+                self.exports.insert(node.to_owned(), format!("{line}\n"));
+                return Ok(None);
+            }
             ["systemctl", ref words @ ..] => {
                 let said = self.systemctl(node, words)?;
                 let differs = said.map_or(!page.is_empty(), |said| page != [said]);
@@ -156,7 +172,8 @@ impl Hosts {
         }
         let is_request = words.first() == Some(&"curl");
         let repeats = is_request || words.iter().any(|word| QUERIES.contains(word));
-        let typed = line.replace("cyg1-...", &self.token);
+        let typed =
+            self.exports.get(node).cloned().unwrap_or_default() + &line.replace("cyg1-...", &self.token);
         let (mut said, mut code) = (String::new(), None);
         let outcome = wait::until(if repeats { LIMIT } else { Duration::ZERO }, line, || {
             let output = on_host(node, &["sh", "-c", &typed]).output()?;
@@ -174,22 +191,33 @@ impl Hosts {
 }
 
 fn write_file(node: &str, path: &str, text: &str, append: bool) -> Result<()> {
-    let file = path.strip_prefix("/etc/").context("files of the page are below /etc")?;
-    let file = folder(node).join("etc").join(file);
+    ensure!(
+        path.starts_with("/etc/") || !path.starts_with('/'),
+        "files of the page are below /etc, or relative"
+    );
+    let file = folder(node).join(path.trim_start_matches('/'));
     std::fs::create_dir_all(file.parent().context("a folder")?)?;
     let before = if append { std::fs::read_to_string(&file)? } else { String::new() };
     Ok(std::fs::write(file, before + text)?)
 }
 
-/// Performs the steps of the page at `path` on the machines of `lab`.
-fn follow(path: &str, lab: Lab) -> Result<()> {
-    let page = std::fs::read_to_string(path).with_context(|| path.to_owned())?;
+fn transcript(name: &str) -> String {
+    format!("{TRANSCRIPTS}/{name}.md")
+}
+
+/// Performs the steps of the pages at `paths` on the machines of `lab`.
+fn follow(paths: &[&str], lab: Lab) -> Result<()> {
     command::run("sh", &["-c", PLACES])?;
     let bin = Path::new(enter::FILES).join("bin");
     std::fs::create_dir_all(&bin)?;
     symlink(program()?, bin.join("cygnet"))?;
-    let records = std::env::var_os(RECORD).is_some();
     let mut hosts = Hosts::new(lab);
+    paths.iter().try_for_each(|path| follow_page(path, &mut hosts))
+}
+
+fn follow_page(path: &str, hosts: &mut Hosts) -> Result<()> {
+    let page = std::fs::read_to_string(path).with_context(|| path.to_owned())?;
+    let records = std::env::var_os(RECORD).is_some();
     let mut edits = Vec::new();
     for step in steps(&page)? {
         match step {
@@ -218,17 +246,18 @@ fn follow(path: &str, lab: Lab) -> Result<()> {
     Ok(())
 }
 
-/// Starts a web server in `node` that responds to each request with `name`.
-fn start_web_server(node: &str, address: &str, name: &'static str) -> Result<()> {
+/// Starts a web server in `node` that responds to each request with `name` and `status`. `/health` always gets 200.
+fn start_web_server(node: &str, address: &str, name: &'static str, status: &'static str) -> Result<()> {
     let listener = inside::call(node, || Ok(TcpListener::bind(address)?))?;
-    let response =
-        format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{name}\n", name.len() + 1);
+    let rest = format!("Content-Length: {}\r\nConnection: close\r\n\r\n{name}\n", name.len() + 1);
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let response = response.clone();
+            let rest = rest.clone();
             std::thread::spawn(move || {
-                BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty)?;
-                stream.write_all(response.as_bytes()).ok()
+                let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let status = if lines.next()?.starts_with("GET /health ") { "200 OK" } else { status };
+                lines.find(String::is_empty)?;
+                stream.write_all(format!("HTTP/1.1 {status}\r\n{rest}").as_bytes()).ok()
             });
         }
     });
@@ -264,12 +293,12 @@ fn the_commands_of_the_tutorial_work_as_documented() -> Result<()> {
         // Web servers take their ports.
         drop(backends);
         for ((node, address), name) in SERVERS.into_iter().zip(["web1", "web2"]) {
-            start_web_server(node, address, name)?;
+            start_web_server(node, address, name, "200 OK")?;
         }
         for node in BALANCERS {
             nft(node, &ruleset)?;
         }
-        follow(TUTORIAL, lab)
+        follow(&[TUTORIAL], lab)
     })
 }
 
@@ -277,6 +306,44 @@ fn the_commands_of_the_tutorial_work_as_documented() -> Result<()> {
 fn three_nodes_are_changed_drained_upgraded_lost_and_recovered() -> Result<()> {
     enter::lab(|| {
         let Pair { lab, backends: _backends } = Pair::build()?;
-        follow(THREE_NODES, lab)
+        follow(&[&transcript("three_nodes")], lab)
+    })
+}
+
+#[test]
+fn the_commands_of_the_guide_to_deployments_work_as_documented() -> Result<()> {
+    enter::lab(|| {
+        let Pair { mut lab, backends: _backends } = Pair::build()?;
+        lab.add_node(
+            "ci",
+            &[Link::new(FRONT, "front", "192.0.2.20/24"), Link::new(BACK, "back", "10.1.0.20/24")],
+        )?;
+        for (node, ip) in [("backend1", "10.1.0.11"), ("backend2", "10.1.0.12")] {
+            start_web_server(node, &format!("{ip}:8001"), "blue", "200 OK")?;
+            start_web_server(node, &format!("{ip}:8002"), "green", "200 OK")?;
+        }
+        start_web_server("backend2", "10.1.0.12:8003", "canary", "500 Internal Server Error")?;
+        follow(&[&transcript("before_deploy"), DEPLOY, &transcript("after_deploy")], lab)
+    })
+}
+
+#[test]
+fn a_lost_pair_is_restored_from_one_file_and_orders_no_certificate_again() -> Result<()> {
+    enter::lab(|| {
+        let Pair { lab, backends: _backends } = Pair::build()?;
+        let pebble = Pebble::start(Duration::from_secs(90 * 86_400), false)?;
+        std::fs::write(Path::new(enter::FILES).join("public-root.crt"), pebble.root().to_pem()?)?;
+        follow(&[&transcript("lost_pair")], lab)?;
+        ensure!(pebble.issued() == 1, "{} certificates were issued", pebble.issued());
+        Ok(())
+    })
+}
+
+#[test]
+fn a_stored_backup_of_each_format_is_restored() -> Result<()> {
+    enter::lab(|| {
+        let Pair { lab, backends: _backends } = Pair::build()?;
+        command::run("cp", &["-r", &format!("{TRANSCRIPTS}/backups"), enter::FILES])?;
+        follow(&[&transcript("stored_backups")], lab)
     })
 }

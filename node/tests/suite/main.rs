@@ -1,5 +1,6 @@
 //! Tests of whole nodes, and of the project's rules.
 
+mod backup;
 mod dashboard;
 mod edited_file;
 mod layers;

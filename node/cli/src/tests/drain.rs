@@ -35,6 +35,20 @@ fn drain_status_exits_with_3_while_the_node_has_an_address() {
 }
 
 #[test]
+fn a_drain_waits_until_the_node_can_be_stopped() {
+    let served = Served::start();
+    served.node.world().facts.vips[0].moved.under_way = true;
+    let ran = run(&served, &["node", "drain", "--yes", "--wait=0"]);
+    assert!(ran.exit == Exit::TimedOut && ran.err.contains("it still has vip www"), "{}", ran.err);
+    assert!(!served.node.world().facts.ready, "the drain stays");
+
+    served.node.world().facts.vips[0].role = Role::Standby;
+    served.node.world().facts.vips[0].moved.under_way = false;
+    let ran = run(&served, &["node", "drain", "--wait", "5s"]);
+    assert!(ran.exit == Exit::Ok && ran.out.ends_with("lb1 is idle, and can be stopped\n"), "{}", ran.out);
+}
+
+#[test]
 fn a_drain_that_would_break_connections_is_refused_with_the_reason() {
     let served = stuck();
     for also in ["--yes", "--dry-run"] {

@@ -82,6 +82,48 @@ fn a_wrong_port_a_machines_option_and_the_last_server_drain_nothing() {
 }
 
 #[test]
+fn several_servers_are_set_together() {
+    for (words, expected) in [
+        (&["shop", "t1", "s1", "t1"][..], &["shop t1", "shop s1"][..]),
+        (&["db", "10.0.0.11:5432", "10.0.0.11"], &["db s1", "db 10.0.0.11"]),
+        (&["10.0.0.12:8080", "/run/db.sock"], &["web s2", "db 10.0.0.11"]),
+    ] {
+        let served = served();
+        let set =
+            |verb: &str, option: &str| run(&served, &[&["server", verb, "--yes", option], words].concat());
+        assert_eq!(set("drain", "--dry-run").exit, Exit::Differs);
+        assert!(drained(&served).is_empty());
+        let ran = set("drain", "--json");
+        assert_eq!(ran.exit, Exit::Ok, "{words:?}: {}", ran.err);
+        let result: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+        assert_eq!(result["servers"].as_array().unwrap().len(), 2);
+        assert_eq!(drained(&served), expected);
+        assert_eq!(set("ready", "--json").exit, Exit::Ok);
+        assert!(drained(&served).is_empty());
+    }
+}
+
+#[test]
+fn a_wrong_name_or_the_loss_of_a_service_drains_none_of_several() {
+    let served = served();
+    for (words, exit, cause) in [
+        (&["web", "s1", "s9"][..], Exit::Error, "s9"),
+        (&["10.0.0.12:8080", "10.0.0.12:1"], Exit::Error, "no server has the address 10.0.0.12:1"),
+        (&["web", "s1", "s2", "--move"], Exit::Usage, "for a whole machine"),
+        (&["web", "s1", "s2"], Exit::Refused, "the last usable servers of web:"),
+    ] {
+        let ran = run(&served, &[&["server", "drain"], words].concat());
+        assert!(ran.exit == exit && ran.err.contains(cause), "{words:?}: {}", ran.err);
+    }
+    assert!(drained(&served).is_empty());
+
+    served.node.world().servers.iter_mut().for_each(|server| server.idle = true);
+    served.node.world().servers[1].connections = 1;
+    assert_eq!(run(&served, &["server", "drain", "web", "s1", "s2", "--wait=0"]).exit, Exit::TimedOut);
+    assert_eq!(drained(&served), ["web s1", "web s2"]);
+}
+
+#[test]
 fn connections_are_selected_by_an_address_only_if_names_can_say_the_same() {
     let served = Served::start();
     let address = served.node.world().servers[0].address.clone();

@@ -1,6 +1,7 @@
 //! `cygnet run FILE`: one machine, one file, no root.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod backup;
 mod certificates;
 mod files;
 mod findings;
