@@ -85,7 +85,11 @@ struct Node {
 
 pub(crate) fn run(args: &RestoreArgs, session: &mut Session<'_>) -> CommandResult {
     let (backup, state, authority) = open(args)?;
-    let node = if backup.node_files.is_empty() { standalone(args, &backup)? } else { member(args, &backup)? };
+    let node = if backup.node_files.is_empty() {
+        standalone(args, &backup)?
+    } else {
+        member(args, &backup, &state)?
+    };
     check_machine(&node)?;
     check_members_are_gone(&state)?;
 
@@ -178,7 +182,7 @@ fn standalone(args: &RestoreArgs, backup: &Backup) -> Result<Node, ApiError> {
     })
 }
 
-fn member(args: &RestoreArgs, backup: &Backup) -> Result<Node, ApiError> {
+fn member(args: &RestoreArgs, backup: &Backup, state: &State) -> Result<Node, ApiError> {
     let file = args.config.as_ref().unwrap_or(&backup.node_file).clone();
     let text = match backup.node_files.get(&backup.node) {
         Some(Base64(text)) if file.symlink_metadata().is_err() => String::from_utf8_lossy(text).into_owned(),
@@ -195,6 +199,11 @@ fn member(args: &RestoreArgs, backup: &Backup) -> Result<Node, ApiError> {
             "and the backup differ in `insecure`".to_owned()
         }
         None => "is that of a witness".to_owned(),
+        Some(own)
+            if config.insecure && state.members().by_name(&own.name).map(|it| it.id) != Some(own.id) =>
+        {
+            format!("makes this node {} with the id {}, which is no member in the backup", own.name, own.id)
+        }
         Some(own) => {
             let own = Newcomer {
                 cluster: config.cluster.clone(),
@@ -245,7 +254,7 @@ fn write_files(backup: &Backup, node: &Node, restored: &mut Restored) -> Result<
         if *name == backup.node && node.file.symlink_metadata().is_err() {
             return Some((node.file.clone(), text));
         }
-        (*name != node.own.name).then(|| (node.file.with_added_extension(name), text))
+        (place_for(&node.file, &text.0) != Place::Same).then(|| (node.file.with_added_extension(name), text))
     });
     let files = backup.files.iter().map(|(path, content)| (path.clone(), content));
     for (path, Base64(content)) in files.chain(node_files) {
