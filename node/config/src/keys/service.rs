@@ -47,7 +47,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// A range looks like `"192.0.2.100:30000-30999"` (docs/services/port-ranges.md). The ranges of all proxied services can have 2048
     /// ports together; kernel forwarding has no such limit.
     ///
-    /// A service needs no `listen` if it is the target of a route or rule, or if it has `[service.dsr]`.
+    /// A service needs no `listen` if it is the target of a route or rule, or a spare one, or if it has `[service.dsr]`.
     ///
     ///     listen = ["192.0.2.100:80", "unix:/run/cygnet/web.sock"]
     listen, show: |service| service.listen.show(), scope: Scope::NotDsr, in_diff: InDiff::Always,

@@ -95,9 +95,9 @@ impl References {
         self.routed.contains(service)
     }
 
-    /// Whether the file passes clients from one service to another, so that an edit of one word can choose a spare one.
+    /// Whether the file has a site, or passes clients between services, so that one rule or route can choose a spare one.
     pub(crate) fn has_routing(&self) -> bool {
-        !self.routed.is_empty()
+        !self.routed.is_empty() || self.services.values().any(|target| target.is_site)
     }
 
     pub(crate) fn target(&self, own: &str, name: &str) -> Option<Fault> {
