@@ -21,6 +21,9 @@ const SERVER: &str = "10.1.0.11:9000";
 /// Nothing listens here.
 const CLOSED: &str = "10.1.0.12:9000";
 
+/// A host, a path, the options of curl, the status, and the parts of the explanation.
+type Cause<'a> = (&'a str, &'a str, &'a [&'a str], &'a str, &'a [&'a str]);
+
 /// Responds with 500 below `/error`, never below `/slow`, and otherwise with 200.
 fn serve(stream: &TcpStream) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream);
@@ -163,7 +166,7 @@ fn ten_causes_of_one_clients_failures_are_named_on_the_standby() -> Result<()> {
 
         let body = "x".repeat(2000);
         ensure!(curl("www", "/search", &[])? == "200");
-        let causes: [(&str, &str, &[&str], &str, &[&str]); 9] = [
+        let causes: [Cause<'_>; 9] = [
             ("intranet", "/", &[], "403", &["intranet", "403", "the access list of the service denies"]),
             ("www", "/search?q=secret", &[], "429", &["429", "policy 2", "/search", "too many requests"]),
             ("www", "/admin", &["-u", "anna:secret2"], "401", &["401", "policy 1", "password is wrong"]),

@@ -261,7 +261,7 @@ impl Datagrams {
                     );
                 }
                 None => {
-                    local.failures.record(&failed, "the server has not responded to a new flow", local.now)
+                    local.failures.record(&failed, "the server has not responded to a new flow", local.now);
                 }
             }
         }

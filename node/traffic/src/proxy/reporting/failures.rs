@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use cygnet_base::time::Time;
 
+use crate::ending::By;
 use crate::failures::{Failure, FailureFilter, Store};
 use crate::outcome::Outcome;
 use crate::plan::ServicePlan;
@@ -148,8 +149,20 @@ pub(crate) fn usual_reason(outcome: Outcome) -> &'static str {
         Outcome::Abandoned => "the client gave up waiting for the server's response",
         Outcome::NoResponse => "the server closed the connection without a valid response",
         Outcome::Timeout => "the server did not respond in time",
-        Outcome::Closed => "a command, a ban, a changed configuration or a stop closed the connection",
         _ => outcome.description(),
+    }
+}
+
+/// Why a connection or a response has ended early; `None` if that is the client's wish, or a stage has reported it.
+pub(crate) fn interruption(by: By) -> Option<&'static str> {
+    match by {
+        By::Server => Some("the server has broken the connection off"),
+        By::ServerDown => Some("the server is down"),
+        By::ServerTimeout => Some(usual_reason(Outcome::Timeout)),
+        By::ClientTimeout => Some("the connection was idle for too long (`idle_timeout`)"),
+        By::Operator => Some("a command, a ban, a changed configuration or a stop closed the connection"),
+        By::Exhausted => Some(Outcome::Overloaded.description()),
+        By::Completion | By::Client | By::Proxy | By::LocalResponse => None,
     }
 }
 

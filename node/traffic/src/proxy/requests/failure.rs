@@ -9,7 +9,7 @@ use super::transaction::Transaction;
 use crate::access::passwords::PasswordResult;
 use crate::http::rules::Url;
 use crate::outcome::{Class, Outcome};
-use crate::proxy::reporting::failures::{Failed, Protocol, usual_reason};
+use crate::proxy::reporting::failures::{Failed, Protocol, interruption, usual_reason};
 use crate::proxy::worker_local::WorkerLocal;
 
 impl From<Version> for Protocol {
@@ -25,7 +25,7 @@ impl From<Version> for Protocol {
 /// Whether a request that has ended is a failure for its client.
 #[inline]
 pub(super) fn has_failed(tx: &Transaction, outcome: Outcome) -> bool {
-    if tx.responder.status >= 400 || !tx.reason.is_empty() {
+    if tx.responder.status >= 400 || !tx.reason.is_empty() || interruption_of(tx).is_some() {
         return true;
     }
     match outcome {
@@ -34,6 +34,11 @@ pub(super) fn has_failed(tx: &Transaction, outcome: Outcome) -> bool {
         Outcome::Left | Outcome::Invalid => false,
         _ => outcome.class() != Class::Served && !tx.responder.is_complete,
     }
+}
+
+#[inline]
+fn interruption_of(tx: &Transaction) -> Option<&'static str> {
+    tx.trace.end.filter(|_| !tx.responder.is_complete).and_then(|end| interruption(end.by))
 }
 
 #[cold]
@@ -63,7 +68,7 @@ pub(super) fn record(tx: &Transaction, outcome: Outcome, client: &impl ClientFac
         failed.server = unavailable.failed_server().unwrap_or(failed.server);
         reason = unavailable.to_string().into();
     }
-    let is_cut_off = (1..400).contains(&failed.status) && !tx.responder.is_complete;
+    let is_cut_off = (200..400).contains(&failed.status) && !tx.responder.is_complete;
     let prefix = if is_cut_off { "the response was cut off: " } else { "" };
     local.failures.record(&failed, format_args!("{prefix}{reason}"), local.now);
 }
@@ -85,6 +90,11 @@ fn add_route<'a>(failed: &mut Failed<'a>, tx: &Transaction, route: &'a Route) {
 }
 
 fn reason_of(tx: &Transaction, outcome: Outcome) -> &'static str {
+    if tx.reason.is_empty()
+        && let Some(reason) = interruption_of(tx)
+    {
+        return reason;
+    }
     match outcome {
         Outcome::Denied if tx.history.password.get() == Some(PasswordResult::Rejected) => {
             "the user or the password is wrong"
@@ -92,7 +102,7 @@ fn reason_of(tx: &Transaction, outcome: Outcome) -> &'static str {
         _ if !tx.reason.is_empty() => tx.reason,
         Outcome::Denied if tx.trace.server.is_some() => "the client is refused, and gets the `abuse` server",
         Outcome::Denied => "the rule responds with this status",
-        Outcome::File | Outcome::LocalResponse => "the request's range or conditions do not fit the file",
+        Outcome::File => "the request does not fit the file",
         _ => usual_reason(outcome),
     }
 }

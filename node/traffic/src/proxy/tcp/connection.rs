@@ -35,7 +35,7 @@ use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
 use crate::proxy::limits::capacity::Permit;
 use crate::proxy::limits::response_budget::Backlog;
-use crate::proxy::reporting::failures::usual_reason;
+use crate::proxy::reporting::failures::interruption;
 use crate::proxy::reporting::lifecycle::Lifecycle;
 use crate::proxy::reporting::stage::{Close, Stage, Status, Step, Termination};
 use crate::proxy::requests::client::ClientFacts;
@@ -560,19 +560,12 @@ impl Connection {
         let client = &self.client;
         let has_failed = client.lifecycle.outcome.is_some_and(|outcome| outcome.class() != Class::Served);
         let Some(server) = server.filter(|_| !has_failed) else { return };
-        let outcome = Outcome::of_end(end.by);
-        let reason = match end.by {
-            By::Server => "the server has broken the connection off",
-            By::ServerDown => "the connection was ended because its server is down",
-            By::ServerTimeout => usual_reason(Outcome::Timeout),
-            // An HTTP client expects that an idle connection ends.
-            By::ClientTimeout if client.service.http.is_none() => {
-                "the connection was idle for `idle_timeout`"
-            }
-            By::Operator | By::Exhausted => usual_reason(outcome),
-            By::Completion | By::Client | By::ClientTimeout | By::Proxy | By::LocalResponse => return,
-        };
-        local.failures.record(&client.failed(outcome, Some(server as usize)), reason, local.now);
+        // An HTTP client expects that an idle connection ends.
+        let is_expected = end.by == By::ClientTimeout && client.service.http.is_some();
+        if let Some(reason) = interruption(end.by).filter(|_| !is_expected) {
+            let failed = client.failed(Outcome::of_end(end.by), Some(server as usize));
+            local.failures.record(&failed, reason, local.now);
+        }
     }
 
     pub(crate) fn backlog(&self, exchanges: &mut ExchangeTable) -> Backlog {

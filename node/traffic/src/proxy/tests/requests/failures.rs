@@ -36,3 +36,16 @@ fn a_connection_that_is_relayed_keeps_the_status_of_its_server() {
     assert_eq!(client.head().status(), 500);
     assert_eq!(stand.only_failure().status, Some(500));
 }
+
+#[test]
+fn a_tunnel_that_an_operator_closes_is_a_failure() {
+    let (stand, [origin]) = running(|_| {});
+    let mut client =
+        stand.client("GET /chat HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n");
+    let mut server = origin.accept();
+    server.serve("HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n");
+    assert_eq!(client.head().status(), 101);
+    assert_eq!(stand.workers.close_matching(&crate::proxy::ConnectionFilter::default()), 1);
+    let failure = stand.only_failure();
+    assert!(failure.path == "/chat" && failure.reason.starts_with("a command"), "{failure:?}");
+}
