@@ -219,7 +219,8 @@ fn tcp_and_udp_are_explained_and_what_no_node_knows_is_named() -> Result<()> {
         let kernel = format!(
             "[[service]]\nname = 'fast'\nlisten = ['{VIP}:81']\nforward = 'kernel'\nservers = ['{SERVER}']"
         );
-        let mut all = start(&kernel)?;
+        let held = format!("[[service]]\nname = 'held'\nlisten = ['{VIP}:82']\nservers = ['{SERVER}']");
+        let mut all = start(&format!("{kernel}\n{held}"))?;
         for node in ["lb1", "lb2"] {
             wait::until(LIMIT, "the database's port", || {
                 let stream = inside::call(CLIENT, || Ok(TcpStream::connect((front_address(node), 5432))?));
@@ -231,12 +232,14 @@ fn tcp_and_udp_are_explained_and_what_no_node_knows_is_named() -> Result<()> {
         says(&all, CUSTOMER, &[" dns ", "UDP", "server dns1", "connection refused"])?;
         says(&all, CUSTOMER, &["failures of fast are not known"])?;
 
-        // A request that has begun keeps the old process, which still knows its failures.
-        let mut open = inside::call(CLIENT, || Ok(TcpStream::connect((VIP, 80))?))?;
-        open.write_all(b"GET / HTTP/1.1\r\nHost: nobody\r\n\r\nGET / HTTP/1.1\r\n")?;
-        open.read_exact(&mut [0])?;
+        // An open connection keeps the old process, which still knows its failures.
+        let open = inside::call(CLIENT, || Ok(TcpStream::connect((VIP, 82))?))?;
+        wait::until(LIMIT, "the connection", || {
+            Ok((all.node("lb1")?.get("/v1/connections?service=held&client=192.0.2.10")?["total"] == 1)
+                .then_some(()))
+        })?;
         all.node("lb1")?.json(&["upgrade"])?;
-        says(&all, CUSTOMER, &["lb1", "421", "nobody"])?;
+        says(&all, CUSTOMER, &["lb1", " db ", "no server is left"])?;
         drop(open);
 
         all.node_mut("lb1")?.kill()?;

@@ -155,7 +155,7 @@ enum Command {
     Top(top::TopArgs),
     /// Show the events of this node or of the cluster
     Events(events::EventsArgs),
-    /// Explain a client's failures, the last move of a virtual address, or a service's primaries
+    /// Explain why a client fails, why an address has moved, or a service's primaries
     Why(why::WhyArgs),
     /// List and test the commands and webhooks that run for events
     Hook(hook::HookArgs),

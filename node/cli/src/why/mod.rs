@@ -23,7 +23,7 @@ use super::output::{Cell, ColumnSpec, Screen, Table, moment, or_dash};
 
 /// `cygnet why`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples: cygnet why 198.51.100.7, cygnet why www\n\n\
+#[command(after_help = "Example: cygnet why 198.51.100.7\n\n\
                         For a client, it shows bans, access lists, rate limits, sticky servers and the last failures, \
                         from all nodes. It needs no access log.\n\n\
                         Each node sends its newest events about the addresses to the others, so that they are \
