@@ -1,10 +1,17 @@
-//! The known limits: the only page of the manual that a test may cite as an excuse.
+//! The known limits and the rare cases: the only pages of the manual that a test may cite as an excuse.
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/known-limits.md");
+const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/known-limits.md");
+const RARE_CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/develop/rare-cases.md");
 
-/// Whether the page has a limit with this anchor.
+/// Whether a known limit has this anchor.
 pub(crate) fn is_known_limit(anchor: &str) -> bool {
-    let page = std::fs::read_to_string(PAGE).unwrap();
+    let page = std::fs::read_to_string(LIMITS).unwrap();
     let mut headings = page.lines().filter_map(|line| line.strip_prefix("### "));
     headings.any(|heading| heading.to_lowercase().replace([',', '\'', '`'], "").replace(' ', "-") == anchor)
+}
+
+/// Whether a row of the rare cases has this first cell.
+pub(crate) fn is_rare_case(case: &str) -> bool {
+    let page = std::fs::read_to_string(RARE_CASES).unwrap();
+    page.contains(&format!("\n| {case} |"))
 }

@@ -334,7 +334,7 @@ impl Standing {
 
 impl Course {
     /// Whether its SYN may have passed both balancers of a split, while its own source port was taken. Each of them then
-    /// chooses another at random, which docs/reference/known-limits.md states as a limit.
+    /// chooses another at random, which docs/develop/rare-cases.md lists.
     fn may_have_two_ports(&self) -> bool {
         self.slow_port.is_some_and(|port| self.seen.iter().all(|seen| seen.port() != port))
     }

@@ -124,7 +124,7 @@ fn list() {
     }
     println!("promises:");
     promises::all().for_each(|promise| println!("  {:<19} {}", promise.name, promise.text));
-    println!("excuses, with their reasons or their sections of docs/reference/known-limits.md:");
+    println!("excuses, with their reasons or their places in the manual:");
     for excuse in excuses::ALL {
         println!("  {:<19} {} {}", excuse.name, excuse.text, excuse.reason);
     }

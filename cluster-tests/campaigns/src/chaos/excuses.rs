@@ -29,6 +29,8 @@ pub(super) struct Description {
 pub(super) enum Reason {
     /// It would surprise an administrator. The anchor of its section in docs/reference/known-limits.md.
     KnownLimit(&'static str),
+    /// It needs several faults at once. The first cell of its row in docs/develop/rare-cases.md.
+    RareCase(&'static str),
     /// It follows from the fault, the command or the configuration, as this sentence explains.
     Expected(&'static str),
 }
@@ -37,6 +39,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::KnownLimit(anchor) => write!(f, "See known-limits.md#{anchor}"),
+            Self::RareCase(case) => write!(f, "See rare-cases.md: {case}"),
             Self::Expected(why) => f.write_str(why),
         }
     }
@@ -67,7 +70,7 @@ excuses! {
     NoReplica "no-replica" "The replica was down, starting, or a primary.",
         Expected("Readers fall back to the primary, unless `when_none` forbids it.");
     ChoseAlone "chose-alone" "A node chose the primary without the other one.",
-        KnownLimit("nodes-without-contact-can-choose-different-primaries");
+        RareCase("Two chosen primaries");
     Deposed "deposed" "The primary had lost the writers, and needed `server ready`.",
         Expected("A deposed primary lacks the writes of its successor.");
 
@@ -80,7 +83,7 @@ excuses! {
     SpreadApart "spread-apart" "The nodes of a spread address had no contact.",
         KnownLimit("nodes-without-contact-reset-each-others-connections");
     ShareMoved "share-moved" "A node of a spread address lost or regained its share during a UDP flow.",
-        KnownLimit("other-limits-of-spread-addresses");
+        Expected("The flows of a share begin anew on the node that gets it.");
     FaultyHolder "faulty-holder" "The address left a node that had a fault, during a UDP flow.",
         Expected("The flow begins anew on the node that does better.");
     OneExchange "one-exchange" "A UDP flow had had only one request and one response.",
@@ -92,7 +95,7 @@ excuses! {
     NotCopied "not-copied" "The address moved before the other node had a copy of a new connection.",
         KnownLimit("connections-without-a-copy-can-be-lost");
     CopiesLost "copies-lost" "A second fault came before a restarted node had its copies again.",
-        KnownLimit("a-restarted-node-has-no-copies-at-first");
+        KnownLimit("a-restarted-standby-is-not-ready-at-once");
     ConntrackExpired "conntrack-expired" "The server was unreachable until the conntrack entry had expired.",
         Expected("The kernel drops an entry whose data stays unacknowledged.");
     Retransmission "retransmission" "The session paused for packets that a fault had lost.",
@@ -111,13 +114,13 @@ excuses! {
     BansRewritten "bans-rewritten" "A change of the configuration may have rewritten the bans in the kernel.",
         KnownLimit("bans-in-the-kernel-pause-while-their-table-is-written");
     StickyUnshared "sticky-unshared" "The client first connected while the log was held up.",
-        KnownLimit("new-sticky-clients-are-not-saved-without-a-quorum");
+        RareCase("Unsaved sticky client");
     OldProcess "old-process" "The old process of an upgrade had the connection.",
         KnownLimit("an-old-process-does-not-follow-every-change");
     YoungProcess "young-process" "A new process could not know yet that a drained server was idle.",
-        KnownLimit("a-drain-waits-longer-after-a-restart");
+        Expected("It waits for `keep_alive`, in which a sticky client may still return.");
     CheckUntried "check-untried" "A wrong check met only servers that were down.",
-        KnownLimit("a-wrong-health-check-can-pass-its-test-run");
+        RareCase("Wrong check accepted");
     Partitioned "partitioned" "A link was broken, so the nodes' views were not compared.",
         Expected("Nodes without contact cannot agree on a view.");
     TotalsLost "totals-lost" "A node lost its totals in a crash.",
@@ -134,9 +137,9 @@ excuses! {
     RenewedApart "renewed-apart" "Nodes without contact each renewed.",
         Expected("Neither node can know of the other's order.");
     RenewalHindered "renewal-hindered" "Faults left no time for a renewal before the expiry.",
-        KnownLimit("several-faults-can-delay-a-renewal-past-the-expiry");
+        RareCase("Late renewal");
     RenewalUnshared "renewal-unshared" "A request to renew had not reached the log, or joined an open order.",
-        KnownLimit("a-request-to-renew-can-have-no-effect");
+        RareCase("Lost request to renew");
 }
 
 impl Excuse {
@@ -206,10 +209,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_excuse_cites_a_known_limit_or_states_its_reason() {
+    fn each_excuse_cites_the_manual_or_states_its_reason() {
         for excuse in ALL {
             match excuse.reason {
                 Reason::KnownLimit(anchor) => assert!(crate::manual::is_known_limit(anchor), "{anchor}"),
+                Reason::RareCase(case) => assert!(crate::manual::is_rare_case(case), "{case}"),
                 Reason::Expected(why) => assert!(why.ends_with('.'), "{}: no sentence", excuse.name),
             }
         }

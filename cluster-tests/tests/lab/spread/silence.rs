@@ -82,7 +82,7 @@ fn addresses_of_the_dead_expire(mode: Mode) -> Result<()> {
             cluster.settle()?;
             load.wait_until_served_by(&cluster.serving())?;
             let outcome = load.finish(&cluster.running())?;
-            // The kernel takes a moment to close the listeners (docs/reference/known-limits.md).
+            // The kernel takes a moment to close the listeners (docs/develop/rare-cases.md).
             ensure!(outcome.living.0 * 10 < outcome.living.1, "{outcome}: {:#?}", outcome.failures);
         }
         Ok(())
