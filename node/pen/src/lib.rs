@@ -4,7 +4,7 @@
 //! One half is pure. [`Pen`] is the state that options and commands change. [`options::parse`] creates it
 //! from a command line, [`Pen::command`] runs a command of the control socket, and [`Pen::service`]
 //! translates it to the configuration of the data path. Input from the system comes through [`Environment`]
-//! (statistics, name look-ups, files), and output goes through [`Effect`]s. `docs/reference/pen-compatibility.md` lists
+//! (statistics, name look-ups, files), and output goes through [`Effect`]s. `docs/develop/pen.md` lists
 //! the differences from Pen.
 //!
 //! The other half runs it: [`run::main`] is the program `pen` (start, signals, control socket, logs, client
