@@ -9,7 +9,7 @@ use super::exit::{CommandResult, Exit, Stop};
 use super::output::printable;
 use super::upgrade::UpgradeArgs;
 use super::{Session, compat, upgrade};
-use cygnet_config::finding::Cause;
+use cygnet_config::finding::{Cause, Finding};
 use cygnet_daemon::base::api::types::ApiError;
 use cygnet_daemon::operations::configuration::change::Force;
 use cygnet_daemon::operations::configuration::source::skipped_files;
@@ -49,13 +49,13 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
         print_reloaded(&reloaded, &setup, session)?;
     }
     let mut errors = reload_local_files(ReloadFiles::default(), session)?;
-    errors.extend(empty_files(&reloaded.difference));
+    errors.extend(empty_files(&reloaded.difference.findings));
     report_unapplied(&errors, session)
 }
 
 /// An emptied local file is in effect before any change, so no refusal could help. But the command must not report success.
-pub(super) fn empty_files(difference: &ConfigDiff) -> impl Iterator<Item = String> {
-    let empty = difference.findings.iter().filter(|finding| finding.cause == Cause::EmptyFile);
+pub(super) fn empty_files(findings: &[Finding]) -> impl Iterator<Item = String> {
+    let empty = findings.iter().filter(|finding| finding.cause == Cause::EmptyFile);
     empty.map(|finding| finding.problem.what.clone())
 }
 

@@ -166,9 +166,9 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
     };
     let working = options.working_services(&difference, session)?;
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
+    let mut errors: Vec<String> = reload::empty_files(&applied.findings).collect();
     finish(applied, &difference, working, options, session)?;
-    let mut errors = own_files::reload_local_files(ReloadFiles { all_nodes: true }, session)?;
-    errors.extend(reload::empty_files(&difference));
+    errors.extend(own_files::reload_local_files(ReloadFiles { all_nodes: true }, session)?);
     reload::report_unapplied(&errors, session)
 }
 
