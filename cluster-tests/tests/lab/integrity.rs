@@ -15,7 +15,7 @@ use cygnet_lab::solo::{Solo, service};
 /// Set these variables to repeat a run, or to run longer: `CYGNET_CONNECTIONS=10000`.
 const SEED: &str = "CYGNET_SEED";
 const CONNECTIONS: &str = "CYGNET_CONNECTIONS";
-/// The numbers of connections and of UDP flows in a short run: enough flows to cause evictions.
+/// The numbers of connections and of UDP flows in a short run: enough flows to reach their limit.
 const CONNECTIONS_SHORT: u64 = 400;
 const FLOWS_SHORT: u64 = 1_000;
 /// Files that the node may open where datagrams are concerned: it allows itself 250 flows a worker then, and as many sockets at
@@ -190,7 +190,8 @@ fn flows(what: &str, deaths: bool) -> Result<()> {
     let front = std::net::SocketAddr::from(([127, 0, 0, 1], 8000));
     let at = [9001, 9002, 9003].map(|port| std::net::SocketAddr::from(([127, 0, 0, 1], port)));
     let servers = Arc::new(datagrams::Servers::start(settings, &at)?);
-    let keys = format!("transport = \"udp\"\nlisten = [\"{front}\"]");
+    // A flow with more than two requests makes room only at its timeout.
+    let keys = format!("transport = \"udp\"\nlisten = [\"{front}\"]\nidle_timeout = \"5s\"");
     let cluster = service(&keys, &at.map(|at| at.to_string()));
     let _solo = Solo::start_with_files(&cluster, FILES_SCARCE)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
@@ -220,7 +221,7 @@ fn flows(what: &str, deaths: bool) -> Result<()> {
 }
 
 #[test]
-fn every_datagram_reaches_its_client_intact_while_flows_are_evicted() -> Result<()> {
+fn every_datagram_reaches_its_client_intact_at_the_limit_of_flows() -> Result<()> {
     enter::once(|| flows("udp", false))
 }
 

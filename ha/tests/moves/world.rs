@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_ha::vip::core::{Input, Listed, MoveRequest, Order, SavedMove, UdpTraffic};
-use cygnet_ha::vip::peers::message::PeerMessage;
+use cygnet_ha::vip::peers::message::{PeerMessage, WireMove};
 use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Message;
 
@@ -608,7 +608,7 @@ impl fmt::Display for Payload {
                 status.moves.len()
             );
         }
-        match message.move_message.as_ref().and_then(|wire| wire.to_message()) {
+        match message.move_message.as_ref().and_then(WireMove::to_message) {
             Some(message) => write!(f, "{:.40}", format!("{message:?}")),
             None => write!(f, "{:?} {:?} {:?}", message.take, message.refused, message.released),
         }

@@ -78,7 +78,7 @@ const OTHER_KEYS: [(&str, &str); 7] = [
     (
         "service.rule",
         "host path_is path_ends path_regex uri_regex usable_below method header query unless ignore_case rewrite redirect status text file health \
-         servers on_demand files try_files media_types link_targets fallback scripts fastcgi buffer buffer_responses compress request_headers response_headers",
+         first_match precompressed servers on_demand files try_files media_types link_targets fallback scripts fastcgi buffer buffer_responses compress request_headers response_headers",
     ),
     (
         "service.policy",
