@@ -111,8 +111,6 @@ excuses! {
 
     NotReplicated "not-replicated" "A change could not reach the node yet.",
         KnownLimit("a-drain-reaches-only-the-connected-nodes");
-    BansRewritten "bans-rewritten" "A change of the configuration may have rewritten the bans in the kernel.",
-        KnownLimit("bans-in-the-kernel-pause-while-their-table-is-written");
     StickyUnshared "sticky-unshared" "The client first connected while the log was held up.",
         RareCase("Unsaved sticky client");
     OldProcess "old-process" "The old process of an upgrade had the connection.",

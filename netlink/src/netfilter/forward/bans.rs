@@ -8,6 +8,8 @@
 //!
 //! Each prefix length has a hash set of its own. So a new ban adds one element, and networks may overlap. The table is
 //! separate from the main one, which is rewritten when servers change.
+//!
+//! Filling a new table takes many transactions. Meanwhile, a complete copy of another name refuses the clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,6 +33,7 @@ use crate::netfilter::nft::{Batch, End, Family, Kernel, MessageType, Rule, Table
 
 pub(super) const BAN_TABLE: Table =
     Table { name: "cygnet_bans", mark: "made by Cygnet to refuse banned clients" };
+pub(super) const INTERIM_BAN_TABLE: Table = Table { name: "cygnet_bans_interim", ..BAN_TABLE };
 
 /// After `spread` has chosen the node, and before path tests would take a refused client for a stalled one.
 const HOOK: Hook = Hook { kind: "filter", number: PREROUTING, priority: -345 };
@@ -72,6 +75,7 @@ pub struct BanSettings<'a> {
 #[derive(Debug)]
 pub struct BanRules {
     kernel: Kernel,
+    interim: Kernel,
     audit: Audit,
     layout: Layout,
     banned: Arc<[IpNet]>,
@@ -100,6 +104,7 @@ impl BanRules {
     pub fn open() -> io::Result<Self> {
         Ok(Self {
             kernel: Kernel::connect(BAN_TABLE)?,
+            interim: Kernel::connect(INTERIM_BAN_TABLE)?,
             audit: Audit::default(),
             layout: Layout::default(),
             banned: Arc::default(),
@@ -126,7 +131,9 @@ impl BanRules {
         let is_updated = is_intact
             && layout == self.layout
             && (is_same_list || self.update_elements(settings.banned).is_ok());
-        if !is_updated {
+        if is_updated {
+            self.audit.record(&self.kernel)?;
+        } else {
             if is_intact {
                 // No rule waits for its counters.
                 let _ = self.read_counters();
@@ -135,12 +142,22 @@ impl BanRules {
             self.layout = Layout::default();
             self.banned = Arc::default();
             self.counted.clear();
-            self.replace_tables(&layout)?;
-            self.change_elements(&layout, MessageType::NewElements, settings.banned)?;
+            // The next call must not keep a copy that an error has left behind.
+            self.rewrite(&layout, settings.banned).inspect_err(|_| self.audit = Audit::default())?;
         }
         self.layout = layout;
         self.banned = Arc::clone(settings.banned);
-        self.audit.record(&self.kernel)
+        Ok(())
+    }
+
+    /// Replaces the tables, and no ban pauses for it.
+    fn rewrite(&mut self, layout: &Layout, banned: &[IpNet]) -> io::Result<()> {
+        layout.write(&self.interim, banned)?;
+        // Between a check and its record, the audit would take the copy's transactions for another program's.
+        self.audit.check(&self.kernel)?;
+        layout.write(&self.kernel, banned)?;
+        self.audit.record(&self.kernel)?;
+        Layout::default().write(&self.interim, &[])
     }
 
     /// The connections and datagrams that were refused since the last call, by service.
@@ -167,41 +184,9 @@ impl BanRules {
     }
 
     fn update_elements(&self, banned: &[IpNet]) -> io::Result<()> {
-        self.change_elements(&self.layout, MessageType::NewElements, &difference(banned, &self.banned))?;
-        self.change_elements(&self.layout, MessageType::DeleteElements, &difference(&self.banned, banned))
-    }
-
-    fn change_elements(&self, layout: &Layout, change: MessageType, networks: &[IpNet]) -> io::Result<()> {
-        let scopes = layout.scopes();
-        for some in networks.chunks(ELEMENTS_PER_TRANSACTION) {
-            let mut batch = Batch::new(BAN_TABLE);
-            let empty = batch.sequence();
-            for scope in &scopes {
-                batch.within(Some(scope.table));
-                write_elements(&mut batch, scope.packets, change, some);
-            }
-            if batch.sequence() > empty {
-                self.kernel.apply(&batch.finish())?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Leaves the sets empty.
-    fn replace_tables(&self, layout: &Layout) -> io::Result<()> {
-        let mut batch = Batch::new(BAN_TABLE);
-        let empty = batch.sequence();
-        self.kernel.marked()?.into_iter().for_each(|table| delete_table(&mut batch, table));
-        let mut entry_chains = BTreeMap::new();
-        for scope in layout.scopes() {
-            batch.within(Some(scope.table));
-            let chains = entry_chains
-                .entry(scope.table)
-                .or_insert_with(|| layout.write_table(&mut batch, scope.table));
-            layout.write_refusals(&mut batch, scope);
-            layout.write_lookups(&mut batch, scope, chains);
-        }
-        if batch.sequence() > empty { self.kernel.apply(&batch.finish()) } else { Ok(()) }
+        let Self { kernel, layout, .. } = self;
+        layout.change_elements(kernel, MessageType::NewElements, &difference(banned, &self.banned))?;
+        layout.change_elements(kernel, MessageType::DeleteElements, &difference(&self.banned, banned))
     }
 }
 
@@ -249,6 +234,41 @@ impl Layout {
     fn scopes(&self) -> BTreeSet<Scope> {
         let has_bans = |scope: &Scope| self.prefixes.iter().any(|(family, _)| *family == scope.packets);
         self.ports.iter().map(Scope::of).filter(has_bans).collect()
+    }
+
+    /// Replaces the tables of `kernel`, and then fills their sets.
+    fn write(&self, kernel: &Kernel, banned: &[IpNet]) -> io::Result<()> {
+        let mut batch = Batch::new(kernel.table());
+        let empty = batch.sequence();
+        kernel.marked()?.into_iter().for_each(|table| delete_table(&mut batch, table));
+        let mut entry_chains = BTreeMap::new();
+        for scope in self.scopes() {
+            batch.within(Some(scope.table));
+            let chains =
+                entry_chains.entry(scope.table).or_insert_with(|| self.write_table(&mut batch, scope.table));
+            self.write_refusals(&mut batch, scope);
+            self.write_lookups(&mut batch, scope, chains);
+        }
+        if batch.sequence() > empty {
+            kernel.apply(&batch.finish())?;
+        }
+        self.change_elements(kernel, MessageType::NewElements, banned)
+    }
+
+    fn change_elements(&self, kernel: &Kernel, change: MessageType, networks: &[IpNet]) -> io::Result<()> {
+        let scopes = self.scopes();
+        for some in networks.chunks(ELEMENTS_PER_TRANSACTION) {
+            let mut batch = Batch::new(kernel.table());
+            let empty = batch.sequence();
+            for scope in &scopes {
+                batch.within(Some(scope.table));
+                write_elements(&mut batch, scope.packets, change, some);
+            }
+            if batch.sequence() > empty {
+                kernel.apply(&batch.finish())?;
+            }
+        }
+        Ok(())
     }
 
     /// Creates a table, and returns the names of its base chains.

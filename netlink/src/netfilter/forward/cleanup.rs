@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use super::bans::BAN_TABLE;
+use super::bans::{BAN_TABLE, INTERIM_BAN_TABLE};
 use super::endpoint::overlaps;
 use super::journal::Journal;
 use super::reject::REJECT_TABLE;
@@ -14,7 +14,7 @@ use crate::netfilter::nft::{Kernel, Table};
 use crate::netfilter::{conntrack, steer};
 use crate::network::local_clients::LocalClients;
 
-const TABLES: [Table; 4] = [OURS, REJECT_TABLE, TAP_TABLE, BAN_TABLE];
+const TABLES: [Table; 5] = [OURS, REJECT_TABLE, TAP_TABLE, BAN_TABLE, INTERIM_BAN_TABLE];
 
 /// The result of a clean-up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

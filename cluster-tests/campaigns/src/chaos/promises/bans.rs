@@ -57,13 +57,9 @@ fn enforced(scene: &Scene<'_>) -> Result<()> {
 /// Why a client of `service` may have been served at `time`, in spite of `ban`.
 fn may_pass(timeline: &Timeline, ban: &Span, service: &Service, time: Time) -> Option<Excuse> {
     let had_foreign_rules = |node| timeline.had_foreign_rules(node, time, time + SLACK);
-    let was_unchanged = timeline.spans.iter().any(|span| {
-        matches!(span.fact, Fact::Committed(_)) && span.from + SLACK <= time && time + SLACK <= span.until
-    });
     Excuse::first([
         (Excuse::NotReplicated, time < timeline.known_by(ban.from)),
         (Excuse::Flush, service.kernel && BALANCERS.into_iter().any(had_foreign_rules)),
-        (Excuse::BansRewritten, service.kernel && !was_unchanged),
     ])
 }
 

@@ -11,6 +11,11 @@ fn networks(texts: &[&str]) -> Vec<IpNet> {
     texts.iter().map(|text| text.parse().expect("a network")).collect()
 }
 
+/// The first addresses of 10.0.0.0/8.
+fn many_addresses(count: u32) -> Vec<IpNet> {
+    (0..count).map(|number| IpNet::from(IpAddr::V4(Ipv4Addr::from_bits(10 << 24 | number)))).collect()
+}
+
 fn ports(is_direct: bool) -> Vec<ServicePorts> {
     let mut all = Vec::new();
     for at in addresses(&[VIP, VIP6]) {
@@ -89,6 +94,38 @@ fn a_banned_client_is_refused_until_its_ban_ends() {
 }
 
 #[test]
+fn a_ban_holds_while_its_table_is_rewritten() {
+    in_namespace(|| {
+        lab();
+        let _forward = open("a", &services(&SERVERS));
+        let mut rules = inside("a", || BanRules::open().expect("nf_tables"));
+        let ports = ports(false);
+        let flow = flow(VIP);
+        request_udp(&flow, 1);
+        // The client sorts last, so the last of many transactions writes its ban.
+        let banned = [many_addresses(8192), networks(&["192.0.2.9/32"])].concat();
+        set(&mut rules, &ports, banned.clone(), &[]);
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| {
+                let with_new_prefix = [banned.clone(), networks(&["198.51.100.0/24"])].concat();
+                set(&mut rules, &ports, with_new_prefix, &[]);
+                set(&mut rules, &ports[..2], banned.clone(), &[]);
+                let mut of_next_process = inside("a", || BanRules::open().expect("nf_tables"));
+                set(&mut of_next_process, &ports, banned.clone(), &[]);
+            });
+            while !writer.is_finished() {
+                flow.send(b"?").expect("sent");
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        assert!(!inside("a", listed).contains("interim"));
+        set(&mut rules, &ports, Vec::new(), &[]);
+        // The response to a datagram that had passed would come first.
+        request_udp(&flow, 2);
+    });
+}
+
+#[test]
 fn direct_return_drops_a_banned_client() {
     in_namespace(|| {
         lab();
@@ -123,9 +160,7 @@ fn the_kernel_takes_the_largest_list_and_a_saved_ruleset_loads() {
             std::fs::write(&saved, format!("flush ruleset\n{}", listed())).expect("written");
             run("nft", &format!("-f {}", saved.display()));
         });
-        banned.extend(
-            (0..65_536).map(|number| IpNet::from(IpAddr::V4(Ipv4Addr::from_bits(10 << 24 | number)))),
-        );
+        banned.extend(many_addresses(65_536));
         set(&mut rules, &ports, banned, &[]);
         inside("a", || run("nft", "get element netdev cygnet_bans banned_ip_32 { 10.0.255.255 }"));
     });
