@@ -139,7 +139,8 @@ fn switchovers_break_nothing_although_a_tenth_of_the_packets_between_the_nodes_i
     enter::lab(|| {
         let cluster = ClusterSettings { interval_ms: 1000, preempt: false, ..ClusterSettings::default() };
         let all = CygnetPair::start(&cluster)?;
-        let settings = probe::Settings { deadline: LIMIT, ..probe::Settings::new(SERVICE) };
+        // Long enough for three retransmissions of a SYN. The prober waits that long at its end.
+        let settings = probe::Settings { deadline: LIMIT / 2, ..probe::Settings::new(SERVICE) };
         let probe = Probe::start_warm(CLIENT, &settings)?;
         for way in [("lb1", "lb2"), ("lb2", "lb1")] {
             [FRONT, BACK]
