@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
+use cygnet_base::release::{PREVIOUS, RELEASE};
 use serde_json::{Value, json};
 
 /// The longest valid message.
@@ -19,7 +20,7 @@ pub enum End {
     Hangs,
     /// Refuses after it has received the node's state.
     Refuses,
-    /// Speaks an older level of the hand-over.
+    /// Is of the release before the previous one.
     Old,
     /// Exits after it has received everything, including the log.
     Dies,
@@ -36,11 +37,9 @@ pub fn run(end: End) -> Result<()> {
     if end == End::Hangs {
         return silence(&mut node);
     }
-    let level = u32::from(end != End::Old);
-    say(
-        &mut node,
-        &json!({"here": {"level": level, "program": {"version": "9.9.9", "pid": std::process::id()}}}),
-    )?;
+    let release = if end == End::Old { PREVIOUS - 1 } else { RELEASE };
+    let program = json!({"version": "9.9.9", "pid": std::process::id(), "release": release});
+    say(&mut node, &json!({"here": {"program": program}}))?;
     wait(&mut node, "state")?;
     if end == End::Refuses {
         return say(&mut node, &json!({"refused": {"why": "it is Friday"}}));

@@ -188,7 +188,7 @@ fn a_failed_upgrade_changes_nothing() -> Result<()> {
             (not_executable, "cannot be started"),
             ("/bin/false".into(), "ended with exit status: 1"),
             (stand_in("refuses")?, "it is Friday"),
-            (stand_in("old")?, "it is older"),
+            (stand_in("old")?, "more than one release older"),
             (stand_in("dies")?, "ended with exit status: 1"),
         ];
         if is_benchmark() {
