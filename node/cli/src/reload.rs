@@ -14,7 +14,6 @@ use cygnet_daemon::base::api::types::ApiError;
 use cygnet_daemon::operations::configuration::change::Force;
 use cygnet_daemon::operations::configuration::source::skipped_files;
 use cygnet_daemon::reporting::status::Status;
-use cygnet_daemon::types::configuration::ConfigDiff;
 use cygnet_daemon::types::configuration::{Reload, ReloadFiles, Reloaded, Setup};
 use cygnet_daemon::types::findings::Reason;
 use cygnet_daemon::types::upgrade::Upgrade;
