@@ -44,6 +44,9 @@ pub(super) struct Waiting {
     /// When this node learnt of the event.
     #[serde(skip)]
     pub(super) since: Time,
+    /// When this node learnt of its commit. Only then has the event set out for the other nodes.
+    #[serde(skip)]
+    pub(super) committed_at: Time,
     /// This node's ticket for the event, which decides whose turn it is.
     #[serde(skip)]
     pub(super) ticket: u32,
@@ -140,7 +143,8 @@ impl Queue {
         let mut queue = Self::new(hook, stored.from, 0);
         if is_upgrade || !hook.local {
             let wanted = stored.waiting.into_iter().filter(|waiting| hook.wants(&waiting.event));
-            queue.waiting = wanted.map(|waiting| Waiting { since: now, ..waiting }).collect();
+            queue.waiting =
+                wanted.map(|waiting| Waiting { since: now, committed_at: now, ..waiting }).collect();
             if !hook.local {
                 coverage::mark_if("hooks: a queue was stored out of order", || !queue.is_sorted());
                 // A stop puts the node's own events first.
@@ -283,6 +287,7 @@ impl Queue {
                 life,
                 event: event.clone(),
                 since: now,
+                committed_at: now,
                 ticket: 0,
             });
             self.evict_excess();
@@ -310,7 +315,9 @@ impl Queue {
         let id = (*node, *life, event.sequence);
         let known = self.waiting.iter().position(|waiting| waiting.id() == id);
         if let Some(at) = known.filter(|_| self.is_running(id)) {
-            self.waiting.range_mut(at..=at).for_each(|running| running.number = Some(*number));
+            let running = &mut self.waiting[at];
+            running.number = Some(*number);
+            running.committed_at = now;
             self.sort_from(at);
             return true;
         }
@@ -329,8 +336,15 @@ impl Queue {
         coverage::mark_if("hooks: a commit precedes the stored events of its process", || {
             self.waiting.get(at).is_some_and(|next| !next.is_of(own))
         });
-        let waiting =
-            Waiting { number: Some(*number), node: *node, life: *life, event: event.clone(), since, ticket };
+        let waiting = Waiting {
+            number: Some(*number),
+            node: *node,
+            life: *life,
+            event: event.clone(),
+            since,
+            committed_at: now,
+            ticket,
+        };
         coverage::mark_if("hooks: an event is committed after later ones", || {
             self.waiting.range(at..).any(|later| later.number.is_some())
         });

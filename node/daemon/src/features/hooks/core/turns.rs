@@ -129,7 +129,7 @@ impl<'t> Turns<'t> {
         (waiting, number): (&Waiting, u64),
     ) -> Standing {
         // The event, or the configuration with its hook, may still be on its way to that node.
-        let is_new = self.now.since(waiting.since) < CHANGE_TIME;
+        let is_new = self.now.since(waiting.committed_at) < CHANGE_TIME;
         // A new process can commit an event before its first report has arrived.
         let is_of_successor = waiting.node == peer.id
             && last.is_none_or(|(report, _)| {
