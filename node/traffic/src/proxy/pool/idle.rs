@@ -28,8 +28,17 @@ pub(crate) struct Idle {
     pub(crate) since: Time,
     /// How long it may stay idle; `None` for as long as its client stays.
     pub(crate) timeout: Option<Duration>,
-    /// Whether its last response was a server error. Uvicorn and others then close without announcing it.
-    pub(crate) is_suspect: bool,
+    pub(crate) standing: Standing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Ordinary,
+    /// Its last response was a server error. Uvicorn and others then close without announcing it.
+    Suspect,
+    /// It is left open to see whether the server closes it. The server has responded on another one meanwhile, so this one does
+    /// not hold its only worker.
+    OnProbation,
 }
 
 /// The requests that may use a connection.

@@ -6,6 +6,8 @@
 //! Some servers, such as uWSGI, close each connection soon after its response without announcing that. A request that cannot be
 //! retried would fail there. So it reuses a connection only once its server has shown that it keeps them: by a second response
 //! on one, or by leaving one open for [`PROBATION`].
+//!
+//! Other servers give each open connection a worker, and may have only one. So a request closes the connection that it declines.
 
 pub(crate) mod finishing;
 pub(crate) mod host;
@@ -19,7 +21,7 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 
 use self::finishing::{Finishing, Output};
-use self::idle::{GROUPS_MAX, Group, Idle, Reuse, Scope};
+use self::idle::{GROUPS_MAX, Group, Idle, Reuse, Scope, Standing};
 use self::sessions::Sessions;
 
 use crate::http2::Wakeups;
@@ -105,22 +107,31 @@ impl Pool {
         let keys =
             self.idle.get_mut(&Scope::of(service, server, reuse.client).group(&server.state, reuse.host))?;
         let key = *keys.back()?;
-        let may_close = !reuse.is_repeatable && !server.state.keeps_connections() && {
-            let oldest = self.entries.peek(*keys.front()?);
-            !matches!(oldest, Some(Entry::Idle(oldest)) if now.since(oldest.since) >= PROBATION)
-        };
+        if !reuse.is_repeatable
+            && !server.state.keeps_connections()
+            && let Some(Entry::Idle(oldest)) = self.entries.get(*keys.front()?)
+        {
+            if now.since(oldest.since) >= PROBATION {
+                server.state.set_keeps_connections(true);
+            } else if keys.len() > 1 && oldest.standing == Standing::Ordinary {
+                oldest.standing = Standing::OnProbation;
+            }
+        }
         let Entry::Idle(newest) = self.entries.get(key)? else { return None };
-        if may_close || (newest.is_suspect && !reuse.is_repeatable) {
-            // The request's new connection replaces this one, unless it is the one on probation. The reset keeps a series of
-            // such requests from using up the source ports.
-            if newest.is_suspect || keys.len() > 1 {
+        let may_close = newest.standing == Standing::Suspect || !server.state.keeps_connections();
+        if may_close && !reuse.is_repeatable {
+            if newest.standing != Standing::OnProbation {
+                // The reset keeps a series of such requests from using up the source ports.
                 newest.stream.socket.reset_on_close();
                 self.close(key);
             }
             return None;
         }
-        let max_idle = reuse.max_idle().min(newest.timeout.unwrap_or(Duration::MAX));
-        (now.since(newest.since) < max_idle).then(|| keys.pop_back())?
+        if now.since(newest.since) >= reuse.max_idle().min(newest.timeout.unwrap_or(Duration::MAX)) {
+            self.close(key);
+            return None;
+        }
+        keys.pop_back()
     }
 
     /// Hands the connection that [`Pool::checkout`] has reserved to `exchange`.
@@ -141,7 +152,7 @@ impl Pool {
         let keys = self.idle.entry(group).or_default();
         let oldest = if keys.len() >= IDLE_MAX { keys.front().copied() } else { None };
         if let Some(entry) = self.entries.get(key) {
-            if idle.is_suspect {
+            if idle.standing == Standing::Suspect {
                 keys.push_front(key);
             } else {
                 keys.push_back(key);
@@ -219,7 +230,7 @@ impl Pool {
             Some(Entry::Idle(idle)) => {
                 idle.stream.socket.mark_ready(ready);
                 if !is_quiet(&mut idle.stream, buffers) {
-                    if !idle.is_suspect {
+                    if idle.standing != Standing::Suspect {
                         idle.server().state.set_keeps_connections(false);
                     }
                     self.close(key);

@@ -19,7 +19,7 @@ use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::Pool;
-use crate::proxy::pool::idle::{Idle, Scope};
+use crate::proxy::pool::idle::{Idle, Scope, Standing};
 use crate::proxy::upstream::ServerConnection;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::tls::Session;
@@ -80,7 +80,7 @@ impl Request<'_> {
             position,
             since: local.now,
             timeout,
-            is_suspect: false,
+            standing: Standing::Ordinary,
         };
         let plan = local.requests.plan();
         let is_reusable = timeout != Some(Duration::ZERO)

@@ -11,7 +11,7 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::{FilledPipe, PipePool};
 use crate::proxy::io::stream::Stream;
-use crate::proxy::pool::idle::{Idle, Scope};
+use crate::proxy::pool::idle::{Idle, Scope, Standing};
 use crate::proxy::pool::{Pool, is_quiet};
 use crate::proxy::requests::outgoing::Outgoing;
 use crate::proxy::requests::route::Route;
@@ -242,7 +242,7 @@ impl Transport for Http1Server {
             position,
             since: local.now,
             timeout,
-            is_suspect: response.status >= 500,
+            standing: if response.status >= 500 { Standing::Suspect } else { Standing::Ordinary },
         };
         let requests = &mut local.requests;
         let plan = requests.plan();

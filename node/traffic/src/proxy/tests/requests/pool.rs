@@ -47,8 +47,7 @@ fn a_request_that_cannot_be_retried_avoids_a_connection_that_was_idle_for_a_seco
     client.send(POST);
     let mut new = origin.accept();
     assert_eq!(new.message().body, "data");
-    let _other = stand.client(GET);
-    assert!(old.serve(OK).head.starts_with("GET"));
+    old.expect_end();
 }
 
 /// Sends a POST that has to get a new connection, and returns that.
@@ -99,9 +98,29 @@ fn a_post_reuses_no_connection_of_a_server_that_closes_them_unannounced() {
 fn posts_alone_reuse_connections_once_one_has_stayed_open() {
     let (stand, [origin]) = running(|_| {});
     let mut client = stand.client("");
-    let _on_probation = post_anew(&mut client, &origin);
-    let mut server = post_anew(&mut client, &origin);
+    let mut other = stand.client(POST);
+    let mut on_probation = origin.accept();
+    client.send(POST);
+    let mut server = origin.accept();
+    on_probation.serve(OK);
+    other.message();
+    server.serve(OK);
+    client.message();
     wait_for("a reused connection", || post_reuses(&mut client, &mut server, &origin));
+}
+
+#[test]
+fn a_post_does_not_wait_behind_an_idle_connection_at_a_server_with_one_worker() {
+    let (stand, [origin]) = running(|http| http.pool_timeout = Duration::from_secs(600));
+    let mut client = stand.client("");
+    let mut server = post_anew(&mut client, &origin);
+    for _ in 0..3 {
+        client.send(POST);
+        server.expect_end();
+        server = origin.accept();
+        server.serve(OK);
+        assert_eq!(client.message().status(), 200);
+    }
 }
 
 #[test]
