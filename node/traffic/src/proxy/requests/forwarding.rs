@@ -326,7 +326,12 @@ impl Forwarding {
         }
         if tx.responder.has_begun() && !had_begun {
             self.on_response_head(tx, local);
-            if self.observe(tx, Observation::Response(tx.responder.status), local) == Some(Outcome::Denied) {
+            let observation = if is_judged_by_body(tx) {
+                Observation::Head
+            } else {
+                Observation::Response(tx.responder.status)
+            };
+            if self.observe(tx, observation, local) == Some(Outcome::Denied) {
                 tx.outcome = Some(Outcome::Denied);
             }
             // A stream may last for days, and any end is normal for it.
@@ -576,6 +581,9 @@ impl Forwarding {
     }
 
     fn complete(&mut self, tx: &mut Transaction, buffers: &mut Buffers, local: &mut WorkerLocal) {
+        if is_judged_by_body(tx) {
+            self.observe(tx, Observation::Response(tx.responder.status), local);
+        }
         if let (Some(route), Some(attempt)) = (&tx.route, self.attempt.take()) {
             attempt.release(tx, route, buffers, local);
         }
@@ -602,8 +610,9 @@ impl Forwarding {
         if tx.signals.is_half_closed && by == By::Server && !matches!(broken, Broken::Invalid(_)) {
             return self.truncate(tx, End::new(By::Client, phase), local);
         }
-        let may_be_idle_close =
-            broken == Broken::Closed && self.attempt.as_ref().is_some_and(|it| it.is_reused);
+        let may_be_idle_close = broken == Broken::Closed
+            && !tx.responder.has_begun()
+            && self.attempt.as_ref().is_some_and(|it| it.is_reused);
         if may_be_idle_close && let Some(attempt) = &self.attempt {
             attempt.lease.server().set_keeps_connections(false);
         }
@@ -615,6 +624,8 @@ impl Forwarding {
             let failure =
                 if by == By::ServerTimeout { RequestFailure::Timeout } else { RequestFailure::Closed };
             self.observe(tx, Observation::Failure(failure), local);
+        } else if by == By::Server && is_judged_by_body(tx) {
+            self.observe(tx, Observation::BrokenBody, local);
         }
         let has_status = tx.responder.has_begun() || tx.responder.has_interim;
         let is_safe = broken == Broken::Unprocessed || broken == Broken::Closed && self.may_retry(tx);
@@ -738,4 +749,10 @@ impl Forwarding {
             attempt.abort(tx, local);
         }
     }
+}
+
+/// Whether the passive check waits for the end of a response that has begun. A stream may end in any way, and an error is known
+/// by its status.
+fn is_judged_by_body(tx: &Transaction) -> bool {
+    tx.responder.has_begun() && !tx.responder.is_open_ended && tx.responder.status < 400
 }

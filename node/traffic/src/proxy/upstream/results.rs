@@ -15,8 +15,12 @@ const ABANDONED_AFTER: Duration = Duration::from_millis(500);
 /// What has become of a request at a server or, without HTTP, of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Observation {
-    /// The head of a response with this status.
+    /// A response with this status, as far as it is awaited.
     Response(u16),
+    /// The head of a response whose body is awaited too.
+    Head,
+    /// The connection has ended within that body.
+    BrokenBody,
     Success,
     Failure(RequestFailure),
     /// The client left after it had waited this long for a response.
@@ -46,6 +50,11 @@ pub(crate) fn record(
                 server.count_success();
             }
             Some(Outcome::of_status(status))
+        }
+        Observation::Head => None,
+        Observation::BrokenBody => {
+            server.count_failure(RequestFailure::Closed, max_fails, local.now);
+            None
         }
         Observation::Success => {
             lifecycle.set_succeeded();

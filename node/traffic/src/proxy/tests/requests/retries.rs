@@ -135,6 +135,31 @@ fn a_retried_status_is_hidden_from_the_client_and_counts_against_its_server() {
 }
 
 #[test]
+fn responses_that_break_off_count_against_their_server_unless_they_are_streams() {
+    let cases = [
+        ("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n", Streak::Failing),
+        ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", Streak::Clean),
+    ];
+    for (head, expected) in cases {
+        let (mut stand, [origin]) = balancer();
+        stand.service().max_fails = 3;
+        stand.apply();
+        let streak = || stand.workers.plan().services[0].servers[0].state.passive.streak(3);
+        for _ in 0..3 {
+            let mut client = stand.client(GET);
+            let mut server = origin.accept();
+            server.serve(head);
+            client.head();
+            drop(server);
+            client.expect_end();
+        }
+        assert_eq!(streak(), expected);
+        stand.warm(&origin);
+        wait_for("the success", || streak() == Streak::Clean);
+    }
+}
+
+#[test]
 fn a_buffered_body_of_any_length_is_sent_again() {
     // The first stays in memory, and the second goes to the disk.
     for size in [200_000, 1_000_000] {
