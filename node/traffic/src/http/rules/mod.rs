@@ -153,8 +153,8 @@ pub struct Rules<T> {
     proxies: Option<Box<TrustedProxies>>,
     /// Whether a condition, a file or a login depends on the path. Otherwise its meaning is the server's business.
     reads_path: bool,
-    /// Whether a path that repeated slashes make ambiguous loses them, instead of being refused.
-    merges_slashes: bool,
+    /// A path that repeated slashes make ambiguous loses them, unless it would then select one of these rules.
+    refuse_merged: RuleSet,
     refuses_trace: bool,
     /// Whether a rule runs scripts on the service's own servers, which then take no HTTP.
     has_fastcgi_servers: bool,
@@ -211,7 +211,9 @@ impl<T: Target> Rules<T> {
             rules,
             checked,
             reads_path,
-            merges_slashes: http.merge_slashes || !service.rules.iter().any(restricts_path),
+            refuse_merged: (0..service.rules.len())
+                .filter(|at| !http.merge_slashes && restricts_path(&service.rules[*at]))
+                .collect(),
             refuses_trace: http.refuse_trace,
             has_fastcgi_servers: service
                 .rules
@@ -296,10 +298,14 @@ impl<T: Target> Rules<T> {
         let mut selected = self.admit(request, now).and_then(|()| self.select(request, url, buffer));
         let merged;
         let mut routed = url;
-        if self.merges_slashes && selected == Err(Denial::AmbiguousPath) {
+        if selected == Err(Denial::AmbiguousPath) {
             merged = path::merge_slashes(url.path);
-            routed = Url { path: &merged, is_normalised: true, ..url };
-            selected = self.select(request, routed, buffer);
+            let merged = Url { path: &merged, is_normalised: true, ..url };
+            let of_merged = self.select(request, merged, buffer);
+            if !matches!(of_merged, Ok(Some((position, _))) if self.refuse_merged.contains(position)) {
+                routed = merged;
+                selected = of_merged;
+            }
         }
         let (position, prefix) = selected.ok().flatten().unzip();
         let mut handling = self.handling(position);

@@ -2,7 +2,7 @@
 //!
 //! A rule against `/admin` is worthless if the server takes `//admin`, `/%61dmin` or `/admin;x` for the same path. So rules
 //! are matched against each [`Reading`], and a request is refused if they lead to different rules. The server still gets the
-//! original bytes. Where no rule restricts paths, repeated slashes are merged instead of being refused. Parameters at the end
+//! original bytes. Repeated slashes are merged instead, unless they hide a restricted path. Parameters at the end
 //! of a path are refused only if one of the two rules is a guard. A segment `.` is removed, unless it is encoded.
 
 /// One way of reading a path.

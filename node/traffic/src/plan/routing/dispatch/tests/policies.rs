@@ -92,7 +92,7 @@ fn the_peer_is_the_proxy_and_the_client_is_its_visitor() {
 }
 
 #[test]
-fn repeated_slashes_are_merged_where_they_matter_and_no_rule_restricts_paths() {
+fn repeated_slashes_are_merged_where_they_matter_unless_they_hide_a_restricted_path() {
     let keys = "rule = [{ method = 'TRACE', respond = 405 }, { path = '/api', service = 'api' }, { path = '/a/b', rewrite = '/' }]";
     Node::new(&site(keys)).expect(&[
         ("GET //api/items?u=//x", "api /api/items?u=//x"),
@@ -100,7 +100,8 @@ fn repeated_slashes_are_merged_where_they_matter_and_no_rule_restricts_paths() {
         ("GET /api//items", "api"),
         ("GET //%61pi", "400"),
     ]);
-    Node::new(&site(&keys.replace("method = 'TRACE'", "path = '/admin'"))).expect(&[("GET //api", "400")]);
+    Node::new(&site(&keys.replace("method = 'TRACE'", "path = '/admin'")))
+        .expect(&[("GET //api", "api /api"), ("GET //admin", "400")]);
 }
 
 #[test]
